@@ -1,0 +1,1 @@
+- {op: add, path: /spec/containers/0/command/-, value: --token-auth-file=/etc/kubernetes/pki/tokens.csv}
