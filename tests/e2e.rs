@@ -5,6 +5,8 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+#[path = "e2e/acceptance.rs"]
+mod acceptance;
 #[path = "e2e/chaos.rs"]
 mod chaos;
 #[path = "e2e/failover.rs"]
@@ -29,6 +31,8 @@ mod ownership;
 mod problems;
 #[path = "e2e/routers.rs"]
 mod routers;
+#[path = "support/stack.rs"]
+mod stack;
 #[path = "e2e/update.rs"]
 mod update;
 #[path = "e2e/vip.rs"]
@@ -64,8 +68,7 @@ fn repair_nodes() {
     for (index, ready) in ready().into_iter().enumerate() {
         if !ready {
             let node = (index + 1).to_string();
-            lab_command("node", &["connect", &node]);
-            lab_command("node", &["kill", &node]);
+            lab_command("node", &["off", &node]);
             lab_command("node", &["start", &node]);
         }
     }
@@ -77,10 +80,7 @@ fn repair_nodes() {
 /// MetalLB 0.12's manifest as installed on many clusters: its image names, our images behind them.
 fn install() {
     repair_nodes();
-    let version: serde_json::Value =
-        serde_json::from_str(&kubectl(&["get", "--raw=/version"])).unwrap();
-    let minor: u32 = version["minor"].as_str().unwrap().parse().unwrap();
-    if minor < 25 {
+    if stack::minor_version() < 25 {
         apply_file("manifests/namespace.yaml");
         install_manifest("manifests/metallb.yaml");
     } else {
@@ -100,7 +100,8 @@ fn install_manifest(path: &str) {
         kubectl(&[&status[..], &["--timeout=180s"]].concat());
     }
     wait_for("controller and speakers are ready", LATER, || {
-        (ready_pods("component=controller") == 2 && ready_pods("component=speaker") == 3)
+        let speakers = stack::nodes().count();
+        (ready_pods("component=controller") == 2 && ready_pods("component=speaker") == speakers)
             .then_some(())
     });
 }
@@ -201,16 +202,10 @@ fn arp(ip: &str) -> BTreeSet<String> {
 
 /// The number of the node that answers ARP for `ip`, if it is exactly one.
 fn owner(ip: &str) -> Option<usize> {
-    owner_among(1..=3, ip)
-}
-
-fn owner_among(nodes: impl IntoIterator<Item = usize>, ip: &str) -> Option<usize> {
-    let macs = arp(ip);
-    nodes.into_iter().find(|node| {
-        let path = "/sys/class/net/eth0/address";
-        let mac = lab_command("sh", &[&node.to_string(), "cat", path]);
-        macs == BTreeSet::from([mac.trim().to_lowercase()])
-    })
+    match &Vec::from_iter(arp(ip))[..] {
+        [mac] => stack::node_of(mac),
+        _ => None,
+    }
 }
 
 fn has_event(kind: &str, name: &str, reason: &str, text: &str) -> bool {

@@ -12,7 +12,22 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
     with:
-      commands: '["tests/run", "tests/run memory", "tests/run routers", "tests/run cluster chaos", "tests/run kubernetes metallb", "tests/run fuzz 600"]'
+      commands: >-
+        [
+          "tests/run",
+          "tests/run simulation",
+          "tests/run memory",
+          "tests/run routers",
+          "tests/run fuzz 600",
+          "tests/run cluster chaos",
+          "tests/run guest stacks kubeadm ipvs",
+          "tests/run stacks flannel",
+          "tests/run stacks cilium",
+          "tests/run --kubernetes 1.37.2 cluster stacks kubeadm",
+          "tests/run --kubernetes 1.37.2 kubernetes",
+          "tests/run --kubernetes 1.24.3 stacks kubeadm",
+          "tests/run --kubernetes 1.22.4 stacks flannel"
+        ]
 
   results: # of all machines in one file
     needs: test

@@ -25,9 +25,10 @@ jobs:
           version=$(gh release list --json tagName,isLatest --jq '.[] | select(.isLatest).tagName')
           [[ $version ]] || { echo "There is no release yet."; exit; }
           go install github.com/anchore/grype/cmd/grype@v0.120.0
+          owner=${GH_REPO%/*}
           for program in controller speaker; do
             cosign verify-attestation --type spdxjson --certificate-oidc-issuer https://token.actions.githubusercontent.com \
               --certificate-identity "https://github.com/$GH_REPO/.github/workflows/release.yml@refs/tags/$version" \
-              "ghcr.io/${GH_REPO%/*}/$program:$version" | jq --raw-output .payload | base64 --decode | jq .predicate >sbom.json
+              "ghcr.io/${owner,,}/$program:$version" | jq --raw-output .payload | base64 --decode | jq .predicate >sbom.json
             grype --only-fixed --fail-on high sbom:sbom.json
           done

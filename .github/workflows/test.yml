@@ -20,7 +20,7 @@ jobs:
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
-      options: --privileged # for network namespaces
+      options: --privileged --init # for namespaces and cgroups; and the lab leaves orphans to reap
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
@@ -29,6 +29,10 @@ jobs:
         with:
           go-version: "1.26"
           cache: false
+      # For prebuilt Kubernetes.
+      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
+        with:
+          init-shell: none
       - run: rustup component add rustfmt clippy
       - run: git config --global --add safe.directory "$PWD"
       - run: ${{ matrix.command }}

@@ -65,8 +65,8 @@ struct State {
     has_definitions: bool,
     clients: BTreeMap<String, Faults>,
     began: Instant,
-    /// Services that have lost or changed an address.
-    moved: Vec<String>,
+    /// By the name of a Service: each time that it lost or changed its IP.
+    moves: BTreeMap<String, Vec<String>>,
     /// Of all pods.
     transitions: Vec<Transition>,
     checked_transitions: usize,
@@ -151,7 +151,7 @@ impl Api {
             has_definitions: true,
             clients: BTreeMap::new(),
             began: Instant::now(),
-            moved: Vec::new(),
+            moves: BTreeMap::new(),
             transitions: Vec::new(),
             checked_transitions: 0,
             failures: Vec::new(),
@@ -289,8 +289,8 @@ impl Api {
         self.lock().watches.retain(is_other);
     }
 
-    pub(super) fn moved(&self) -> Vec<String> {
-        self.lock().moved.clone()
+    pub(super) fn take_moves(&self) -> BTreeMap<String, Vec<String>> {
+        std::mem::take(&mut self.lock().moves)
     }
 
     /// A rule was broken.

@@ -36,8 +36,8 @@ pub(super) struct Model {
     resources: Source,
     /// `Some((_, None))`: there are no pools.
     in_force: Option<(Format, Option<u8>)>,
-    /// Whether there have been no pools.
-    lost_pools: bool,
+    /// How often all pools were deleted since the last check of the IPs. Each time, a Service may lose its IP once.
+    pool_losses: usize,
     /// Whether the pools in force were deleted, and so give no new addresses.
     has_deleted_pools: bool,
 }
@@ -61,8 +61,9 @@ impl Model {
             // The last configuration stays until the other one is valid.
             (Source::Empty, (_, Source::Invalid)) => self.has_deleted_pools = true,
             (Source::Empty | Source::NoPools, _) => {
+                let had_pools = before.is_some_and(|(_, number)| number.is_some());
+                self.pool_losses += usize::from(had_pools);
                 self.in_force = Some((current, None));
-                self.lost_pools = true;
             }
             (Source::Absent | Source::Invalid, _) => {}
         }
@@ -129,12 +130,14 @@ impl Model {
                 return Err(format!("speaker-{node} uses {peers:?}, not {expected:?}"));
             }
         }
+        let mut has_unconfigured_controller = false;
         for (pod, pools) in programs.pools() {
             // One that has started without any ConfigMap is ready, but has no configuration either.
             if !takes_part(pod)
                 || programs.manifest == Manifest::Metallb && !is_valid && pools.is_empty()
             {
-                return Ok(());
+                has_unconfigured_controller = true;
+                continue;
             }
             let pools: BTreeSet<String> = pools
                 .into_iter()
@@ -150,7 +153,7 @@ impl Model {
         let mut assigned = BTreeSet::new();
         for (name, service) in api.all("services") {
             let Some(ip) = address(&service) else {
-                if number.is_some() && !self.has_deleted_pools {
+                if number.is_some() && !self.has_deleted_pools && !has_unconfigured_controller {
                     return Err(format!("{name} has no address"));
                 }
                 continue;
@@ -183,11 +186,15 @@ impl Model {
         }
     }
 
-    /// No Service may have lost or changed its address.
-    pub(super) fn check_addresses(&self, api: &Api) -> Result<(), String> {
-        match api.moved() {
-            moved if moved.is_empty() || self.lost_pools => Ok(()),
-            moved => Err(format!("addresses have changed: {moved:?}")),
+    /// Checks that no Service has lost or changed its IP since the last call, except once for each deletion of all pools.
+    pub(super) fn check_addresses(&mut self, api: &Api) -> Result<(), String> {
+        let permitted = std::mem::take(&mut self.pool_losses);
+        let mut moves = api.take_moves();
+        moves.retain(|_, changes| changes.len() > permitted);
+        if moves.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("IPs have changed: {moves:?}"))
         }
     }
 }

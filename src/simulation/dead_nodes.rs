@@ -13,16 +13,16 @@ use super::variable;
 
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// Runs a test with several clusters: as many as `HISTORIES` says. `SEED` selects one and prints its log.
+/// Runs a test with several clusters: as many as `HISTORIES` says, starting with `SEED`. With `HISTORIES=1`, prints the log.
 fn simulate(seeds: u64, test: impl AsyncFn(&mut Cluster, usize)) {
     simulate_with(None, seeds, test);
 }
 
 /// `manifest` is that of all clusters.
 fn simulate_with(manifest: Option<Manifest>, seeds: u64, test: impl AsyncFn(&mut Cluster, usize)) {
-    let only = variable("SEED", u64::MAX);
-    let seeds = 0..variable("HISTORIES", seeds);
-    for seed in seeds.filter(|seed| only == u64::MAX || *seed == only) {
+    let first = variable("SEED", 0);
+    let has_log = variable("HISTORIES", 0) == 1;
+    for seed in first..first + variable("HISTORIES", seeds) {
         let nodes = 3 + usize::try_from(seed % 3).unwrap();
         let uses_resources = seed % 2 == 0;
         let history = History {
@@ -35,7 +35,7 @@ fn simulate_with(manifest: Option<Manifest>, seeds: u64, test: impl AsyncFn(&mut
         };
         println!("seed {seed}");
         in_virtual_time(seed, async {
-            let api = Api::new(only == seed);
+            let api = Api::new(has_log);
             let mut cluster = history.start(&api).await.unwrap();
             // Until all hosts have answered a ping.
             cluster.wait(30).await;

@@ -49,7 +49,7 @@ fn copied_service_does_not_select_the_configuration() {
             let lan = Lan::new(3, 1);
             let mut programs = Programs::new(api.clone(), lan, Manifest::ConfigMap, 3);
             programs.run_for(Duration::from_secs(60)).await;
-            assert_eq!(api.moved(), [""; 0], "{service}");
+            assert_eq!(api.take_moves(), [].into(), "{service}");
             for (pod, pools) in programs.pools() {
                 assert!(pools.contains("lan"), "{}: {pools:?}", pod.client);
             }

@@ -362,7 +362,7 @@ fn run(is_chosen: impl Fn(&Setup, &Mistake) -> bool + Sync) -> (usize, Vec<Strin
         all.extend(chosen.map(|mistake| (setup, before.clone(), mistake)));
     }
     let judge = |(setup, before, mistake): &(&Setup, State, Mistake)| {
-        let found = in_virtual_time(0, judge(setup, before, mistake));
+        let found = in_virtual_time(variable("SEED", 0), judge(setup, before, mistake));
         let failure = format!("{}: {}: {}", setup.name, mistake.what, found.err()?);
         println!("{failure}");
         Some(failure)
@@ -390,7 +390,7 @@ fn some_mistakes_are_named() {
 }
 
 #[test]
-#[ignore = "takes minutes: run by tests/run"]
+#[ignore = "takes minutes: run by tests/run simulation"]
 fn every_mistake_is_named() {
     let (count, failures) = run(|_, _| true);
     println!("{count} mistakes, {} unexplained", failures.len());

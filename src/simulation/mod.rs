@@ -56,7 +56,8 @@ fn run_all(seeds: std::ops::Range<u64>) -> Vec<String> {
 
 #[test]
 fn cluster_recovers_from_random_events() {
-    let failures = run_all(0..12);
+    let first = variable("SEED", 0);
+    let failures = run_all(first..first + 12);
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
@@ -168,7 +169,7 @@ fn only_pod_of_a_service_stays_after_a_restart_of_the_api_server() {
 }
 
 #[test]
-#[ignore = "takes a quarter of an hour: run by tests/run"]
+#[ignore = "takes a quarter of an hour: run by tests/run simulation"]
 fn cluster_recovers_from_many_random_events() {
     let first = variable("SEED", 0);
     let failures = run_all(first..first + variable("HISTORIES", 10_000));

@@ -56,19 +56,23 @@ impl Outage {
     }
 }
 
-/// Whether a web server answers within a second.
+/// Opens a connection whose reads have the same timeout.
 ///
 /// Each connection has a port of its own: for two minutes, a node sends another one from the port of one that failed to the same dead pod.
-pub(crate) fn is_served(address: SocketAddr) -> bool {
+pub(crate) fn connect(address: SocketAddr, timeout: Duration) -> std::io::Result<TcpStream> {
     static PORT: AtomicU16 = AtomicU16::new(10_000);
-    let limit = Duration::from_secs(1);
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    let port = PORT.fetch_add(1, Ordering::Relaxed);
+    socket.bind(&SocketAddr::from(([0; 4], port)).into())?;
+    socket.connect_timeout(&address.into(), timeout)?;
+    socket.set_read_timeout(Some(timeout))?;
+    Ok(socket.into())
+}
+
+/// Whether a web server answers within a second.
+pub(crate) fn is_served(address: SocketAddr) -> bool {
     let get = || {
-        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-        let port = PORT.fetch_add(1, Ordering::Relaxed);
-        socket.bind(&SocketAddr::from(([0; 4], port)).into())?;
-        socket.connect_timeout(&address.into(), limit)?;
-        let mut stream = TcpStream::from(socket);
-        stream.set_read_timeout(Some(limit))?;
+        let mut stream = connect(address, Duration::from_secs(1))?;
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
         let mut answer = [0; 5];
         stream.read_exact(&mut answer)?;
@@ -214,7 +218,9 @@ pub(crate) fn spread_pods() {
     // With a rolling update, two can end up on one node.
     let patch = r#"{"spec": {"replicas": 3, "strategy": {"type": "Recreate", "rollingUpdate": null}, "template": {"spec": {"tolerations": [{"operator": "Exists"}], "topologySpreadConstraints":
         [{"maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {"matchLabels": {"app": "nginx"}}}]}}}}"#;
-    kubectl(&["patch", "deployment", "nginx", "-p", patch]);
+    let replicas = format!(r#""replicas": {}"#, super::stack::nodes().count());
+    let patch = patch.replace(r#""replicas": 3"#, &replicas);
+    kubectl(&["patch", "deployment", "nginx", "-p", &patch]);
     kubectl(&["rollout", "status", "deployment/nginx", "--timeout=120s"]);
 }
 
@@ -259,7 +265,7 @@ fn serve(address: &str) {
 }
 
 /// Waits until everything works as before a fault.
-fn wait_until_repaired() {
+pub(crate) fn wait_until_repaired() {
     wait_for("all nodes and pods are ready", LATER, || {
         let is_ready = |kind: &[&str]| {
             get(kind)["items"]

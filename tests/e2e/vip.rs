@@ -1,11 +1,10 @@
 //! One address for the API servers of several control plane nodes: what clients see while something fails.
 //!
-//! `tests/run cluster vip` starts a lab for it. Each test can run alone, and leaves three nodes that work.
+//! `tests/run cluster vip` starts the kubeadm stack for it, without the worker. Each test can run alone, and leaves three nodes that work.
 
 #![expect(clippy::print_stdout, reason = "the figures are of interest")]
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use std::thread;
@@ -29,53 +28,49 @@ fn address(node: usize) -> Ipv4Addr {
 
 /// The nodes of the lab. One that replaces another has another number.
 fn nodes() -> BTreeSet<usize> {
-    let has_files = |node: &usize| files(*node).exists();
+    let has_files = |node: &usize| lab::run_dir().join(format!("n{node}")).exists();
     (1..=4).filter(has_files).collect()
 }
 
-/// `/etc/kubernetes` of a node.
-fn files(node: usize) -> std::path::PathBuf {
-    lab::run_dir().join(format!("n{node}/kubernetes"))
+/// Runs a shell script in a node's folder of static pods.
+fn in_manifests(node: usize, script: &str) {
+    let script = format!("cd /etc/kubernetes/manifests && {script}");
+    lab_command("node", &["run", &node.to_string(), "sh", "-c", &script]);
 }
 
-/// Does what a user does before a node joins the cluster, and adds a pod.
-fn prepare(node: usize) {
-    let folder = lab::run_dir().join("vip");
-    let (address, output) = (ADDRESS.to_string(), folder.to_str().unwrap());
-    let arguments = ["vip", &address, "--output", output];
-    lab::run(env!("CARGO_BIN_EXE_ferrolb"), &arguments);
-    let manifests = files(node).join("manifests");
-    fs::create_dir_all(&manifests).unwrap();
-    fs::copy(folder.join("vip.key"), files(node).join("vip.key")).unwrap();
-    fs::copy(folder.join("vip.yaml"), manifests.join("vip.yaml")).unwrap();
-    let pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: client}\nspec: {containers: [{name: client, image: 'k8s.gcr.io/pause:3.2'}]}\n";
-    fs::write(manifests.join("client.yaml"), pod).unwrap();
+// What `api_server` can do. A node has its own PID namespace, so `pkill` finds only that node's API server.
+const STOP: &str = "mv kube-apiserver.yaml .. && pkill -KILL -x kube-apiserver";
+const PAUSE: &str = "pkill -STOP -x kube-apiserver";
+const RESUME: &str = "pkill -CONT -x kube-apiserver; mv ../kube-apiserver.yaml . || true";
+/// The kubelet replaces a static pod whose manifest has changed.
+const UPDATE: &str = r#"sed -i "/^    updated:/d; s/^  annotations:/&\n    updated: at-$(date +%s)/" kube-apiserver.yaml"#;
+
+/// Returns when the change was done.
+fn api_server(node: usize, change: &str) -> Instant {
+    in_manifests(node, change);
+    Instant::now()
+}
+
+/// A static pod, in whose network namespace the tests run a client.
+fn add_client_pod(node: usize) {
+    let pod = "{apiVersion: v1, kind: Pod, metadata: {name: client}, spec: {containers: [{name: client, image: 'k8s.gcr.io/pause:3.2', command: [/pause, CLIENT]}]}}";
+    let pod = pod.replace("CLIENT", &format!("client-{node}"));
+    in_manifests(node, &format!("printf '%s\\n' --- \"{pod}\" >client.yaml"));
 }
 
 fn wait_for<T>(what: &str, condition: impl FnMut() -> Option<T>) -> T {
     lab::wait_or_show(what, LATER, condition, || {
-        let logs = lab::run_dir().join("n*/varlog/pods/*vip*/*/*.log");
+        let logs = lab::run_dir().join("n*/log/pods/*vip*/*/*.log");
         let command = format!("tail -n 20 {}", logs.display());
         lab::try_run("sh", &["-c", &command]).unwrap_or_else(|error| error)
     })
 }
 
-/// The process of the pod that `prepare` adds to a node.
+/// The process ID of the pod that [`add_client_pod`] adds.
 fn pod(node: usize) -> Option<String> {
-    let socket = lab::run_dir().join(format!("n{node}/run/containerd.sock"));
-    let ctr = |args: &[&str]| {
-        let common = ["-a", socket.to_str().unwrap(), "-n", "k8s.io"];
-        lab::try_run("ctr", &[&common[..], args].concat()).ok()
-    };
-    let name = r#"labels."io.kubernetes.container.name"==client"#;
-    let containers = ctr(&["containers", "ls", "-q", name])?;
-    let tasks = ctr(&["tasks", "ls"])?;
-    tasks.lines().find_map(|task| {
-        let mut task = task.split_whitespace();
-        let is_client = containers.contains(task.next()?);
-        let pid = task.next()?;
-        (is_client && task.next() == Some("RUNNING")).then(|| pid.to_owned())
-    })
+    let command = format!("/pause client-{node}");
+    let found = lab::try_run("pgrep", &["--exact", "--full", &command]).ok()?;
+    Some(found.trim().to_owned())
 }
 
 /// Waits until all nodes work, and one of them has the address. Returns it.
@@ -101,21 +96,21 @@ fn settle() -> usize {
 /// Three nodes that work. Returns the one that has the address.
 fn fresh() -> usize {
     for node in nodes() {
-        prepare(node);
         // A failed test may have left it broken.
         if !writes_and_reads(address(node)) {
-            ip(&format!("link set lan-n{node} master lan0 up"));
-            run("control", "start", node);
-            run("node", "kill", node);
+            run("node", "off", node);
             run("node", "start", node);
+            run("node", "wait", node);
+            api_server(node, RESUME);
         }
+        add_client_pod(node);
         let _ = open_gossip_port(node);
     }
     settle()
 }
 
 fn owner() -> Option<usize> {
-    super::owner_among(nodes(), &ADDRESS.to_string())
+    super::owner(&ADDRESS.to_string())
 }
 
 /// The client, and the processes and pods on these nodes.
@@ -269,8 +264,7 @@ fn address_works_a_second_after_its_node_fails() {
     observe(fault, &without(owner), SECOND, || {
         run("node", "disconnect", owner)
     });
-    run("node", "kill", owner);
-    run("node", "connect", owner);
+    run("node", "off", owner);
     observe("it starts again", &without(owner), SECOND, || {
         run("node", "start", owner)
     });
@@ -322,16 +316,14 @@ fn smaller_side_of_a_cut_network_loses_the_address() {
 fn address_moves_away_from_an_api_server_that_fails() {
     let owner = fresh();
     let fault = "the API server of the owner stops";
-    observe(fault, &nodes(), SECOND, || run("control", "kill", owner));
-    run("control", "start", owner);
+    observe(fault, &nodes(), SECOND, || api_server(owner, STOP));
+    api_server(owner, RESUME);
 
     let owner = settle();
     let fault = "the API server of the owner hangs";
-    observe(fault, &nodes(), 3 * SECOND, || {
-        run("control", "pause", owner)
-    });
+    observe(fault, &nodes(), 3 * SECOND, || api_server(owner, PAUSE));
     let fault = "it continues";
-    observe(fault, &nodes(), SECOND, || run("control", "start", owner));
+    observe(fault, &nodes(), SECOND, || api_server(owner, RESUME));
 }
 
 #[test]
@@ -341,7 +333,7 @@ fn address_works_while_all_api_servers_are_updated() {
     for node in nodes() {
         let fault = format!("the API server of node {node} is updated");
         observe(&fault, &nodes(), SECOND, || {
-            run("control", "update", node);
+            api_server(node, UPDATE);
             wait_for("it stops", || {
                 Connection::open(address(node)).is_err().then(Instant::now)
             })
@@ -359,15 +351,19 @@ fn node_with_another_address_replaces_the_owner() {
     let next = (1..=4).find(|node| !nodes().contains(node)).unwrap();
     let fault = "the owner dies, and is removed from the cluster";
     observe(fault, &without(owner), SECOND, || {
-        let dead_at = run("node", "kill", owner);
-        run("control", "leave", owner);
+        let dead_at = run("node", "off", owner);
+        run("kubeadm", "remove", owner);
         dead_at
     });
     let others = nodes();
-    prepare(next);
+    run("node", "start", next);
+    run("node", "wait", next);
     observe("another node joins", &others, SECOND, || {
-        run("control", "join", next)
+        let started = Instant::now();
+        lab_command("kubeadm", &["join", &next.to_string(), "control-plane"]);
+        started
     });
+    add_client_pod(next);
     settle();
 }
 
@@ -376,10 +372,8 @@ fn node_with_another_address_replaces_the_owner() {
 fn address_works_a_second_after_the_first_api_server_starts() {
     fresh();
     let nodes = nodes();
-    for verb in ["disconnect", "kill", "connect"] {
-        for node in &nodes {
-            run("node", verb, *node);
-        }
+    for node in &nodes {
+        run("node", "off", *node);
     }
     let first = |works: &(dyn Fn() -> bool + Sync)| {
         while !works() {

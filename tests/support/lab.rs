@@ -86,7 +86,7 @@ fn try_get(args: &[&str]) -> Result<Value, String> {
     let out = match url(args) {
         Some(url) => {
             let token = "Authorization: Bearer admintoken";
-            try_run("curl", &["-sSkg", "--fail-with-body", "-H", token, &url])?
+            try_run("curl", &["-sSkgm20", "--fail-with-body", "-H", token, &url])?
         }
         None => try_run("kubectl", &[&["get", "-o", "json"], args].concat())?,
     };
@@ -117,8 +117,11 @@ fn url(args: &[&str]) -> Option<String> {
     let name = names
         .get(1)
         .map_or(String::new(), |name| format!("/{name}"));
-    let server = "https://127.0.0.1:6443/api/v1";
-    Some(format!("{server}{namespace}/{kind}s{name}?{query}"))
+    let config = std::fs::read_to_string(kubeconfig()).ok()?;
+    let server = config
+        .split('"')
+        .find(|word| word.starts_with("https://"))?;
+    Some(format!("{server}/api/v1{namespace}/{kind}s{name}?{query}"))
 }
 
 /// Runs `lab/COMMAND`.

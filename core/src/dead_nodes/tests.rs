@@ -27,6 +27,25 @@ struct Cluster {
     not_ready_nodes: BTreeSet<Arc<str>>,
 }
 
+/// A Service that selects the two pods of each node.
+fn one_service(nodes: usize) -> Services {
+    let endpoints = (0..nodes)
+        .flat_map(|node| {
+            (0..2).map(move |number| Endpoint {
+                pod: format!("web-{node}-{number}").into(),
+                node: name(node),
+                is_ready: true,
+            })
+        })
+        .collect();
+    let service = ObjectKey::new("shop", "web");
+    let slice = Slice {
+        service: service.clone(),
+        endpoints,
+    };
+    Services::Known([(service, slice)].into())
+}
+
 impl Cluster {
     fn new(nodes: usize) -> Self {
         let state = || {
@@ -54,7 +73,7 @@ impl Cluster {
                 ..Leader::default()
             },
             pauses: Pauses::new(),
-            services: Services::Unreadable,
+            services: one_service(nodes),
             pods: (0..nodes).map(pods).collect(),
             version: 1,
             not_ready_nodes: BTreeSet::new(),
@@ -192,7 +211,7 @@ fn marks_pods_that_it_missed() {
     cluster.report(1..3, &[0]);
     let node = cluster.current().unwrap();
     let pods = cluster.pods[&node].clone();
-    let services = Services::Unreadable;
+    let services = one_service(3);
     let mut check = |pods| cluster.state.check(cluster.now, true, pods, &services);
     assert_eq!(check(&pods), pods);
     // The API server has accepted only the first, and the list is older than that.
@@ -292,7 +311,7 @@ fn pods_stay_while_their_services_are_unknown_or_a_label_says_so() {
     cluster.services = Services::Unknown;
     cluster.report(1..3, &[0]);
     assert!(cluster.run().is_empty());
-    cluster.services = Services::Unreadable;
+    cluster.services = one_service(3);
     cluster.pods.get_mut(&name(0)).unwrap()[0].is_excluded = true;
     assert_eq!(cluster.run(), ["0-1"]);
 }

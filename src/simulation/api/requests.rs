@@ -429,7 +429,7 @@ impl State {
         {
             let line = format!("{}: {ip:?} -> {:?}", key.2, address(after));
             self.note(|| line.clone());
-            self.moved.push(line);
+            self.moves.entry(key.2.clone()).or_default().push(line);
         }
         let mut slices = Vec::new();
         if key.0 == "pods"

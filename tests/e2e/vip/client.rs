@@ -19,7 +19,7 @@ static TIMEOUT: LazyLock<Duration> =
     LazyLock::new(|| Duration::from_secs(if measured().is_some() { 1 } else { 5 }));
 
 static TLS: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
-    let certificate = lab::run_dir().join("certs/apiserver.crt");
+    let certificate = lab::run_dir().join("ca.crt");
     let mut roots = RootCertStore::empty();
     roots
         .add(CertificateDer::from_pem_file(certificate).unwrap())

@@ -1,0 +1,320 @@
+//! The acceptance tests: what every user expects, on each stack that `lab/up` can start.
+//!
+//! `tests/run stacks` runs them. A test panics if it cannot set up its case. Its verdict goes through [`judge`], because a stack may
+//! have a known failure.
+
+#[path = "acceptance/connections.rs"]
+mod connections;
+#[path = "acceptance/known_failures.rs"]
+mod known_failures;
+#[path = "acceptance/node_failure.rs"]
+mod node_failure;
+#[path = "acceptance/restarts.rs"]
+mod restarts;
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ring::digest::{SHA256, digest};
+use serde_json::Value;
+
+use super::failover::spread_pods;
+use super::{
+    ADDRESS, LATER, LAYER2_CONFIG, apply, apply_file, curl, delete_services, get, kubectl, lab,
+    owner, problems, repair_nodes, service, stack, wait_for, wait_for_rollout,
+};
+use known_failures::judge;
+
+/// Runs a command on a node, and returns its output.
+fn on_node(node: usize, command: &[&str]) -> Result<String, String> {
+    let script = lab::root().join("lab/node");
+    let node = node.to_string();
+    lab::try_run(
+        script.to_str().unwrap(),
+        &[&["run", &node], command].concat(),
+    )
+}
+
+/// A node that the cluster can do without: never the only control plane node.
+fn worker() -> usize {
+    *stack::nodes().end()
+}
+
+/// The IP of the Service `web-N`, which that node announces.
+fn ip_announced_by(node: usize) -> String {
+    // As in MetalLB, the node with the lowest hash of its name and the IP wins the election.
+    let hash = |node: usize, ip: &str| {
+        let hash = digest(&SHA256, format!("node-{node}#{ip}").as_bytes());
+        hash.as_ref().to_vec()
+    };
+    (140..192)
+        .map(|host| format!("172.30.0.{host}"))
+        .find(|ip| stack::nodes().min_by_key(|node| hash(*node, ip)) == Some(node))
+        .unwrap()
+}
+
+/// Installs what a new user of this version of Kubernetes would install.
+fn install() {
+    let manifests: &[&str] = match stack::minor_version() {
+        ..25 => &["namespace.yaml", "metallb.yaml"],
+        25..30 => &["metallb-native.yaml"],
+        30.. => &["metallb-native.yaml", "dead-nodes.yaml"],
+    };
+    let generation = || {
+        let speakers = ["get", "daemonset/speaker", "-n", "metallb-system"];
+        let field = ["-o", "jsonpath={.metadata.generation}"];
+        lab::try_run("kubectl", &[&speakers[..], &field].concat())
+    };
+    let before = generation();
+    for manifest in manifests {
+        apply_file(&format!("manifests/{manifest}"));
+    }
+    if before.is_ok() && before != generation() {
+        // All at once is faster than a rolling update, and the new controllers find their new RBAC.
+        kubectl(&["delete", "pods", "--all", "-n", "metallb-system"]);
+    }
+}
+
+/// Brings the cluster into the state in which each test starts, and returns the IP that [`worker`] announces.
+///
+/// There is an nginx pod on each node, behind the tutorial's Service and two more. This function changes nothing that is already right,
+/// because a pod or a sync of kube-proxy takes a guest many seconds.
+fn prepare() -> String {
+    repair_nodes();
+    install();
+    let mut config = std::fs::read_to_string(lab::root().join(LAYER2_CONFIG)).unwrap();
+    if !stack::guests().is_empty() {
+        // An emulated speaker would spend a third of its CPU on heartbeats, and still be late with some.
+        config += "  ferrolb: |\n    gossip: {fast-detection: false}\n";
+    }
+    apply(&config);
+    apply_file("manifests/tutorial-2.yaml");
+    spread_pods();
+    let announcers = [1, worker()];
+    for node in announcers {
+        let request = format!("spec: {{loadBalancerIP: {}, ", ip_announced_by(node));
+        apply(&service(&format!("web-{node}")).replace("spec: {", &request));
+    }
+    wait_for_rollout();
+    for node in announcers {
+        let ip = ip_announced_by(node);
+        wait_for("the elected node replies to ARP", LATER, || {
+            owner(&ip).filter(|owner| *owner == node)
+        });
+        wait_until_served(&ip);
+    }
+    ip_announced_by(worker())
+}
+
+fn ferrolb(args: &[&str]) {
+    lab::run(env!("CARGO_BIN_EXE_ferrolb"), args);
+}
+
+/// Waits until so many requests in a row succeed that every endpoint has most likely had one.
+fn wait_until_served(ip: &str) {
+    wait_for("the client is served by all pods", LATER, || {
+        (0..20).all(|_| curl(ip).is_some()).then_some(())
+    });
+}
+
+/// The name makes this test the first one, so that it usually meets an empty cluster.
+#[test]
+#[ignore = "needs the lab: tests/run stacks"]
+fn a_metallb_tutorial_serves_its_page() {
+    delete_services();
+    kubectl(&["delete", "--ignore-not-found", "namespace/metallb-system"]);
+
+    apply_file("manifests/namespace.yaml");
+    let manifest = std::fs::read_to_string(lab::root().join("manifests/metallb.yaml")).unwrap();
+    if let Err(output) = lab::try_apply(&manifest) {
+        // Kubernetes 1.25 removed this kind. kubectl applies all other objects.
+        let has_other_error = output.lines().any(|line| {
+            let is_about_psp =
+                line.contains("PodSecurityPolicy") || line.starts_with("ensure CRDs");
+            !is_about_psp && line.to_lowercase().contains("error")
+        });
+        assert!(stack::minor_version() >= 25 && !has_other_error, "{output}");
+    }
+    apply_file(LAYER2_CONFIG);
+    apply_file("manifests/tutorial-2.yaml");
+
+    let page = wait_for("the client gets the page", 2 * LATER, || curl(ADDRESS));
+    assert!(page.starts_with("nginx-"), "{page}");
+    assert_eq!(lab::ingress("default", "nginx"), [ADDRESS]);
+    wait_for_rollout();
+    if let Some(guest) = stack::guests().last() {
+        assert_served_through_ipvs(guest);
+    }
+}
+
+/// Lets a node announce the tutorial's IP, and looks for the client's connection in its IPVS table.
+fn assert_served_through_ipvs(node: usize) {
+    let others = stack::nodes().filter(|other| *other != node);
+    let others: Vec<String> = others.map(|other| format!("node-{other}")).collect();
+    for other in &others {
+        kubectl(&["annotate", "node", other, "ferrolb.io/drain=true"]);
+    }
+    wait_for("IPVS has the client's connection", LATER, || {
+        curl(ADDRESS).filter(|page| page.starts_with("nginx-"))?;
+        let connections = on_node(node, &["ipvsadm", "--list", "-nc"]).ok()?;
+        let is_ours = |line: &str| line.contains("172.30.0.200:") && line.contains(ADDRESS);
+        connections.lines().any(is_ours).then_some(())
+    });
+    for other in &others {
+        ferrolb(&["drain", "--undo", other]);
+    }
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run stacks"]
+fn both_traffic_policies_serve_clients_nodes_and_pods() {
+    prepare();
+    // The only endpoint is on one node, so that some callers are on a node without an endpoint.
+    let (with_endpoint, without_endpoint) = (worker(), worker() - 1);
+    apply(&format!(
+        "apiVersion: v1
+kind: Pod
+metadata: {{name: nginx-single, labels: {{app: single}}}}
+spec: {{nodeName: node-{with_endpoint}, terminationGracePeriodSeconds: 0, containers: [{{name: nginx, image: 'nginx:1'}}]}}
+"
+    ));
+    let policies = [("Cluster", "172.30.0.130"), ("Local", "172.30.0.131")];
+    for (policy, ip) in policies {
+        let name = policy.to_lowercase();
+        apply(&format!(
+            "apiVersion: v1
+kind: Service
+metadata: {{name: single-{name}, labels: {{app: single}}}}
+spec: {{type: LoadBalancer, loadBalancerIP: {ip}, externalTrafficPolicy: {policy}, selector: {{app: single}}, ports: [{{port: 80}}]}}
+"
+        ));
+    }
+
+    for (policy, ip) in policies {
+        wait_for("the right node replies to ARP", LATER, || {
+            owner(ip).filter(|node| policy == "Cluster" || *node == with_endpoint)
+        });
+        wait_until_served(ip);
+        let url = format!("http://{ip}/");
+        let busybox = "/bin/busybox";
+        let request = [busybox, "timeout", "10", busybox, "wget", "-qO-", &url];
+        for (node, place) in [(with_endpoint, "with"), (without_endpoint, "without")] {
+            let pod = nginx_pod(node)["metadata"]["name"].take();
+            let exec = [&["exec", pod.as_str().unwrap(), "--"], &request[..]].concat();
+            let case =
+                |caller| format!("policy {policy}, from a {caller} {place} a local endpoint");
+            judge(&case("node"), eventually_serves(|| on_node(node, &request)));
+            let from_pod = || lab::try_run("kubectl", &exec);
+            judge(&case("pod"), eventually_serves(from_pod));
+        }
+    }
+    kubectl(&["delete", "pods,services", "-l", "app=single"]);
+}
+
+/// The tutorial's pod on a node.
+fn nginx_pod(node: usize) -> Value {
+    let on_node = format!("--field-selector=spec.nodeName=node-{node}");
+    get(&["pods", "-l", "app=nginx", &on_node])["items"][0].take()
+}
+
+fn eventually_serves(request: impl Fn() -> Result<String, String>) -> Result<(), String> {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    loop {
+        match request() {
+            Ok(page) if page.starts_with("nginx-") => return Ok(()),
+            Ok(output) | Err(output) if Instant::now() > deadline => return Err(output),
+            _ => thread::sleep(Duration::from_secs(1)),
+        }
+    }
+}
+
+/// The Warning Events of controller and speakers.
+fn warning_events() -> Vec<String> {
+    let events = get(&["events", "-A", "--field-selector=type=Warning"]);
+    let is_ours = |event: &&Value| {
+        let component = event["source"]["component"].as_str();
+        component.is_some_and(|name| name.starts_with("metallb-"))
+    };
+    let events = events["items"].as_array().unwrap().iter();
+    events
+        .filter(is_ours)
+        .map(|event| format!("{}: {}", event["reason"], event["message"]))
+        .collect()
+}
+
+/// The errors and warnings that `ferrolb status` prints.
+fn status_problems() -> Vec<String> {
+    let status = problems::ferrolb(&["status", "-o", "json"]);
+    let problems = status["problems"].as_array().unwrap().iter();
+    problems
+        .map(|problem| format!("{}: {}", problem["code"], problem["message"]))
+        .collect()
+}
+
+fn require_none(findings: Vec<String>) -> Result<(), String> {
+    if findings.is_empty() {
+        Ok(())
+    } else {
+        Err(findings.join("\n"))
+    }
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run stacks"]
+fn healthy_cluster_has_no_warning_for_two_minutes() {
+    // The reachability probes report an IP after about a minute.
+    const DURATION: Duration = Duration::from_secs(120);
+
+    prepare();
+    let local = "spec: {loadBalancerIP: 172.30.0.129, externalTrafficPolicy: Local, ";
+    apply(&service("local").replace("spec: {", local));
+    wait_until_served("172.30.0.129");
+    // Earlier tests have broken things on purpose.
+    kubectl(&["delete", "events", "-A", "--field-selector=type=Warning"]);
+
+    let started = Instant::now();
+    let mut problems = Vec::new();
+    while started.elapsed() < DURATION {
+        thread::sleep(DURATION / 8);
+        problems.extend(status_problems());
+    }
+    problems.sort();
+    problems.dedup();
+    let events = warning_events();
+    kubectl(&["delete", "service", "local"]);
+    judge("no warning in status", require_none(problems));
+    judge("no Warning Event", require_none(events));
+}
+
+/// Restarts kube-proxy on the nodes with IPVS, with `strictARP` on or off.
+fn set_strict_arp(is_on: bool) {
+    // kube-proxy sets these when it starts with strict ARP, and never resets them.
+    let reset = "sysctl -qw net.ipv4.conf.all.arp_ignore=0 net.ipv4.conf.all.arp_announce=0";
+    let script =
+        format!("{reset} && echo {is_on} >/etc/strict-arp && systemctl restart kube-proxy");
+    for node in stack::guests() {
+        on_node(node, &["sh", "-c", &script]).unwrap();
+    }
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run stacks ipvs"]
+fn without_strict_arp_ipvs_serves_and_status_names_the_cause() {
+    let own_ip = prepare();
+    let other_ip = ip_announced_by(1);
+    set_strict_arp(false);
+    wait_for("IPVS replies for another node's IP, too", LATER, || {
+        (super::arp(&other_ip).len() > 1).then_some(())
+    });
+    wait_until_served(&own_ip);
+    wait_until_served(&other_ip);
+    let mut problems = wait_for("status names strict ARP", LATER, || {
+        let problems = status_problems();
+        let is_named = problems.iter().any(|text| text.contains("strict-arp-off"));
+        is_named.then_some(problems)
+    });
+    set_strict_arp(true);
+    wait_for("one node replies to ARP", LATER, || owner(&other_ip));
+    problems.retain(|text| !text.contains("strict-arp-off"));
+    judge("strict ARP is the only finding", require_none(problems));
+}

@@ -1,0 +1,77 @@
+//! The cases that fail on a stack because of a known fault. The change that fixes a fault removes its entry.
+
+#![expect(clippy::print_stdout, reason = "`tests/run` lists these lines")]
+
+use crate::stack;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Fails {
+    /// A run in which the case passes fails, so that the entry does not outlive the fault.
+    Always,
+    /// The fault depends on a race.
+    Sometimes,
+}
+
+struct KnownFailure {
+    case: &'static str,
+    stacks: &'static [&'static str],
+    fails: Fails,
+    fault: &'static str,
+}
+
+const KNOWN_FAILURES: &[KnownFailure] = &[
+    KnownFailure {
+        case: "pods of a dead node are marked NotReady",
+        stacks: &["kubeadm"],
+        fails: Fails::Always,
+        fault: "both controllers run on the only worker, because they do not tolerate the control plane's taint",
+    },
+    KnownFailure {
+        case: "no connection fails when a rebooted node returns",
+        stacks: &[
+            "basic",
+            "kubeadm",
+            "ipvs",
+            "flannel",
+            "calico",
+            "calico-bgp",
+            "cilium",
+        ],
+        fails: Fails::Sometimes,
+        fault: "a speaker takes its IPs back before kube-proxy and the pod network of its node work",
+    },
+    KnownFailure {
+        case: "restart of the CNI agent",
+        stacks: &["calico", "calico-bgp"],
+        fails: Fails::Always,
+        fault: "calico-node sets NetworkUnavailable while it restarts, and FerroLB moves the node's IPs at once",
+    },
+    KnownFailure {
+        case: "strict ARP is the only finding",
+        stacks: &["ipvs"],
+        fails: Fails::Sometimes,
+        fault: "the ARP replies of a node without strict ARP are also reported as an IP conflict",
+    },
+];
+
+/// Panics if a case has failed without a known reason, or has passed although it is listed as failing always.
+#[track_caller]
+pub(super) fn judge(case: &str, verdict: Result<(), String>) {
+    let stack = stack::setting("STACK");
+    let known = KNOWN_FAILURES
+        .iter()
+        .find(|known| known.case == case && known.stacks.contains(&stack.as_str()));
+    match (verdict, known) {
+        (Err(error), None) => panic!("{stack}: {case}: {error}"),
+        (Err(error), Some(known)) => {
+            println!(
+                "{error}\nexpected failure: {stack}: {case}: {}",
+                known.fault
+            );
+        }
+        (Ok(()), Some(known)) if known.fails == Fails::Always => {
+            panic!("{stack}: {case}: passes now, so remove it from KNOWN_FAILURES");
+        }
+        (Ok(()), _) => println!("passed: {stack}: {case}"),
+    }
+}

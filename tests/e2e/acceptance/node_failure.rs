@@ -1,0 +1,78 @@
+//! A node is drained, fails, and returns.
+
+use std::thread;
+use std::time::Duration;
+
+use super::connections::new_connections_work;
+use super::{ferrolb, judge, nginx_pod, prepare, wait_until_served, worker};
+use crate::failover::wait_until_repaired;
+use crate::{LATER, curl, lab_command, owner, stack, wait_for};
+
+#[test]
+#[ignore = "needs the lab: tests/run stacks"]
+fn drain_moves_the_ip_while_clients_connect() {
+    let node = worker();
+    let ip = prepare();
+    let name = format!("node-{node}");
+
+    // The IP moves twice. Each move can reset the connection that is being opened, because the other node's conntrack does not know it.
+    let verdict = new_connections_work(&ip, 2, || {
+        ferrolb(&["drain", &name]);
+        wait_for("another node has the IP", LATER, || {
+            owner(&ip).filter(|owner| *owner != node)
+        });
+        ferrolb(&["drain", "--undo", &name]);
+        wait_for("the node has the IP again", LATER, || {
+            owner(&ip).filter(|owner| *owner == node)
+        });
+    });
+    judge("drain", verdict);
+}
+
+/// Waits until the node's nginx pod is NotReady. It is an error if Kubernetes noticed the failure before FerroLB did.
+fn pod_is_marked_by_ferrolb(node: usize) -> Result<(), String> {
+    let reason = wait_for("the pod of the dead node is NotReady", LATER, || {
+        let pod = nginx_pod(node);
+        let conditions = pod["status"]["conditions"].as_array()?;
+        let ready = conditions
+            .iter()
+            .find(|condition| condition["type"] == "Ready")?;
+        (ready["status"] == "False").then(|| ready["reason"].clone())
+    });
+    if reason == "NodeDead" {
+        Ok(())
+    } else {
+        Err("the pod stayed Ready until Kubernetes noticed the failure".to_owned())
+    }
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run stacks"]
+fn ip_fails_over_and_returns_after_a_reboot() {
+    let can_mark_pods = stack::minor_version() >= 30;
+    let node = worker();
+    let ip = prepare();
+
+    lab_command("node", &["off", &node.to_string()]);
+    wait_for("another node has the IP", LATER, || {
+        owner(&ip).filter(|owner| *owner != node)
+    });
+    wait_for("the client is served", LATER, || curl(&ip));
+    let marked = can_mark_pods.then(|| pod_is_marked_by_ferrolb(node));
+    wait_until_served(&ip);
+
+    // The move itself can reset one connection.
+    let returned = new_connections_work(&ip, 1, || {
+        lab_command("node", &["start", &node.to_string()]);
+        wait_for("the node has the IP again", 3 * LATER, || {
+            owner(&ip).filter(|owner| *owner == node)
+        });
+        wait_until_repaired();
+        wait_until_served(&ip);
+        thread::sleep(Duration::from_secs(2));
+    });
+    if let Some(verdict) = marked {
+        judge("pods of a dead node are marked NotReady", verdict);
+    }
+    judge("no connection fails when a rebooted node returns", returned);
+}

@@ -1,0 +1,30 @@
+# Sourced by `run`: the tests on the stacks that people run, and on their kernel. lab/README.md describes the stacks.
+# shellcheck shell=bash disable=SC2154 # `run` sets chosen_stacks
+
+stacks() {
+  if ! can_use_namespaces || ! install arping; then
+    skip "stacks" "need root, network namespaces and arping"
+    return
+  fi
+  prepare_lab || return
+  ((${#chosen_stacks[@]})) || chosen_stacks=(kubeadm ipvs)
+  # The tests wait most of the time.
+  together "${chosen_stacks[@]/#/on_stack }"
+}
+
+on_stack() { STACK=$1 in_lab "" acceptance; } # STACK
+
+acceptance() {
+  local without=()
+  [[ $STACK == ipvs ]] || without+=(--skip without_strict_arp)
+  test_with_root "$STACK: acceptance tests" e2e --test-threads=1 --nocapture acceptance:: "${without[@]}"
+}
+
+guest() {
+  if [[ $(id -u) != 0 ]] || ! install arping ndisc6 ethtool iproute2 iputils-ping nftables || ! lab/guest build; then
+    skip "guest" "needs root, QEMU and Debian's kernel"
+    return
+  fi
+  RUNNER="lab/guest run $IMAGES.guest" test_with_root "VLANs and VRFs on Debian's kernel" netns --test-threads=1 needs_vlan needs_vrf
+  rm -rf "$IMAGES.guest"
+}
