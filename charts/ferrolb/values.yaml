@@ -105,6 +105,8 @@ controller:
     fsGroup: 65534
   resources: {}
   nodeSelector: {}
+  # Lets a replica run on a control plane node if there are not enough workers to keep the replicas apart.
+  tolerateMaster: true
   tolerations: []
   priorityClassName: ""
   affinity: {}

@@ -26,7 +26,17 @@ spec:
     spec:
       {{- include "ferrolb.podSpec" (list . "controller") | nindent 6 }}
       {{- if not .Values.controller.affinity }}
+      # The two replicas run on different nodes, and on control plane nodes only if there are not enough workers.
       affinity:
+        nodeAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - preference:
+              matchExpressions:
+              - key: node-role.kubernetes.io/master
+                operator: DoesNotExist
+              - key: node-role.kubernetes.io/control-plane
+                operator: DoesNotExist
+            weight: 100
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
           - weight: 100
@@ -36,15 +46,34 @@ spec:
                 matchLabels:
                   {{- include "ferrolb.selectorLabels" . | nindent 18 }}
                   app.kubernetes.io/component: controller
+      # The scheduler gives both affinities the same weight. This constraint decides in favour of different nodes.
+      topologySpreadConstraints:
+      - maxSkew: 1
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: ScheduleAnyway
+        labelSelector:
+          matchLabels:
+            {{- include "ferrolb.selectorLabels" . | nindent 12 }}
+            app.kubernetes.io/component: controller
       {{- end }}
       terminationGracePeriodSeconds: 0
       {{- with .Values.controller.securityContext }}
       securityContext:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.controller.tolerations }}
+      {{- if or .Values.controller.tolerateMaster .Values.controller.tolerations }}
       tolerations:
+      {{- with .Values.controller.tolerations }}
         {{- toYaml . | nindent 6 }}
+      {{- end }}
+      {{- if .Values.controller.tolerateMaster }}
+      - key: node-role.kubernetes.io/master
+        effect: NoSchedule
+        operator: Exists
+      - key: node-role.kubernetes.io/control-plane
+        effect: NoSchedule
+        operator: Exists
+      {{- end }}
       {{- end }}
       containers:
       - name: controller

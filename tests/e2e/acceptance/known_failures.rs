@@ -21,12 +21,6 @@ struct KnownFailure {
 
 const KNOWN_FAILURES: &[KnownFailure] = &[
     KnownFailure {
-        case: "pods of a dead node are marked NotReady",
-        stacks: &["kubeadm"],
-        fails: Fails::Always,
-        fault: "both controllers run on the only worker, because they do not tolerate the control plane's taint",
-    },
-    KnownFailure {
         case: "no connection fails when a rebooted node returns",
         stacks: &[
             "basic",
