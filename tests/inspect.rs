@@ -354,6 +354,7 @@ fn preflight_only_warns_of_slow_failover() {
     for (resource, code, problem) in [
         ("services/status", 1, "error[no-permission]"),
         ("pods/status", 0, "warning[slow-failover]"),
+        ("endpointslices/", 0, "cannot watch endpointslices"),
     ] {
         cluster.not_permitted = resource;
         let output = cluster.run(&["preflight"]);

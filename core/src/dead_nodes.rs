@@ -34,6 +34,9 @@ pub const REPORT_VALIDITY: Duration = Duration::from_secs(30);
 /// The first and the longest pause for a node after a false alarm, in seconds.
 const PAUSES: (u64, u64) = (300, 12 * 3600);
 
+/// The hold-down halves with every so many seconds without a false alarm. Otherwise a nightly VM snapshot would raise it to the maximum.
+const HOLD_DOWN_HALF_LIFE: u64 = 3600;
+
 /// By then, the kubelet has corrected the status of its pods, or Kubernetes has found the node dead, too.
 const LONGEST_FAILOVER: Duration = Duration::from_secs(180);
 
@@ -101,6 +104,17 @@ pub struct Pause {
     since: u64,
     seconds: u64,
     are_pods_back: bool,
+}
+
+impl Pause {
+    /// The hold-down after another false alarm at `time`: twice as long as this one, less what has decayed since this one ended.
+    fn next_seconds(&self, time: u64) -> u64 {
+        let quiet = time.saturating_sub(self.since.saturating_add(self.seconds));
+        let half_lives = u32::try_from(quiet / HOLD_DOWN_HALF_LIFE).unwrap_or(u32::MAX);
+        let doubled = self.seconds.saturating_mul(2);
+        let decayed = doubled.checked_shr(half_lives).unwrap_or(0);
+        decayed.clamp(PAUSES.0, PAUSES.1)
+    }
 }
 
 /// By node.
@@ -325,7 +339,7 @@ impl DeadNodes {
         }
         let is_dead = !current.is_false_alarm && self.is_dead(&node);
         let replaceable = if is_dead && self.decides(&node, current.renewed) {
-            services.replaceable(&node, &self.reported(), pods)
+            services.replaceable(&node, &self.reported())
         } else {
             BTreeSet::new()
         };
@@ -357,10 +371,10 @@ impl DeadNodes {
         current.not_ready.insert(pod.uid.clone(), version);
         if current.pause.is_none() {
             let node = current.node.to_string();
-            let last = self.pauses.get(&node).map(|pause| pause.seconds);
+            let last = self.pauses.get(&node);
             let pause = Pause {
                 since: self.time,
-                seconds: last.map_or(PAUSES.0, |last| (2 * last).min(PAUSES.1)),
+                seconds: last.map_or(PAUSES.0, |last| last.next_seconds(self.time)),
                 are_pods_back: false,
             };
             current.pause = Some(pause);

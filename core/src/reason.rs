@@ -286,7 +286,10 @@ pub enum Reason {
         resource: &'static str,
     },
     /// The controller may not mark the pods of a dead node as not ready.
-    SlowFailover,
+    SlowFailover {
+        verb: &'static str,
+        resource: &'static str,
+    },
     /// The level of pod security that the namespace enforces.
     PodSecurity(String),
     /// The node announces nothing because of its label.
@@ -493,7 +496,7 @@ impl Reason {
         Self::TwoAnnouncers { .. } => "two-announcers", Error, "AllocationFailed";
         Self::OtherLoadBalancer | Self::KubeVip => "other-load-balancer", Warning, "AllocationFailed";
         Self::NoPermission { .. } => "no-permission", Error, "AllocationFailed";
-        Self::SlowFailover => "slow-failover", Warning, "AllocationFailed";
+        Self::SlowFailover { .. } => "slow-failover", Warning, "AllocationFailed";
         Self::PodSecurity(_) => "pod-security", Error, "AllocationFailed";
         Self::ExcludedNode => "excluded-node", Warning, "AllocationFailed";
         Self::OtherWayBack { is_dropped: false, .. } => "other-way-back", Warning, "AllocationFailed";

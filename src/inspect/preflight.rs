@@ -12,6 +12,12 @@ use crate::kubernetes::Observer;
 /// The beginnings of the names of DaemonSets of other load balancers.
 const OTHERS: [&str; 3] = ["svclb-", "kube-vip", "openelb"];
 
+/// The permissions that the controller needs to mark the pods of a dead node NotReady.
+const TO_MARK_PODS: [(&str, &str); 2] = [
+    ("patch", "pods/status"),
+    ("watch", "endpointslices.discovery.k8s.io"),
+];
+
 /// A cluster with what is only read before an installation.
 pub struct Preflight {
     cluster: Cluster,
@@ -37,10 +43,13 @@ impl Preflight {
         if config.is_none_or(|config| config.settings.dead_nodes)
             && let Some((pod, _)) = cluster.controllers().next()
         {
-            let answer = observer.is_permitted(&pod.account, "patch", "pods/status", None);
-            if !answer.await? {
-                let about = object("ServiceAccount", namespace, &pod.account);
-                add(about, Reason::SlowFailover);
+            for (verb, resource) in TO_MARK_PODS {
+                let answer = observer.is_permitted(&pod.account, verb, resource, None);
+                if !answer.await? {
+                    let about = object("ServiceAccount", namespace, &pod.account);
+                    add(about, Reason::SlowFailover { verb, resource });
+                    break;
+                }
             }
         }
         problems.extend(cluster.pod_security(observer).await?);

@@ -55,6 +55,9 @@ const PERMISSION_PAUSES: (Duration, Duration) = (Duration::from_secs(10), Durati
 /// Pods that are marked at the same time.
 const WRITES: usize = 32;
 
+/// Kubernetes limits the name of a pod, but not that in an endpoint's `targetRef`. A longer one names no pod, and is not kept in memory.
+const MAX_POD_NAME: usize = 253;
+
 /// The reason of a pod's condition `Ready`.
 const MARK: &str = "NodeDead";
 
@@ -140,12 +143,14 @@ impl Kubernetes {
         let _ = is_on.wait_for(|is_on| *is_on).await;
         let permission =
             json!({"verb": "watch", "group": "discovery.k8s.io", "resource": "endpointslices"});
+        let mut denials = 0;
         let forbidden = || {
-            let before = services.send_replace(Services::Unreadable);
-            if !matches!(before, Services::Unreadable) {
-                tracing::info!(
+            denials += 1;
+            // An API server that has just started denies everything once.
+            if denials == 2 {
+                tracing::warn!(
                     event = "endpointSlicesIgnored",
-                    "no permission to watch endpointslices, all pods of a dead node leave their services"
+                    "no permission to watch endpointslices, not marking the pods of dead nodes: apply dead-nodes.yaml of this release"
                 );
             }
         };
@@ -160,7 +165,7 @@ impl Kubernetes {
                 Ok(event) => handle_slices(event, &mut listed, services),
                 // The permission was withdrawn, or Kubernetes has only older versions of them.
                 Err(_) => {
-                    services.send_replace(Services::Unreadable);
+                    services.send_replace(Services::Unknown);
                     watch.list_again();
                 }
             }
@@ -394,7 +399,7 @@ fn read_slice(slice: &EndpointSlice) -> Option<Slice> {
         let name = target
             .name
             .as_deref()
-            .filter(|_| target.kind.as_deref() == Some("Pod"))?;
+            .filter(|name| target.kind.as_deref() == Some("Pod") && name.len() <= MAX_POD_NAME)?;
         let conditions = endpoint.conditions.clone().unwrap_or_default();
         Some(Endpoint {
             pod: name.into(),

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Pod;
 use crate::view::ObjectKey;
 
 /// A pod in an EndpointSlice.
@@ -25,11 +24,10 @@ pub struct Slice {
 /// What is known of the Services of all pods.
 #[derive(Debug, Default)]
 pub enum Services {
-    /// The EndpointSlices are being read.
+    /// The controller has not listed the EndpointSlices yet, or its RBAC does not permit that. No pod is marked, because any pod could be
+    /// the only one of its Service.
     #[default]
     Unknown,
-    /// This controller may not read them, as with the roles of earlier releases. All pods of a dead node leave.
-    Unreadable,
     /// By the name of the EndpointSlice.
     Known(BTreeMap<ObjectKey, Slice>),
 }
@@ -51,11 +49,9 @@ impl Services {
         &self,
         node: &str,
         reported: &BTreeSet<Arc<str>>,
-        pods: &[Pod],
     ) -> BTreeSet<ObjectKey> {
         let slices = match self {
             Self::Unknown => return BTreeSet::new(),
-            Self::Unreadable => return pods.iter().map(|pod| pod.key.clone()).collect(),
             Self::Known(slices) => slices.values(),
         };
         let is_other =

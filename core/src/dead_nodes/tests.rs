@@ -406,6 +406,19 @@ fn waits_longer_after_each_false_alarm() {
 }
 
 #[test]
+fn hold_down_does_not_grow_with_one_false_alarm_a_night() {
+    let mut cluster = Cluster::new(3);
+    for night in 0..9 {
+        cluster.report(1..3, &[0]);
+        assert_eq!(cluster.run().len(), 2);
+        cluster.recover(0);
+        assert!(cluster.run().is_empty());
+        assert_eq!(cluster.pauses[&*name(0)].seconds, 300, "night {night}");
+        cluster.now += 24 * 3600 * SECOND;
+    }
+}
+
+#[test]
 fn old_reports_do_not_count() {
     let mut cluster = Cluster::new(3);
     cluster.report([1], &[0]);

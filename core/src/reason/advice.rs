@@ -256,7 +256,7 @@ impl Reason {
             Self::OtherLoadBalancer => "disable it, for k3s: --disable=servicelb",
             Self::KubeVip => "set svc_enable=false in kube-vip, and remove the annotation kube-vip.io/vipHost",
             Self::UnknownNamespace | Self::NoPermission { .. } => "apply the roles of FerroLB's manifest",
-            Self::SlowFailover => "apply manifests/dead-nodes.yaml",
+            Self::SlowFailover { .. } => "apply manifests/dead-nodes.yaml",
             Self::PodSecurity(_) => "label the namespace pod-security.kubernetes.io/enforce=privileged",
             Self::ExcludedNode => {
                 "remove the label node.kubernetes.io/exclude-from-external-load-balancers, or set --ignore-exclude-lb"

@@ -373,8 +373,9 @@ impl Display for Reason {
             Self::OtherLoadBalancer => f.write_str("another load balancer may write the addresses of Services"),
             Self::KubeVip => f.write_str("kube-vip handles this Service, too, and puts its address on a node"),
             Self::NoPermission { verb, resource } => write!(f, "cannot {verb} {resource}"),
-            Self::SlowFailover => f.write_str(
-                "cannot patch pods/status, so connections to the pods of a dead node fail for 40 s or more",
+            Self::SlowFailover { verb, resource } => write!(
+                f,
+                "cannot {verb} {resource}, so connections to the pods of a dead node fail for 40 s or more",
             ),
             Self::PodSecurity(level) => write!(
                 f,

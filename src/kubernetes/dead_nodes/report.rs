@@ -24,6 +24,12 @@ const REPORT_RETRY: Duration = Duration::from_millis(250);
 /// How long after the first report to add the owner. Until then, the API server has more urgent work.
 const OWNER_DELAY: Duration = Duration::from_secs(2);
 
+/// How long the first attempts to write a report may take.
+///
+/// If the dead node was etcd's leader, a write that was sent before the election hangs until etcd's timeout of 7 s, although a new write
+/// succeeds after 1 to 2 s. The attempt after these has no such limit, so that a slow API server still gets the report.
+const ATTEMPT_TIMEOUTS: [Duration; 3] = [Duration::from_secs(1); 3];
+
 /// Writes the reports of the speaker on `node`.
 pub(in crate::kubernetes) async fn report(
     server: Server,
@@ -44,7 +50,8 @@ pub(in crate::kubernetes) async fn report(
         }
         let mut pause = Duration::MAX;
         if !nodes.is_empty() || has_reported {
-            match write(&leases, &node, &nodes, has_reported, owner.as_ref()).await {
+            let attempt = || write(&leases, &node, &nodes, has_reported, owner.as_ref());
+            match repeat_if_stalled(attempt).await {
                 Ok(exists) => {
                     has_reported = exists;
                     if exists {
@@ -73,6 +80,15 @@ pub(in crate::kubernetes) async fn report(
             return;
         }
     }
+}
+
+async fn repeat_if_stalled<F: Future>(attempt: impl Fn() -> F) -> F::Output {
+    for limit in ATTEMPT_TIMEOUTS {
+        if let Ok(result) = timeout(limit, attempt()).await {
+            return result;
+        }
+    }
+    attempt().await
 }
 
 /// The pod of the speaker on `node`: Kubernetes deletes the Lease with it.

@@ -104,6 +104,37 @@ async fn report_without_permission_is_not_repeated() {
     assert_eq!(reports(&requests).len(), 3);
 }
 
+/// The dead node was etcd's leader, and the first write hangs.
+#[tokio::test(start_paused = true)]
+async fn stalled_report_is_repeated_after_a_second() {
+    let (dead, requests) = report(|number, _| match number {
+        1 => Answer::Silence,
+        _ => Answer::Json(200, json!({"metadata": {}})),
+    })
+    .await;
+    dead.send_replace(nodes(&["node-2"]));
+    sleep(Duration::from_millis(1100)).await;
+    assert_eq!(reports(&requests)[1..], ["POST leases node-2"; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_api_server_still_gets_the_report() {
+    let (dead, requests) = report(|number, seen| {
+        let delay = Duration::from_secs(if number == 0 { 0 } else { 3 });
+        let success = Answer::Json(200, json!({"metadata": {}}));
+        match seen.contains("/pods") {
+            true => pods_of_node(seen).unwrap(),
+            false => Answer::Late(delay, Box::new(success)),
+        }
+    })
+    .await;
+    dead.send_replace(nodes(&["node-2"]));
+    sleep(Duration::from_secs(9)).await;
+    // A speaker renews its Lease only after the API server has confirmed the creation.
+    let last = reports(&requests).pop().unwrap();
+    assert_eq!(last, "PATCH ferrolb-speaker-node-1 node-2 new");
+}
+
 /// `dead-nodes.yaml` is applied after the speakers have started.
 #[tokio::test(start_paused = true)]
 async fn first_report_does_not_wait_if_permission_came_later() {
@@ -133,8 +164,9 @@ struct Pods {
     version: u32,
     is_ready: bool,
     reason: Value,
-    /// Whether the controller may read EndpointSlices.
-    has_slices: bool,
+    forbids_slices: bool,
+    /// Whether the Service has no second pod on node-2.
+    is_only_pod: bool,
     /// The Lease of the controllers.
     lease: Option<Value>,
 }
@@ -153,15 +185,15 @@ impl Pods {
         let request = &seen.request;
         if request.starts_with("POST /apis/authorization") {
             let is_slices = seen.body["spec"]["resourceAttributes"]["resource"] == "endpointslices";
-            let is_allowed = self.has_slices || !is_slices;
+            let is_allowed = !(self.forbids_slices && is_slices);
             return Answer::Json(201, json!({"status": {"allowed": is_allowed}}));
         }
         if request.contains("/endpointslices") {
-            assert!(self.has_slices);
+            assert!(!self.forbids_slices);
             return match request.contains("watch=true") {
                 true => fake::quiet_watch(),
-                // The only pod.
-                false => list(1, &[slice("web", "node-1")], ""),
+                false if self.is_only_pod => list(1, &[slice("web", "node-1")], ""),
+                false => list(1, &[slice("web", "node-1"), slice("other", "node-2")], ""),
             };
         }
         if request.ends_with("/leases/ferrolb-controller") {
@@ -318,19 +350,38 @@ fn slice(pod: &str, node: &str) -> Value {
     let labels = json!({"kubernetes.io/service-name": "web"});
     let target = json!({"kind": "Pod", "namespace": "shop", "name": pod});
     json!({
-        "metadata": {"namespace": "shop", "name": "web-x", "labels": labels},
+        "metadata": {"namespace": "shop", "name": pod, "labels": labels},
         "addressType": "IPv4",
         "endpoints": [{"addresses": ["10.0.0.1"], "nodeName": node, "targetRef": target}],
     })
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_pod_of_a_service_stays_if_the_roles_permit_to_know() {
-    let cluster = Cluster::with(Role::ALONE, |it| it.has_slices = true).await;
+async fn only_pod_of_a_service_stays_ready() {
+    let cluster = Cluster::with(Role::ALONE, |pods| pods.is_only_pod = true).await;
     cluster.report("node-2", 2).await;
     cluster.report("node-3", 3).await;
     sleep(Duration::from_secs(3)).await;
     assert!(cluster.is_ready());
+}
+
+#[tokio::test(start_paused = true)]
+async fn marks_no_pod_and_warns_if_endpoint_slices_are_forbidden() {
+    let log = Log::default();
+    let cluster = Cluster::with(Role::ALONE, |pods| pods.forbids_slices = true).await;
+    cluster.report("node-2", 2).await;
+    cluster.report("node-3", 3).await;
+    sleep(Duration::from_secs(3600)).await;
+    assert!(cluster.is_ready());
+    assert_eq!(log.take_names(), ["endpointSlicesIgnored"]);
+}
+
+#[test]
+fn endpoint_with_an_overlong_pod_name_is_not_kept() {
+    for (length, kept) in [(253, 1), (254, 0), (1 << 20, 0)] {
+        let slice = serde_json::from_value(slice(&"x".repeat(length), "node-1")).unwrap();
+        assert_eq!(read_slice(&slice).unwrap().endpoints.len(), kept);
+    }
 }
 
 /// The Lease is that of the first releases, and its holder runs on node-1.
