@@ -14,7 +14,9 @@ write_cni_config() { # PLUGIN: a JSON object, in which NODE_NAME stands for the 
 # Runs the script on standard input as a DaemonSet with the label `role=cni`, so that the kubelet starts and stops it like the real agent.
 # The script runs with the node's files, which saves building an image for each agent.
 agent() { # NAME [PRE-STOP-SCRIPT]
-  jq --null-input --arg name "$1" --arg script "$(cat)" --arg preStop "${2:-}" --arg image "$NSENTER_IMAGE" '
+  # With this file, a test keeps the agent from starting, as the download of a new image would.
+  local hold='while [[ -f /run/cni-on-hold ]]; do sleep 0.5; done; '
+  jq --null-input --arg name "$1" --arg script "$hold$(cat)" --arg preStop "${2:-}" --arg image "$NSENTER_IMAGE" '
     def on_node(script): ["/bin/nsenter", "-t", "1", "-m", "--", "/bin/bash", "-ec", script];
     {
       apiVersion: "apps/v1", kind: "DaemonSet", metadata: {name: $name, namespace: "kube-system", labels: {role: "cni"}},

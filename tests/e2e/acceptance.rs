@@ -20,8 +20,8 @@ use serde_json::Value;
 
 use super::failover::spread_pods;
 use super::{
-    ADDRESS, LATER, LAYER2_CONFIG, apply, apply_file, curl, delete_services, get, kubectl, lab,
-    owner, problems, repair_nodes, service, stack, wait_for, wait_for_rollout,
+    ADDRESS, LATER, LAYER2_CONFIG, apply, apply_file, curl, get, kubectl, lab, owner, problems,
+    repair_nodes, service, stack, wait_for, wait_for_rollout,
 };
 use known_failures::judge;
 
@@ -121,19 +121,21 @@ fn wait_until_served(ip: &str) {
 #[test]
 #[ignore = "needs the lab: tests/run stacks"]
 fn a_metallb_tutorial_serves_its_page() {
-    delete_services();
+    kubectl(&["delete", "services", "-l", "!component"]);
     kubectl(&["delete", "--ignore-not-found", "namespace/metallb-system"]);
 
     apply_file("manifests/namespace.yaml");
     let manifest = std::fs::read_to_string(lab::root().join("manifests/metallb.yaml")).unwrap();
     if let Err(output) = lab::try_apply(&manifest) {
         // Kubernetes 1.25 removed this kind. kubectl applies all other objects.
-        let has_other_error = output.lines().any(|line| {
-            let is_about_psp =
-                line.contains("PodSecurityPolicy") || line.starts_with("ensure CRDs");
-            !is_about_psp && line.to_lowercase().contains("error")
-        });
-        assert!(stack::minor_version() >= 25 && !has_other_error, "{output}");
+        let kinds = manifest.lines().filter(|line| line.starts_with("kind: "));
+        let others = kinds.filter(|line| !line.ends_with("PodSecurityPolicy"));
+        let results = [" created", " configured", " unchanged"];
+        let applied = output
+            .lines()
+            .filter(|line| results.iter().any(|result| line.ends_with(result)));
+        assert!(stack::minor_version() >= 25, "{output}");
+        assert_eq!(applied.count(), others.count(), "{output}");
     }
     apply_file(LAYER2_CONFIG);
     apply_file("manifests/tutorial-2.yaml");

@@ -31,6 +31,8 @@ pub(crate) fn try_run(program: &str, args: &[&str]) -> Result<String, String> {
     let out = Command::new(program)
         .args(args)
         .env("KUBECONFIG", kubeconfig())
+        // Labs with other versions of Kubernetes have the same address.
+        .env("KUBECACHEDIR", run_dir().join("kubectl-cache"))
         .stdin(Stdio::null())
         .output()
         .unwrap();
