@@ -564,8 +564,6 @@ spec:
           preferredDuringSchedulingIgnoredDuringExecution:
           - preference:
               matchExpressions:
-              - key: node-role.kubernetes.io/master
-                operator: DoesNotExist
               - key: node-role.kubernetes.io/control-plane
                 operator: DoesNotExist
             weight: 100

@@ -32,8 +32,6 @@ spec:
           preferredDuringSchedulingIgnoredDuringExecution:
           - preference:
               matchExpressions:
-              - key: node-role.kubernetes.io/master
-                operator: DoesNotExist
               - key: node-role.kubernetes.io/control-plane
                 operator: DoesNotExist
             weight: 100
