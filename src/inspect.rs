@@ -16,7 +16,7 @@ use ferrolb_core::controller::{Controller, Effect};
 use ferrolb_core::reason::{Problem, Reason, Severity};
 use ferrolb_core::speaker::{self, Event, Speaker};
 use ferrolb_core::view::{Change, Kind, ObjectKey, ObjectReference, Service, StatusWrite};
-use ferrolb_protocols::memberlist::{Metadata, Networks, Reach};
+use ferrolb_protocols::memberlist::{Metadata, Networks, PodNetwork, Reach};
 use futures::future::OptionFuture;
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
@@ -270,7 +270,14 @@ impl Cluster {
             } else {
                 Networks::everywhere(Reach::Yes)
             };
+            // A speaker that still announces something has not given up on its node.
+            let pod_network = if metrics.announced.is_empty() {
+                PodNetwork::Down
+            } else {
+                PodNetwork::Up
+            };
             let metadata = Metadata {
+                pod_network: Some(pod_network),
                 held: Some(Arc::new(held.collect())),
                 networks: Some(networks),
                 sessions: metrics.bgp_sessions(),

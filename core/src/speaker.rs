@@ -19,6 +19,7 @@ use self::claims::AnnouncedAddresses;
 use self::election::{CandidateChange, Election};
 pub use self::event::{Announcement, Drain, Effect, Event, HostAnswer, Params, Stats};
 use self::hosts::Hosts;
+use self::network_condition::HoldDown;
 use self::networks::Return;
 pub use self::problems::Explanation;
 use self::service::{Announced, Endpoints, Entry, How, LoadBalancer};
@@ -37,6 +38,7 @@ mod election;
 mod event;
 mod hosts;
 mod members;
+mod network_condition;
 mod networks;
 mod ownership;
 mod problems;
@@ -75,6 +77,7 @@ pub struct Speaker {
     missing_interfaces: BTreeSet<String>,
     /// The networks in which clients reach this node.
     own_networks: BTreeMap<IpNet, Return>,
+    hold_down: HoldDown,
     /// Effects for the protocols.
     commands: VecDeque<Effect>,
     /// Kubernetes Events.
@@ -105,6 +108,10 @@ impl Speaker {
             Event::Time(now) => {
                 self.config.pass_time(now);
                 self.update_config();
+                let settings = self.config().map(|config| &config.settings);
+                if let Some(length) = settings.and_then(|settings| settings.network_hold_down) {
+                    self.hold_down.tick(now, length);
+                }
             }
             Event::Members(members) => self.set_members(members),
             Event::Hosts(hosts) => {
@@ -146,8 +153,12 @@ impl Speaker {
             }
             Change::EndpointsDeleted(key) => self.set_endpoints(&key, &[], None),
             Change::Node(node) => {
-                if node.name == self.params.node_name && self.set_node_labels(&node.labels) {
-                    self.update_config();
+                if node.name == self.params.node_name {
+                    let is_starting = self.phase == Phase::Starting;
+                    self.hold_down.set_condition(node.network, is_starting);
+                    if self.set_node_labels(&node.labels) {
+                        self.update_config();
+                    }
                 }
                 // Speakers exchange this by memberlist.
                 if self.params.node_name.is_empty() && node.is_drained {

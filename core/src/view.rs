@@ -151,13 +151,24 @@ pub struct Node {
     pub labels: Labels,
     /// Condition `Ready` is `True` (absent counts as ready).
     pub ready: bool,
-    /// Condition `NetworkUnavailable` is `True`.
-    pub network_unavailable: bool,
+    pub network: NetworkCondition,
     /// Whether it shall announce nothing that another node can announce.
     pub is_drained: bool,
     pub addresses: Vec<IpAddr>,
     /// `spec.podCIDRs`.
     pub pod_networks: Vec<IpNet>,
+}
+
+/// A Node's condition `NetworkUnavailable`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum NetworkCondition {
+    /// The condition is absent, or not `True`.
+    #[default]
+    Available,
+    /// calico-node has set the condition because it stops, as it does for each restart.
+    CalicoIsDown,
+    /// The condition is `True` for any other reason.
+    Unavailable,
 }
 
 /// Who has an address outside of Services.

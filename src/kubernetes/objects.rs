@@ -147,9 +147,13 @@ pub(crate) fn node(node: Node) -> view::Node {
     let is_drained = drain.is_some_and(|value| value != "false");
     let status = node.status.unwrap_or_default();
     let conditions = status.conditions.unwrap_or_default();
-    let condition = |name: &str| {
-        let condition = conditions.iter().find(|it| it.type_ == name)?;
-        Some(condition.status == "True")
+    let condition = |name: &str| conditions.iter().find(|condition| condition.type_ == name);
+    let network = match condition("NetworkUnavailable").filter(|found| found.status == "True") {
+        None => view::NetworkCondition::Available,
+        Some(found) if found.reason.as_deref() == Some("CalicoIsDown") => {
+            view::NetworkCondition::CalicoIsDown
+        }
+        Some(_) => view::NetworkCondition::Unavailable,
     };
     let addresses = status.addresses.iter().flatten();
     let networks = node
@@ -161,8 +165,8 @@ pub(crate) fn node(node: Node) -> view::Node {
         is_drained,
         name: node.metadata.name.unwrap_or_default().into(),
         labels: node.metadata.labels.unwrap_or_default(),
-        ready: condition("Ready").unwrap_or(true),
-        network_unavailable: condition("NetworkUnavailable").unwrap_or(false),
+        ready: condition("Ready").is_none_or(|ready| ready.status == "True"),
+        network,
         // One can be a name.
         addresses: addresses.filter_map(|it| it.address.parse().ok()).collect(),
     }

@@ -90,18 +90,13 @@ fn pods_of_a_dead_node_leave_within_a_second() {
     });
 }
 
-/// With the roles of the first releases, the controller does not know the Services.
+/// The controller cannot tell whether a pod is the only one of its Service.
 #[test]
-fn earlier_roles_let_all_pods_leave() {
+fn no_pod_is_marked_without_rbac_for_endpoint_slices() {
     simulate_with(Some(Manifest::Earlier), 2, async |cluster, node| {
-        let since = Instant::now();
         cluster.programs.power_off(node).await;
         cluster.wait(10).await;
-        assert!({ cluster.programs.left_after(node, since) }.is_some_and(|left| left <= LIMIT));
-        let transitions = cluster.programs.api.transitions().into_iter();
-        let marked = transitions.filter(|it| it.is_marked);
-        let marked: Vec<String> = marked.map(|it| it.pod).collect();
-        assert!(marked.contains(&format!("db-{node}")), "{marked:?}");
+        assert_eq!(interrupted(cluster), [""; 0]);
     });
 }
 

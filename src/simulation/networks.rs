@@ -1,11 +1,13 @@
 //! Nodes that clients do not reach.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde_json::json;
 
 use super::api::Api;
 use super::checks::Format;
+use super::event::Event;
 use super::history::{Cluster, History, create_service, in_virtual_time};
 use super::lan::Site;
 use super::node_name;
@@ -18,7 +20,10 @@ fn simulate(manifest: Manifest, test: impl AsyncFnOnce(&mut Cluster, &Api)) {
         seed: 1,
         manifest,
         nodes: NODES,
-        first: Format::ConfigMap,
+        first: match manifest {
+            Manifest::Resources => Format::Resources,
+            _ => Format::ConfigMap,
+        },
         events: Vec::new(),
     };
     in_virtual_time(1, async {
@@ -28,25 +33,91 @@ fn simulate(manifest: Manifest, test: impl AsyncFnOnce(&mut Cluster, &Api)) {
     });
 }
 
+/// Sets a node's condition `NetworkUnavailable` with this reason, or clears it.
+fn set_network_unavailable(api: &Api, node: usize, reason: Option<&str>) {
+    let status = if reason.is_some() { "True" } else { "False" };
+    let condition = json!({"type": "NetworkUnavailable", "status": status, "reason": reason});
+    api.change("nodes", "", &node_name(node), |object| {
+        object["status"]["conditions"] = json!([condition]);
+    });
+}
+
+/// The nodes that reply for each IP, and those that advertise a route to it.
+fn announcers(cluster: &Cluster) -> BTreeMap<IpAddr, [Vec<usize>; 2]> {
+    let lan = &cluster.programs.lan;
+    lan.announced()
+        .into_iter()
+        .map(|ip| (ip, [lan.owners(ip), lan.routes(ip)]))
+        .collect()
+}
+
+/// A node that replies for an IP.
+fn layer2_announcer(cluster: &Cluster) -> usize {
+    let mut all = announcers(cluster).into_values();
+    all.find_map(|[owners, _]| owners.first().copied()).unwrap()
+}
+
+/// Checks that other nodes have taken over all layer 2 IPs, each exactly once.
+#[track_caller]
+fn assert_moved_away(cluster: &Cluster, node: usize, before: &BTreeMap<IpAddr, [Vec<usize>; 2]>) {
+    let now = announcers(cluster);
+    for (ip, _) in before.iter().filter(|(_, [owners, _])| !owners.is_empty()) {
+        let [owners, _] = &now[ip];
+        assert!(owners.len() == 1 && owners[0] != node, "{ip}: {owners:?}");
+    }
+}
+
 #[test]
-fn addresses_leave_a_node_without_network() {
-    for manifest in [Manifest::Metallb, Manifest::ConfigMap] {
+fn ips_stay_during_a_restart_of_calico_and_leave_after_the_hold_down() {
+    for manifest in [Manifest::Metallb, Manifest::ConfigMap, Manifest::Resources] {
         simulate(manifest, async |cluster, api| {
-            for node in 0..NODES {
-                let set = |status| {
-                    let condition = json!({"type": "NetworkUnavailable", "status": status});
-                    api.change("nodes", "", &node_name(node), |it| {
-                        it["status"]["conditions"] = json!([condition]);
-                    });
-                };
-                set("True");
-                cluster.recover().await.unwrap();
-                let lan = &cluster.programs.lan;
-                let announced = lan.announced().into_iter();
-                let here: Vec<_> = announced.filter(|ip| lan.owners(*ip) == [node]).collect();
-                assert!(here.is_empty(), "{manifest:?}, {node}: {here:?}");
-                set("False");
+            let (node, before) = (layer2_announcer(cluster), announcers(cluster));
+            // Each restart has its own hold-down.
+            for _ in 0..2 {
+                set_network_unavailable(api, node, None);
+                cluster.wait(5).await;
+                set_network_unavailable(api, node, Some("CalicoIsDown"));
+                for second in 0..290 {
+                    cluster.wait(1).await;
+                    assert_eq!(announcers(cluster), before, "{manifest:?}, {second} s");
+                }
             }
+            cluster.wait(20).await;
+            assert_moved_away(cluster, node, &before);
+            set_network_unavailable(api, node, None);
+            cluster.wait(5).await;
+            assert_eq!(announcers(cluster), before, "{manifest:?}");
+        });
+    }
+}
+
+#[test]
+fn other_reasons_are_held_down_only_with_the_config_map() {
+    for manifest in [Manifest::ConfigMap, Manifest::Resources] {
+        simulate(manifest, async |cluster, api| {
+            let (node, before) = (layer2_announcer(cluster), announcers(cluster));
+            set_network_unavailable(api, node, Some("NoRouteCreated"));
+            cluster.wait(5).await;
+            if manifest == Manifest::ConfigMap {
+                assert_eq!(announcers(cluster), before);
+                cluster.wait(305).await;
+            }
+            assert_moved_away(cluster, node, &before);
+        });
+    }
+}
+
+#[test]
+fn speaker_that_starts_with_the_condition_gets_no_hold_down() {
+    for manifest in [Manifest::ConfigMap, Manifest::Resources] {
+        simulate(manifest, async |cluster, api| {
+            let (node, before) = (layer2_announcer(cluster), announcers(cluster));
+            set_network_unavailable(api, node, Some("CalicoIsDown"));
+            cluster.play(&Event::UpdateSpeakers).await;
+            for _ in 0..120 {
+                cluster.wait(1).await;
+            }
+            assert_moved_away(cluster, node, &before);
         });
     }
 }

@@ -237,10 +237,8 @@ impl Programs {
         let transitions = self.api.transitions().into_iter();
         let mut marked = transitions.filter(|it| it.is_marked && !it.pod.starts_with("app-"));
         match marked.next() {
-            Some(marked) if self.manifest != Manifest::Earlier => {
-                Err(format!("{} was marked", marked.pod))
-            }
-            _ => Ok(()),
+            Some(marked) => Err(format!("{} was marked", marked.pod)),
+            None => Ok(()),
         }
     }
 

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use super::Peer;
 
+/// Outlasts the upgrade of a CNI agent, including the download of its image.
+pub(super) const DEFAULT_NETWORK_HOLD_DOWN: Duration = Duration::from_secs(300);
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     pub bgp: BgpSettings,
@@ -14,6 +17,8 @@ pub struct Settings {
     pub fast_detection: bool,
     /// Whether the pods of a dead node leave their Services before Kubernetes finds out.
     pub dead_nodes: bool,
+    /// How long a node keeps its IPs although it has the condition `NetworkUnavailable`.
+    pub network_hold_down: Option<Duration>,
     /// Whether a Service that is created again gets its address back, and others get it last.
     pub remember_released: bool,
     /// The fields that this release does not know, which have no effect.
@@ -27,6 +32,7 @@ impl Default for Settings {
             layer2: Layer2Settings::default(),
             fast_detection: true,
             dead_nodes: true,
+            network_hold_down: Some(DEFAULT_NETWORK_HOLD_DOWN),
             remember_released: false,
             unknown: Vec::new(),
         }

@@ -36,7 +36,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_compat::names::{LABEL_EXCLUDED_NODE, LABELS_CONTROL_PLANE};
-use ferrolb_protocols::memberlist::{Metadata, Networks, Reach};
+use ferrolb_protocols::memberlist::{Metadata, Networks, PodNetwork, Reach};
 use ipnet::IpNet;
 use ring::digest::{SHA256, digest};
 
@@ -46,7 +46,7 @@ use super::situation::Situation;
 use crate::config::{L2Advertisement, Selector};
 use crate::ip::bits;
 use crate::reason::{MAX_NAMES, NodeReason};
-use crate::view::{Labels, Node};
+use crate::view::{Labels, NetworkCondition, Node};
 
 type Nodes = BTreeSet<Arc<str>>;
 
@@ -75,6 +75,8 @@ pub(super) struct Election {
     pub(super) speakers: BTreeMap<Arc<str>, Metadata>,
     /// Whether all speakers report how clients reach them.
     knows_networks: bool,
+    /// Whether all speakers apply a hold-down to the condition `NetworkUnavailable`.
+    has_hold_down: bool,
     /// The nodes that shall announce nothing that another one can announce.
     pub(super) drained: Nodes,
     /// `None`: it was deleted. With memberlist and the ConfigMap, only this node is known.
@@ -127,9 +129,13 @@ impl Election {
     pub(super) fn set_speakers(&mut self, speakers: BTreeMap<Arc<str>, Metadata>) -> bool {
         let before = std::mem::replace(&mut self.speakers, speakers);
         self.knows_networks = self.speakers.values().all(|it| it.networks.is_some());
+        self.has_hold_down = self
+            .speakers
+            .values()
+            .all(|speaker| speaker.pod_network.is_some());
         let deciding = |(node, it): (_, &Metadata)| {
             let (interfaces, networks) = (it.missing_interfaces.clone(), it.networks.clone());
-            (Arc::clone(node), interfaces, networks)
+            (Arc::clone(node), interfaces, networks, it.pod_network)
         };
         !before
             .iter()
@@ -156,9 +162,21 @@ impl Election {
             .map_or(Reach::Yes, |networks| networks.reach(ip))
     }
 
+    /// Whether a node's condition `NetworkUnavailable` is set, and is not held down.
     pub(super) fn has_no_network(&self, node: &str) -> bool {
-        self.object(node)
-            .is_some_and(|node| node.network_unavailable)
+        let is_held_down = || {
+            let verdict = self
+                .speakers
+                .get(node)
+                .and_then(|speaker| speaker.pod_network);
+            self.has_hold_down && verdict == Some(PodNetwork::Up)
+        };
+        match self.object(node).map(|node| node.network) {
+            None | Some(NetworkCondition::Available) => false,
+            // With custom resources, MetalLB withdraws at once. Only Calico's restart is known to leave the node forwarding.
+            Some(NetworkCondition::Unavailable) if self.selects_nodes => true,
+            Some(NetworkCondition::Unavailable | NetworkCondition::CalicoIsDown) => !is_held_down(),
+        }
     }
 
     /// An empty list is ignored: no pod is Ready yet, or the configured labels match no pod.

@@ -40,8 +40,10 @@ impl Speaker {
 
     /// What the other speakers need to know of this one. `None`: there is no configuration yet.
     pub fn metadata(&self, now: Instant) -> Option<Metadata> {
+        let settings = &self.config()?.settings;
         Some(Metadata {
-            fast_detection: self.config()?.settings.fast_detection,
+            fast_detection: settings.fast_detection,
+            pod_network: settings.network_hold_down.map(|_| self.hold_down.verdict()),
             can_drain: true,
             is_drained: self.drain != Drain::No,
             missing_interfaces: self.missing_interfaces.clone(),

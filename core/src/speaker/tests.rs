@@ -12,7 +12,8 @@ use crate::config::BgpType;
 use crate::config::Protocol;
 use crate::test_log::{self, Line, Log};
 use crate::view::{
-    Change, ConfigSource, Endpoint, Endpoints, KubernetesEvent, Node, ObjectKey, Service,
+    Change, ConfigSource, Endpoint, Endpoints, KubernetesEvent, NetworkCondition, Node, ObjectKey,
+    Service,
 };
 use ferrolb_protocols::bfd;
 use ferrolb_protocols::bgp::{self, Attributes, PeerId};
@@ -445,7 +446,7 @@ pub(super) fn node(name: &str, ready: bool) -> Event {
         name: name.into(),
         labels: BTreeMap::new(),
         ready,
-        network_unavailable: false,
+        network: NetworkCondition::Available,
         pod_networks: Vec::new(),
         is_drained: false,
         addresses: Vec::new(),

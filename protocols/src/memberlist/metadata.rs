@@ -11,6 +11,14 @@ use crate::bgp::{Families, Sessions};
 /// Identifies FerroLB.
 const PREFIX: &str = "ferrolb/1";
 
+/// A speaker's verdict on its own node's condition `NetworkUnavailable`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PodNetwork {
+    /// The condition is not set, or has not outlasted the hold-down yet.
+    Up,
+    Down,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Metadata {
     /// Whether it sends and answers heartbeats.
@@ -18,6 +26,8 @@ pub struct Metadata {
     /// Whether it hands its addresses over before maintenance, and lets those of a drained node move.
     pub can_drain: bool,
     pub is_drained: bool,
+    /// `None`: this speaker applies no hold-down, so that no other speaker may apply one either.
+    pub pod_network: Option<PodNetwork>,
     /// The interfaces that an L2Advertisement names and this node does not have.
     pub missing_interfaces: BTreeSet<String>,
     /// Those with addresses of pools. `None`: it does not matter to this speaker how clients reach a node.
@@ -41,6 +51,8 @@ impl Metadata {
             (self.fast_detection, "fast"),
             (self.can_drain, "drain"),
             (self.is_drained, "drained"),
+            (self.pod_network == Some(PodNetwork::Up), "cni=up"),
+            (self.pod_network == Some(PodNetwork::Down), "cni=down"),
         ] {
             if has_word {
                 text = format!("{text} {word}");
@@ -93,6 +105,8 @@ impl Metadata {
                 ("fast", "") => metadata.fast_detection = true,
                 ("drain", "") => metadata.can_drain = true,
                 ("drained", "") => metadata.is_drained = true,
+                ("cni", "up") => metadata.pod_network = Some(PodNetwork::Up),
+                ("cni", "down") => metadata.pod_network = Some(PodNetwork::Down),
                 ("bgp", "") => drop(metadata.sessions.get_or_insert_default()),
                 ("process", _) => metadata.held = Some(Arc::default()),
                 ("silent", all) => {
@@ -188,7 +202,13 @@ mod tests {
             ("192.0.2.2:179", Families::default()),
             ("[fd00::1]:179", ipv6),
         ];
+        let with_verdict = |verdict| Metadata {
+            pod_network: Some(verdict),
+            ..Metadata::default()
+        };
         for (metadata, bytes) in [
+            (with_verdict(PodNetwork::Up), "ferrolb/1 cni=up"),
+            (with_verdict(PodNetwork::Down), "ferrolb/1 cni=down"),
             (testing(&[]), "ferrolb/1 fast silent= -eth1"),
             (
                 testing(&["192.0.2.1", "2001:db8::1"]),

@@ -371,7 +371,7 @@ async fn marks_no_pod_and_warns_if_endpoint_slices_are_forbidden() {
     let cluster = Cluster::with(Role::ALONE, |pods| pods.forbids_slices = true).await;
     cluster.report("node-2", 2).await;
     cluster.report("node-3", 3).await;
-    sleep(Duration::from_secs(3600)).await;
+    sleep(Duration::from_secs(20)).await;
     assert!(cluster.is_ready());
     assert_eq!(log.take_names(), ["endpointSlicesIgnored"]);
 }

@@ -164,7 +164,7 @@ impl Folder {
             name: node.clone(),
             labels: BTreeMap::from([("kubernetes.io/hostname".to_owned(), node.to_string())]),
             ready: true,
-            network_unavailable: false,
+            network: view::NetworkCondition::Available,
             pod_networks: Vec::new(),
             is_drained: false,
             addresses: Vec::new(),

@@ -35,15 +35,9 @@ const KNOWN_FAILURES: &[KnownFailure] = &[
         fault: "a speaker takes its IPs back before kube-proxy and the pod network of its node work",
     },
     KnownFailure {
-        case: "restart of the CNI agent",
-        stacks: &["calico", "calico-bgp"],
-        fails: Fails::Always,
-        fault: "calico-node sets NetworkUnavailable while it restarts, and FerroLB moves the node's IPs at once",
-    },
-    KnownFailure {
         case: "strict ARP is the only finding",
         stacks: &["ipvs"],
-        fails: Fails::Sometimes,
+        fails: Fails::Always,
         fault: "the ARP replies of a node without strict ARP are also reported as an IP conflict",
     },
 ];

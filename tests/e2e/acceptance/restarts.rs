@@ -36,8 +36,12 @@ fn restart_kube_proxy(node: usize) {
     });
 }
 
+/// The agent is away for a minute.
 fn restart_cni_agent(node: usize) {
+    on_node(node, &["touch", "/run/cni-on-hold"]).unwrap();
     replace_pods(node, "role=cni");
+    thread::sleep(Duration::from_secs(60));
+    on_node(node, &["rm", "/run/cni-on-hold"]).unwrap();
     // The pods have no readiness probe, and an agent needs some seconds to rewrite its rules.
     thread::sleep(Duration::from_secs(15));
 }

@@ -14,7 +14,9 @@ use ferrolb_compat::yaml::{Document, NodeRef};
 
 use super::{Place, Validation, valid};
 use crate::config::error::Diagnostic;
-use crate::config::settings::{BgpSettings, Layer2Settings, PeerEntry, PeerSettings, Settings};
+use crate::config::settings::{
+    BgpSettings, DEFAULT_NETWORK_HOLD_DOWN, Layer2Settings, PeerEntry, PeerSettings, Settings,
+};
 use crate::config::{Config, Peer, Pool};
 use crate::reason::excerpt;
 
@@ -34,6 +36,8 @@ const MAX_HOPS: u8 = 254;
 const MAX_PREPEND: u8 = 10;
 const REFRESH_INTERVAL: RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_secs(3600);
+const NETWORK_HOLD_DOWN: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(3600);
 /// Linux: `IFNAMSIZ` without the terminating null byte.
 const MAX_INTERFACE_NAME: usize = 15;
 
@@ -109,6 +113,7 @@ record! {
 record! {
     pub struct FailoverSection {
         "dead-nodes" => dead_nodes: Option<bool>,
+        "network-unavailable-hold-down" => network_hold_down: String,
     }
 }
 
@@ -162,6 +167,9 @@ pub(super) fn parse(
     }
     let refresh_interval = duration(place, &layer2.refresh_interval, REFRESH_INTERVAL);
     let refresh_interval = valid(refresh_interval, &mut validation.errors).flatten();
+    let hold_down = &raw.failover.value.network_hold_down;
+    let hold_down = duration(place, hold_down, NETWORK_HOLD_DOWN);
+    let hold_down = valid(hold_down, &mut validation.errors).flatten();
     let ownership = &layer2.ownership;
     let is_sticky = ownership.value.eq_ignore_ascii_case("sticky");
     if !is_sticky && !["", "hash"].contains(&&*ownership.value.to_ascii_lowercase()) {
@@ -181,6 +189,7 @@ pub(super) fn parse(
         },
         fast_detection: raw.gossip.value.fast_detection.value.unwrap_or(true),
         dead_nodes: raw.failover.value.dead_nodes.value.unwrap_or(true),
+        network_hold_down: hold_down.unwrap_or(Some(DEFAULT_NETWORK_HOLD_DOWN)),
         remember_released: raw.assignment.value.remember_released.value,
         unknown: (validation.warnings.iter())
             .filter(|warning| warning.code == UNKNOWN)

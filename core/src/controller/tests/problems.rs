@@ -398,7 +398,7 @@ fn address_in_a_pod_network_is_reported() {
         name: "node-1".into(),
         labels: Labels::new(),
         ready: true,
-        network_unavailable: false,
+        network: crate::view::NetworkCondition::Available,
         pod_networks: vec!["10.0.0.0/24".parse().unwrap()],
         is_drained: false,
         addresses: Vec::new(),

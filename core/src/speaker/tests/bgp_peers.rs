@@ -42,7 +42,7 @@ fn labelled(name: &str, labels: &[(&str, &str)]) -> Event {
             .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
             .collect(),
         ready: true,
-        network_unavailable: false,
+        network: NetworkCondition::Available,
         pod_networks: Vec::new(),
         is_drained: false,
         addresses: Vec::new(),

@@ -180,7 +180,7 @@ impl Step {
                     .into_iter()
                     .collect(),
                 ready: true,
-                network_unavailable: false,
+                network: NetworkCondition::Available,
                 pod_networks: Vec::new(),
                 is_drained: false,
                 addresses: Vec::new(),

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use ferrolb_protocols::memberlist::{EVERYWHERE, Networks, Reach};
+use ferrolb_protocols::memberlist::{EVERYWHERE, Networks, PodNetwork, Reach};
 
 use super::*;
 use crate::reason::{NodeReason, Reason};
@@ -164,13 +164,43 @@ fn node_without_network_says_so() {
         name: "a".into(),
         labels: BTreeMap::new(),
         ready: true,
-        network_unavailable: true,
+        network: NetworkCondition::Unavailable,
         pod_networks: Vec::new(),
         is_drained: false,
         addresses: Vec::new(),
     })));
     let networks = host.speaker.networks(now()).unwrap();
     assert_eq!(networks.reach(ip("192.0.2.1")), Reach::NoNetwork);
+}
+
+#[test]
+fn hold_down_needs_the_support_of_all_speakers() {
+    let mut host = Host::running();
+    host.handle(Event::Change(Change::Node(Node {
+        name: "a".into(),
+        network: NetworkCondition::CalicoIsDown,
+        ..Node::default()
+    })));
+    let own = host.speaker.metadata(now()).unwrap();
+    for (other, is_held_down) in [(Some(PodNetwork::Up), true), (None, false)] {
+        let other = Metadata {
+            pod_network: other,
+            ..Metadata::default()
+        };
+        let members = [("a".into(), own.clone()), ("b".into(), other)];
+        host.handle(Event::Members(Some(members.into())));
+        let reach = host.speaker.networks(now()).unwrap().reach(ip("10.0.1.1"));
+        assert_eq!(reach == Reach::Yes, is_held_down);
+    }
+}
+
+#[test]
+fn hold_down_can_be_turned_off() {
+    let mut host = Host::running();
+    let mut source = config_map(Some(POOLS));
+    source.settings = Some("failover: {network-unavailable-hold-down: 0}".into());
+    host.handle(Event::Change(Change::Config(source.into())));
+    assert_eq!(host.speaker.metadata(now()).unwrap().pod_network, None);
 }
 
 #[test]

@@ -78,7 +78,7 @@ fn labelled_node(node: &str, label: &str) -> Event {
         name: node.into(),
         labels: labels(label),
         ready: true,
-        network_unavailable: false,
+        network: NetworkCondition::Available,
         pod_networks: Vec::new(),
         is_drained: false,
         addresses: Vec::new(),
@@ -149,7 +149,10 @@ fn excluded_nodes_announce_nothing() {
                     Labels::from([(LABEL_EXCLUDED_NODE.to_owned(), String::new())])
                 },
                 ready: true,
-                network_unavailable,
+                network: match network_unavailable {
+                    true => NetworkCondition::Unavailable,
+                    false => NetworkCondition::Available,
+                },
                 pod_networks: Vec::new(),
                 is_drained: false,
                 addresses: Vec::new(),
@@ -822,7 +825,7 @@ fn control_plane_announces_if_no_other_node_has_a_speaker() {
                 .map(|it| ((*it).to_owned(), String::new()))
                 .collect(),
             ready: true,
-            network_unavailable: false,
+            network: NetworkCondition::Available,
             pod_networks: Vec::new(),
             is_drained: false,
             addresses: Vec::new(),

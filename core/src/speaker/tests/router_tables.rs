@@ -81,7 +81,7 @@ impl Lab {
                         .map(|(key, value)| (key.clone(), value.as_str().unwrap().to_owned()))
                         .collect(),
                     ready: true,
-                    network_unavailable: false,
+                    network: NetworkCondition::Available,
                     pod_networks: Vec::new(),
                     is_drained: false,
                     addresses: Vec::new(),

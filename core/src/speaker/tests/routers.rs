@@ -134,7 +134,7 @@ fn peer_that_selects_no_node_is_a_problem() {
             name: "a".into(),
             labels,
             ready: true,
-            network_unavailable: false,
+            network: NetworkCondition::Available,
             pod_networks: Vec::new(),
             is_drained: false,
             addresses: Vec::new(),

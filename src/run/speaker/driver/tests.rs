@@ -9,7 +9,8 @@ use super::*;
 use crate::cluster::WriteError;
 use crate::run::speaker::*;
 use ferrolb_core::view::{
-    ConfigSource, Endpoint, Endpoints, KubernetesEvent, Node, ObjectKey, Service, StatusWrite,
+    ConfigSource, Endpoint, Endpoints, KubernetesEvent, NetworkCondition, Node, ObjectKey, Service,
+    StatusWrite,
 };
 
 mod gossip;
@@ -222,7 +223,7 @@ impl Driven {
             name: "node-1".into(),
             labels: BTreeMap::new(),
             ready: true,
-            network_unavailable: false,
+            network: NetworkCondition::Available,
             pod_networks: Vec::new(),
             is_drained: false,
             addresses: Vec::new(),

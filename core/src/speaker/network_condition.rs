@@ -1,0 +1,52 @@
+//! The hold-down for this node's condition `NetworkUnavailable`.
+//!
+//! Calico sets the condition during each restart of calico-node, although the kernel keeps forwarding. Moving the node's IPs then would
+//! reset all their connections. Each speaker therefore times the condition of its own node, and gossips whether it has outlasted the
+//! hold-down. The election reads only that verdict, so all speakers agree without comparing clocks: see `Election::has_no_network`.
+
+use std::time::{Duration, Instant};
+
+use ferrolb_protocols::memberlist::PodNetwork;
+
+use crate::view::NetworkCondition;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum HoldDown {
+    /// The condition is not set.
+    #[default]
+    Idle,
+    /// The condition is set. Changes of objects carry no time, so the start is that of the next tick.
+    Running(Option<Instant>),
+    Expired,
+}
+
+impl HoldDown {
+    /// Follows this node's condition. A node that starts with the condition set has no connections to protect, and gets no hold-down.
+    pub(super) fn set_condition(&mut self, condition: NetworkCondition, is_starting: bool) {
+        *self = match (condition, *self) {
+            (NetworkCondition::Available, _) => Self::Idle,
+            (_, Self::Idle) if is_starting => Self::Expired,
+            (_, Self::Idle) => Self::Running(None),
+            (_, unchanged) => unchanged,
+        };
+    }
+
+    pub(super) fn tick(&mut self, now: Instant, length: Duration) {
+        if let Self::Running(start) = self
+            && now >= *start.get_or_insert(now) + length
+        {
+            tracing::warn!(
+                event = "networkUnavailable",
+                "this node's condition NetworkUnavailable has outlasted the hold-down, leaving its IPs to other nodes"
+            );
+            *self = Self::Expired;
+        }
+    }
+
+    pub(super) fn verdict(self) -> PodNetwork {
+        match self {
+            Self::Idle | Self::Running(_) => PodNetwork::Up,
+            Self::Expired => PodNetwork::Down,
+        }
+    }
+}
