@@ -81,6 +81,9 @@ fn install() {
 /// because a pod or a sync of kube-proxy takes a guest many seconds.
 fn prepare() -> String {
     repair_nodes();
+    // A failed test may have left these.
+    kubectl(&["annotate", "nodes", "--all", "ferrolb.io/drain-"]);
+    kubectl(&["delete", "pods,services", "-l", "app=single"]);
     install();
     let mut config = std::fs::read_to_string(lab::root().join(LAYER2_CONFIG)).unwrap();
     if !stack::guests().is_empty() {
