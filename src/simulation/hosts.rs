@@ -108,6 +108,21 @@ fn service_gets_no_address_of_a_host() {
     }
 }
 
+/// A known failure: the controller cannot tell an IP that it has just assigned from one that has been in use for long, and replaces both.
+#[test]
+#[should_panic(expected = "the running Service was renumbered")]
+fn entry_for_the_ip_of_a_running_service_changes_nothing() {
+    simulate(Manifest::ConfigMap, async |cluster, api| {
+        let ip = address_of(api, 1).unwrap();
+        api.change("configmaps", NAMESPACE, TAKEN_ADDRESSES, |map| {
+            map["data"] = json!({ip.to_string(): "02:00:00:00:00:01"});
+        });
+        cluster.wait(5).await;
+        let now = address_of(api, 1);
+        assert_eq!(now, Some(ip), "the running Service was renumbered");
+    });
+}
+
 /// Its speakers cannot report to the controller.
 #[test]
 fn address_of_a_host_is_not_announced_with_the_roles_of_metallb() {

@@ -43,7 +43,7 @@ fn does_not_announce_address_of_a_host() {
 }
 
 #[test]
-fn address_stays_when_a_host_appears() {
+fn speaker_keeps_announcing_when_another_device_appears() {
     let mut host = Host::running();
     assert_eq!(assigned(&mut host, OURS), [ip(OURS)].into());
     host.hosts.insert(ip(OURS), ROUTER);
