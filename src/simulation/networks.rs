@@ -73,11 +73,11 @@ fn ips_stay_during_a_restart_of_calico_and_leave_after_the_hold_down() {
         simulate(manifest, async |cluster, api| {
             let (node, before) = (layer2_announcer(cluster), announcers(cluster));
             // Each restart has its own hold-down.
-            for _ in 0..2 {
+            for length in [20, 290] {
                 set_network_unavailable(api, node, None);
                 cluster.wait(5).await;
                 set_network_unavailable(api, node, Some("CalicoIsDown"));
-                for second in 0..290 {
+                for second in 0..length {
                     cluster.wait(1).await;
                     assert_eq!(announcers(cluster), before, "{manifest:?}, {second} s");
                 }

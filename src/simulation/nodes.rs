@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::api::{Api, NAMESPACE};
-use super::programs::{Manifest, Programs};
+use super::programs::Programs;
 
 /// The seconds until Kubernetes finds a node dead whose kubelet is silent.
 const GRACE: u32 = 40;

@@ -152,10 +152,11 @@ fn needs_vlan_answers_only_in_its_vlan() {
     for _ in 0..2 {
         untagged.find("answer", Arp::read_answer);
     }
-    eventually("two requests counted", || {
-        running.counters(VIP).requests_received == 2
+    // A reply is counted only after it was sent.
+    eventually("two requests and two replies are counted", || {
+        let counters = running.counters(VIP);
+        (counters.requests_received, counters.responses_sent) == (2, 2)
     });
-    assert_eq!(running.counters(VIP).responses_sent, 2);
 }
 
 #[test]

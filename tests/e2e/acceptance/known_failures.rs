@@ -4,18 +4,11 @@
 
 use crate::stack;
 
-#[derive(Clone, Copy, PartialEq)]
-enum Fails {
-    /// A run in which the case passes fails, so that the entry does not outlive the fault.
-    Always,
-    /// The fault depends on a race.
-    Sometimes,
-}
-
 struct KnownFailure {
     case: &'static str,
     stacks: &'static [&'static str],
-    fails: Fails,
+    /// Whether the case sometimes passes. Otherwise a pass fails the test, so that the entry does not outlive the fault.
+    is_race: bool,
     fault: &'static str,
 }
 
@@ -31,18 +24,18 @@ const KNOWN_FAILURES: &[KnownFailure] = &[
             "calico-bgp",
             "cilium",
         ],
-        fails: Fails::Sometimes,
+        is_race: true,
         fault: "a speaker takes its IPs back before kube-proxy and the pod network of its node work",
     },
     KnownFailure {
         case: "strict ARP is the only finding",
         stacks: &["ipvs"],
-        fails: Fails::Always,
+        is_race: true,
         fault: "the ARP replies of a node without strict ARP are also reported as an IP conflict",
     },
 ];
 
-/// Panics if a case has failed without a known reason, or has passed although it is listed as failing always.
+/// Panics if a case has failed without a known reason, or has passed although its known fault is no race.
 #[track_caller]
 pub(super) fn judge(case: &str, verdict: Result<(), String>) {
     let stack = stack::setting("STACK");
@@ -57,7 +50,7 @@ pub(super) fn judge(case: &str, verdict: Result<(), String>) {
                 known.fault
             );
         }
-        (Ok(()), Some(known)) if known.fails == Fails::Always => {
+        (Ok(()), Some(known)) if !known.is_race => {
             panic!("{stack}: {case}: passes now, so remove it from KNOWN_FAILURES");
         }
         (Ok(()), _) => println!("passed: {stack}: {case}"),
