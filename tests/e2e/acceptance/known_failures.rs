@@ -35,7 +35,7 @@ const KNOWN_FAILURES: &[KnownFailure] = &[
     },
 ];
 
-/// Panics if a case has failed without a known reason, or has passed although its known fault is no race.
+/// Panics if a case has failed without a known reason, or has passed although its known fault does not depend on a race.
 #[track_caller]
 pub(super) fn judge(case: &str, verdict: Result<(), String>) {
     let stack = stack::setting("STACK");
