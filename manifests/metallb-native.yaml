@@ -1219,7 +1219,7 @@ metadata:
   name: speaker
   namespace: metallb-system
 ---
-# The addresses of pools that hosts outside of the cluster have, such as the router. The speakers find them.
+# The IPs of pools that external devices use, such as the router. Controller and speakers find them by probes.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -1251,6 +1251,25 @@ rules:
   - services/status
   verbs:
   - update
+# The IPs of the API servers and of the control plane endpoint, which Services do not get by chance.
+- apiGroups:
+  - discovery.k8s.io
+  resources:
+  - endpointslices
+  resourceNames:
+  - kubernetes
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - ''
+  resources:
+  - configmaps
+  resourceNames:
+  - cluster-info
+  verbs:
+  - list
+  - watch
 - apiGroups:
   - ''
   resources:
@@ -1438,7 +1457,19 @@ rules:
   resourceNames:
   - ferrolb-configuration
   verbs:
+  # Nothing deletes the Secret. The admission plugin OwnerReferencesPermissionEnforcement requires this verb for setting its owner.
+  - delete
   - update
+# Probe requests, and the IPs that probes have found in use.
+- apiGroups:
+  - ''
+  resources:
+  - configmaps
+  resourceNames:
+  - ferrolb-taken-addresses
+  verbs:
+  - create
+  - patch
 # Only one controller assigns addresses. `create` cannot be restricted to a name.
 - apiGroups:
   - coordination.k8s.io

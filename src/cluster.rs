@@ -3,15 +3,15 @@
 //! The cluster sends each [`Change`] over a bounded channel and waits if it is full. The changes of one object arrive in order.
 //! An unreachable API server causes no changes, so everything stays announced.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ferrolb_core::ip_conflicts::Update;
 use ferrolb_core::status::ResourceStatus;
 use ferrolb_core::view;
-use ferrolb_protocols::layer2::MacAddr;
 
 pub use ferrolb_core::view::{Change, Kind};
 
@@ -51,8 +51,8 @@ pub trait Cluster: Clone + Send + Sync + 'static {
     /// Replaces the nodes that this speaker finds dead. Never blocks.
     fn report_dead(&self, _nodes: BTreeSet<Arc<str>>) {}
 
-    /// Replaces what this speaker knows about hosts with addresses of pools, and other programs do not. Never blocks.
-    fn report_hosts(&self, _news: BTreeMap<IpAddr, Option<MacAddr>>) {}
+    /// Replaces what this component has to write into the shared records of IP conflicts. Never blocks.
+    fn update_conflicts(&self, _update: Update) {}
 
     /// The addresses of all nodes, as far as they are known.
     fn node_addresses(&self) -> impl Future<Output = Vec<IpAddr>> + Send {

@@ -8,9 +8,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ferrolb_core::ip_conflicts::Update;
 use ferrolb_core::status::ResourceStatus;
 use ferrolb_core::view::{ConfigSource, KubernetesEvent, ObjectKey, StatusWrite};
 use ferrolb_protocols::memberlist::Status;
+use futures::future::join_all;
 use k8s_openapi::api::core::v1::{EventSource, Node, Service};
 use kube::api::DeleteParams;
 use kube::core::DynamicObject;
@@ -26,13 +28,14 @@ use crate::system;
 
 mod client;
 mod configuration;
+mod control_plane;
 mod dead_nodes;
 mod endpoints;
 mod events;
 #[cfg(test)]
 #[path = "kubernetes/tests/fake.rs"]
 pub(crate) mod fake;
-mod hosts;
+mod ip_conflicts;
 mod lease;
 pub(crate) mod objects;
 mod observe;
@@ -58,8 +61,8 @@ use watch::{Known, ObjectChanges, Watch};
 /// Changes that may wait for the receiver; a Service takes about 0.5 KiB.
 const CHANGES: usize = 1024;
 
-/// How long a controller that starts waits for the addresses of hosts.
-const HOSTS_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a controller that starts waits for the IPs that Services must not get.
+const OWNERS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Selects the objects that a speaker watches besides Services.
 pub struct SpeakerParams<'a> {
@@ -85,8 +88,8 @@ struct Inner {
     role: value::Sender<Role>,
     /// The nodes that this speaker finds dead.
     dead_nodes: value::Sender<BTreeSet<Arc<str>>>,
-    /// What this speaker has found.
-    hosts: value::Sender<hosts::News>,
+    /// What the ConfigMap of IP conflicts still lacks.
+    conflicts: value::Sender<Update>,
     /// Whether controllers mark the pods of dead nodes.
     marks_dead: value::Sender<bool>,
 }
@@ -144,7 +147,7 @@ impl Kubernetes {
             stored: place.stored(),
             role: value::Sender::new(Role::Follower),
             dead_nodes: value::Sender::default(),
-            hosts: value::Sender::default(),
+            conflicts: value::Sender::default(),
             marks_dead: value::Sender::default(),
         };
         tasks.spawn(configuration::run(tasks.clone(), place, nodes.clone()));
@@ -154,20 +157,27 @@ impl Kubernetes {
             pod: options.pod_name.clone(),
         };
         tasks.spawn(writer.run(client.statuses.subscribe()));
-        let taken = hosts::watch(&tasks);
+        let codec = ip_conflicts::Codec::new(options.load_balancer_class.as_deref());
+        let conflicts = ip_conflicts::watch(&tasks, codec.clone());
+        let updates = client.conflicts.subscribe();
+        tasks.spawn(ip_conflicts::write(tasks.clone(), codec, updates));
         if let Some(SpeakerParams { options, gossip }) = speaker {
             tasks.watch_load_balancers();
             let (node, dead) = (options.node_name.clone(), client.dead_nodes.subscribe());
             tasks.watch_nodes(node.clone(), nodes);
-            tasks.spawn(dead_nodes::report(server.clone(), node, dead));
-            tasks.spawn(hosts::report(server, client.hosts.subscribe()));
+            tasks.spawn(dead_nodes::report(server, node, dead));
             let disable_slices = options.common.disable_endpoint_slices;
             tasks.spawn(endpoints::run(tasks.clone(), disable_slices));
             let labels = options.speaker_labels.clone();
             tasks.spawn(speakers::run(tasks.clone(), labels, gossip));
         } else {
-            let hosts = [taken, tasks.watch_all_nodes()];
-            tasks.watch_services(client.pending.clone(), hosts);
+            let owners = vec![
+                conflicts,
+                tasks.watch_all_nodes(),
+                control_plane::watch_api_servers(&tasks),
+                control_plane::watch_endpoint(&tasks),
+            ];
+            tasks.watch_services(client.pending.clone(), owners);
         }
         (Self(Arc::new(client)), changes)
     }
@@ -216,12 +226,12 @@ impl Cluster for Kubernetes {
         publish(&self.0.dead_nodes, nodes);
     }
 
-    fn report_hosts(&self, news: hosts::News) {
-        publish(&self.0.hosts, news);
+    fn update_conflicts(&self, update: Update) {
+        publish(&self.0.conflicts, update);
     }
 
     async fn node_addresses(&self) -> Vec<IpAddr> {
-        hosts::node_addresses(&self.0.server).await
+        ip_conflicts::node_addresses(&self.0.server).await
     }
 
     fn mark_dead(&self, is_on: bool) {
@@ -273,15 +283,14 @@ impl Tasks {
         self.watch(watch, Some(Kind::Services), deleted, service_changed);
     }
 
-    /// The controller needs all Services, to clean up those that are no longer of type LoadBalancer. Before it assigns an address, it must
-    /// know the hosts.
-    fn watch_services(&self, pending: Arc<Pending>, hosts: [Known; 2]) {
+    /// The controller needs all Services, to clean up those that are no longer of type LoadBalancer. Before it assigns an IP, it must
+    /// know the `owners` of other IPs.
+    fn watch_services(&self, pending: Arc<Pending>, owners: Vec<Known>) {
         let (watch, sender) = (self.services(None), self.sender.clone());
         let mut services = ObjectChanges::new(Some(Kind::Services), Change::ServiceDeleted);
         self.spawn(async move {
-            for known in hosts {
-                let _ = timeout(HOSTS_TIMEOUT, known.wait()).await;
-            }
+            let all = join_all(owners.iter().map(|known| known.wait()));
+            let _ = timeout(OWNERS_TIMEOUT, all).await;
             let handle = |event, changes: &mut Vec<Change>| {
                 pending.observe(&event);
                 services.handle(event, service_changed, changes);
@@ -316,7 +325,7 @@ impl Tasks {
         watch: Watch<K>,
         kind: Option<Kind>,
         deleted: fn(ObjectKey) -> Change,
-        changed: fn(K) -> Change,
+        changed: impl Fn(K) -> Change + Send + Sync + 'static,
     ) -> Known
     where
         K: Resource + Clone + Debug + DeserializeOwned + Send + 'static,
@@ -324,7 +333,7 @@ impl Tasks {
         let (known, sender) = (watch.known.clone(), self.sender.clone());
         let mut objects = ObjectChanges::new(kind, deleted);
         self.spawn(async move {
-            let handle = |event, changes: &mut _| objects.handle(event, changed, changes);
+            let handle = |event, changes: &mut _| objects.handle(event, &changed, changes);
             watch.send(&sender, handle).await;
         });
         known

@@ -6,6 +6,7 @@ use std::time::Instant;
 pub mod bfd;
 pub mod bgp;
 mod filter;
+pub mod forwarding;
 pub mod hosts;
 pub(crate) mod interfaces;
 pub mod layer2;

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::http::{self, Health};
 use crate::metrics::{self, Exposition, Registry};
-use crate::net::layer2::Layer2;
+use crate::net::layer2::{Layer2, probe};
 use crate::net::{lock, memberlist, sleep_until};
 use discovery::Discovery;
 use host::Host;
@@ -91,7 +91,10 @@ pub async fn main(
     let gossip = Arc::new(gossip.context("cannot start memberlist")?);
     let discovery = Discovery::new(&host, address, options.gossip_port, key)?;
     let layer2 = Layer2::start(vec![host.interface.clone()], RegexSet::empty())?;
-    // The kernel does.
+    layer2.mark_as_vip();
+    let _registration = probe::register_local_vip(address)
+        .with_context(|| format!("another ferrolb vip on this node serves {address}"))?;
+    // The kernel replies to ping, because the nftables rules translate echo requests, too.
     layer2.send(Command::AnswerPing(false));
     let server = SocketAddr::new(host.ip, options.api_server_port);
     let node = Node {

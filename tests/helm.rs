@@ -635,3 +635,33 @@ fn upgrade_from_later_charts_keeps_custom_resources_and_settings() {
     kubectl(&["delete", "namespace", namespace, "--wait=false"]);
     delete_definitions();
 }
+
+#[test]
+#[ignore = "needs the lab and helm: tests/run cluster"]
+fn two_releases_share_a_namespace() {
+    let helm = |args: &[&str]| run("helm", &[args, &["-n", "two-releases"]].concat());
+    let releases = ["first", "second"];
+    // The second round is an upgrade.
+    for name in releases.into_iter().cycle().take(4) {
+        let class = format!("--set=loadBalancerClass=example.org/{name}");
+        let options = [
+            "--set=crds.enabled=false,speaker.enabled=false",
+            "--create-namespace",
+        ];
+        helm(
+            &[
+                &["upgrade", "--install", name, &chart(), &class],
+                &options[..],
+            ]
+            .concat(),
+        );
+    }
+    let records = get(&["-n", "two-releases", "configmap", "ferrolb-taken-addresses"]);
+    assert_eq!(
+        records["metadata"]["annotations"]["meta.helm.sh/release-name"],
+        "first"
+    );
+    for name in releases {
+        helm(&["uninstall", name]);
+    }
+}

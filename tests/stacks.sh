@@ -25,6 +25,6 @@ guest() {
     skip "guest" "needs root, QEMU and Debian's kernel"
     return
   fi
-  RUNNER="lab/guest run $IMAGES.guest" test_with_root "VLANs and VRFs on Debian's kernel" netns --test-threads=1 --color=never needs_vlan needs_vrf
+  RUNNER="lab/guest run $IMAGES.guest" test_with_root "VLANs, VRFs and bonds on Debian's kernel" netns --test-threads=1 --color=never needs_vlan needs_vrf needs_bond
   rm -rf "$IMAGES.guest"
 }

@@ -12,11 +12,12 @@ use ipnet::IpNet;
 use crate::config::Pool;
 use crate::config::pool_index::PoolError;
 use crate::ip::IpFamily;
+use crate::ip_conflicts::IpOwner;
 use crate::reason::{MAX_NAMES, PoolReason, Reason, SharingConflict, excerpt};
-use crate::view::{Host, ObjectKey, Port};
+use crate::view::{ObjectKey, Port};
 
 mod error;
-mod hosts;
+mod ip_conflicts;
 mod pools;
 mod ranges;
 mod remembered;
@@ -26,6 +27,7 @@ mod tests;
 pub use error::IncompatiblePools;
 pub use pools::{PoolUsage, Usage};
 
+use ip_conflicts::is_replying_node;
 use pools::Pools;
 use ranges::Ranges;
 use remembered::Remembered;
@@ -51,9 +53,11 @@ pub(crate) struct Allocator {
     services: BTreeMap<ObjectKey, Assignment>,
     /// The Services with each address, sorted.
     holders: BTreeMap<IpAddr, Vec<ObjectKey>>,
-    /// Who else has an address.
-    pub(crate) hosts: BTreeMap<IpAddr, Host>,
-    /// The keys of `holders` and `hosts`, and the remembered addresses, to find the first free address without a scan.
+    /// What uses an IP outside of Services.
+    pub(crate) owners: BTreeMap<IpAddr, IpOwner>,
+    /// With IPVS, a Service's IP is local on every node, so that the other nodes no longer reach its real owner.
+    pub(crate) has_ipvs_on_several_nodes: bool,
+    /// The keys of `holders` and `owners`, and the remembered addresses, to find the first free address without a scan.
     in_use: Ranges,
     /// Empty if a released address is free like all others.
     remembered: Remembered,
@@ -223,9 +227,9 @@ impl Allocator {
             let ranges = cidrs.iter().map(|it| it.network()..=it.broadcast());
             ranges.filter_map(move |range| group.addresses.range(range).next())
         });
-        let full = || match self.hosts_of(pool, family) {
-            hosts if hosts.is_empty() => PoolReason::Full,
-            hosts => PoolReason::FullWithHosts(hosts),
+        let full = || match self.owners_of(pool, family) {
+            owners if owners.is_empty() => PoolReason::Full,
+            owners => PoolReason::FullWithHosts(owners),
         };
         let ip = match (&cidrs[..], shared.next()) {
             (_, Some(ip)) => *ip,
@@ -256,7 +260,7 @@ impl Allocator {
         let sharing = &sharing.in_pool(Some(pool));
         addresses
             .iter()
-            .all(|ip| !self.hosts.contains_key(ip) && self.check(*ip, sharing).is_ok())
+            .all(|ip| !self.owners.contains_key(ip) && self.check(*ip, sharing).is_ok())
             .then_some((addresses, pool))
     }
 
@@ -265,7 +269,7 @@ impl Allocator {
         let Some(addresses) = self.unassign(service).filter(|_| self.remembers) else {
             return;
         };
-        let is_free = |ip: &IpAddr| !self.holders.contains_key(ip) && !self.hosts.contains_key(ip);
+        let is_free = |ip: &IpAddr| !self.holders.contains_key(ip) && !self.owners.contains_key(ip);
         let forgotten = self.remembered.add(service, &addresses, is_free);
         for ip in addresses.into_iter().chain(forgotten) {
             self.update_in_use(ip);
@@ -470,9 +474,9 @@ impl Allocator {
             if !wanted.contains(&family) {
                 continue;
             }
-            let has_only_nodes = self.has_only_nodes(pool, family);
-            let free = if has_only_nodes {
-                self.free_node(cidr, pool.avoid_buggy_ips)
+            let assigns_infrastructure = self.assigns_infrastructure(pool, family);
+            let free = if assigns_infrastructure {
+                self.first_with_owner(pool, cidr, IpOwner::is_infrastructure)
             } else {
                 let free = self.in_use.first_free(cidr, pool.avoid_buggy_ips);
                 free.or_else(|| remembered?.oldest(cidr, pool.avoid_buggy_ips))
@@ -480,7 +484,9 @@ impl Allocator {
             let before = free.unwrap_or(cidr.broadcast());
             let shared = open.and_then(|open| {
                 let mut open = open.range(cidr.network()..=before);
-                open.find(|ip| has_only_nodes || !self.hosts.contains_key(ip))
+                open.find(|ip| {
+                    assigns_infrastructure || self.owners.get(ip).is_none_or(is_replying_node)
+                })
             });
             if let Some(ip) = shared.copied().or(free) {
                 found.push(ip);

@@ -37,7 +37,7 @@ pub struct Config {
     /// Community aliases. Only needed to write the configuration: advertisements hold the numbers.
     pub communities: Vec<Community>,
     pub peers: Vec<Peer>,
-    /// Only with custom resources. The nodes that they select must not use the configuration.
+    /// Only with custom resources. Speakers keep the last valid settings of these peers.
     pub invalid_peers: Vec<InvalidPeer>,
     /// Names are unique.
     pub bfd_profiles: Vec<BfdProfile>,

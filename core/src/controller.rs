@@ -11,11 +11,9 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ferrolb_protocols::layer2::MacAddr;
 use ipnet::IpNet;
 
 use crate::allocator::{Allocator, PoolUsage};
@@ -24,13 +22,15 @@ use crate::config::live::{LiveConfig, State};
 use crate::reason::{Place, Problem, Reason};
 use crate::status::ResourceStatus;
 use crate::view::{
-    Change, ConfigSource, Kind, KubernetesEvent, Labels, Node, ObjectKey, ObjectReference, Service,
+    Change, ConfigSource, Kind, KubernetesEvent, Labels, ObjectKey, ObjectReference, Service,
     StatusWrite,
 };
 
 mod configuration;
 mod decision;
-mod hosts;
+mod ip_conflicts;
+mod probes;
+mod process;
 mod request;
 mod service;
 #[cfg(test)]
@@ -38,7 +38,8 @@ mod tests;
 mod waiting;
 mod warnings;
 
-use decision::{Decider, Decision};
+use ip_conflicts::Infrastructure;
+use probes::Probes;
 use service::TrackedService;
 use waiting::{Waiting, WaitsFor};
 
@@ -78,12 +79,12 @@ pub struct Controller {
     waiting: Waiting,
     /// The labels of namespaces.
     namespaces: BTreeMap<Arc<str>, Labels>,
-    /// The addresses of nodes.
-    nodes: BTreeMap<Arc<str>, Vec<IpAddr>>,
+    infrastructure: Infrastructure,
     /// With the node of the pods.
     pod_networks: BTreeMap<IpNet, Arc<str>>,
-    /// See [`Change::TakenAddresses`].
-    taken: BTreeMap<IpAddr, MacAddr>,
+    /// See [`Controller::with_probes`].
+    uses_probes: bool,
+    probes: Probes,
     /// Whether the initial list of Services is complete.
     is_synced: bool,
     /// Whether another controller decides.
@@ -137,11 +138,17 @@ impl Controller {
             Change::Namespace { name, labels } => self.set_namespace(name, labels),
             Change::NamespaceDeleted(name) => drop(self.namespaces.remove(&name)),
             Change::Node(node) => self.set_node(node),
-            Change::NodeDeleted(name) => self.set_node(Node {
-                name,
-                ..Node::default()
-            }),
-            Change::TakenAddresses(taken) => self.set_taken(taken),
+            Change::NodeDeleted(name) => self.remove_node(&name),
+            Change::IpConflicts(records) => self.set_conflict_records(records),
+            Change::ProbesForbidden => self.skip_probes(),
+            Change::ApiServers(ips) => {
+                self.infrastructure.api_servers = ips;
+                self.update_owners();
+            }
+            Change::ControlPlaneEndpoint(ips) => {
+                self.infrastructure.control_plane_endpoint = ips;
+                self.update_owners();
+            }
             // Only speakers need these.
             Change::Endpoints(_)
             | Change::EndpointsDeleted(_)
@@ -156,6 +163,9 @@ impl Controller {
         let was_settled = self.config.is_settled();
         self.config.pass_time(now);
         self.must_process_all |= !was_settled && self.config.is_settled();
+        if self.probes.expire(now) {
+            self.update_owners();
+        }
     }
 
     /// Processes the consequences of the applied changes. Returns whether to call it again, after applying queued changes.
@@ -183,7 +193,7 @@ impl Controller {
                 let keys: Vec<ObjectKey> = self
                     .services
                     .iter()
-                    .filter(|(_, it)| request::has_addresses(&it.service) == has_request)
+                    .filter(|(_, tracked)| tracked.service.requests_ip() == has_request)
                     .map(|(key, _)| key.clone())
                     .collect();
                 for key in keys {
@@ -252,7 +262,10 @@ impl Controller {
         for (key, tracked) in &mut self.services {
             self.allocator.unassign(key);
             tracked.written = None;
+            tracked.reserved = None;
         }
+        self.probes.reset();
+        self.update_owners();
         self.waiting = Waiting::default();
         self.allocator.take_released();
     }
@@ -288,6 +301,11 @@ impl Controller {
     /// The Service with only the fields that count with this configuration.
     pub fn interpret<'s>(&self, service: &'s Service) -> Cow<'s, Service> {
         request::interpret(service, self.config.format())
+    }
+
+    /// Whether this load balancer has to give a Service an IP.
+    fn is_ours(&self, service: &Service) -> bool {
+        service.is_load_balancer && service.load_balancer_class == self.load_balancer_class
     }
 
     fn has_config(&self) -> bool {
@@ -346,8 +364,7 @@ impl Controller {
         };
         let mut problems = self.refusals();
         for tracked in self.services.values() {
-            let is_ours = tracked.service.is_load_balancer
-                && tracked.service.load_balancer_class == self.load_balancer_class;
+            let is_ours = self.is_ours(&tracked.service);
             let general = no_configuration.iter().filter(|_| is_ours).cloned();
             let addresses = self.allocator.addresses(&tracked.service.key);
             let addresses = is_ours.then(|| addresses.unwrap_or_default());
@@ -433,81 +450,12 @@ impl Controller {
     fn forget(&mut self, key: &ObjectKey) -> bool {
         self.allocator.release(key);
         self.waiting.set(key, None);
-        self.services.remove(key).is_some()
-    }
-
-    /// Processes one Service. Returns whether anything has changed.
-    fn process(&mut self, key: &ObjectKey) -> bool {
-        let (Some(tracked), Some(config)) = (self.services.get_mut(key), &self.config.current)
-        else {
+        let Some(tracked) = self.services.remove(key) else {
             return false;
         };
-        let is_ours = tracked.service.load_balancer_class == self.load_balancer_class;
-        let namespace = match self.namespaces.get(key.namespace()) {
-            Some(labels) => labels,
-            // The Service is processed when the labels of its namespace are known.
-            None if config.needs_namespaces() => {
-                let is_pending = is_ours
-                    && tracked.service.is_load_balancer
-                    && tracked.service.ingress.is_empty();
-                let problem = is_pending.then_some(Reason::UnknownNamespace);
-                tracked.problems = problem.into_iter().collect();
-                return false;
-            }
-            None => &Labels::new(),
-        };
-        let format = config.format;
-        let mut decider = Decider {
-            allocator: &mut self.allocator,
-            service: &request::interpret(&tracked.service, format),
-            namespace,
-            format,
-            is_ours,
-            is_changing: format.reassign_addresses() && !self.config.is_settled(),
-            decision: Decision::default(),
-        };
-        let status = decider.decide(&tracked.status());
-        let mut decision = decider.decision;
-        self.waiting.set(key, decision.waits_for);
-        let pool = self.allocator.pool(key).unwrap_or_default();
-        if is_ours && tracked.service.is_load_balancer {
-            let labels = &tracked.service.labels;
-            let problems = &mut decision.problems;
-            problems.extend(warnings::why_not_announced(config, pool, labels));
-            tracked.claimed_pool.take_if(|claimed| *claimed == pool);
-            let claimed = tracked.claimed_pool.as_ref();
-            let is_misread = config.pools.iter().any(|it| Some(&it.name) == claimed);
-            let service = &tracked.service;
-            problems.extend(warnings::ignored_annotations(service, format, is_misread));
-            problems.extend(warnings::external_ip(config, service));
-            let addresses = self.allocator.addresses(key).unwrap_or_default();
-            problems.extend(warnings::one_family(config, service, pool, addresses));
-            problems.extend(self.pod_networks.iter().find_map(|(network, node)| {
-                let address = *addresses.iter().find(|ip| network.contains(*ip))?;
-                let node = node.clone();
-                Some(Reason::PodNetwork { address, node })
-            }));
-        } else if is_ours {
-            let reason = warnings::request_without_effect(&tracked.service, format);
-            decision.problems.extend(reason);
+        for ip in tracked.status().into_iter().flatten() {
+            self.probes.release(ip, tracked.was_assigned_here);
         }
-        let mut has_changed = decision.has_changed || tracked.problems != decision.problems;
-        tracked.problems = decision.problems;
-        let pool = format.new_service_fields().then(|| pool.to_owned());
-        if let Some(write) =
-            status.and_then(|addresses| tracked.write(addresses, pool, &mut decision.event))
-        {
-            self.effects.push_back(Effect::WriteStatus(write));
-            has_changed = true;
-        }
-        let about = tracked.service.reference();
-        let taken = decision.taken;
-        let taken = taken.map(|reason| Problem { about, reason }.event());
-        let events = taken.into_iter().chain(decision.event);
-        self.effects.extend(events.map(Effect::Event));
-        if tracked.is_irrelevant() {
-            self.services.remove(key);
-        }
-        has_changed
+        true
     }
 }

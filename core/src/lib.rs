@@ -7,6 +7,7 @@ pub mod config;
 pub mod controller;
 pub mod dead_nodes;
 pub mod ip;
+pub mod ip_conflicts;
 mod log;
 pub mod migrate;
 pub mod reachability;

@@ -7,13 +7,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_compat::shorten;
+use ferrolb_protocols::layer2::Problem as Found;
 use ferrolb_protocols::layer2::client::Outcome;
-use ferrolb_protocols::layer2::{MacAddr, Problem as Found};
 use ipnet::IpNet;
 
 use crate::config::pool_index::PoolError;
 use crate::ip::{FamilyError, IpFamily};
-use crate::view::{Host, ObjectKey, ObjectReference, Port};
+use crate::ip_conflicts::{IpOwner, Reply};
+use crate::view::{ObjectKey, ObjectReference, Port};
 
 mod advice;
 pub mod report;
@@ -94,11 +95,21 @@ pub enum Reason {
         address: IpAddr,
         by: ObjectKey,
     },
-    /// A host that is no node has the address.
+    /// An external device or `ferrolb vip` has the IP.
     AddressTaken {
         address: IpAddr,
-        mac: MacAddr,
+        owner: Reply,
         result: Taken,
+    },
+    /// The IP is the default gateway of the node that would announce it.
+    DefaultGateway {
+        address: IpAddr,
+        node: Arc<str>,
+    },
+    /// IPVS makes the IP local on every node, although the cluster depends on its owner.
+    HiddenByIpvs {
+        address: IpAddr,
+        owner: IpOwner,
     },
     InvalidRequest {
         why: RequestError,
@@ -322,7 +333,10 @@ pub enum Place {
 pub enum Taken {
     /// It does not get the address that it requests.
     Refused,
+    /// It gets another IP than the first free one.
     Replaced,
+    /// It had the IP before the conflict was found.
+    Kept,
     NotAnnounced,
 }
 
@@ -331,7 +345,7 @@ pub enum Taken {
 pub enum PoolReason {
     Full,
     /// Hosts have some of the addresses.
-    FullWithHosts(Vec<(IpAddr, Host)>),
+    FullWithHosts(Vec<(IpAddr, IpOwner)>),
     /// The Service cannot share an address that has its sharing key, or the only address: [`Reason::AddressInUse`] or
     /// [`Reason::PortInUse`].
     InUse(Box<Reason>),
@@ -447,7 +461,7 @@ impl Reason {
         Self::AddressInUse { .. } => "address-in-use", Error, "AllocationFailed";
         Self::PortInUse { .. } => "port-in-use", Error, "AllocationFailed";
         Self::AddressTaken { result: Taken::Refused, .. } => "address-taken", Error, "AllocationFailed";
-        Self::AddressTaken { .. } => "address-taken", Error, "AddressConflict";
+        Self::AddressTaken { .. } | Self::DefaultGateway { .. } => "address-taken", Error, "AddressConflict";
         Self::InvalidRequest { keeps_address: false, .. } => "invalid-request", Error, "AllocationFailed";
         Self::InvalidRequest { .. } => "invalid-request", Error, "LoadBalancerFailed";
         Self::WrongFamily { .. } => "wrong-family", Error, "AllocationFailed";
@@ -468,7 +482,7 @@ impl Reason {
         Self::OutsidePools { .. } | Self::InvalidStatus(_) => "address-outside-pools", Error, "announceFailed";
         Self::InterfaceMissing { .. } => "interface-missing", Error, "announceFailed";
         Self::Layer2(Found::AddressConflict { .. }, _) => "address-conflict", Error, "AddressConflict";
-        Self::Layer2(Found::AddressOnHost { .. }, _) | Self::NodeAddress { .. } => "address-on-host", Error, "AddressOnHost";
+        Self::Layer2(Found::AddressOnHost { .. }, _) | Self::NodeAddress { .. } | Self::HiddenByIpvs { .. } => "address-on-host", Error, "AddressOnHost";
         Self::Layer2(Found::StrictArpOff { .. }, _) => "strict-arp-off", Error, "StrictARPOff";
         Self::Layer2(Found::NoCarrier { .. }, _) => "no-carrier", Warning, "NoCarrier";
         Self::Layer2(Found::RequestsDropped { .. }, _) => "requests-dropped", Warning, "NoAnswer";

@@ -3,7 +3,8 @@
 //! Pass each [`Event`] to [`Speaker::handle`], and apply the effects from [`Speaker::poll_effect`]. Protocol commands come before
 //! Kubernetes Events.
 //!
-//! The announcements depend only on the latest state of the cluster and the configuration, not on the order of events. Nothing is
+//! The announcements depend on the latest state of the cluster and the configuration, not on the order of events. The exceptions are
+//! sticky ownership, the probe of new IPs, the hold-downs, and IPs whose pool was just removed. Nothing is
 //! announced before [`Event::Start`], so that a restart does not move addresses.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,17 +12,20 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_compat::go::ip::parse_ip;
+use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use ferrolb_protocols::memberlist::{EVERYWHERE, Held};
 use ipnet::IpNet;
 
 use self::bgp::Bgp;
 use self::claims::AnnouncedAddresses;
 use self::election::{CandidateChange, Election};
-pub use self::event::{Announcement, Drain, Effect, Event, HostAnswer, Params, Stats};
-use self::hosts::Hosts;
+pub use self::event::{Announcement, Drain, Effect, Event, Params, ProbeResult, Stats};
+use self::ip_conflicts::NewIps;
 use self::network_condition::HoldDown;
 use self::networks::Return;
+use self::prober::ProberState;
 pub use self::problems::Explanation;
+use self::reboot::RebootHoldDown;
 use self::service::{Announced, Endpoints, Entry, How, LoadBalancer};
 use self::situation::Pools;
 use crate::config::Config;
@@ -36,12 +40,14 @@ mod claims;
 mod configuration;
 mod election;
 mod event;
-mod hosts;
+mod ip_conflicts;
 mod members;
 mod network_condition;
 mod networks;
 mod ownership;
+mod prober;
 mod problems;
+mod reboot;
 mod service;
 mod situation;
 #[cfg(test)]
@@ -65,7 +71,9 @@ pub struct Speaker {
     services: BTreeMap<ObjectKey, Entry>,
     election: Election,
     layer2: AnnouncedAddresses,
-    hosts: Hosts,
+    local: LocalNetwork,
+    new_ips: NewIps,
+    prober: ProberState,
     bgp: Bgp,
     /// The problems that layer 2 has found.
     detected: Vec<ferrolb_protocols::layer2::Problem>,
@@ -78,6 +86,7 @@ pub struct Speaker {
     /// The networks in which clients reach this node.
     own_networks: BTreeMap<IpNet, Return>,
     hold_down: HoldDown,
+    reboot: Option<RebootHoldDown>,
     /// Effects for the protocols.
     commands: VecDeque<Effect>,
     /// Kubernetes Events.
@@ -112,14 +121,25 @@ impl Speaker {
                 if let Some(length) = settings.and_then(|settings| settings.network_hold_down) {
                     self.hold_down.tick(now, length);
                 }
+                self.tick_reboot_hold_down(now);
+                self.update_registrations(now);
             }
             Event::Members(members) => self.set_members(members),
             Event::Hosts(hosts) => {
                 let changed = self.election.set_hosts(hosts);
                 self.elect_addresses(&changed);
             }
-            Event::AskAgain => self.ask_again(),
-            Event::HostAnswers(answers) => self.set_answers(&answers),
+            Event::LocalNetwork(local) => self.set_local_network(local),
+            Event::ProbeAgain => {
+                self.probe_conflicts_again();
+                self.probe_entries_again();
+            }
+            Event::Probed(results) => {
+                self.new_ips_probed(&results);
+                self.requested_ips_probed(&results);
+            }
+            Event::ProxyArp(subnet, mac) => self.report_proxy_arp(subnet, mac),
+            Event::ForwardingChecked(works) => self.forwarding_checked(works),
             Event::Start => self.start(),
             Event::Observed(speakers) => self.set_observed(speakers),
             Event::Bgp(report) => self.bgp_report(report),
@@ -173,9 +193,12 @@ impl Speaker {
                 self.log_speakers(&change);
                 self.elect_all(&change);
             }
-            Change::TakenAddresses(taken) => self.set_taken(taken),
+            Change::IpConflicts(records) => self.set_conflict_records(records),
             // Only the controller needs these.
-            Change::Namespace { .. }
+            Change::ProbesForbidden
+            | Change::ApiServers(_)
+            | Change::ControlPlaneEndpoint(_)
+            | Change::Namespace { .. }
             | Change::NamespaceDeleted(_)
             | Change::SpeakerAddresses(_)
             | Change::Synced(_) => {}
@@ -209,7 +232,7 @@ impl Speaker {
         })
     }
 
-    /// The addresses that this or another node announces by layer 2. Without those of hosts, whose answers mean nothing here.
+    /// The addresses that this or another node announces by layer 2. Without IPs with a conflict, where a reply would prove nothing.
     pub fn targets(&self) -> impl Iterator<Item = (IpAddr, Target)> + '_ {
         let is_running = self.phase == Phase::Running && self.config.loaded();
         let services = self.services.iter().filter(move |_| is_running);
@@ -225,7 +248,7 @@ impl Speaker {
         });
         let targets =
             targets.flat_map(|(all, target)| all.iter().map(move |ip| (*ip, target.clone())));
-        targets.filter(|(ip, _)| !self.hosts.has(*ip))
+        targets.filter(|(ip, _)| self.new_ips.owner(*ip).is_none() && !self.prober.is_taken(*ip))
     }
 
     /// The status of the configuration and of all announced Services. Empty with the ConfigMap, `None` while not running.
@@ -266,6 +289,10 @@ impl Speaker {
     }
 
     fn set_service(&mut self, service: Service) {
+        if let Some(reboot) = &mut self.reboot {
+            reboot.add_target(&service);
+        }
+        let requests_ip = service.requests_ip();
         let (open_port, key) = (service.open_port(), service.key);
         let class = &self.params.load_balancer_class;
         if service.is_load_balancer && (class.is_none() || *class == service.load_balancer_class) {
@@ -284,12 +311,13 @@ impl Speaker {
             let addresses = addresses.unwrap_or_default();
             let before = std::mem::replace(&mut known.addresses, addresses.clone());
             known.open_port = open_port;
+            known.requests_ip = requests_ip;
             known.labels = service.labels;
             let is_moved = service.move_to.as_ref() == Some(&self.params.node_name);
             let was_moved = std::mem::replace(&mut known.is_moved, is_moved);
             let ownership = &mut self.election.ownership;
             let changed = ownership.set_request((&before, was_moved), (&addresses, is_moved));
-            self.replace_addresses(&before, &addresses);
+            self.track_new_ips(&before, &addresses);
             self.elect(&key);
             self.elect_addresses(&changed);
         } else {
@@ -311,7 +339,7 @@ impl Speaker {
             service.set_owner(None, &mut self.election);
             let before = (&*service.addresses, service.is_moved);
             let changed = self.election.ownership.set_request(before, (&[], false));
-            self.replace_addresses(&service.addresses, &[]);
+            self.track_new_ips(&service.addresses, &[]);
             self.elect_addresses(&changed);
         }
     }
@@ -371,6 +399,8 @@ impl Speaker {
         if self.election.live().is_none() {
             self.log_speakers(&CandidateChange::All);
         }
+        self.probe_withheld_ips();
+        self.check_forwarding();
         self.elect_all(&CandidateChange::All);
     }
 

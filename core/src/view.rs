@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use serde_json::Value;
 
 use crate::config::sources::Evidence;
-use ferrolb_protocols::layer2::MacAddr;
+use crate::ip_conflicts::Records;
 
 /// `namespace/name`, cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -171,14 +171,6 @@ pub enum NetworkCondition {
     Unavailable,
 }
 
-/// Who has an address outside of Services.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Host {
-    Node(Arc<str>),
-    /// Any other host.
-    Other(MacAddr),
-}
-
 /// The key of the ConfigMap with settings that 0.12 does not have.
 pub const SETTINGS_KEY: &str = "ferrolb";
 
@@ -269,6 +261,13 @@ pub struct KubernetesEvent {
 impl Service {
     pub fn reference(&self) -> ObjectReference {
         ObjectReference::new("Service", &self.key, &self.uid)
+    }
+
+    /// Whether it must get certain IPs or none.
+    pub(crate) fn requests_ip(&self) -> bool {
+        !self.load_balancer_ip.is_empty()
+            || self.annotation_ips.is_some()
+            || self.new_annotations.contains_key("loadBalancerIPs")
     }
 
     /// The first TCP port, if all clients may use it.
@@ -368,8 +367,14 @@ pub enum Change {
     EndpointsDeleted(ObjectKey),
     Node(Node),
     NodeDeleted(Arc<str>),
-    /// The addresses of pools that hosts other than nodes have, as far as speakers have found them.
-    TakenAddresses(BTreeMap<IpAddr, MacAddr>),
+    /// The ConfigMap `ferrolb-taken-addresses`. `None`: it does not exist.
+    IpConflicts(Option<Box<Records>>),
+    /// RBAC does not let the controller publish its probe request.
+    ProbesForbidden,
+    /// The endpoints of the Service `default/kubernetes`.
+    ApiServers(BTreeSet<IpAddr>),
+    /// The IPs at which nodes and users reach the API servers.
+    ControlPlaneEndpoint(BTreeSet<IpAddr>),
     /// Only needed if a pool selects namespaces by their labels; see `Config::needs_namespaces`.
     Namespace {
         name: Arc<str>,

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ferrolb_core::rebalance::{self, Placement};
-use ferrolb_core::speaker::{Effect, Event, HostAnswer, Params, Speaker};
+use ferrolb_core::speaker::{Effect, Event, Params, ProbeResult, Speaker};
 use ferrolb_core::view::{Change, ConfigSource, Endpoint, Endpoints, ObjectKey, Service};
 use ferrolb_protocols::memberlist::{Input, Metadata, Networks, Reach, Status};
 
@@ -178,8 +178,8 @@ impl Cluster {
         let speaker = &mut self.speakers[node];
         speaker.handle(event);
         while let Some(effect) = speaker.poll_effect() {
-            if let Effect::FindHost(ip) = effect {
-                speaker.handle(Event::HostAnswers(vec![(ip, HostAnswer::Silence)]));
+            if let Effect::Probe(ip) = effect {
+                speaker.handle(Event::Probed(vec![(ip, ProbeResult::NoReply)]));
             }
         }
         let announcements = speaker.announcements();

@@ -21,6 +21,8 @@ pub struct Interface {
     pub no_arp: bool,
     /// Whether it belongs to a bridge or bond, which receives its packets. Members of a VRF receive their own.
     pub is_port: bool,
+    /// Whether the interface is a port of a bond.
+    pub is_bond_port: bool,
     /// Whether it is a virtual cable to another network namespace.
     pub leads_to_namespace: bool,
     /// In Linux' order: the newest IPv6 address first.

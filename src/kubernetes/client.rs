@@ -53,7 +53,7 @@ const CONNECT_INTERVAL: Duration = Duration::from_secs(2);
 const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
 
 /// The pause after a request that is forbidden, perhaps only until the API server has loaded its roles.
-const FORBIDDEN_PAUSE: Duration = Duration::from_millis(200);
+pub(super) const FORBIDDEN_PAUSE: Duration = Duration::from_millis(200);
 
 /// How often a request that keeps being rejected is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use super::client::{Credentials, Server, cannot, describe, status_code};
 use super::configuration::{self, AllNodes, Place, RESOURCES, namespace};
 use super::secrets::is_allowed;
-use super::{CHANGES, Tasks, endpoints, hosts, node_changed, service_changed};
+use super::{CHANGES, Tasks, endpoints, ip_conflicts, node_changed, service_changed};
 use crate::cluster::Change;
 use crate::fetch;
 
@@ -245,7 +245,8 @@ impl Observer {
             changes.map_err(cannot("list endpoints"))
         });
         let config = self.configuration(place);
-        let taken = hosts::list(&self.server, &self.namespace);
+        let codec = ip_conflicts::Codec::new(class);
+        let taken = ip_conflicts::read(&self.server, &self.namespace, &codec);
         let (config, services, nodes, endpoints, taken) =
             tokio::join!(config, services, nodes, endpoints, taken);
         // The order in which the least is decided twice.

@@ -201,6 +201,17 @@ impl Kubernetes {
         }
     }
 
+    /// How long ago the memberlist Secret was created: zero if it does not exist yet, `None` if that cannot be found out.
+    pub async fn age_of_memberlist_secret(&self, name: &str) -> Option<Duration> {
+        let only = ListParams::default().fields(&format!("metadata.name={name}"));
+        let found = self.secrets().list(&only).await.ok()?;
+        let Some(secret) = found.items.first() else {
+            return Some(Duration::ZERO);
+        };
+        let age = crate::system::time().duration_since(secret.creation_timestamp()?.0);
+        Some(age.try_into().unwrap_or_default())
+    }
+
     fn secrets(&self) -> Api<Secret> {
         Api::default_namespaced(self.0.server.client.clone())
     }

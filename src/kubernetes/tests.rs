@@ -42,16 +42,9 @@ fn run(answers: Vec<Answer>, start: impl FnOnce(&Tasks)) -> Running {
     }
 }
 
-/// Hosts whose addresses are known.
-fn known() -> [Known; 2] {
-    let known = Known::default();
-    known.set(()).unwrap();
-    [known.clone(), known]
-}
-
 fn watch_services(answers: Vec<Answer>) -> Running {
     run(answers, |tasks| {
-        tasks.watch_services(Arc::default(), known())
+        tasks.watch_services(Arc::default(), Vec::new())
     })
 }
 
@@ -206,7 +199,7 @@ async fn retries_soon_after_an_outage() {
         }
     });
     let (sender, mut changes) = mpsc::channel(64);
-    Tasks { server, sender }.watch_services(Arc::default(), known());
+    Tasks { server, sender }.watch_services(Arc::default(), Vec::new());
     changes.recv().await.unwrap();
     let times = times.lock().unwrap();
     assert!(times[7] - times[6] <= Duration::from_secs(1));

@@ -75,6 +75,7 @@ fn interface(header: &Ifinfomsg, link: &IterableLinkAttrs<'_>) -> Interface {
         has_broadcast: has(libc::IFF_BROADCAST),
         no_arp: has(libc::IFF_NOARP),
         is_port: link.get_master().unwrap_or(0) != 0 && port_kind != Some(c"vrf"),
+        is_bond_port: port_kind == Some(c"bond"),
         leads_to_namespace: link.get_link_netnsid().is_ok() && is_cable,
         addresses: Vec::new(),
         has_link_local: false,

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 
 use ferrolb_protocols::interface::Interface;
+use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use ferrolb_protocols::layer2::{Command, Counters, MacAddr, Problem, Protocol, ResponderId};
 use ferrolb_protocols::memberlist::EVERYWHERE;
 use ipnet::IpNet;
@@ -33,7 +34,7 @@ mod dropped;
 mod echo;
 mod groups;
 mod monitor;
-pub mod neighbours;
+pub mod probe;
 mod responder;
 pub mod tester;
 
@@ -82,12 +83,17 @@ struct Shared {
     problems: watch::Sender<Vec<Problem>>,
     networks: watch::Sender<BTreeSet<IpNet>>,
     interfaces: watch::Sender<()>,
+    local: watch::Sender<LocalNetwork>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     addresses: BTreeMap<IpAddr, Address>,
     responders: BTreeMap<ResponderId, Arc<Responder>>,
+    /// Those of the responders, and of the ports of bonds: in balance-alb mode, a bond rewrites ARP replies to any of them.
+    own_macs: BTreeSet<MacAddr>,
+    /// See [`Layer2::mark_as_vip`].
+    is_vip: bool,
     /// The addresses of this host, for which its kernel answers. With kube-proxy in IPVS mode, they include those of Services.
     on_host: HashSet<IpAddr>,
     /// The addresses that are announced by BGP.
@@ -174,6 +180,7 @@ impl Layer2 {
             problems: watch::Sender::default(),
             networks: watch::Sender::new(EVERYWHERE.into()),
             interfaces: watch::Sender::default(),
+            local: watch::Sender::default(),
         });
         let events = monitor::open()?;
         let (inputs, received) = sync_channel(QUEUE);
@@ -242,6 +249,15 @@ impl Layer2 {
     /// Changes with the interfaces of this host and their addresses.
     pub fn interfaces(&self) -> watch::Receiver<()> {
         self.shared.interfaces.subscribe()
+    }
+
+    pub fn local_network(&self) -> watch::Receiver<LocalNetwork> {
+        self.shared.local.subscribe()
+    }
+
+    /// Lets the probes of speakers recognise the announced address as that of `ferrolb vip`.
+    pub fn mark_as_vip(&self) {
+        self.shared.state().is_vip = true;
     }
 
     /// Malformed frames that were dropped.

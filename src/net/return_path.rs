@@ -1,8 +1,9 @@
 //! Which way this host answers a client. If that is not the way of the request, the kernel or a firewall may drop one of them.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use netlink_bindings::rt_route::{self, Rtmsg};
 use netlink_bindings::rt_rule::{self, FibRuleAttrs, FibRuleHdr, IterableFibRuleAttrs};
@@ -84,6 +85,20 @@ pub(super) struct Route {
     /// It may be that of another interface.
     pub(super) source: Option<IpAddr>,
     pub(super) gateway: Option<IpAddr>,
+}
+
+/// The default gateways for IPv4 and IPv6.
+pub(super) fn default_gateways() -> BTreeSet<IpAddr> {
+    // A lookup sends no packet, and is quicker than reading a large routing table. These are the addresses of the 6to4 relays, which
+    // RFC 7526 has retired, so that no host has a more specific route to them.
+    const REMOTE: [IpAddr; 2] = [
+        IpAddr::V4(Ipv4Addr::new(192, 88, 99, 1)),
+        IpAddr::V6(Ipv6Addr::new(0x2002, 0xc058, 0x6301, 0, 0, 0, 0, 0)),
+    ];
+    REMOTE
+        .into_iter()
+        .filter_map(|remote| route_to(remote).ok()?.gateway)
+        .collect()
 }
 
 /// The kernel's route to a host.

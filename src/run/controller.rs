@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch as value};
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::{Instant, interval, interval_at};
+use tokio::time::{Instant, interval, interval_at, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -53,6 +53,12 @@ const SECRET_RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::fr
 /// How often to look whether the memberlist secret was deleted.
 const SECRET_INTERVAL: Duration = Duration::from_secs(60);
 
+/// How long IPs wait for the first speaker of a new installation. Speakers cannot start before the memberlist Secret exists.
+const FIRST_SPEAKER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long the start may be delayed to find out whether the installation is new.
+const SECRET_AGE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Runs a controller until it is stopped, or no more changes can follow.
 pub async fn drive<C: Cluster>(
     controller: Controller,
@@ -93,6 +99,7 @@ pub async fn drive<C: Cluster>(
                 driver.report_problems();
                 continue;
             }
+            () = sleep_until(driver.controller.probe_deadline()) => {}
             _ = beat.tick() => {
                 driver.controller.pass_time(Instant::now().into_std());
                 driver.run_effects();
@@ -117,6 +124,7 @@ pub async fn drive<C: Cluster>(
             driver.run_effects();
             report_at.get_or_insert_with(|| Instant::now() + REPORT_DELAY);
         }
+        driver.poll_probes();
         driver.context.metrics.publish(driver.controller.stats());
         driver.publish_configuration();
     }
@@ -167,6 +175,15 @@ impl<C: Cluster> Driver<C> {
                 (write, result)
             });
         }
+    }
+
+    fn poll_probes(&mut self) {
+        let random = || crate::system::random(1..=u32::MAX);
+        let update = self
+            .controller
+            .poll_probes(Instant::now().into_std(), random);
+        self.cluster.update_conflicts(update);
+        self.run_effects();
     }
 
     fn finish_write(&mut self, service: &ObjectKey) {
@@ -292,6 +309,7 @@ pub(crate) async fn run(
     let (elected, stop) = (cluster.clone(), end_election.clone());
     let election = elected.elect(deployment.clone(), class.clone(), identity, stop);
     let election = AbortOnDropHandle::new(tokio::spawn(election));
+    let speaker_deadline = first_speaker_deadline(options, &cluster).await;
     // They end with this function.
     let mut tasks = JoinSet::new();
     if let Some(deployment) = deployment {
@@ -303,12 +321,22 @@ pub(crate) async fn run(
         tasks.spawn(keep_secret(cluster.clone(), secret, deployment));
     }
     tasks.spawn(cluster.clone().mark_pods_of_dead_nodes(class.clone()));
-    let controller = Controller::new(class.clone()).of_namespace(&options.common.namespace);
+    tasks.spawn(cluster.clone().keep_conflict_records());
+    let controller = Controller::new(class.clone())
+        .of_namespace(&options.common.namespace)
+        .with_probes(speaker_deadline.map(Instant::into_std));
     let role = cluster.role();
     drive(controller, changes, cluster, role, context).await;
     // Only now may another controller continue.
     end_election.cancel();
     let _ = election.await;
+}
+
+/// Until when to wait for a speaker. The age of the Secret tells a new installation, whichever replica has created it.
+async fn first_speaker_deadline(options: &Options, cluster: &Kubernetes) -> Option<Instant> {
+    let age = cluster.age_of_memberlist_secret(options.memberlist_secret.as_ref()?);
+    let age = timeout(SECRET_AGE_TIMEOUT, age).await.ok()??;
+    Some(Instant::now() + FIRST_SPEAKER_TIMEOUT.checked_sub(age)?)
 }
 
 /// Logs an error if several controllers run without a Lease: they can assign the same address.

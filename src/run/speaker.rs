@@ -1,7 +1,9 @@
 //! Starts the speaker: protocols, metrics, memberlist and the connection to the API server.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use regex::RegexSet;
@@ -18,6 +20,7 @@ use crate::metrics::{self, Exposition, Registry};
 use crate::net::bfd::Bfd;
 use crate::net::bgp::Bgp;
 use crate::net::layer2::Layer2;
+use crate::net::layer2::probe::Replies;
 use crate::net::layer2::tester::Tester;
 use crate::net::{self, memberlist};
 use crate::options::{Memberlist, Speaker as Options};
@@ -28,7 +31,7 @@ use ferrolb_protocols::{bfd, bgp};
 
 pub mod driver;
 pub mod hosts;
-pub mod neighbours;
+pub mod probes;
 
 use driver::{Connections, Protocol, drive};
 
@@ -99,6 +102,7 @@ impl Protocols {
             layer2: Box::new(|command| layer2.send(command)),
             layer2_problems: layer2.problems(),
             networks: layer2.networks(),
+            local_network: layer2.local_network(),
             is_requested: Box::new(|ip| layer2.is_requested(ip)),
             tests: Protocol {
                 send: Box::new(|test| tester.send(test)),
@@ -113,7 +117,8 @@ impl Protocols {
                 reports: self.bfd_reports,
             },
             members,
-            ask_network: Arc::new(|addresses| Box::pin(ask_network(addresses))),
+            probe: Arc::new(|ips, time| Box::pin(probe(ips, time))),
+            check_forwarding: Box::new(|target| Box::pin(net::forwarding::check(target))),
             ask_host: Arc::new(|address, question| Box::pin(net::hosts::answer(address, question))),
         };
         drive(speaker, node, changes, connections, context).await;
@@ -124,15 +129,15 @@ impl Protocols {
     }
 }
 
-/// See [`neighbours::AskNetworkFn`].
-pub async fn ask_network(addresses: Vec<IpAddr>) -> neighbours::Answers {
-    let ask = move || net::layer2::neighbours::ask(&addresses);
-    let answers = tokio::task::spawn_blocking(ask).await;
-    let answers = answers.unwrap_or_else(|error| Err(error.into()));
-    answers.unwrap_or_else(|error| {
-        tracing::warn!(op = "findHosts", %error, "cannot ask the network for new addresses");
-        neighbours::Answers::new()
-    })
+/// Runs [`net::layer2::probe::probe`] without blocking. If it fails, no IP counts as probed.
+pub async fn probe(ips: Vec<IpAddr>, time: Duration) -> BTreeMap<IpAddr, Replies> {
+    tokio::task::spawn_blocking(move || net::layer2::probe::probe(&ips, time))
+        .await
+        .unwrap_or_else(|error| Err(error.into()))
+        .unwrap_or_else(|error| {
+            tracing::warn!(op = "findHosts", %error, "cannot probe IPs, treating them as free");
+            BTreeMap::new()
+        })
 }
 
 /// # Errors
@@ -178,7 +183,7 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
         () = context.stop.cancelled() => return Ok(()),
         done = connect => done?,
     };
-    let speaker = prepare(&options, &cluster).await;
+    let speaker = prepare(&options, &cluster, net::forwarding::has_just_booted()).await;
     protocols
         .drive(speaker, node, changes, cluster, members, context)
         .await;
@@ -186,18 +191,27 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
 }
 
 /// Takes over from frr-k8s, and returns the state of a new speaker.
-pub(crate) async fn prepare(options: &Options, cluster: &Kubernetes) -> Speaker {
+pub(crate) async fn prepare(
+    options: &Options,
+    cluster: &Kubernetes,
+    has_just_booted: bool,
+) -> Speaker {
     let common = &options.common;
     let frr_namespace = options.frr_namespace.as_ref().unwrap_or(&common.namespace);
     cluster
         .delete_frr_configuration(frr_namespace, &options.node_name)
         .await;
-    Speaker::new(Params {
+    let speaker = Speaker::new(Params {
         node_name: options.node_name.as_str().into(),
         bgp_type: options.bgp_type,
         load_balancer_class: common.load_balancer_class.clone(),
         ignore_exclude_label: options.ignore_exclude_label,
-    })
+    });
+    if has_just_booted {
+        speaker.after_reboot()
+    } else {
+        speaker
+    }
 }
 
 /// Reads the regular expressions for the names of interfaces that layer 2 must not use.

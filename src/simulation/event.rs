@@ -17,6 +17,8 @@ pub(super) enum Event {
     Replace(Deletion, u64, Option<Box<Event>>),
     AddService,
     DeleteService(usize),
+    /// For these seconds, a device uses the IP of a running Service, and the ConfigMap of conflicts has an entry for it.
+    Conflict(usize, u64),
     /// The process of a program crashes, or its pod is replaced. It starts after these seconds.
     Restart(usize, bool, u64),
     RestartSpeakers(u64),
@@ -68,7 +70,7 @@ impl Event {
                 [Deletion::Resources, Deletion::Pools, Deletion::Definitions][random.index(3)]
             }
         };
-        match random.index(24) {
+        match random.index(25) {
             0 | 1 => Self::Write(format, u8::try_from(2 + random.below(200)).unwrap()),
             2 => Self::Break(format),
             // With its roles, a controller that restarts accepts it.
@@ -81,6 +83,7 @@ impl Event {
             }
             8 | 9 => Self::AddService,
             10 => Self::DeleteService(random.index(4)),
+            24 => Self::Conflict(random.index(4), seconds),
             _ => Self::fault(random, program),
         }
     }

@@ -1,5 +1,6 @@
 //! Histories: one cluster, some random events, then quiet.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ferrolb_protocols::random::Random;
@@ -295,6 +296,30 @@ impl Cluster {
                 let name = format!("service-{}", 3 + index % (self.services - 2));
                 api.delete("services", "default", &name);
                 api.delete("endpointslices", "default", &name);
+            }
+            Event::Conflict(index, seconds) => {
+                let services = api.all("services");
+                let (_, service) = &services[index % services.len()];
+                let Some(ip) = super::checks::address(service) else {
+                    return;
+                };
+                let set = |is_on: bool, lan: &Lan| {
+                    lan.set_host(ip, is_on);
+                    let entries = [(ip.to_string(), "02:00:00:00:00:01")].into_iter();
+                    let entries: BTreeMap<_, _> = entries.filter(|_| is_on).collect();
+                    if api
+                        .all("configmaps")
+                        .iter()
+                        .any(|(name, _)| name == TAKEN_ADDRESSES)
+                    {
+                        api.change("configmaps", NAMESPACE, TAKEN_ADDRESSES, |map| {
+                            map["data"] = json!(entries)
+                        });
+                    }
+                };
+                set(true, &self.programs.lan);
+                self.wait(*seconds).await;
+                set(false, &self.programs.lan);
             }
             Event::Restart(index, new_pod, seconds) => {
                 let down = Duration::from_secs(*seconds);

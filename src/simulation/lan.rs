@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_protocols::bgp::PeerId;
 use ferrolb_protocols::layer2::client::{Outcome, Test};
+use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use ferrolb_protocols::memberlist::{Memberlist, Metadata, Status};
 use ferrolb_protocols::random::Random;
 use ferrolb_protocols::{bfd, bgp};
@@ -50,6 +51,20 @@ pub(super) struct Site {
     pub(super) has_bfd: bool,
     /// Whether the router asks for all addresses, also outside of its network.
     pub(super) has_link_route: bool,
+    /// Whether the router replies to every ARP request.
+    pub(super) has_proxy_arp: bool,
+    pub(super) gateway: Option<IpAddr>,
+    pub(super) has_ipvs: bool,
+}
+
+/// What replies for an IP, other than a speaker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Occupant {
+    Device,
+    /// The kernel of this node, as with keepalived.
+    Node(usize),
+    /// `ferrolb vip` on this node.
+    Vip(usize),
 }
 
 impl Default for Site {
@@ -59,6 +74,9 @@ impl Default for Site {
             connection: Outcome::Answered,
             has_bfd: true,
             has_link_route: false,
+            has_proxy_arp: false,
+            gateway: None,
+            has_ipvs: false,
         }
     }
 }
@@ -77,6 +95,8 @@ pub(super) enum Port {
 #[derive(Debug, Clone, Default)]
 struct Faults {
     is_cut: bool,
+    /// `Some`: the node has just booted. The value says whether kube-proxy and the CNI agent have done their work.
+    forwards_after_boot: Option<bool>,
     closed: Vec<Port>,
     /// Of each packet to or from it.
     delay: Duration,
@@ -98,7 +118,9 @@ struct State {
     /// The node without a cable to the clients. The nodes reach each other by another network.
     unplugged: Option<usize>,
     /// Other hosts in the network of the clients.
-    others: BTreeSet<IpAddr>,
+    others: BTreeMap<IpAddr, Occupant>,
+    /// Every IP that a speaker has probed.
+    probed: BTreeSet<IpAddr>,
     /// Those whose address a node has announced.
     stolen: BTreeSet<IpAddr>,
     /// When an address lost its last owner, and the longest time without one.
@@ -136,6 +158,7 @@ struct Host {
     metadata: Metadata,
     /// Where clients reach it.
     networks: watch::Sender<BTreeSet<IpNet>>,
+    local_network: watch::Sender<LocalNetwork>,
     layer2: BTreeSet<IpAddr>,
     /// Whether a setting forbids its only interface.
     is_silent: bool,
@@ -184,7 +207,8 @@ impl Lan {
             scheduled: 0,
             loss: 0,
             unplugged: None,
-            others: BTreeSet::new(),
+            others: BTreeMap::new(),
+            probed: BTreeSet::new(),
             stolen: BTreeSet::new(),
             gaps: BTreeMap::new(),
             password: String::new(),
@@ -232,7 +256,7 @@ impl Lan {
         let (bgp_reports, bgp) = mpsc::unbounded_channel();
         let (bfd_reports, bfd) = mpsc::unbounded_channel();
         let mut state = self.lock();
-        let networks = state.networks(node);
+        let (networks, local_network) = (state.networks(node), state.local_network(node));
         let host = &mut state.hosts[node];
         *host = Host {
             life: host.life + 1,
@@ -245,6 +269,7 @@ impl Lan {
                 ..Metadata::default()
             },
             networks: watch::Sender::new(networks),
+            local_network: watch::Sender::new(local_network),
             bgp_reports: Some(bgp_reports),
             bfd_reports: Some(bfd_reports),
             ..Host::default()
@@ -339,12 +364,29 @@ impl Lan {
 
     /// Starts a host that is no node, or stops it.
     pub(super) fn set_host(&self, ip: IpAddr, is_on: bool) {
-        let others = &mut self.lock().others;
         if is_on {
-            others.insert(ip);
+            self.occupy(ip, Occupant::Device);
         } else {
-            others.remove(&ip);
+            self.lock().others.remove(&ip);
         }
+    }
+
+    pub(super) fn occupy(&self, ip: IpAddr, occupant: Occupant) {
+        self.lock().others.insert(ip, occupant);
+    }
+
+    /// The IPs that speakers have probed since the last call.
+    pub(super) fn take_probed(&self) -> BTreeSet<IpAddr> {
+        std::mem::take(&mut self.lock().probed)
+    }
+
+    /// Makes a node one that has just booted, and sets whether it can forward yet.
+    pub(super) fn set_forwarding_after_boot(&self, node: usize, forwards: bool) {
+        self.lock().hosts[node].faults.forwards_after_boot = Some(forwards);
+    }
+
+    pub(super) fn has_just_booted(&self, node: usize) -> bool {
+        self.lock().hosts[node].faults.forwards_after_boot.is_some()
     }
 
     /// The other hosts whose address a node has announced.

@@ -11,7 +11,7 @@ mod dead_nodes;
 mod event;
 mod first_start;
 mod history;
-mod hosts;
+mod ip_conflicts;
 mod lan;
 mod memory;
 mod mistakes;

@@ -123,6 +123,32 @@ fn speaker_that_starts_with_the_condition_gets_no_hold_down() {
 }
 
 #[test]
+fn rebooted_node_ranks_last_until_it_forwards_or_the_hold_down_ends() {
+    simulate(Manifest::Metallb, async |cluster, _| {
+        let (node, before) = (layer2_announcer(cluster), announcers(cluster));
+        let speaker = cluster.programs.controllers.len() + node;
+        let routed: IpAddr = [10, 2, 0, 0].into();
+        for starts_to_forward in [true, false] {
+            cluster.programs.lan.set_forwarding_after_boot(node, false);
+            cluster.play(&Event::Restart(speaker, false, 10)).await;
+            for _ in 0..20 {
+                cluster.wait(1).await;
+                assert_moved_away(cluster, node, &before);
+            }
+            // One of the routes asks the router to prefer the others.
+            assert_eq!(cluster.programs.lan.attributes(routed).len(), 2);
+            cluster
+                .programs
+                .lan
+                .set_forwarding_after_boot(node, starts_to_forward);
+            cluster.wait(if starts_to_forward { 2 } else { 105 }).await;
+            assert_eq!(announcers(cluster), before);
+            assert_eq!(cluster.programs.lan.attributes(routed).len(), 1);
+        }
+    });
+}
+
+#[test]
 fn addresses_are_tried_from_their_network() {
     simulate(Manifest::ConfigMap, async |cluster, api| {
         cluster.programs.lan.unplug(0);

@@ -86,7 +86,10 @@ static CONTAINERS: LazyLock<[[Container; 2]; 4]> = LazyLock::new(|| {
         both(
             config_map,
             "{}",
-            [&["leases", "nodes"], &["leases", "configmaps:patch"]],
+            [
+                &["leases", "nodes", "endpointslices", "configmaps:patch"],
+                &["leases", "configmaps:patch"],
+            ],
         ),
         both(config_map, dead_nodes, [&[], &[]]),
         both(resources, dead_nodes, [&[], &[]]),
@@ -511,7 +514,7 @@ fn start(api: &Api, lan: &Lan, manifest: Manifest, pod: &Pod) -> Process {
     registry.add(move |out| metrics.collect(out));
     let sessions = lan.clone();
     registry.add(move |out| metrics::bgp(&sessions.sessions(node), out));
-    let connection = lan.connect(node);
+    let (connection, has_just_booted) = (lan.connect(node), lan.has_just_booted(node));
     let task = async move {
         let members = connection.members();
         let selection = SpeakerParams {
@@ -525,12 +528,14 @@ fn start(api: &Api, lan: &Lan, manifest: Manifest, pod: &Pod) -> Process {
             Some(selection),
         );
         let (cluster, changes) = start.await;
-        let speaker = speaker::prepare(&options, &cluster).await;
+        let speaker = speaker::prepare(&options, &cluster, has_just_booted).await;
         let connections = Connections {
             cluster,
             layer2: connection.layer2(),
             ask_host: connection.ask_host(),
-            ask_network: connection.ask_network(),
+            probe: connection.probe(),
+            check_forwarding: connection.check_forwarding(),
+            local_network: connection.local_network(),
             layer2_problems: watch::channel(Vec::new()).1,
             networks: connection.networks(),
             is_requested: connection.is_requested(),

@@ -1,6 +1,6 @@
 //! Where this node is connected to the network of the address, and whether another host has the address.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -10,9 +10,10 @@ use ferrolb_protocols::layer2::MacAddr;
 use ferrolb_protocols::memberlist::Status;
 use ipnet::IpNet;
 
+use crate::net::layer2::probe::Replies;
 use crate::net::{interfaces, memberlist};
-use crate::run::speaker::ask_network;
-use crate::run::speaker::neighbours::Answers;
+use crate::run::speaker::probe;
+use crate::run::speaker::probes::PROBE_TIME;
 
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -91,7 +92,7 @@ pub(super) async fn wait_until_free(
         let mut hosts = vec![address];
         hosts.extend(peers);
         hosts.extend(gossip.hosts().borrow().values().map(|(ip, _)| *ip));
-        let strangers = strangers(address, &ask_network(hosts).await);
+        let strangers = strangers(address, &probe(hosts, PROBE_TIME).await);
         if strangers.is_empty() {
             return;
         }
@@ -109,10 +110,13 @@ pub(super) async fn wait_until_free(
 }
 
 /// Those that answer for the address, and are not one of the other nodes.
-fn strangers(address: IpAddr, answers: &Answers) -> BTreeSet<MacAddr> {
+fn strangers(address: IpAddr, answers: &BTreeMap<IpAddr, Replies>) -> BTreeSet<MacAddr> {
     let of_nodes = answers.iter().filter(|(ip, _)| **ip != address);
-    let of_nodes: BTreeSet<_> = of_nodes.flat_map(|(_, macs)| macs).collect();
-    let of_address = answers.get(&address).into_iter().flatten();
+    let of_nodes: BTreeSet<_> = of_nodes.flat_map(|(_, replies)| &replies.macs).collect();
+    let of_address = answers
+        .get(&address)
+        .into_iter()
+        .flat_map(|replies| &replies.macs);
     of_address
         .filter(|mac| !of_nodes.contains(mac))
         .copied()

@@ -5,6 +5,8 @@
 
 #[path = "acceptance/connections.rs"]
 mod connections;
+#[path = "acceptance/ip_conflicts.rs"]
+mod ip_conflicts;
 #[path = "acceptance/known_failures.rs"]
 mod known_failures;
 #[path = "acceptance/node_failure.rs"]

@@ -299,3 +299,57 @@ fn counts_only_requests_of_others() {
         });
     }
 }
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn pods_get_replies_but_no_gratuitous_packets() {
+    let (lan, _tap, running) = ready();
+    let pod = "cali0123456789a";
+    lan.cable(pod, [0xee; 6], [2, 0, 0, 0, 0, 0xc2]);
+    let tap = lan.client.tap(pod);
+    assert_eq!(ask(&tap).source, [0xee; 6]);
+    running.announce("192.0.2.11");
+    let quiet = now() + Duration::from_millis(1500);
+    assert_eq!(tap.find_until(quiet, Arp::read_gratuitous), None);
+    running.announce_on("192.0.2.12", pod);
+    tap.find(
+        "a burst on an interface that the user has named",
+        Arp::read_gratuitous,
+    );
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn needs_bond_balance_alb_is_no_conflict_and_announces_after_a_port_fails() {
+    let lan = Lan::new();
+    lan.cable("eth1", [2, 0, 0, 0, 0, 0xa2], [2, 0, 0, 0, 0, 0xc2]);
+    lan.host
+        .ip("link add bond0 type bond mode balance-alb miimon 100");
+    lan.client.ip("link add switch type bridge");
+    for port in ["eth0", "eth1"] {
+        lan.host.ip(&format!("link set {port} down"));
+        lan.host.ip(&format!("link set {port} master bond0"));
+        lan.client.ip(&format!("link set {port} master switch"));
+    }
+    lan.host.ip("link set bond0 up");
+    lan.client.ip("link set switch up");
+    let tap = lan.client.tap("switch");
+    let running = lan.host.layer2(&[]);
+    running.announce(VIP);
+    tap.find("burst", Arp::read_gratuitous);
+
+    // The bond rewrites replies to the MAC address of any port, and the switch floods them back.
+    let mut rewritten = Arp::request([2, 0, 0, 0, 0, 0xa2], VIP, VIP);
+    (rewritten.source, rewritten.operation) = (CLIENT, 2);
+    for _ in 0..14 {
+        tap.send(&rewritten.frame());
+        std::thread::sleep(Duration::from_millis(500));
+    }
+    assert_eq!(running.problems(), []);
+
+    let before = running.counters(VIP).gratuitous_sent;
+    lan.client.ip("link set eth1 down");
+    eventually("a new burst", || {
+        running.counters(VIP).gratuitous_sent > before
+    });
+}

@@ -13,8 +13,8 @@ use ferrolb::net::layer2::Layer2;
 use ferrolb::net::layer2::tester::Tester;
 use ferrolb::net::memberlist;
 use ferrolb::run::TaskContext;
-use ferrolb::run::speaker::ask_network;
 use ferrolb::run::speaker::driver::{Connections, Protocol, drive};
+use ferrolb::run::speaker::probe;
 use ferrolb_core::speaker::Speaker;
 use ferrolb_core::view::{
     ConfigSource, Endpoint, Endpoints, KubernetesEvent, ObjectKey, Port, Service, StatusWrite,
@@ -234,7 +234,9 @@ impl Lan {
             },
             members: Some(gossip.clone()),
             ask_host: Arc::new(|_, _| Box::pin(std::future::pending())),
-            ask_network: Arc::new(|addresses| Box::pin(ask_network(addresses))),
+            local_network: layer2.local_network(),
+            probe: Arc::new(|ips, time| Box::pin(probe(ips, time))),
+            check_forwarding: Box::new(|_| Box::pin(std::future::ready(true))),
         };
         let run = move || {
             let runtime = tokio::runtime::Builder::new_current_thread()

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ferrolb::net::layer2::probe::probe;
 use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
 use tokio_rustls::rustls::crypto::ring::default_provider;
@@ -478,4 +479,39 @@ fn vip_names_rp_filter_when_it_drops_requests() {
     });
     let line = line.unwrap();
     assert!(line.contains(r#""event":"requestsDropped""#), "{line}");
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn probes_recognise_the_vip_from_other_nodes_and_from_its_own() {
+    for (vip, prefix) in [(VIP, "172.31.1.1"), ("fd00::100", "fd00::1")] {
+        let lan = Lan::new(2, "");
+        let [owner, other] = [0, 1].map(|node| &lan.nodes[node].namespace);
+        owner.ip(&format!(
+            "addr add {prefix}0/{} dev eth0",
+            if vip == VIP { 24 } else { 64 }
+        ));
+        other.ip(&format!(
+            "addr add {prefix}1/{} dev eth0",
+            if vip == VIP { 24 } else { 64 }
+        ));
+        let _server = ApiServer::start(owner, 0);
+        let folder = tempfile::tempdir().unwrap();
+        let key = key(folder.path(), "0123456789abcdef");
+        let mut running = start(owner, &key, &["--address", vip]);
+        running.logs("vipOwned", "info");
+        let ips = [vip, &format!("{prefix}0")].map(|ip| ip.parse().unwrap());
+        for node in [owner, other] {
+            eventually(&format!("{} recognises {vip}", node.name), || {
+                let replies = node
+                    .enter(|| probe(&ips, Duration::from_millis(150)))
+                    .unwrap();
+                assert_eq!(
+                    replies[&ips[1]].vip, None,
+                    "the node's own IP is not marked"
+                );
+                replies[&ips[0]].vip.is_some()
+            });
+        }
+    }
 }

@@ -18,11 +18,15 @@ data:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 {{- end }}
+{{- /* All releases in a namespace share this ConfigMap. The first one owns it; if that one is uninstalled, a controller creates it again. */}}
+{{- $existing := lookup "v1" "ConfigMap" .Release.Namespace "ferrolb-taken-addresses" }}
+{{- if or (not $existing) (eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $existing) .Release.Name) }}
 ---
-# The addresses of pools that hosts outside of the cluster have, such as the router. The speakers find them.
+# The IPs of pools that external devices use, such as the router. Controller and speakers find them by probes.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: ferrolb-taken-addresses
   labels:
     {{- include "ferrolb.labels" . | nindent 4 }}
+{{- end }}

@@ -14,6 +14,15 @@ rules:
 - apiGroups: [""]
   resources: [services/status]
   verbs: [update]
+# The IPs of the API servers and of the control plane endpoint, which Services do not get by chance.
+- apiGroups: [discovery.k8s.io]
+  resources: [endpointslices]
+  resourceNames: [kubernetes]
+  verbs: [list, watch]
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: [cluster-info]
+  verbs: [list, watch]
 - apiGroups: [""]
   resources: [events]
   verbs: [create, patch]
@@ -136,7 +145,13 @@ rules:
 {{- with .Values.loadBalancerClass }}
   - ferrolb-configuration-{{ regexReplaceAll "[^a-z0-9]+" (lower .) "-" }}
 {{- end }}
-  verbs: [update]
+  # Nothing deletes the Secret. The admission plugin OwnerReferencesPermissionEnforcement requires this verb for setting its owner.
+  verbs: [delete, update]
+# Probe requests, and the IPs that probes have found in use.
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: [ferrolb-taken-addresses]
+  verbs: [create, patch]
 {{- if .Values.speaker.memberlist.enabled }}
 - apiGroups: [""]
   resources: [secrets]

@@ -115,6 +115,15 @@ impl LiveConfig {
 
     /// Decides whether the candidate may replace the present configuration, and returns whether it does. Any is better than none.
     pub(crate) fn decide(&mut self, answer: Result<(), Refusal>) -> bool {
+        self.decide_with_error(answer, None)
+    }
+
+    /// Like [`LiveConfig::decide`]. `peer_error` is reported, but does not keep the rest of the configuration from being used.
+    pub(crate) fn decide_with_error(
+        &mut self,
+        answer: Result<(), Refusal>,
+        peer_error: Option<Refusal>,
+    ) -> bool {
         let Some((config, source)) = self.candidate.clone() else {
             return false;
         };
@@ -139,9 +148,9 @@ impl LiveConfig {
         }
         // A newer one may be invalid.
         if self.source() == Some(&*source) {
-            match answer {
-                Ok(()) => self.refused = None,
-                Err((path, error)) => self.refuse(Some(source.object(&path)), error),
+            match answer.err().or(peer_error) {
+                None => self.refused = None,
+                Some((path, error)) => self.refuse(Some(source.object(&path)), error),
             }
         }
         is_used
@@ -154,12 +163,17 @@ impl LiveConfig {
         }
         self.refused = refused;
         self.errors += 1;
+        let is_peer = self
+            .refused()
+            .is_some_and(|object| object.kind == "BGPPeer");
         tracing::error!(
             event = "configStale",
             configmap = self.config_map(),
             error = self.error(),
             "configuration refused, {}",
-            if self.loaded() {
+            if is_peer && self.loaded() {
+                "but only for this peer, whose last valid settings stay in use"
+            } else if self.loaded() {
                 "keeping the last valid one"
             } else {
                 "no earlier one is known"

@@ -9,6 +9,9 @@ use super::Peer;
 /// Outlasts the upgrade of a CNI agent, including the download of its image.
 pub(super) const DEFAULT_NETWORK_HOLD_DOWN: Duration = Duration::from_secs(300);
 
+/// Outlasts the start of kube-proxy and of a CNI agent whose images are already on the node.
+pub(super) const DEFAULT_REBOOT_HOLD_DOWN: Duration = Duration::from_secs(120);
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     pub bgp: BgpSettings,
@@ -19,6 +22,10 @@ pub struct Settings {
     pub dead_nodes: bool,
     /// How long a node keeps its IPs although it has the condition `NetworkUnavailable`.
     pub network_hold_down: Option<Duration>,
+    /// For how long at most a rebooted node ranks last while it cannot forward.
+    pub reboot_hold_down: Option<Duration>,
+    /// Whether Services avoid IPs that nodes and other devices use.
+    pub detects_conflicts: bool,
     /// Whether a Service that is created again gets its address back, and others get it last.
     pub remember_released: bool,
     /// The fields that this release does not know, which have no effect.
@@ -33,6 +40,8 @@ impl Default for Settings {
             fast_detection: true,
             dead_nodes: true,
             network_hold_down: Some(DEFAULT_NETWORK_HOLD_DOWN),
+            reboot_hold_down: Some(DEFAULT_REBOOT_HOLD_DOWN),
+            detects_conflicts: true,
             remember_released: false,
             unknown: Vec::new(),
         }

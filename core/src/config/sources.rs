@@ -4,7 +4,7 @@
 //! [`DELETION_DELAY`], and until then everything stays as it is. If there are both the ConfigMap of MetalLB 0.12 and the custom resources
 //! of later releases, those that are in use apply until all of them are deleted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -49,6 +49,12 @@ impl Evidence {
     }
 }
 
+#[derive(Debug, Clone, Copy)]
+struct Deletion {
+    seen_at: Instant,
+    takes_effect_at: Instant,
+}
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Sources {
     /// The format of the configuration in force.
@@ -58,7 +64,8 @@ pub(super) struct Sources {
     kept: ConfigSource,
     /// `None` until the next [`Sources::pass_time`].
     changed_at: Option<Instant>,
-    deleted_at: Option<Instant>,
+    /// The objects that only `kept` has: by kind and name, or `None` for the ConfigMap.
+    deletions: BTreeMap<Option<[String; 2]>, Deletion>,
     /// Whether nothing has changed for [`SETTLE_TIME`].
     pub(super) is_settled: bool,
 }
@@ -72,9 +79,14 @@ impl Sources {
         }
         (self.changed_at, self.is_settled) = (None, false);
         let had_lost_definitions = self.kept.has_lost_definitions;
-        if had_lost_definitions || with_deleted(newest, &before) != *newest {
-            self.deleted_at = None;
-        }
+        // An object that comes back and is deleted again gets the whole delay again.
+        let is_same_config_map =
+            (&before.config, &before.settings) == (&newest.config, &newest.settings);
+        let existing: BTreeSet<[String; 2]> = newest.resources().iter().map(owned_key).collect();
+        self.deletions.retain(|id, _| match id {
+            Some(key) => !existing.contains(key),
+            None => is_same_config_map,
+        });
         let mut kept = with_deleted(newest, &self.kept);
         let is_valid = |it: &ConfigSource| parse_resources(it.resources(), None).is_ok();
         if self.in_use == Some(Format::Resources)
@@ -95,13 +107,58 @@ impl Sources {
     pub(super) fn pass_time(&mut self, now: Instant) -> bool {
         let changed_at = *self.changed_at.get_or_insert(now);
         self.is_settled = now.duration_since(changed_at) >= SETTLE_TIME;
-        let deleted_at = *self.deleted_at.get_or_insert(now);
-        let is_over = now.duration_since(deleted_at) >= DELETION_DELAY;
-        let has_deleted = self.kept != self.newest.source && !self.kept.has_lost_definitions;
-        if is_over && has_deleted {
-            self.kept = self.newest.source.clone();
+        if self.kept == self.newest.source || self.kept.has_lost_definitions {
+            self.deletions.clear();
+            return false;
         }
-        is_over && has_deleted
+        self.update_deletions(now);
+        let (kept, newest) = (&self.kept, &self.newest.source);
+        let is_over = |id: Option<[String; 2]>| {
+            let deletion = self.deletions.get(&id);
+            deletion.is_some_and(|deletion| deletion.takes_effect_at <= now)
+        };
+        let mut next = if is_over(None) { newest } else { kept }.clone();
+        let mut resources = kept.resources().to_vec();
+        resources.retain(|resource| !is_over(Some(owned_key(resource))));
+        next.resources = if resources.len() == newest.resources().len() {
+            newest.resources.clone()
+        } else if resources.iter().any(is_pool) {
+            Some(Arc::new(resources))
+        } else {
+            // While all resources are being deleted, the last pool must not go before the rest: Services would lose their IPs, although
+            // the ConfigMap may take over a moment later.
+            kept.resources.clone()
+        };
+        std::mem::replace(&mut self.kept, next) != self.kept
+    }
+
+    /// Starts the delay of each new deletion. A tool deletes its objects one after the other, so those of the last [`SETTLE_TIME`] take
+    /// effect together with it. Older ones are not postponed.
+    fn update_deletions(&mut self, now: Instant) {
+        let (kept, newest) = (&self.kept, &self.newest.source);
+        let existing: BTreeSet<_> = newest.resources().iter().map(key).collect();
+        let lacks_config_map = (&kept.config, &kept.settings) != (&newest.config, &newest.settings);
+        let deleted: BTreeSet<Option<[String; 2]>> = kept
+            .resources()
+            .iter()
+            .filter(|resource| !existing.contains(&key(resource)))
+            .map(|resource| Some(owned_key(resource)))
+            .chain(lacks_config_map.then_some(None))
+            .collect();
+        self.deletions.retain(|id, _| deleted.contains(id));
+        if deleted.len() == self.deletions.len() {
+            return;
+        }
+        let takes_effect_at = now + DELETION_DELAY;
+        for id in deleted {
+            let deletion = self.deletions.entry(id).or_insert(Deletion {
+                seen_at: now,
+                takes_effect_at,
+            });
+            if now < deletion.seen_at + SETTLE_TIME {
+                deletion.takes_effect_at = takes_effect_at;
+            }
+        }
     }
 
     /// The configuration that follows from the objects, in one format.
@@ -215,6 +272,10 @@ fn is_pool(resource: &Value) -> bool {
 
 fn has_pool(source: &ConfigSource) -> bool {
     source.resources().iter().any(is_pool)
+}
+
+fn owned_key(resource: &Value) -> [String; 2] {
+    key(resource).map(|part| part.unwrap_or_default().to_owned())
 }
 
 /// The kind and name of a resource.

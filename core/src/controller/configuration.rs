@@ -18,6 +18,7 @@ impl Controller {
             self.allocator.replace_pools(&config.pools);
             self.allocator.remember(config.settings.remember_released);
             self.must_process_all = true;
+            self.update_owners();
         }
     }
 
@@ -57,10 +58,9 @@ impl Controller {
             add(about.clone(), reason);
         }
         if let (Some(source), Some(config)) = (source, self.config()) {
-            // Speakers refuse a configuration with an error in a peer of their node. Addresses do not depend on it.
             for peer in &config.invalid_peers {
                 let error = peer.error.to_string();
-                let result = "the nodes that this peer selects keep their last valid one, or start without the peer";
+                let result = "but only for this peer, whose last valid settings stay in use";
                 let about = source.object(&format!("BGPPeer {}", peer.name));
                 add(about, Reason::ConfigRefused { error, result });
             }

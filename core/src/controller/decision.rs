@@ -10,19 +10,19 @@ use super::waiting::WaitsFor;
 use crate::allocator::{Allocator, Sharing};
 use crate::config::{Pool, ServiceAllocation};
 use crate::ip::{IpFamily, Quoted};
-use crate::log::format_list;
+use crate::ip_conflicts::IpOwner;
 use crate::reason::{MAX_NAMES, Offer, PoolReason, Reason, Taken, excerpt};
-use crate::view::{Host, KubernetesEvent, Labels, Service};
+use crate::view::{KubernetesEvent, Labels, Service};
 
 #[derive(Debug, Default)]
 pub(super) struct Decision {
     /// What a Service without an address waits for, if another Service can release it.
     pub(super) waits_for: Option<WaitsFor>,
-    /// About new addresses.
+    /// About released IPs.
     pub(super) event: Option<KubernetesEvent>,
-    /// The address that a host has, if the Service got another one for that reason.
-    pub(super) taken: Option<Reason>,
-    /// Whether the Service lost or got addresses.
+    /// Whether the Service got new IPs.
+    pub(super) has_new_ips: bool,
+    /// Whether the Service lost IPs.
     pub(super) has_changed: bool,
     /// What the user needs to correct.
     pub(super) problems: Vec<Reason>,
@@ -154,28 +154,24 @@ impl Decider<'_> {
         if let Some(reason) = self.mismatch(&addresses) {
             return self.replace(reason, None);
         }
-        if let Ok(None) = request::addresses(self.service)
-            && let Some(taken) = self.taken(&addresses, Taken::Replaced)
-        {
-            let replaced = self.replace("addressTaken", None);
-            let has_other = replaced.as_ref().is_some_and(|other| !other.is_empty());
-            self.decision.taken = has_other.then_some(taken);
-            return replaced;
-        }
+        let conflict = self.taken(&addresses, Taken::Kept);
+        self.decision.problems.extend(conflict);
         Some(self.add_family(addresses, &families))
     }
 
-    /// The address that a host has, unless that is a node: only nodes know how to use it together with a Service.
+    /// The conflict with an external device or with `ferrolb vip`, if one of them has one of these IPs.
     fn taken(&self, addresses: &[IpAddr], result: Taken) -> Option<Reason> {
         addresses
             .iter()
-            .find_map(|ip| match self.allocator.hosts.get(ip)? {
-                Host::Node(_) => None,
-                Host::Other(mac) => Some(Reason::AddressTaken {
-                    address: *ip,
-                    mac: *mac,
-                    result,
-                }),
+            .find_map(|ip| match self.allocator.owners.get(ip)? {
+                IpOwner::Probed(owner) if owner.exclusive_owner().is_some() => {
+                    Some(Reason::AddressTaken {
+                        address: *ip,
+                        owner: *owner,
+                        result,
+                    })
+                }
+                _ => None,
             })
     }
 
@@ -195,7 +191,7 @@ impl Decider<'_> {
         if both.len() < 2 || self.allocator.assign(&both, &sharing).is_err() {
             return addresses;
         }
-        self.report(&both);
+        self.decision.has_new_ips = true;
         both
     }
 
@@ -224,7 +220,7 @@ impl Decider<'_> {
     fn allocate(&mut self) -> Vec<IpAddr> {
         match self.try_allocate() {
             Ok(addresses) => {
-                self.report(&addresses);
+                self.decision.has_new_ips = true;
                 addresses
             }
             Err(mut reason) => {
@@ -351,10 +347,12 @@ impl Decider<'_> {
         {
             return Ok(addresses.to_vec());
         }
-        for pools in &groups {
-            for family in &families {
-                if let Some(addresses) = self.allocator.find(pools, *family, sharing) {
-                    return Ok(addresses);
+        for find in [Allocator::find, Allocator::find_last_resort] {
+            for pools in &groups {
+                for family in &families {
+                    if let Some(addresses) = find(self.allocator, pools, *family, sharing) {
+                        return Ok(addresses);
+                    }
                 }
             }
         }
@@ -460,20 +458,6 @@ impl Decider<'_> {
             error,
             "released the addresses of a service"
         );
-    }
-
-    /// Reports new addresses.
-    fn report(&mut self, addresses: &[IpAddr]) {
-        self.decision.has_changed = true;
-        tracing::info!(
-            event = "ipAllocated",
-            service = %self.service.key,
-            ips = format_list(addresses.iter()),
-            pool = self.allocator.pool(&self.service.key).unwrap_or_default(),
-            "IP address assigned by controller"
-        );
-        let message = format!("Assigned IP {}", Quoted(addresses));
-        self.event("IPAllocated", message);
     }
 
     fn event(&mut self, reason: &'static str, message: String) {

@@ -62,7 +62,7 @@ pub(super) fn interpret(service: &Service, format: Format) -> Cow<'_, Service> {
     Cow::Owned(service)
 }
 
-/// Whether it must get these addresses or none.
+/// Whether the Service requests particular IPs.
 pub(super) fn has_addresses(service: &Service) -> bool {
     !service.load_balancer_ip.is_empty()
         || service.annotation_ips.is_some()

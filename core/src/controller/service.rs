@@ -10,6 +10,10 @@ pub(super) struct TrackedService {
     pub(super) service: Box<Service>,
     /// The last status write, until a newer version of the Service arrives.
     pub(super) written: Option<StatusWrite>,
+    /// The IPs for the next status write, while some of them wait for a probe.
+    pub(super) reserved: Option<Box<[IpAddr]>>,
+    /// Whether this leader has assigned its IPs, and has not only found them in the status.
+    pub(super) was_assigned_here: bool,
     /// What the user needs to correct.
     pub(super) problems: Vec<Reason>,
     /// The error of the last status write, if the API server refused it.
@@ -34,6 +38,10 @@ impl TrackedService {
         let is_new = before.key.name().is_empty();
         if !is_new && before.ingress != now.ingress && !is_ours {
             self.replaced = (self.replaced.0.saturating_add(1), now.ingress.clone());
+        }
+        // The previous leader may have assigned an IP, which then stays.
+        if before.ingress != now.ingress {
+            self.reserved = None;
         }
         // At the start, it is ours if there is an address.
         if now.allocated_from != before.allocated_from && (!is_new || now.ingress.is_empty()) {

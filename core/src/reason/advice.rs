@@ -20,6 +20,7 @@ use super::{
 use crate::config::parse::request_help;
 use crate::config::pool_index::PoolError;
 use crate::ip::IpFamily;
+use crate::ip_conflicts::Reply;
 use crate::view::{FOREIGN_ANNOTATIONS, REQUESTS};
 
 fn session_down(why: &str) -> &'static str {
@@ -117,7 +118,10 @@ impl Reason {
             },
             Self::PortInUse { .. } => "use another port or address",
             Self::AddressTaken { result: Taken::Replaced, .. } => "exclude it from the address pools",
-            Self::AddressTaken { .. } => "remove it there, or request another address",
+            Self::AddressTaken { owner: Reply::Vip(_), .. } | Self::DefaultGateway { .. } | Self::HiddenByIpvs { .. } => {
+                "request another IP for the Service with spec.loadBalancerIP, and exclude this one from the address pools"
+            }
+            Self::AddressTaken { .. } => "remove the IP from that host, or request another IP for the Service with spec.loadBalancerIP",
             Self::InvalidRequest { why, .. } => match why {
                 RequestError::Both => "remove one of them",
                 RequestError::Spec(text) => return request_help(text, false),

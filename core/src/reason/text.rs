@@ -12,7 +12,8 @@ use super::{
     RequestError, SharingConflict, Taken,
 };
 use crate::ip::{IpFamily, Quoted};
-use crate::view::{Host, KubernetesEvent};
+use crate::ip_conflicts::IpOwner;
+use crate::view::KubernetesEvent;
 
 /// The API server accepts Event messages of up to 1,024 bytes; ours quote annotations, which may be longer.
 const MAX_MESSAGE: usize = 880;
@@ -161,14 +162,22 @@ impl Display for Reason {
                 "port {}/{} is already in use on \"{address}\", by {by}",
                 port.protocol, port.port
             ),
-            Self::AddressTaken { address, mac, result } => {
-                write!(f, "the host with MAC address {mac} has {address}")?;
+            Self::AddressTaken { address, owner, result } => {
+                write!(f, "{} has {address}", IpOwner::Probed(*owner))?;
                 f.write_str(match result {
                     Taken::Refused => "",
                     Taken::Replaced => ", so this Service gets another address",
+                    Taken::Kept => ", too. The Service keeps the IP, and clients may reach either of them",
                     Taken::NotAnnounced => ", so it is not announced",
                 })
             }
+            Self::DefaultGateway { address, node } => {
+                write!(f, "{address} is the default gateway of node {node}, so it is not announced")
+            }
+            Self::HiddenByIpvs { address, owner } => write!(
+                f,
+                "{address} is the IP of {owner}. kube-proxy in IPVS mode makes it a local IP on every node, so that nodes no longer reach {owner}"
+            ),
             Self::InvalidRequest { why, .. } => why.fmt(f),
             Self::WrongFamily { addresses, family } => write!(
                 f,
@@ -400,13 +409,12 @@ impl Display for PoolReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Full => f.write_str("all addresses are in use"),
-            Self::FullWithHosts(hosts) => {
-                let hosts = hosts.iter().map(|(ip, host)| match host {
-                    Host::Node(name) => format!(" {ip} by node {name}"),
-                    Host::Other(mac) => format!(" {ip} by the host with MAC address {mac}"),
-                });
-                let hosts: Vec<String> = hosts.collect();
-                write!(f, "all addresses are in use,{}", list(&hosts))
+            Self::FullWithHosts(owners) => {
+                let owners: Vec<String> = owners
+                    .iter()
+                    .map(|(ip, owner)| format!(" {ip} by {owner}"))
+                    .collect();
+                write!(f, "all addresses are in use,{}", list(&owners))
             }
             Self::InUse(conflict) => match &**conflict {
                 Reason::AddressInUse {
@@ -442,7 +450,7 @@ impl Display for NodeReason {
             Self::Drained => "drained",
             Self::OtherHost => "another node has the address",
             Self::NoLink => "comes last: no working interface in the network of the address",
-            Self::NewLink => "comes last: its interface was down less than a minute ago",
+            Self::NewLink => "comes last: its interface was down less than a minute ago, or it cannot forward yet after a reboot",
         })
     }
 }

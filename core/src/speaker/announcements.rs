@@ -36,16 +36,17 @@ impl Speaker {
         let (service, pool, endpoints) = (situation.service, situation.pool, situation.endpoints);
         let addresses = service.addresses.clone();
         let is_ready = endpoints.any || endpoints.any_for_bgp;
+        let waits_for_probes = self.detects_conflicts();
         let mut is_planned = false;
         let plans = PROTOCOLS.map(|protocol| {
             let mut plan = self.plan(situation, protocol);
             is_planned |= plan.is_ok();
             let announced = service.announced[protocol as usize].as_ref();
             let before = announced.map_or(&[][..], |it| &it.addresses);
-            if plan.is_ok() && self.hosts.are_pending(&addresses, before) {
+            if plan.is_ok() && waits_for_probes && self.new_ips.are_pending(&addresses, before) {
                 return (protocol, None, None);
             }
-            let addresses = self.hosts.without_taken(&addresses, before);
+            let addresses = self.without_conflicts(&addresses, before, protocol);
             if plan.is_ok() && addresses.is_empty() {
                 plan = Err("addressOfHost");
             }
@@ -69,7 +70,7 @@ impl Speaker {
         for announced in plans.into_iter().filter_map(|(.., announced)| announced) {
             self.announce(key, announced);
         }
-        self.ask_for_new(&addresses, is_planned, is_ready);
+        self.probe_new_ips(&addresses, is_planned && waits_for_probes, is_ready);
     }
 
     /// How this node announces a Service with valid addresses, or why it does not.

@@ -7,6 +7,9 @@
 //! BFD to come up. The BFD session of a removed peer stays until the peer has received the NOTIFICATION: otherwise FRR detects a
 //! failure and drops the BGP session without reading it.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use ferrolb_protocols::{bfd, bgp};
 
 use super::{Effect, Phase, Speaker};
@@ -31,7 +34,23 @@ pub(super) struct Bgp {
     pub(super) node_labels: Labels,
     /// The established and failed sessions of this node. `None`: the configuration has no peers.
     pub(super) sessions: Option<bgp::Sessions>,
+    /// For each BGPPeer with an error: the last configuration in which it was valid.
+    pub(super) last_valid: BTreeMap<String, Arc<Config>>,
     is_closed: bool,
+}
+
+impl Bgp {
+    /// Follows a change of the configuration, so that a mistake in a BGPPeer does not close its session.
+    pub(super) fn keep_invalid_peers(&mut self, previous: Option<&Arc<Config>>, next: &Config) {
+        let before = std::mem::take(&mut self.last_valid);
+        for invalid in &next.invalid_peers {
+            let has_peer =
+                |config: &&Arc<Config>| config.peers.iter().any(|peer| peer.name == invalid.name);
+            if let Some(config) = previous.filter(has_peer).or(before.get(&invalid.name)) {
+                self.last_valid.insert(invalid.name.clone(), config.clone());
+            }
+        }
+    }
 }
 
 impl Speaker {
@@ -51,7 +70,12 @@ impl Speaker {
 
     fn update_peers(&mut self, config: &Config) -> [Vec<Effect>; 2] {
         let node_labels = &self.bgp.node_labels;
-        let desired = peers::desired(config, node_labels, &self.params.node_name);
+        let valid = config.peers.iter().map(|peer| (peer, config));
+        let kept = self.bgp.last_valid.iter().filter_map(|(name, config)| {
+            let peer = config.peers.iter().find(|peer| peer.name == *name)?;
+            Some((peer, &**config))
+        });
+        let desired = peers::desired(valid.chain(kept), node_labels, &self.params.node_name);
         let why_removed = |name: &str| {
             let mut peers = config.peers.iter();
             match peers.find(|peer| peer.endpoint() == name) {

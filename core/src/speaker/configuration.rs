@@ -31,11 +31,16 @@ impl Speaker {
         };
         let mut pools = Pools::new(&config, self.params.bgp_type);
         let answer = self.may_replace(&config, &mut pools);
-        let before = self.config().map(|config| &config.settings.layer2);
-        let before = before.cloned().unwrap_or_default();
-        if !self.config.decide(answer) {
+        let previous = self.config.current.clone();
+        let peer_error = self.peer_error(&config);
+        if !self.config.decide_with_error(answer, peer_error) {
             return;
         }
+        let before = previous
+            .as_ref()
+            .map(|config| config.settings.layer2.clone());
+        let before = before.unwrap_or_default();
+        self.bgp.keep_invalid_peers(previous.as_ref(), &config);
         let commands = |settings: &Layer2Settings| {
             [
                 Command::UseInterfaces(settings.interfaces.clone()),
@@ -48,20 +53,26 @@ impl Speaker {
         self.commands
             .extend(changed.map(|(it, _)| Effect::Layer2(it)));
         self.election.selects_nodes = pools.format.select_nodes();
+        self.election.ignores_node_ips = !config.settings.detects_conflicts;
         self.pools = pools;
         self.bgp.must_update_peers = true;
         self.elect_all(&CandidateChange::All);
     }
 
-    /// Not if it has an error in a BGPPeer of this node, or lacks addresses of a Service.
+    /// The error of a BGPPeer that selects this node. It affects only that peer: all speakers must use the same pools and advertisements
+    /// as the controller, or they would elect a node that does not announce.
+    fn peer_error(&self, config: &Config) -> Option<Refusal> {
+        config
+            .invalid_peers
+            .iter()
+            // Before the start, the labels of this node may be unknown.
+            .filter(|_| self.phase == Phase::Running)
+            .find(|peer| Selector::any(&peer.node_selectors, &self.bgp.node_labels))
+            .map(|peer| (format!("BGPPeer {}", peer.name), peer.error.to_string()))
+    }
+
+    /// Not if it lacks addresses of a Service.
     fn may_replace(&self, config: &Config, pools: &mut Pools) -> Result<(), Refusal> {
-        // Before the start, the labels of this node may be unknown.
-        let peers = config.invalid_peers.iter();
-        let mut peers = peers.filter(|_| self.phase == Phase::Running);
-        let labels = &self.bgp.node_labels;
-        if let Some(peer) = peers.find(|it| Selector::any(&it.node_selectors, labels)) {
-            return Err((format!("BGPPeer {}", peer.name), peer.error.to_string()));
-        }
         // Another load balancer can keep the address of its Service.
         let services = self.load_balancers();
         for (key, service) in services.filter(|(_, it)| !it.has_other_class) {

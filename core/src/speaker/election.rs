@@ -83,6 +83,8 @@ pub(super) struct Election {
     objects: BTreeMap<Arc<str>, Option<Node>>,
     /// The nodes with these addresses, by the Nodes and by memberlist.
     hosts: [BTreeMap<IpAddr, Arc<str>>; 2],
+    /// Whether conflict detection is off, so that any node may announce the IP of another one.
+    pub(super) ignores_node_ips: bool,
     pub(super) ownership: Ownership,
     has_memberlist: bool,
     ignore_exclude_label: bool,
@@ -238,8 +240,15 @@ impl Election {
         changed.copied().collect()
     }
 
+    pub(super) fn is_node_ip(&self, ip: IpAddr) -> bool {
+        self.hosts.iter().any(|hosts| hosts.contains_key(&ip))
+    }
+
     /// Whether another node has one of these addresses. It would no longer be reachable if this one announced it.
     pub(super) fn is_of_other(&self, node: &Arc<str>, addresses: &[IpAddr]) -> bool {
+        if self.ignores_node_ips {
+            return false;
+        }
         let mut hosts = self.hosts.iter().filter(|hosts| !hosts.is_empty());
         hosts.any(|hosts| {
             let mut owners = addresses.iter().filter_map(|ip| hosts.get(ip));
@@ -460,6 +469,11 @@ impl Election {
         let count = u128::try_from(live.len()).unwrap_or(1).max(1);
         let index = usize::try_from(bits(ip) % count).unwrap_or_default();
         live.iter().nth(index) == Some(&self.this_node)
+    }
+
+    /// Picks one speaker for a job that any of them can do.
+    pub(super) fn is_first_live_node(&self) -> bool {
+        self.live().and_then(Nodes::first) == Some(&self.this_node)
     }
 
     /// Whether no other node has a live speaker.

@@ -1,14 +1,16 @@
 //! What a speaker is given, and what it asks for.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 
 use ferrolb_protocols::memberlist::Metadata;
 use ferrolb_protocols::{bfd, bgp, layer2 as l2};
+use ipnet::IpNet;
 
 use crate::config::{BgpType, Protocol};
+use crate::ip_conflicts::Reply;
 use crate::view::{Change, KubernetesEvent, ObjectKey};
 
 #[derive(Debug, Clone, Default)]
@@ -31,10 +33,16 @@ pub enum Event {
     Members(Option<BTreeMap<Arc<str>, Metadata>>),
     /// The addresses of the other speakers' nodes, which memberlist uses.
     Hosts(BTreeMap<IpAddr, Arc<str>>),
-    /// It is time to ask again for the addresses that hosts have.
-    AskAgain,
-    /// The answers to [`Effect::FindHost`].
-    HostAnswers(Vec<(IpAddr, HostAnswer)>),
+    /// This node's IPs, MAC addresses and default gateways.
+    LocalNetwork(l2::interfaces::LocalNetwork),
+    /// To send every ten seconds: IPs with a conflict are probed again.
+    ProbeAgain,
+    /// The results of [`Effect::Probe`].
+    Probed(Vec<(IpAddr, ProbeResult)>),
+    /// A device replies for all IPs of a subnet. To send once.
+    ProxyArp(IpNet, l2::MacAddr),
+    /// Whether all connections of an [`Effect::CheckForwarding`] have succeeded.
+    ForwardingChecked(bool),
     /// What an observer knows of the speakers: their addresses, networks and BGP sessions.
     Observed(BTreeMap<Arc<str>, Metadata>),
     /// This node is drained, or no longer.
@@ -59,17 +67,18 @@ pub enum Effect {
     Bgp(bgp::Command),
     Bfd(bfd::Command),
     Record(KubernetesEvent),
-    /// Ask the network whether a host has an address that no node announces yet.
-    FindHost(IpAddr),
+    /// Find out by ARP or NDP whether something uses an IP.
+    Probe(IpAddr),
+    /// Open some TCP connections to this cluster IP.
+    CheckForwarding(SocketAddr),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HostAnswer {
-    /// A host that is no node has the address.
-    Host(l2::MacAddr),
-    Silence,
-    /// This node has no interface in the network of the address.
-    NotAsked,
+pub enum ProbeResult {
+    Reply(Reply),
+    NoReply,
+    /// This node has no interface in the subnet of the IP.
+    NotProbed,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -50,6 +50,7 @@ impl Speaker {
             sessions: self.bgp.sessions.clone(),
             held: self.held().map(Arc::new),
             networks: self.networks(now),
+            macs: self.own_macs(),
             ..Metadata::default()
         })
     }
@@ -66,7 +67,8 @@ impl Speaker {
         let this_node = Some(&self.params.node_name).filter(|_| self.drain >= Drain::Layer2);
         let drained = self.drained.iter().chain(this_node);
         let drained = drained.filter(|_| self.can_drain).cloned().collect();
-        self.bgp.routes.set_leaving(self.drain != Drain::No);
+        let is_last_choice = self.drain != Drain::No || self.is_held_down_after_reboot();
+        self.bgp.routes.set_leaving(is_last_choice);
         let has_changed = self.election.drained != drained;
         self.election.drained = drained;
         if has_changed || self.drain == Drain::Done {

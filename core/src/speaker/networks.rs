@@ -51,6 +51,7 @@ impl Speaker {
         let reach = |returned: &Return| match returned {
             Some((counts, _)) if now < *counts => Reach::No,
             Some((_, settled)) if now < *settled => Reach::Recently,
+            _ if self.is_held_down_after_reboot() => Reach::Recently,
             _ => Reach::Yes,
         };
         let networks = self.own_networks.iter();

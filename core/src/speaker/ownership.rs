@@ -121,9 +121,11 @@ impl Ownership {
         changed.map(|(ip, _)| ip).collect()
     }
 
-    /// Whether a Service has the address.
-    pub(super) fn is_used(&self, ip: IpAddr) -> bool {
-        self.requests.contains_key(&ip)
+    /// How many Services have an IP.
+    pub(super) fn services_with(&self, ip: IpAddr) -> i32 {
+        self.requests
+            .get(&ip)
+            .map_or(0, |requests| requests.services)
     }
 
     /// Whether all Services with these addresses ask this node to take them.

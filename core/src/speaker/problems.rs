@@ -42,13 +42,20 @@ impl Speaker {
     pub fn problems(&self) -> impl Iterator<Item = Problem> + '_ {
         let is_running = self.phase == Phase::Running && self.config.loaded();
         let refused = self.config.refused().cloned().map(Place::Refused);
+        // Everything else of a configuration with an invalid peer is in use.
+        let is_only_peer = self
+            .config
+            .refused()
+            .is_some_and(|object| object.kind == "BGPPeer");
         let services = self.services.iter().filter(move |_| is_running);
         let mut known = Known::new();
         let services = services.flat_map(move |(key, entry)| {
             let problem = |reason: Option<Reason>| {
+                let reason = reason?;
+                let may_be_cause = !is_only_peer || matches!(reason, Reason::NoRoute { .. });
                 Some(Problem {
                     about: entry.service.as_ref()?.reference(key),
-                    reason: reason?.in_configuration(refused.as_ref()),
+                    reason: reason.in_configuration(refused.as_ref().filter(|_| may_be_cause)),
                 })
             };
             let no_route = self.why_no_route(entry, &mut known);
@@ -86,11 +93,12 @@ impl Speaker {
         };
         let (pool, endpoints) = (situation.pool, situation.endpoints);
         let addresses = &service.addresses;
-        if let Some(taken) = self.why_taken(addresses) {
-            return Some(taken);
+        let uses_layer2 = pool.layer2_for(&service.labels).next().is_some();
+        let is_elected = uses_layer2 && service.owner.as_ref() == Some(&self.params.node_name);
+        if let Some(conflict) = self.why_withheld(addresses, is_elected) {
+            return Some(conflict);
         }
         let address = *addresses.first()?;
-        let uses_layer2 = pool.layer2_for(&service.labels).next().is_some();
         let has_endpoint = endpoints.any && (uses_layer2 || endpoints.any_for_bgp);
         // Each node decides about BGP for itself.
         let is_announced = !uses_layer2 || service.owner.is_some();
@@ -122,7 +130,8 @@ impl Speaker {
         let situation = self.pools.situation(entry).ok()?;
         let is_reporter = self.election.is_reporter(situation.service.addresses[0]);
         self.routers(situation)
-            .filter(|_| is_reporter)?
+            // Which routers have the route by the last valid settings of a peer is not calculated.
+            .filter(|_| is_reporter && self.bgp.last_valid.is_empty())?
             .why_none(known)
     }
 

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
 
-use super::{Announcement, Drain, Effect, Event, HostAnswer, Params, Phase, Speaker, Stats};
+use super::{Announcement, Drain, Effect, Event, Params, Phase, ProbeResult, Speaker, Stats};
 use crate::config::BgpType;
 use crate::config::Protocol;
+use crate::ip_conflicts::Reply;
 use crate::test_log::{self, Line, Log};
 use crate::view::{
     Change, ConfigSource, Endpoint, Endpoints, KubernetesEvent, NetworkCondition, Node, ObjectKey,
@@ -26,7 +27,7 @@ mod configuration;
 mod drain;
 mod election;
 mod golden;
-mod hosts;
+mod ip_conflicts;
 mod model;
 mod networks;
 mod ownership;
@@ -172,15 +173,15 @@ impl Host {
                     urgent = false;
                     self.events.push(event);
                 }
-                Effect::FindHost(ip) => {
-                    let host = self.hosts.get(&ip);
-                    let answer = host.map_or(HostAnswer::Silence, |mac| HostAnswer::Host(*mac));
-                    answers.push((ip, answer));
+                Effect::Probe(ip) => {
+                    let reply = self.hosts.get(&ip).copied().map(Reply::Device);
+                    answers.push((ip, reply.map_or(ProbeResult::NoReply, ProbeResult::Reply)));
                 }
+                Effect::CheckForwarding(_) => panic!("the node has not rebooted"),
             }
         }
         if !answers.is_empty() {
-            return self.handle(Event::HostAnswers(answers));
+            return self.handle(Event::Probed(answers));
         }
         let (by_bgp, by_layer2): (Vec<_>, Vec<_>) = self
             .speaker

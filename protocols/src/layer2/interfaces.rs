@@ -15,7 +15,62 @@ mod tests;
 /// kube-proxy in IPVS mode configures the addresses of Services on this interface.
 pub const KUBE_IPVS: &str = "kube-ipvs0";
 
+/// The devices that CNI plugins create for their own pod network, by the beginning of their names.
+const CNI_DEVICES: [&str; 7] = [
+    "cni0",
+    "flannel.",
+    "flannel-v6.",
+    "vxlan.calico",
+    "vxlan-v6.calico",
+    "cilium_",
+    "kube-bridge",
+];
+
+/// What Calico, Cilium and the other plugins call the node's end of a pod's veth pair.
+const POD_DEVICES: [&str; 3] = ["cali", "lxc", "veth"];
+
+/// What conflict detection has to know about this node.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct LocalNetwork {
+    /// The IPs on interfaces that use ARP, with their prefix length and the interface's MAC address.
+    pub addresses: BTreeMap<IpNet, MacAddr>,
+    pub bond_ports: BTreeSet<MacAddr>,
+    pub gateways: BTreeSet<IpAddr>,
+    /// Whether kube-proxy is in IPVS mode.
+    pub has_ipvs: bool,
+}
+
+impl LocalNetwork {
+    pub fn new(interfaces: &[Interface], gateways: BTreeSet<IpAddr>) -> Self {
+        let addresses = interfaces
+            .iter()
+            .filter(|interface| interface.serves(Protocol::Arp))
+            .flat_map(|interface| {
+                let addresses = interface.addresses.iter();
+                addresses.filter_map(|address| Some((address.net, interface.mac?)))
+            });
+        let bond_ports = interfaces
+            .iter()
+            .filter(|interface| interface.is_bond_port)
+            .filter_map(|interface| interface.mac);
+        Self {
+            addresses: addresses.collect(),
+            bond_ports: bond_ports.collect(),
+            gateways,
+            has_ipvs: interfaces
+                .iter()
+                .any(|interface| interface.name == KUBE_IPVS),
+        }
+    }
+}
+
 impl Interface {
+    /// Whether only pods are behind it. They send everything to their node, and have no use for announcements.
+    pub fn is_of_cni_plugin(&self) -> bool {
+        let has_prefix = |prefix: &&str| self.name.starts_with(prefix);
+        CNI_DEVICES.iter().any(has_prefix) || self.is_of_pod() && POD_DEVICES.iter().any(has_prefix)
+    }
+
     /// Whether a pod is at the other end. Nodes that are containers have such interfaces too, but with a network.
     pub fn is_of_pod(&self) -> bool {
         self.leads_to_namespace && self.networks().is_empty()

@@ -125,17 +125,34 @@ pub(super) fn reply(solicitation: &Message, mac: MacAddr) -> Option<Vec<u8>> {
     // does not answer them.
     let host = solicitation.link_layer.unwrap_or(solicitation.source_mac);
     let is_valid = is_host(host) && !solicitation.source.is_multicast();
-    is_valid.then(|| advertisement(target, mac, (host, solicitation.source)))
+    is_valid.then(|| advertisement(target, mac, (host, solicitation.source), &[]))
+}
+
+/// The [`reply`] to a valid solicitation by [`test()`], with a Nonce option.
+pub(super) fn reply_with_nonce(solicitation: &Message, mac: MacAddr, nonce: [u8; 6]) -> Vec<u8> {
+    let host = solicitation.link_layer.unwrap_or(solicitation.source_mac);
+    let option = [&[NONCE, 1], &nonce[..]].concat();
+    advertisement(
+        solicitation.target,
+        mac,
+        (host, solicitation.source),
+        &option,
+    )
 }
 
 /// An unsolicited advertisement to all nodes, RFC 4861 §7.2.6.
 pub fn gratuitous(target: Ipv6Addr, mac: MacAddr) -> Vec<u8> {
-    advertisement(target, mac, (multicast_mac(ALL_NODES), ALL_NODES))
+    advertisement(target, mac, (multicast_mac(ALL_NODES), ALL_NODES), &[])
 }
 
 /// Like Linux, uses the target as source address: ndisc6 and snooping switches expect that. MetalLB 0.12 uses the interface's
 /// link-local address.
-fn advertisement(target: Ipv6Addr, mac: MacAddr, to: (MacAddr, Ipv6Addr)) -> Vec<u8> {
+fn advertisement(
+    target: Ipv6Addr,
+    mac: MacAddr,
+    to: (MacAddr, Ipv6Addr),
+    more_options: &[u8],
+) -> Vec<u8> {
     let kind = Icmpv6Type::NeighborAdvertisement(NeighborAdvertisementHeader {
         router: false,
         // §4.4: never in advertisements to all nodes.
@@ -143,8 +160,8 @@ fn advertisement(target: Ipv6Addr, mac: MacAddr, to: (MacAddr, Ipv6Addr)) -> Vec
         // §7.2.4: otherwise, a client keeps the MAC address of the previous node. MetalLB does not set it.
         r#override: true,
     });
-    let options = &[TARGET_LINK_LAYER];
-    encode((mac, target), to, kind, &target.octets(), options)
+    let content = [&target.octets(), more_options].concat();
+    encode((mac, target), to, kind, &content, &[TARGET_LINK_LAYER])
 }
 
 /// A solicitation as in duplicate address detection (RFC 4862 §5.4.2), which does not claim the address.

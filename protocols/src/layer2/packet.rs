@@ -11,6 +11,15 @@ use super::ndp::{self, Message};
 #[cfg(test)]
 mod tests;
 
+/// Tells the reply of `ferrolb vip` to a speaker's probe from that of the node's kernel, which has the same MAC address. It is in the
+/// padding of an ARP reply, and in the Nonce option of a neighbour advertisement. Other hosts ignore both.
+const VIP_MARK: [u8; 6] = *b"FLBVIP";
+
+/// Whether a reply to a probe is from `ferrolb vip`.
+pub fn is_from_vip(frame: &[u8]) -> bool {
+    frame.windows(VIP_MARK.len()).any(|bytes| bytes == VIP_MARK)
+}
+
 /// A valid ARP or neighbour discovery packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Packet {
@@ -59,6 +68,17 @@ impl Packet {
                 reply.map(|reply| (message.target.into(), reply))
             }
         }
+    }
+
+    /// Like [`Packet::answer`], for `ferrolb vip`: the reply to a speaker's probe is marked.
+    pub fn answer_as_vip(&self, mac: MacAddr) -> Option<(IpAddr, Vec<u8>)> {
+        let (ip, mut reply) = self.answer(mac)?;
+        match self {
+            _ if !self.is_test() => {}
+            Self::Arp(_) => reply.extend(VIP_MARK),
+            Self::Ndp(message) => reply = ndp::reply_with_nonce(message, mac, VIP_MARK),
+        }
+        Some((ip, reply))
     }
 
     /// The IP address that the sender claims, and its MAC address.

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use pnet_base::MacAddr;
+
 use super::message::{Held, MAX_META};
 use super::reach::{Networks, Reach};
 use crate::bgp::{Families, Sessions};
@@ -38,6 +40,8 @@ pub struct Metadata {
     pub silent: Option<BTreeSet<IpAddr>>,
     /// Its BGP sessions. `None`: there are no peers, or too many to report.
     pub sessions: Option<Sessions>,
+    /// Those with which its node can reply for IPs of pools.
+    pub macs: BTreeSet<MacAddr>,
 }
 
 impl Metadata {
@@ -90,6 +94,12 @@ impl Metadata {
                 text.push_str(&all);
             }
         }
+        for mac in &self.macs {
+            let word = format!(" mac={mac}");
+            if text.len() + word.len() <= MAX_META {
+                text.push_str(&word);
+            }
+        }
         text.into_bytes()
     }
 
@@ -112,6 +122,7 @@ impl Metadata {
                 ("silent", all) => {
                     metadata.silent = Some(all.split(',').flat_map(str::parse).collect());
                 }
+                ("mac", mac) => metadata.macs.extend(mac.parse::<MacAddr>()),
                 ("networks", all) => metadata.networks = Some(Networks::decode(all)),
                 // Others are those of a later release.
                 _ => {
@@ -207,6 +218,13 @@ mod tests {
             ..Metadata::default()
         };
         for (metadata, bytes) in [
+            (
+                Metadata {
+                    macs: [MacAddr(2, 0, 0, 0, 0, 1), MacAddr(2, 0, 0, 0, 0, 0xab)].into(),
+                    ..Metadata::default()
+                },
+                "ferrolb/1 mac=02:00:00:00:00:01 mac=02:00:00:00:00:ab",
+            ),
             (with_verdict(PodNetwork::Up), "ferrolb/1 cni=up"),
             (with_verdict(PodNetwork::Down), "ferrolb/1 cni=down"),
             (testing(&[]), "ferrolb/1 fast silent= -eth1"),

@@ -17,7 +17,7 @@ pub const EVERYWHERE: [IpNet; 2] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
     Yes,
-    /// The interface has only just come back.
+    /// The interface has only just come back, or the node cannot forward yet after a reboot.
     Recently,
     No,
     /// The node has the condition `NetworkUnavailable`.

@@ -193,7 +193,7 @@ pub(super) fn client(server: Server) -> super::Kubernetes {
         stored: "ferrolb-configuration".to_owned(),
         role: tokio::sync::watch::Sender::new(super::Role::ALONE),
         dead_nodes: Default::default(),
-        hosts: Default::default(),
+        conflicts: Default::default(),
         marks_dead: Default::default(),
     }))
 }

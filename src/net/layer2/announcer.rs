@@ -43,6 +43,8 @@ pub(super) struct Announcer {
     elsewhere: BTreeSet<IpAddr>,
     /// The last networks of each interface: systemd-networkd and NetworkManager remove the addresses when the link is lost.
     last_networks: BTreeMap<u32, BTreeSet<IpNet>>,
+    /// The carriers of the ports of bonds, by the index of the port.
+    bond_ports: BTreeMap<u32, Option<u32>>,
     gratuitous: GratuitousScheduler,
     groups: Groups,
     /// The interfaces that users have named. Then there may be a switch behind a virtual cable.
@@ -65,6 +67,7 @@ impl Announcer {
             dropped: Vec::new(),
             elsewhere: BTreeSet::new(),
             last_networks: BTreeMap::new(),
+            bond_ports: BTreeMap::new(),
             gratuitous: GratuitousScheduler::new(Instant::now()),
             groups: Groups::default(),
             conflicts: Some(Conflicts::default()),
@@ -177,7 +180,7 @@ impl Announcer {
     fn announce(&mut self, now: Instant, ip: IpAddr, interfaces: Interfaces) {
         if !interfaces.iter().all(|name| self.named.contains(name)) {
             self.named.extend(interfaces.iter().cloned());
-            self.update_groups();
+            self.update_responders(now);
         }
         match self.shared.set_announced(ip, Some(interfaces.clone())) {
             Some(before) if before == interfaces => return,

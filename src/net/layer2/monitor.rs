@@ -8,13 +8,14 @@ use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
+use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, socket,
 };
 
 use super::{Input, Shared, dropped};
-use crate::net::interfaces;
 use crate::net::thread::Commands;
+use crate::net::{interfaces, return_path};
 
 /// The list is read again after this time, because there are no events for sysctls such as `arp_ignore`.
 const RECHECK: Duration = Duration::from_secs(30);
@@ -49,6 +50,12 @@ pub(super) fn run(
     loop {
         let started = Instant::now();
         let interfaces = interfaces::list();
+        if let Ok(interfaces) = &interfaces {
+            let local = LocalNetwork::new(interfaces, return_path::default_gateways());
+            shared
+                .local
+                .send_if_modified(|known| std::mem::replace(known, local) != *known);
+        }
         // An error is reported once, until the list can be read again.
         let newest = Some(interfaces.as_ref().ok().cloned());
         if newest != last {

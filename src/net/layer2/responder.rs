@@ -1,7 +1,6 @@
 //! Answers ARP requests, neighbour solicitations and ping.
 
 use std::os::fd::AsFd as _;
-use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
 use ferrolb_protocols::layer2::packet::Packet;
@@ -20,6 +19,8 @@ pub(super) struct Responder {
     pub(super) mac: MacAddr,
     /// See [`Interface::carrier`](ferrolb_protocols::interface::Interface::carrier).
     pub(super) carrier: Option<u32>,
+    /// Whether gratuitous packets are sent there.
+    pub(super) announces: bool,
 }
 
 /// Runs until the thread must end.
@@ -55,10 +56,16 @@ fn respond(shared: &Shared, claims: &SyncSender<Input>, id: ResponderId, frame: 
         return;
     };
     // On bonds, bridges and with several interfaces on one network, the frames of this host come back.
-    let is_own = |it: &Arc<Responder>| it.mac == packet.sender();
-    if shared.state().responders.values().any(is_own) {
+    let state = shared.state();
+    if state.own_macs.contains(&packet.sender()) {
         return;
     }
+    let answer = if state.is_vip {
+        Packet::answer_as_vip
+    } else {
+        Packet::answer
+    };
+    drop(state);
     if let Some((ip, mac)) = packet.claim()
         && shared.count(ip, &responder.name, |_| {})
     {
@@ -67,7 +74,7 @@ fn respond(shared: &Shared, claims: &SyncSender<Input>, id: ResponderId, frame: 
     }
     // Users want to know whether clients ask.
     let count = u64::from(!packet.is_test());
-    if let Some((ip, reply)) = packet.answer(responder.mac)
+    if let Some((ip, reply)) = answer(&packet, responder.mac)
         && shared.count(ip, &responder.name, |it| it.requests_received += count)
         && shared.send(id, &reply).is_ok()
     {

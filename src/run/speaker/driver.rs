@@ -8,9 +8,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use ipnet::IpNet;
 use nix::net::if_::if_nametoindex;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, interval_at};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -20,13 +22,14 @@ use crate::net::memberlist::{self, Hosts};
 use crate::net::sleep_until;
 use crate::run::TaskContext;
 use crate::run::speaker::hosts::{AskFn, monitor};
-use crate::run::speaker::neighbours::{AskNetworkFn, Search};
+use crate::run::speaker::probes::{ProbeFn, Probes, Surroundings};
 use ferrolb_core::config::Protocol as ConfigProtocol;
 use ferrolb_core::reachability::Reachability;
 use ferrolb_core::reason::Reason;
 use ferrolb_core::reason::report::Reporter;
 use ferrolb_core::speaker::{Announcement, Effect, Event, Speaker};
 use ferrolb_protocols::layer2::client::{Outcome, Test};
+use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use ferrolb_protocols::layer2::{Command, Problem};
 use ferrolb_protocols::memberlist::{Metadata, Status};
 use ferrolb_protocols::{bfd, bgp};
@@ -51,8 +54,8 @@ pub(crate) const REQUIRED: [Kind; 5] = [
 /// Seconds from 1970 to 2026, the beginning of [`Speaker::set_time`].
 const EPOCH: i64 = 1_767_225_600;
 
-/// How often to ask for addresses that hosts have.
-const ASK_INTERVAL: Duration = Duration::from_secs(10);
+/// How often IPs with a conflict are probed again.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The part of memberlist that [`drive`] uses.
 pub trait Membership {
@@ -111,6 +114,7 @@ pub struct Connections<'a, C, M> {
     pub layer2_problems: watch::Receiver<Vec<Problem>>,
     /// See [`Speaker::set_networks`].
     pub networks: watch::Receiver<BTreeSet<IpNet>>,
+    pub local_network: watch::Receiver<LocalNetwork>,
     /// Whether a host has asked layer 2 for an address.
     pub is_requested: Box<dyn Fn(IpAddr) -> bool + Send + 'a>,
     /// Tests addresses of other nodes.
@@ -120,7 +124,9 @@ pub struct Connections<'a, C, M> {
     /// `None`: memberlist is disabled.
     pub members: Option<M>,
     pub ask_host: AskFn,
-    pub ask_network: AskNetworkFn,
+    pub probe: ProbeFn,
+    /// See [`crate::net::forwarding::check`].
+    pub check_forwarding: Box<dyn Fn(SocketAddr) -> BoxFuture<'static, bool> + Send + 'a>,
 }
 
 /// Runs a speaker until it is stopped, or no more changes can follow. Then it withdraws all addresses.
@@ -141,7 +147,8 @@ pub async fn drive<C: Cluster, M: Membership>(
         let monitor = monitor(node.clone(), members, is_on, ask_host, report);
         AbortOnDropHandle::new(tokio::spawn(monitor))
     });
-    let search = Search::new(connections.ask_network.clone());
+    let probes = Probes::new(connections.probe.clone());
+    connections.local_network.mark_changed();
     connections.layer2_problems.mark_changed();
     connections.networks.mark_changed();
     let mut driver = Driver {
@@ -161,12 +168,14 @@ pub async fn drive<C: Cluster, M: Membership>(
         finds_dead,
         routed: BTreeSet::new(),
         elsewhere: BTreeSet::new(),
-        search,
+        probes,
+        forwarding_check: JoinSet::new(),
     };
     let mut beat = interval(Duration::from_secs(1));
-    let mut ask = interval_at(Instant::now() + ASK_INTERVAL, ASK_INTERVAL);
+    let mut probe_again = interval_at(Instant::now() + PROBE_INTERVAL, PROBE_INTERVAL);
     loop {
         driver.context.health.beat();
+        driver.continue_conflict_detection();
         let publish_at = driver.publish_at.map(Instant::into_std);
         let next_step = driver.drain.and_then(|(_, next)| next);
         let next_step = next_step.map(Instant::into_std);
@@ -187,6 +196,10 @@ pub async fn drive<C: Cluster, M: Membership>(
                 // The other speakers take over at once.
                 driver.publish_metadata();
             }
+            Ok(()) = driver.connections.local_network.changed() => {
+                let local = driver.connections.local_network.borrow_and_update().clone();
+                driver.handle(Event::LocalNetwork(local));
+            }
             () = sleep_until(next_step) => driver.continue_draining(),
             () = sleep_until(publish_at) => {
                 driver.publish();
@@ -202,10 +215,8 @@ pub async fn drive<C: Cluster, M: Membership>(
                 Some(change) => driver.apply(change),
                 None => break,
             },
-            answers = driver.search.next() => {
-                driver.handle(Event::HostAnswers(answers));
-                driver.report_hosts();
-            }
+            events = driver.probes.next() => events.into_iter().for_each(|event| driver.handle(event)),
+            Some(Ok(works)) = driver.forwarding_check.join_next() => driver.handle(Event::ForwardingChecked(works)),
             Some((ip, outcome)) = driver.connections.tests.reports.recv() => {
                 driver.tested(ip, outcome);
                 continue;
@@ -223,7 +234,7 @@ pub async fn drive<C: Cluster, M: Membership>(
                 driver.report_problems();
                 continue;
             }
-            _ = ask.tick() => driver.handle(Event::AskAgain),
+            _ = probe_again.tick() => driver.handle(Event::ProbeAgain),
         }
         for _ in 0..BATCH {
             match changes.try_recv() {
@@ -286,8 +297,9 @@ struct Driver<'a, C, M> {
     routed: BTreeSet<IpAddr>,
     /// Those of the last [`Command::Elsewhere`].
     elsewhere: BTreeSet<IpAddr>,
-    /// Looks for hosts with addresses of pools.
-    search: Search,
+    probes: Probes,
+    /// Has a task only after a reboot.
+    forwarding_check: JoinSet<bool>,
 }
 
 impl<C: Cluster, M: Membership> Driver<'_, C, M> {
@@ -316,10 +328,6 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
                 self.handle(Event::Change(change));
                 // With memberlist, they are known from its first status on.
                 self.knows_speakers |= self.connections.members.is_none();
-            }
-            Change::TakenAddresses(_) => {
-                self.handle(Event::Change(change));
-                self.report_hosts();
             }
             _ => self.handle(Event::Change(change)),
         }
@@ -380,19 +388,29 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
                 Effect::Bgp(command) => (self.connections.bgp.send)(command),
                 Effect::Bfd(command) => (self.connections.bfd.send)(command),
                 Effect::Record(event) => self.connections.cluster.record(event),
-                Effect::FindHost(ip) => drop(self.search.waiting.insert(ip)),
+                Effect::Probe(ip) => drop(self.probes.waiting.insert(ip)),
+                Effect::CheckForwarding(target) => {
+                    let check = (self.connections.check_forwarding)(target);
+                    self.forwarding_check.spawn(check);
+                }
             }
         }
-        let connections = &self.connections;
-        self.search.start(&connections.cluster, || {
-            let hosts = hosts(connections.members.as_ref()).into_values();
-            hosts.map(|(ip, _)| ip).collect()
-        });
     }
 
-    fn report_hosts(&self) {
-        let news = self.speaker.news_of_hosts();
-        self.connections.cluster.report_hosts(news);
+    /// Starts the probes that wait, and publishes what earlier ones have found.
+    fn continue_conflict_detection(&mut self) {
+        let cluster = &self.connections.cluster;
+        cluster.update_conflicts(self.speaker.conflict_update());
+        while self.probes.can_start() {
+            let members = hosts(self.connections.members.as_ref()).into_values();
+            let surroundings = Surroundings {
+                local: self.connections.local_network.borrow().clone(),
+                node_macs: self.speaker.node_macs(),
+                members: members.map(|(ip, _)| ip).collect(),
+                is_assigned: &|ip| self.speaker.is_assigned(ip),
+            };
+            self.probes.start(cluster.clone(), surroundings);
+        }
     }
 
     /// Tells the other parts, and the core, what has no events of its own.

@@ -250,6 +250,13 @@ impl State {
             "watch" => self.watch(client, &call),
             "get" => self.found(&call.key()),
             "create" => self.create(call),
+            // Server-side apply.
+            "patch"
+                if call.parameters.contains_key("fieldManager")
+                    && !self.objects.contains_key(&call.key()) =>
+            {
+                self.create(call)
+            }
             "delete" => self.delete(&call),
             _ => self.update(&call),
         }

@@ -6,18 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_protocols::layer2::client::{Outcome, Test};
+use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use ferrolb_protocols::memberlist::{Config, Input, Memberlist, Metadata, Status};
 use ferrolb_protocols::random::Random;
 use ferrolb_protocols::{bfd, bgp, layer2};
+use futures::future::BoxFuture;
 use ipnet::IpNet;
 use tokio::sync::watch;
 
-use super::{Host, INTERFACE, Lan, PORT, Port, State, address, node_at, now};
+use super::{Host, INTERFACE, Lan, Occupant, PORT, Port, State, address, node_at, now};
 use crate::net::hosts::Question;
 use crate::net::memberlist::Hosts;
 use crate::run::speaker::driver::{Membership, Protocol};
 use crate::run::speaker::hosts::AskFn;
-use crate::run::speaker::neighbours::AskNetworkFn;
+use crate::run::speaker::probes::ProbeFn;
 use crate::simulation::node_name;
 
 /// The process of a speaker in the network.
@@ -59,7 +61,7 @@ impl Connection {
                     }
                     layer2::Command::Announce(ip) | layer2::Command::AnnounceOn(ip, _) => {
                         host.layer2.insert(ip);
-                        if state.others.contains(&ip) {
+                        if let Some(Occupant::Device | Occupant::Vip(_)) = state.others.get(&ip) {
                             state.stolen.insert(ip);
                         }
                     }
@@ -102,16 +104,36 @@ impl Connection {
         })
     }
 
-    /// As `net::layer2::neighbours`.
-    pub(in crate::simulation) fn ask_network(&self) -> AskNetworkFn {
+    /// As `net::layer2::probe`.
+    pub(in crate::simulation) fn probe(&self) -> ProbeFn {
         let (lan, node) = (self.plug.lan.clone(), self.plug.node);
-        Arc::new(move |addresses| {
+        Arc::new(move |ips, time| {
             let lan = lan.clone();
             Box::pin(async move {
-                tokio::time::sleep(Duration::from_millis(200)).await;
-                lan.lock().ask(node, &addresses)
+                tokio::time::sleep(time).await;
+                lan.lock().probe(node, &ips)
             })
         })
+    }
+
+    /// As `net::forwarding::check`.
+    pub(in crate::simulation) fn check_forwarding(
+        &self,
+    ) -> Box<dyn Fn(SocketAddr) -> BoxFuture<'static, bool> + Send> {
+        let (lan, node) = (self.plug.lan.clone(), self.plug.node);
+        Box::new(move |_| {
+            let forwards = lan.lock().hosts[node].faults.forwards_after_boot != Some(false);
+            let time = Duration::from_millis(if forwards { 1 } else { 500 });
+            Box::pin(async move {
+                tokio::time::sleep(time).await;
+                forwards
+            })
+        })
+    }
+
+    pub(in crate::simulation) fn local_network(&self) -> watch::Receiver<LocalNetwork> {
+        let state = self.plug.lan.lock();
+        state.hosts[self.plug.node].local_network.subscribe()
     }
 
     pub(in crate::simulation) fn networks(&self) -> watch::Receiver<BTreeSet<IpNet>> {

@@ -1,8 +1,8 @@
 //! What the network carries: memberlist's packets, routes and BFD.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,18 +10,38 @@ use std::time::{Duration, Instant};
 use ferrolb_protocols::bgp::session::{connect_timeout, received};
 use ferrolb_protocols::layer2::MacAddr;
 use ferrolb_protocols::layer2::client::Outcome;
+use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use ferrolb_protocols::memberlist::{Input, Memberlist, Message, Output, decode_datagram};
 use ferrolb_protocols::{bfd, bgp};
 use ipnet::IpNet;
 
 use super::{
-    ASNS, BFD, CLIENTS_V6, Event, Host, OTHER_ROUTERS, PORT, Port, ROUTER, Route, State, address,
-    node_at, now,
+    ASNS, BFD, CLIENTS_V6, Event, Host, OTHER_ROUTERS, Occupant, PORT, Port, ROUTER, Route, State,
+    address, node_at, now,
 };
+use crate::net::layer2::probe::Replies;
 use crate::net::memberlist;
-use crate::run::speaker::neighbours::Answers;
+
+/// The MAC address of the host with this IP.
+fn mac_of(ip: IpAddr) -> MacAddr {
+    let IpAddr::V4(ip) = ip else {
+        unreachable!("all hosts have IPv4 addresses");
+    };
+    let [a, b, c, d] = ip.octets();
+    MacAddr(2, 0, a, b, c, d)
+}
 
 impl State {
+    pub(super) fn local_network(&self, node: usize) -> LocalNetwork {
+        let own = IpNet::new(address(node), self.site.network.prefix_len()).unwrap();
+        LocalNetwork {
+            addresses: [(own, mac_of(address(node)))].into(),
+            gateways: self.site.gateway.into_iter().collect(),
+            has_ipvs: self.site.has_ipvs,
+            ..LocalNetwork::default()
+        }
+    }
+
     pub(super) fn networks(&self, node: usize) -> BTreeSet<IpNet> {
         let is_plugged = self.unplugged != Some(node);
         let all = [self.site.network.into(), CLIENTS_V6.into()];
@@ -31,6 +51,7 @@ impl State {
     pub(super) fn publish_networks(&self) {
         for (node, host) in self.hosts.iter().enumerate() {
             host.networks.send_replace(self.networks(node));
+            host.local_network.send_replace(self.local_network(node));
         }
     }
 
@@ -54,28 +75,39 @@ impl State {
         }
     }
 
-    /// The MAC addresses that answer a node for each address. All but the last bytes are those of the IP address.
-    pub(super) fn ask(&self, node: usize, addresses: &[IpAddr]) -> Answers {
-        let nodes = 0..self.hosts.len();
+    /// The replies to a node's probes.
+    pub(super) fn probe(&mut self, node: usize, ips: &[IpAddr]) -> BTreeMap<IpAddr, Replies> {
+        self.probed.extend(ips);
         let is_node = |ip| {
-            nodes
-                .clone()
-                .any(|it| address(it) == ip && self.reaches(node, it))
+            (0..self.hosts.len()).any(|other| address(other) == ip && self.reaches(node, other))
         };
         let is_near = |ip: &IpAddr| match ip {
             IpAddr::V4(near) => is_node(*ip) || self.site.network.contains(near),
             IpAddr::V6(_) => false,
         };
-        let is_connected = !self.hosts[node].faults.is_cut && !self.networks(node).is_empty();
-        let asked = addresses.iter().filter(|ip| is_connected && is_near(ip));
-        let answer = |ip: &IpAddr| match ip {
-            IpAddr::V4(v4) if is_node(*ip) || self.others.contains(ip) => {
-                let [a, b, c, d] = v4.octets();
-                BTreeSet::from([MacAddr(2, 0, a, b, c, d)])
+        let replies = |ip: IpAddr| {
+            let occupant = self.others.get(&ip).copied();
+            let other = occupant.map(|occupant| match occupant {
+                Occupant::Device => ip,
+                Occupant::Node(node) | Occupant::Vip(node) => address(node),
+            });
+            let macs = other
+                .into_iter()
+                .chain(is_node(ip).then_some(ip))
+                .chain(self.owners(ip).into_iter().map(address))
+                .chain(self.site.has_proxy_arp.then_some(ROUTER));
+            Replies {
+                macs: macs.map(mac_of).collect(),
+                vip: other
+                    .filter(|_| matches!(occupant, Some(Occupant::Vip(_))))
+                    .map(mac_of),
             }
-            _ => BTreeSet::new(),
         };
-        asked.map(|ip| (*ip, answer(ip))).collect()
+        let is_connected = !self.hosts[node].faults.is_cut && !self.networks(node).is_empty();
+        ips.iter()
+            .filter(|ip| is_connected && is_near(ip))
+            .map(|ip| (*ip, replies(*ip)))
+            .collect()
     }
 
     pub(super) fn routes(&self, ip: IpAddr) -> Vec<usize> {

@@ -12,28 +12,12 @@ struct KnownFailure {
     fault: &'static str,
 }
 
-const KNOWN_FAILURES: &[KnownFailure] = &[
-    KnownFailure {
-        case: "no connection fails when a rebooted node returns",
-        stacks: &[
-            "basic",
-            "kubeadm",
-            "ipvs",
-            "flannel",
-            "calico",
-            "calico-bgp",
-            "cilium",
-        ],
-        is_race: true,
-        fault: "a speaker takes its IPs back before kube-proxy and the pod network of its node work",
-    },
-    KnownFailure {
-        case: "strict ARP is the only finding",
-        stacks: &["ipvs"],
-        is_race: true,
-        fault: "the ARP replies of a node without strict ARP are also reported as an IP conflict",
-    },
-];
+const KNOWN_FAILURES: &[KnownFailure] = &[KnownFailure {
+    case: "strict ARP is the only finding",
+    stacks: &["ipvs"],
+    is_race: true,
+    fault: "the ARP replies of a node without strict ARP are also reported as an IP conflict",
+}];
 
 /// Panics if a case has failed without a known reason, or has passed although its known fault does not depend on a race.
 #[track_caller]

@@ -366,6 +366,21 @@ fn deletions_that_are_seen_one_after_the_other_end_together() {
 }
 
 #[test]
+fn later_deletion_does_not_postpone_an_earlier_one() {
+    let pools = |first: usize| {
+        let all = ["a", "b", "c"].into_iter().enumerate().skip(first);
+        let all = all.map(|(number, name)| pool(name, &format!("10.0.{number}.0/24")));
+        objects(None, Some(all.collect()))
+    };
+    let mut program = Program::new(false);
+    program.after(0, &pools(0));
+    program.after(1, &pools(1));
+    assert_eq!(names(&program.after(30, &pools(2))), ["c", "a", "b"]);
+    assert_eq!(names(&program.after(15, &pools(2))), ["c", "b"]);
+    assert_eq!(names(&program.after(30, &pools(2))), ["c"]);
+}
+
+#[test]
 fn an_invalid_config_map_can_be_replaced_after_the_resources_were_deleted() {
     let pools = || Some(vec![pool("a", "10.0.0.0/24"), advertisement()]);
     let invalid = Some(INVALID);

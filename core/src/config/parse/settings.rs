@@ -15,7 +15,8 @@ use ferrolb_compat::yaml::{Document, NodeRef};
 use super::{Place, Validation, valid};
 use crate::config::error::Diagnostic;
 use crate::config::settings::{
-    BgpSettings, DEFAULT_NETWORK_HOLD_DOWN, Layer2Settings, PeerEntry, PeerSettings, Settings,
+    BgpSettings, DEFAULT_NETWORK_HOLD_DOWN, DEFAULT_REBOOT_HOLD_DOWN, Layer2Settings, PeerEntry,
+    PeerSettings, Settings,
 };
 use crate::config::{Config, Peer, Pool};
 use crate::reason::excerpt;
@@ -36,8 +37,7 @@ const MAX_HOPS: u8 = 254;
 const MAX_PREPEND: u8 = 10;
 const REFRESH_INTERVAL: RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_secs(3600);
-const NETWORK_HOLD_DOWN: RangeInclusive<Duration> =
-    Duration::from_secs(1)..=Duration::from_secs(3600);
+const HOLD_DOWN: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
 /// Linux: `IFNAMSIZ` without the terminating null byte.
 const MAX_INTERFACE_NAME: usize = 15;
 
@@ -54,6 +54,7 @@ record! {
 record! {
     pub struct AssignmentSection {
         "remember-released" => remember_released: bool,
+        "conflict-detection" => conflict_detection: Option<bool>,
         "pools" => pools: Vec<PoolSection>,
     }
 }
@@ -114,6 +115,7 @@ record! {
     pub struct FailoverSection {
         "dead-nodes" => dead_nodes: Option<bool>,
         "network-unavailable-hold-down" => network_hold_down: String,
+        "reboot-hold-down" => reboot_hold_down: String,
     }
 }
 
@@ -167,9 +169,14 @@ pub(super) fn parse(
     }
     let refresh_interval = duration(place, &layer2.refresh_interval, REFRESH_INTERVAL);
     let refresh_interval = valid(refresh_interval, &mut validation.errors).flatten();
-    let hold_down = &raw.failover.value.network_hold_down;
-    let hold_down = duration(place, hold_down, NETWORK_HOLD_DOWN);
-    let hold_down = valid(hold_down, &mut validation.errors).flatten();
+    let mut hold_down = |field, default| {
+        valid(duration(place, field, HOLD_DOWN), &mut validation.errors)
+            .flatten()
+            .unwrap_or(Some(default))
+    };
+    let failover = &raw.failover.value;
+    let network_hold_down = hold_down(&failover.network_hold_down, DEFAULT_NETWORK_HOLD_DOWN);
+    let reboot_hold_down = hold_down(&failover.reboot_hold_down, DEFAULT_REBOOT_HOLD_DOWN);
     let ownership = &layer2.ownership;
     let is_sticky = ownership.value.eq_ignore_ascii_case("sticky");
     if !is_sticky && !["", "hash"].contains(&&*ownership.value.to_ascii_lowercase()) {
@@ -189,7 +196,14 @@ pub(super) fn parse(
         },
         fast_detection: raw.gossip.value.fast_detection.value.unwrap_or(true),
         dead_nodes: raw.failover.value.dead_nodes.value.unwrap_or(true),
-        network_hold_down: hold_down.unwrap_or(Some(DEFAULT_NETWORK_HOLD_DOWN)),
+        network_hold_down,
+        reboot_hold_down,
+        detects_conflicts: raw
+            .assignment
+            .value
+            .conflict_detection
+            .value
+            .unwrap_or(true),
         remember_released: raw.assignment.value.remember_released.value,
         unknown: (validation.warnings.iter())
             .filter(|warning| warning.code == UNKNOWN)

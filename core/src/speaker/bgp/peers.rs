@@ -29,12 +29,16 @@ pub(crate) struct DesiredPeer {
     pub(crate) bfd: Option<(bfd::Peer, bfd::Params)>,
 }
 
-/// The peers of a configuration for a node with these labels.
+/// The sessions of a node with these labels. Each peer comes with the configuration that has its settings and BFD profile.
 ///
 /// Merges peers that differ only in their selectors: a router would close one of the sessions (RFC 4271 §6.8).
-pub(crate) fn desired(config: &Config, labels: &Labels, node_name: &str) -> Vec<DesiredPeer> {
+pub(crate) fn desired<'a>(
+    peers: impl Iterator<Item = (&'a Peer, &'a Config)>,
+    labels: &Labels,
+    node_name: &str,
+) -> Vec<DesiredPeer> {
     let mut desired: Vec<DesiredPeer> = Vec::new();
-    for peer in &config.peers {
+    for (peer, config) in peers {
         let settings = config.settings.bgp.of(peer);
         if settings.is_disabled || !peer.selects(labels) {
             continue;

@@ -7,7 +7,6 @@ use ferrolb_compat::yaml::{Content, Document, NodeRef};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::reason::{Place, Reason};
 use crate::status::ResourceStatus;
 use crate::view::Labels;
 
@@ -673,7 +672,7 @@ fn endpoints_count_while_they_serve() {
 }
 
 #[test]
-fn only_nodes_of_an_invalid_peer_refuse_the_configuration() {
+fn invalid_peer_is_reported_by_its_nodes_and_does_not_hold_back_new_pools() {
     let pool = |address: &str| resource("IPAddressPool", "one", json!({"addresses": [address]}));
     let layer2 = resource("L2Advertisement", "all", json!({}));
     // Its Secret has no password.
@@ -708,7 +707,6 @@ fn only_nodes_of_an_invalid_peer_refuse_the_configuration() {
         let stats = host.speaker.stats();
         assert_eq!((host.addresses.len(), stats.config_stale), (1, is_stale));
     }
-    // Where it is refused, the last configuration stays in force until the peer selects other nodes.
     let mut host = running(&[ALL_OF_LAYER2]);
     host.handle(speakers(&["a"]));
     host.handle(labelled_node("a", "b"));
@@ -721,18 +719,46 @@ fn only_nodes_of_an_invalid_peer_refuse_the_configuration() {
         json!({"addresses": ["10.0.7.0/24"]}),
     ));
     set(&mut host, None, all);
-    let problem = host.speaker.problems().next().unwrap();
-    assert_eq!(problem.about.key.name(), "new");
-    assert!(
-        matches!(&problem.reason, Reason::Configuration(_, Place::Refused(peer)) if peer.kind == "BGPPeer")
-    );
-    for (label, announced) in [("b", 1), ("a", 2), ("b", 2), ("a", 2)] {
+    for label in ["b", "a", "b", "a"] {
         host.handle(labelled_node("a", label));
         let stats = host.speaker.stats();
         assert_eq!(
             (host.addresses.len(), stats.config_stale),
-            (announced, label == "b")
+            (2, label == "b")
         );
+    }
+}
+
+#[test]
+fn peer_with_a_mistake_keeps_its_session_until_it_is_deleted() {
+    let pool = resource(
+        "IPAddressPool",
+        "one",
+        json!({"addresses": ["10.0.1.0/24"]}),
+    );
+    let peer = |name, address: &str, profile: &str| {
+        let spec = json!({"myASN": 1, "peerASN": 2, "peerAddress": address, "bfdProfile": profile});
+        resource("BGPPeer", name, spec)
+    };
+    let (valid, broken) = (
+        peer("left", "192.0.2.1", ""),
+        peer("left", "192.0.2.9", "missing"),
+    );
+    let other = peer("right", "192.0.2.2", "");
+    let mut host = Host::running();
+    for (peers, expected) in [
+        (vec![valid], vec!["192.0.2.1"]),
+        (vec![broken.clone()], vec!["192.0.2.1"]),
+        (vec![broken, other.clone()], vec!["192.0.2.1", "192.0.2.2"]),
+        (vec![other], vec!["192.0.2.2"]),
+    ] {
+        set(&mut host, None, [peers, vec![pool.clone()]].concat());
+        host.pass(60);
+        let sessions = host
+            .peers
+            .values()
+            .map(|peer| peer.peer_address.to_string());
+        assert_eq!(sessions.collect::<Vec<_>>(), expected);
     }
 }
 

@@ -16,6 +16,7 @@ fn eth0() -> Interface {
         has_broadcast: true,
         no_arp: false,
         is_port: false,
+        is_bond_port: false,
         leads_to_namespace: false,
         addresses: Vec::new(),
         has_link_local: true,

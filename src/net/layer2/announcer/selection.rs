@@ -49,24 +49,47 @@ impl Announcer {
         for (id, responder) in outdated {
             self.gratuitous.link_down(id);
             let protocol = id.protocol.as_str();
-            tracing::info!(
-                event = format!("delete{protocol}Responder"),
-                interface = responder.name,
-                "deleted {protocol} responder for interface"
-            );
+            if responder.announces {
+                tracing::info!(
+                    event = format!("delete{protocol}Responder"),
+                    interface = responder.name,
+                    "deleted {protocol} responder for interface"
+                );
+            }
         }
         // The neighbours there have to learn the announced addresses.
         let mut up = self.replacements(&networks);
+        // In balance-alb mode, neighbours may have learnt the MAC address of the port that has failed, and the bond corrects only the
+        // node's own IPs. All interfaces announce, because VLANs and bridges can be on top of the bond.
+        let bond_ports = self
+            .interfaces
+            .iter()
+            .filter(|interface| interface.is_bond_port);
+        let carriers = bond_ports.clone().map(|port| (port.index, port.carrier));
+        if replace(&mut self.bond_ports, carriers.collect()) != self.bond_ports {
+            up.extend(wanted.keys());
+        }
+        let own_macs = wanted.values().map(|(_, mac)| *mac);
+        self.shared.state().own_macs = own_macs
+            .chain(bond_ports.filter_map(|port| port.mac))
+            .collect();
         for (id, (interface, mac)) in wanted {
             let (name, carrier) = (&interface.name, interface.carrier);
+            let announces = !interface.is_of_cni_plugin() || self.named.contains(name);
             let responder = Responder {
                 name: name.clone(),
                 mac,
                 carrier,
+                announces,
             };
             let mut state = self.shared.state();
             let before = state.responders.insert(id, Arc::new(responder));
             drop(state);
+            if !announces {
+                up.remove(&id);
+                continue;
+            }
+            let before = before.filter(|before| before.announces);
             let before = before.map(|before| before.carrier);
             if before.is_none_or(|before| carrier.is_some() && carrier != before) {
                 up.insert(id);

@@ -174,7 +174,9 @@ fn driven_with(has_memberlist: bool) -> Driven {
         },
         members: has_memberlist.then(|| gossip.clone()),
         ask_host: Arc::new(|_, _| Box::pin(std::future::pending())),
-        ask_network: Arc::new(|_| Box::pin(std::future::ready(Default::default()))),
+        local_network: watch::Sender::default().subscribe(),
+        probe: Arc::new(|_, _| Box::pin(std::future::ready(Default::default()))),
+        check_forwarding: Box::new(|_| Box::pin(std::future::ready(true))),
     };
     let task = tokio::spawn(drive(speaker, node, changed, connections, context.clone()));
     Driven {

@@ -125,7 +125,9 @@ async fn start(number: usize, gossip: Arc<memberlist::Handle>, timeline: &Timeli
         bfd: silent(),
         members: Some(gossip),
         ask_host: Arc::new(|_, _| Box::pin(std::future::pending())),
-        ask_network: Arc::new(|_| Box::pin(std::future::ready(Default::default()))),
+        local_network: watch::Sender::default().subscribe(),
+        probe: Arc::new(|_, _| Box::pin(std::future::ready(Default::default()))),
+        check_forwarding: Box::new(|_| Box::pin(std::future::ready(true))),
     };
     let task = tokio::spawn(drive(speaker, node, changed, connections, context));
     let mut objects = vec![large_pool()];

@@ -313,7 +313,9 @@ async fn announces_all_addresses_before_recording_events() {
         bfd: silent(),
         members: Some(gossip.clone()),
         ask_host: Arc::new(|_, _| Box::pin(std::future::pending())),
-        ask_network: Arc::new(|_| Box::pin(std::future::ready(Default::default()))),
+        local_network: watch::Sender::default().subscribe(),
+        probe: Arc::new(|_, _| Box::pin(std::future::ready(Default::default()))),
+        check_forwarding: Box::new(|_| Box::pin(std::future::ready(true))),
     };
     let metrics = context.metrics.clone();
     let task = tokio::spawn(drive(speaker, node, changed, connections, context));

@@ -1,0 +1,321 @@
+//! The controller's side of conflict detection, with the test in the role of the prober.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ferrolb_protocols::layer2::MacAddr;
+use ipnet::IpNet;
+
+use super::*;
+use crate::ip_conflicts::{Prober, Records, Reply};
+use crate::view::Node;
+
+const MAC: MacAddr = MacAddr(2, 0, 0, 0, 0, 1);
+const V4: &str = "10.0.0.0/16";
+const V6: &str = "fd00:1::/64";
+
+fn ip(text: &str) -> IpAddr {
+    text.parse().unwrap()
+}
+
+fn requesting(name: &str, ip: &str) -> Service {
+    Service {
+        load_balancer_ip: ip.to_owned(),
+        ..service(name)
+    }
+}
+
+struct Probing {
+    fixture: Fixture,
+    records: Records,
+}
+
+impl Probing {
+    fn new(config: &str) -> Self {
+        let mut fixture = Fixture::running(config);
+        fixture.controller = std::mem::take(&mut fixture.controller).with_probes(None);
+        let probers = [V4, V6].map(|subnet| (subnet.parse().unwrap(), Prober::default()));
+        let records = Records {
+            probers: probers.into(),
+            ..Records::default()
+        };
+        let mut probing = Self { fixture, records };
+        probing.exchange();
+        probing
+    }
+
+    /// Shows the controller the ConfigMap, and stores what it wants there.
+    fn exchange(&mut self) {
+        for _ in 0..2 {
+            let records = Some(Box::new(self.records.clone()));
+            self.fixture.apply(Change::IpConflicts(records));
+            self.fixture.settle();
+            let (now, id) = (self.fixture.now(), self.records.request.id + 1);
+            let update = self.fixture.controller.poll_probes(now, || id);
+            self.fixture.take_effects();
+            let entries = update.taken.into_iter().map(|(ip, mac)| (ip, mac.unwrap()));
+            self.records.taken.extend(entries);
+            if let Some(request) = update.request {
+                self.records.request = request;
+            }
+        }
+    }
+
+    fn create(&mut self, services: impl IntoIterator<Item = Service>) {
+        for service in services {
+            self.fixture.apply(Change::Service(Box::new(service)));
+        }
+        self.exchange();
+    }
+
+    fn report(&mut self, subnet: &str, replies: &[(&str, Reply)]) {
+        let subnet: IpNet = subnet.parse().unwrap();
+        let prober = self.records.probers.get_mut(&subnet).unwrap();
+        prober.request = Some(self.records.request.id);
+        prober.replies = replies
+            .iter()
+            .map(|(text, reply)| (ip(text), *reply))
+            .collect();
+        self.exchange();
+    }
+
+    fn add_node(&mut self, name: &str, address: &str) {
+        self.fixture.apply(Change::Node(Node {
+            name: name.into(),
+            addresses: vec![ip(address)],
+            ..Node::default()
+        }));
+    }
+
+    fn problems(&self) -> Vec<String> {
+        let problems = self.fixture.controller.problems();
+        problems.map(|problem| problem.reason.to_string()).collect()
+    }
+}
+
+#[test]
+fn both_families_go_into_one_write_whatever_the_order_of_the_reports() {
+    for [first, second] in [[V4, V6], [V6, V4]] {
+        let mut probing = Probing::new(POOLS);
+        let dual = Service {
+            cluster_ips: vec!["10.96.0.1".to_owned(), "fd00:96::1".to_owned()],
+            ..service("a")
+        };
+        probing.create([dual, service("b")]);
+        probing.report(first, &[]);
+        let early = probing.fixture.writes();
+        assert!(
+            early.iter().all(|write| write.starts_with("b:")),
+            "{early:?}"
+        );
+        probing.report(second, &[]);
+        let all = BTreeSet::from_iter([early, probing.fixture.writes()].concat());
+        assert_eq!(Vec::from_iter(all), ["a: 10.0.0.0 fd00:1::", "b: 10.0.0.1"]);
+        assert_eq!(probing.fixture.events().len(), 2);
+    }
+}
+
+#[test]
+fn reservation_stays_when_a_lower_ip_becomes_free() {
+    let mut probing = Probing::new(POOLS);
+    let old = with_status("old", &["10.0.0.0"]);
+    probing.create([old.clone(), service("new")]);
+    probing.fixture.delete(&old);
+    probing.report(V4, &[]);
+    assert_eq!(probing.fixture.writes(), ["new: 10.0.0.1"]);
+}
+
+#[test]
+fn request_beats_a_reservation() {
+    let mut probing = Probing::new(POOLS);
+    probing.create([service("any")]);
+    probing.create([requesting("fixed", "10.0.0.0")]);
+    probing.report(V4, &[]);
+    probing.report(V4, &[]);
+    assert_eq!(
+        probing.fixture.writes(),
+        ["fixed: 10.0.0.0", "any: 10.0.0.1"]
+    );
+}
+
+#[test]
+fn device_and_vip_are_skipped_stored_and_not_assigned_on_request() {
+    for (reply, owner) in [
+        (Reply::Device(MAC), "02:00:00:00:00:01"),
+        (Reply::Vip(MAC), "ferrolb vip"),
+    ] {
+        let mut probing = Probing::new(POOLS);
+        probing.create([service("any")]);
+        probing.report(V4, &[("10.0.0.0", reply)]);
+        probing.report(V4, &[]);
+        probing.create([requesting("fixed", "10.0.0.0")]);
+        assert_eq!(probing.fixture.writes(), ["any: 10.0.0.1"]);
+        assert_eq!(probing.records.taken, [(ip("10.0.0.0"), MAC)].into());
+        assert!(probing.problems()[0].contains(owner));
+
+        probing.records.taken.clear();
+        probing.exchange();
+        probing.report(V4, &[]);
+        assert_eq!(probing.fixture.writes(), ["fixed: 10.0.0.0"]);
+    }
+}
+
+#[test]
+fn ip_for_which_a_node_replies_is_assigned_on_request_or_last() {
+    let node = [("10.0.0.0", Reply::Node(MAC))];
+    let mut probing = Probing::new(POOLS);
+    probing.create([requesting("fixed", "10.0.0.0")]);
+    probing.report(V4, &node);
+    assert_eq!(probing.fixture.writes(), ["fixed: 10.0.0.0"]);
+
+    let mut probing = Probing::new(POOLS);
+    probing.create([service("a")]);
+    probing.report(V4, &node);
+    probing.create(["b", "c", "d"].map(service));
+    probing.report(V4, &[]);
+    probing.report(V4, &[]);
+    let mut writes = probing.fixture.writes();
+    writes.sort();
+    assert_eq!(
+        writes,
+        ["a: 10.0.0.1", "b: 10.0.1.0", "c: 10.0.1.1", "d: 10.0.0.0"]
+    );
+    assert_eq!(probing.records.taken, [].into());
+}
+
+#[test]
+fn infrastructure_is_assigned_without_a_probe_but_only_on_request() {
+    let config = "peers: [{my-asn: 1, peer-asn: 2, peer-address: 10.0.0.2}]
+address-pools: [{name: lan, protocol: layer2, addresses: [10.0.0.0/29]}]";
+    let mut probing = Probing::new(config);
+    probing.add_node("a", "10.0.0.0");
+    probing
+        .fixture
+        .apply(Change::ApiServers([ip("10.0.0.1")].into()));
+    probing
+        .fixture
+        .apply(Change::ControlPlaneEndpoint([ip("10.0.0.3")].into()));
+    probing.create([service("any")]);
+    probing.report(V4, &[]);
+    assert_eq!(probing.fixture.writes(), ["any: 10.0.0.4"]);
+    for last in 0..3 {
+        probing.create([requesting(&format!("s{last}"), &format!("10.0.0.{last}"))]);
+        assert_eq!(
+            probing.fixture.writes(),
+            [format!("s{last}: 10.0.0.{last}")]
+        );
+    }
+}
+
+#[test]
+fn control_plane_endpoint_is_assigned_on_request_unless_it_is_the_vip() {
+    // The second pool uses only BGP.
+    for endpoint in ["10.0.0.0", "10.0.2.0"] {
+        for (reply, writes) in [(Reply::Device(MAC), 1), (Reply::Vip(MAC), 0)] {
+            let mut probing = Probing::new(POOLS);
+            probing
+                .fixture
+                .apply(Change::ControlPlaneEndpoint([ip(endpoint)].into()));
+            probing.create([requesting("fixed", endpoint)]);
+            probing.report(V4, &[(endpoint, reply)]);
+            assert_eq!(probing.fixture.writes().len(), writes);
+        }
+    }
+}
+
+#[test]
+fn vip_that_a_service_had_before_does_not_go_to_the_next_one() {
+    let mut probing = Probing::new(ONE_ADDRESS);
+    let old = with_status("old", &["10.0.0.0"]);
+    probing.create([old.clone(), service("new")]);
+    probing.fixture.delete(&old);
+    probing.exchange();
+    probing.report(V4, &[("10.0.0.0", Reply::Vip(MAC))]);
+    assert_eq!(probing.fixture.writes(), NONE);
+}
+
+#[test]
+fn only_ip_of_a_pool_is_that_of_a_node() {
+    for (nodes, has_ipvs, is_assigned) in [(2, false, true), (1, true, true), (2, true, false)] {
+        let mut probing = Probing::new(ONE_ADDRESS);
+        for node in 0..nodes {
+            probing.add_node(&format!("n{node}"), &format!("10.0.0.{node}"));
+        }
+        probing.records.ipvs_node = has_ipvs.then(|| "n0".into());
+        probing.exchange();
+        probing.create([service("any")]);
+        assert_eq!(!probing.fixture.writes().is_empty(), is_assigned);
+        if !is_assigned {
+            probing.create([requesting("fixed", "10.0.0.0")]);
+            assert_eq!(probing.fixture.writes(), ["fixed: 10.0.0.0"]);
+            assert!(probing.problems()[1].contains("nodes no longer reach node n0"));
+        }
+    }
+}
+
+#[test]
+fn shared_routed_and_bgp_ips_are_not_probed() {
+    let mut probing = Probing::new(POOLS);
+    let sharing = |service: Service, number| Service {
+        sharing_key: "key".to_owned(),
+        ports: vec![port(number)],
+        ..service
+    };
+    probing.create([
+        sharing(with_status("old", &["10.0.0.0"]), 80),
+        sharing(service("shared"), 81),
+        requesting("bgp", "10.0.2.0"),
+    ]);
+    probing.records.probers.clear();
+    probing.exchange();
+    probing.create([service("routed")]);
+    assert_eq!(
+        probing.fixture.writes(),
+        ["shared: 10.0.0.0", "bgp: 10.0.2.0", "routed: 10.0.0.1"]
+    );
+    assert_eq!(probing.records.request.ips, [].into());
+}
+
+#[test]
+fn ips_are_assigned_without_a_report_and_a_late_one_changes_nothing() {
+    for is_forbidden in [false, true] {
+        let mut probing = Probing::new(POOLS);
+        probing.create([service("a")]);
+        probing.create([service("b")]);
+        if is_forbidden {
+            probing.fixture.apply(Change::ProbesForbidden);
+        } else {
+            probing.fixture.passed += Duration::from_secs(2);
+            probing.exchange();
+        }
+        probing.report(V4, &[("10.0.0.0", Reply::Device(MAC))]);
+        assert_eq!(probing.fixture.writes(), ["a: 10.0.0.0", "b: 10.0.0.1"]);
+        assert_eq!(probing.records.taken, [].into());
+    }
+}
+
+#[test]
+fn two_thousand_services_need_two_requests() {
+    let mut probing =
+        Probing::new("address-pools: [{name: lan, protocol: layer2, addresses: [10.0.0.0/16]}]");
+    probing.create((0..2000).map(|number| service(&format!("s{number}"))));
+    probing.report(V4, &[]);
+    probing.report(V4, &[]);
+    assert_eq!(
+        (probing.fixture.writes().len(), probing.records.request.id),
+        (2000, 2)
+    );
+}
+
+#[test]
+fn setting_turns_it_off() {
+    let mut probing = Probing::new(POOLS);
+    probing.add_node("a", "10.0.0.0");
+    probing.records.taken.insert(ip("10.0.0.1"), MAC);
+    probing.exchange();
+    probing
+        .fixture
+        .configure_with(POOLS, "assignment: {conflict-detection: false}");
+    probing.create(["a", "b"].map(service));
+    assert_eq!(probing.fixture.writes(), ["a: 10.0.0.0", "b: 10.0.0.1"]);
+}

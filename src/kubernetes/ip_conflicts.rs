@@ -1,0 +1,352 @@
+//! Reads and writes the ConfigMap `ferrolb-taken-addresses`, through which controller and speakers detect IP conflicts.
+//!
+//! Its data has one entry per IP of an external device. Its annotations carry the probe requests and reports, so that earlier releases
+//! ignore them. [`ferrolb_core::ip_conflicts`] explains both. MetalLB's manifests have neither the ConfigMap nor the RBAC to write it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ferrolb_core::ip_conflicts::{ProbeRequest, Prober, Records, Reply, Update};
+use ferrolb_protocols::layer2::MacAddr;
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::{ConfigMap, Node};
+use kube::api::{ListParams, Patch, PatchParams};
+use kube::{Api, ResourceExt as _};
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::sync::watch as value;
+use tokio::time::{sleep, timeout};
+
+use super::client::{Server, retry_after};
+use super::watch::Watch;
+use super::{Kubernetes, Tasks, objects, watch};
+use crate::cluster::Change;
+
+const NAME: &str = "ferrolb-taken-addresses";
+
+// The names of the annotations, after their prefix.
+const REQUEST: &str = "request";
+const SUBNET: &str = "subnet-";
+const IPVS_NODE: &str = "ipvs-node";
+
+/// The backoff after a write that failed. The controller waits only two seconds for a report.
+const RETRY: Duration = Duration::from_millis(250);
+
+/// The backoff after a write that was rejected, or that the watch does not show.
+const REPEAT: Duration = Duration::from_secs(60);
+
+/// A probe that needs the list of nodes must still be reported in time.
+const NODES_TIMEOUT: Duration = Duration::from_millis(750);
+
+/// How often the controller checks that the ConfigMap exists, and, without the RBAC for it, whether that has been granted.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const PERMISSION_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Before the first check, because the API server can load a new role a moment after the controller has started.
+const CHECK_DELAY: Duration = Duration::from_secs(5);
+
+#[derive(Serialize, Deserialize)]
+struct StoredRequest {
+    id: u32,
+    ips: BTreeSet<IpAddr>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredProber {
+    node: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    request: Option<u32>,
+    /// Such as `device 02:00:00:00:00:01`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    replies: BTreeMap<IpAddr, String>,
+}
+
+/// The format of the ConfigMap. Load balancers with different classes share its data, but each has annotations of its own.
+#[derive(Debug, Clone)]
+pub(super) struct Codec {
+    prefix: String,
+}
+
+impl Codec {
+    pub(super) fn new(load_balancer_class: Option<&str>) -> Self {
+        // A class can be longer than the prefix of an annotation.
+        let class = load_balancer_class.map(|class| {
+            let hash = digest(&SHA256, class.as_bytes());
+            let hex = hash.as_ref()[..4].iter().map(|byte| format!("{byte:02x}"));
+            hex.collect::<String>() + "."
+        });
+        let prefix = format!("{}probes.ferrolb.io/", class.unwrap_or_default());
+        Self { prefix }
+    }
+
+    /// Skips what it does not understand: users edit the ConfigMap, and later releases may add to it.
+    fn decode(&self, map: &ConfigMap) -> Records {
+        let taken = map.data.iter().flatten().filter_map(|(key, mac)| {
+            let ip = key.replace('-', ":").parse().ok()?;
+            Some((ip, mac.trim().parse().ok()?))
+        });
+        let mut records = Records {
+            taken: taken.collect(),
+            ..Records::default()
+        };
+        for (key, value) in map.annotations() {
+            match key.strip_prefix(&self.prefix) {
+                Some(REQUEST) => {
+                    if let Ok(StoredRequest { id, ips }) = serde_json::from_str(value) {
+                        records.request = ProbeRequest { id, ips };
+                    }
+                }
+                Some(IPVS_NODE) => records.ipvs_node = Some(value.as_str().into()),
+                Some(name) => records.probers.extend(decode_prober(name, value)),
+                None => {}
+            }
+        }
+        records
+    }
+
+    /// Returns a JSON merge patch, in which null removes a key.
+    fn encode(&self, update: Update) -> Value {
+        let data: BTreeMap<String, Option<String>> = update
+            .taken
+            .into_iter()
+            .map(|(ip, mac)| (as_key(ip), mac.map(|mac| mac.to_string())))
+            .collect();
+        let request = update.request.map(|ProbeRequest { id, ips }| {
+            let value = json!(StoredRequest { id, ips }).to_string();
+            (REQUEST.to_owned(), Some(value))
+        });
+        let ipvs_node = update
+            .ipvs_node
+            .map(|node| (IPVS_NODE.to_owned(), node.map(|node| node.to_string())));
+        let annotations: BTreeMap<String, Option<String>> = update
+            .probers
+            .into_iter()
+            .map(|(subnet, prober)| {
+                (
+                    SUBNET.to_owned() + &as_key(subnet),
+                    prober.map(encode_prober),
+                )
+            })
+            .chain(request)
+            .chain(ipvs_node)
+            .map(|(name, value)| (format!("{}{name}", self.prefix), value))
+            .collect();
+        json!({"metadata": {"annotations": annotations}, "data": data})
+    }
+}
+
+/// Neither keys of a ConfigMap nor names of annotations may have colons or slashes.
+fn as_key(ip_or_subnet: impl ToString) -> String {
+    ip_or_subnet.to_string().replace(':', "-").replace('/', "_")
+}
+
+fn encode_prober(prober: Prober) -> String {
+    let text = |reply| match reply {
+        Reply::Device(mac) => format!("device {mac}"),
+        Reply::Node(mac) => format!("node {mac}"),
+        Reply::Vip(mac) => format!("vip {mac}"),
+    };
+    let replies = prober.replies.into_iter();
+    let stored = StoredProber {
+        node: prober.node.to_string(),
+        request: prober.request,
+        replies: replies.map(|(ip, reply)| (ip, text(reply))).collect(),
+    };
+    json!(stored).to_string()
+}
+
+fn decode_prober(name: &str, value: &str) -> Option<(IpNet, Prober)> {
+    let subnet = name.strip_prefix(SUBNET)?;
+    let subnet = subnet.replace('-', ":").replace('_', "/").parse().ok()?;
+    let stored: StoredProber = serde_json::from_str(value).ok()?;
+    let replies = stored.replies.into_iter().filter_map(|(ip, text)| {
+        let (kind, mac) = text.split_once(' ')?;
+        let mac: MacAddr = mac.parse().ok()?;
+        let reply = match kind {
+            "node" => Reply::Node(mac),
+            "vip" => Reply::Vip(mac),
+            _ => Reply::Device(mac),
+        };
+        Some((ip, reply))
+    });
+    let prober = Prober {
+        node: stored.node.into(),
+        request: stored.request,
+        replies: replies.collect(),
+    };
+    Some((subnet, prober))
+}
+
+/// Reads the ConfigMap once.
+pub(super) async fn read(server: &Server, namespace: &str, codec: &Codec) -> Change {
+    let config_maps: Api<ConfigMap> = Api::namespaced(server.client.clone(), namespace);
+    let found = config_maps.get(NAME).await.ok();
+    Change::IpConflicts(found.map(|map| Box::new(codec.decode(&map))))
+}
+
+pub(super) fn watch(tasks: &Tasks, codec: Codec) -> watch::Known {
+    let only = watch::config().fields(&format!("metadata.name={NAME}"));
+    let config_maps = Api::default_namespaced(tasks.server.client.clone());
+    let watch = Watch::new(&tasks.server, config_maps, only);
+    let changed = move |map| Change::IpConflicts(Some(Box::new(codec.decode(&map))));
+    tasks.watch(watch, None, |_| Change::IpConflicts(None), changed)
+}
+
+/// Writes each update, and repeats it until the watch shows it and the update is therefore replaced.
+pub(super) async fn write(tasks: Tasks, codec: Codec, mut updates: value::Receiver<Update>) {
+    let server = &tasks.server;
+    let config_maps: Api<ConfigMap> = Api::default_namespaced(server.client.clone());
+    let params = PatchParams::default();
+    while updates.wait_for(|update| !update.is_empty()).await.is_ok() {
+        let update = updates.borrow_and_update().clone();
+        let has_request = update.request.is_some();
+        let patch = Patch::Merge(codec.encode(update));
+        let mut backoff = REPEAT;
+        if let Err(error) = config_maps.patch(NAME, &params, &patch).await {
+            server.log_rejection(&format!("write ConfigMap {NAME}"), &error);
+            if !server.is_permanent(&error) {
+                backoff = retry_after(&error).max(RETRY);
+            } else if has_request {
+                let _ = tasks.sender.send(Change::ProbesForbidden).await;
+            }
+        }
+        if let Ok(Err(_)) = timeout(backoff, updates.changed()).await {
+            return;
+        }
+    }
+}
+
+impl Kubernetes {
+    /// Creates the ConfigMap again whenever it was deleted, and says once if RBAC rules out probes before the assignment.
+    pub async fn keep_conflict_records(self) {
+        let server = &self.0.server;
+        let may_patch = json!({
+            "verb": "patch",
+            "resource": "configmaps",
+            "name": NAME,
+            "namespace": server.client.default_namespace(),
+        });
+        let may_patch = || server.ask("check RBAC", || self.is_permitted(may_patch.clone()));
+        sleep(CHECK_DELAY).await;
+        if !may_patch().await.unwrap_or(false) {
+            tracing::warn!(
+                event = "conflictDetectionInactive",
+                configmap = NAME,
+                "RBAC does not let the controller patch the ConfigMap, assigning IPs without probing them first; FerroLB's manifests and chart permit it"
+            );
+            loop {
+                sleep(PERMISSION_INTERVAL).await;
+                if may_patch().await.unwrap_or(false) {
+                    break;
+                }
+            }
+        }
+        loop {
+            if let Err(error) = create_if_missing(server).await {
+                server.log_rejection(&format!("create ConfigMap {NAME}"), &error);
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+async fn create_if_missing(server: &Server) -> kube::Result<()> {
+    let config_maps: Api<ConfigMap> = Api::default_namespaced(server.client.clone());
+    if config_maps.get_opt(NAME).await?.is_none() {
+        // With server-side apply, RBAC can restrict the verb `create` to this name.
+        let empty = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": NAME}});
+        let params = PatchParams::apply("ferrolb");
+        config_maps
+            .patch(NAME, &params, &Patch::Apply(empty))
+            .await?;
+        tracing::info!(
+            event = "configMapCreated",
+            configmap = NAME,
+            "the ConfigMap for conflict detection was missing, created it"
+        );
+    }
+    Ok(())
+}
+
+/// The IPs of all nodes, or none if the API server does not reply at once.
+pub(super) async fn node_addresses(server: &Server) -> Vec<IpAddr> {
+    let nodes: Api<Node> = Api::all(server.client.clone());
+    let params = ListParams::default().match_any();
+    match timeout(NODES_TIMEOUT, nodes.list(&params)).await {
+        Ok(Ok(nodes)) => nodes
+            .into_iter()
+            .flat_map(|node| objects::node(node).addresses)
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MAC: MacAddr = MacAddr(2, 0, 0, 0, 0, 1);
+
+    fn ip(text: &str) -> IpAddr {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn each_class_reads_its_own_probes_and_all_entries() {
+        let prober = Prober {
+            node: "node-1".into(),
+            request: Some(7),
+            replies: [
+                (ip("2001:db8::1"), Reply::Device(MAC)),
+                (ip("2001:db8::2"), Reply::Node(MAC)),
+                (ip("2001:db8::3"), Reply::Vip(MAC)),
+            ]
+            .into(),
+        };
+        let subnet: IpNet = "2001:db8::/64".parse().unwrap();
+        let records = Records {
+            taken: [(ip("2001:db8::1"), MAC), (ip("192.0.2.1"), MAC)].into(),
+            request: ProbeRequest {
+                id: 7,
+                ips: prober.replies.keys().copied().collect(),
+            },
+            probers: [(subnet, prober.clone())].into(),
+            ipvs_node: Some("node-2".into()),
+        };
+        let update = Update {
+            taken: records.taken.keys().map(|ip| (*ip, Some(MAC))).collect(),
+            request: Some(records.request.clone()),
+            probers: [(subnet, Some(prober))].into(),
+            ipvs_node: Some(records.ipvs_node.clone()),
+        };
+        let codec = Codec::new(Some("example.org/lb"));
+        let map: ConfigMap = serde_json::from_value(codec.encode(update)).unwrap();
+        assert_eq!(codec.decode(&map), records);
+        let only_entries = Records {
+            taken: records.taken,
+            ..Records::default()
+        };
+        assert_eq!(Codec::new(None).decode(&map), only_entries);
+        assert_eq!(
+            json!(map.data),
+            json!({"192.0.2.1": "02:00:00:00:00:01", "2001-db8--1": "02:00:00:00:00:01"})
+        );
+    }
+
+    #[test]
+    fn skips_malformed_entries_and_annotations() {
+        let map = json!({
+            "metadata": {"annotations": {
+                "probes.ferrolb.io/request": "{",
+                "probes.ferrolb.io/subnet-192.0.2.0_33": r#"{"node":"a"}"#,
+                "probes.ferrolb.io/subnet-192.0.2.0_24": "[]",
+                "probes.ferrolb.io/other": "",
+            }},
+            "data": {"note": "text", "192.0.2.1": "no MAC address"},
+        });
+        let map = serde_json::from_value(map).unwrap();
+        assert_eq!(Codec::new(None).decode(&map), Records::default());
+    }
+}

@@ -1,0 +1,59 @@
+//! Finds out whether this node has just booted, and whether it can forward to the pods of Services yet.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use netlink_bindings::rt_addr::{self, Ifaddrmsg};
+use netlink_socket2::NetlinkSocket;
+use nix::time::{ClockId, clock_gettime};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+/// A speaker that starts later than this after the boot has only been restarted. The kubelet starts its pods within a minute or two.
+const BOOT_WINDOW: Duration = Duration::from_secs(300);
+
+/// kube-proxy picks an endpoint for each connection. Of so many, some almost certainly go to another node.
+const CONNECTIONS: usize = 8;
+
+/// The time of one check. A failed one takes all of it, which limits their rate.
+const CHECK_TIME: Duration = Duration::from_millis(500);
+
+const LOOPBACK_INDEX: u32 = 1;
+
+pub fn has_just_booted() -> bool {
+    network_age().is_ok_and(|age| age < BOOT_WINDOW)
+}
+
+/// How long ago the loopback interface got its address. Unlike the uptime, this is also right for a node that is a container.
+fn network_age() -> io::Result<Duration> {
+    let mut netlink = NetlinkSocket::new();
+    let request = rt_addr::Request::new().op_getaddr_dump(&Ifaddrmsg::new());
+    let mut addresses = netlink.request(&request)?;
+    while let Some(message) = addresses.recv() {
+        let (header, attributes) = message?;
+        // The first one is 127.0.0.1.
+        if header.ifa_index == LOOPBACK_INDEX
+            && let Ok(times) = attributes.get_cacheinfo()
+        {
+            let now = Duration::from(clock_gettime(ClockId::CLOCK_MONOTONIC)?);
+            // Hundredths of a second since the boot, which wrap after 497 days.
+            let now = u32::try_from((now.as_millis() / 10) % (1 << 32)).unwrap_or_default();
+            let age = now.wrapping_sub(times.cstamp).cast_signed().unsigned_abs();
+            return Ok(Duration::from_millis(10) * age);
+        }
+    }
+    Err(io::ErrorKind::NotFound.into())
+}
+
+/// Whether several TCP connections to a cluster IP all succeed.
+pub async fn check(cluster_ip: SocketAddr) -> bool {
+    let end = Instant::now() + CHECK_TIME;
+    let connections = (0..CONNECTIONS).map(|_| TcpStream::connect(cluster_ip));
+    let works = matches!(timeout_at(end, try_join_all(connections)).await, Ok(Ok(_)));
+    if !works {
+        sleep_until(end).await;
+    }
+    works
+}

@@ -1,0 +1,127 @@
+//! Probes IPs by ARP and neighbour discovery. It bypasses the kernel, which in IPVS mode has the IPs of Services itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ferrolb_protocols::layer2::packet::{Packet, is_from_vip};
+use ferrolb_protocols::layer2::{MacAddr, Protocol};
+
+use super::tester::source_for;
+use super::{filter, sys, with_clients};
+
+/// A request or its reply can get lost.
+const REQUESTS: u32 = 3;
+const INTERVAL: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(10);
+
+/// If several hosts reply for one IP, they do so almost at once.
+const QUIET: Duration = Duration::from_millis(50);
+
+/// Who has replied for one IP.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Replies {
+    /// Without those of this node.
+    pub macs: BTreeSet<MacAddr>,
+    /// The node on which `ferrolb vip` has this IP. It can be this one.
+    pub vip: Option<MacAddr>,
+}
+
+/// Probes IPs, and blocks until all have a reply or the time is over. The result lacks the IPs in whose subnet this node is not.
+///
+/// # Errors
+/// The kernel refuses a socket.
+pub fn probe(ips: &[IpAddr], time: Duration) -> io::Result<BTreeMap<IpAddr, Replies>> {
+    let interfaces = with_clients()?;
+    let own: BTreeSet<MacAddr> = interfaces
+        .iter()
+        .filter_map(|interface| interface.mac)
+        .collect();
+    let mut requests = BTreeMap::new();
+    let mut replies = BTreeMap::new();
+    for ip in ips.iter().copied() {
+        if let Some(source) = source_for(&interfaces, ip)
+            && let Some(frame) = source.request(ip)
+        {
+            requests.insert(ip, (source.interface, frame));
+            let vip = is_local_vip(ip).then_some(source.mac);
+            replies.insert(
+                ip,
+                Replies {
+                    vip,
+                    ..Replies::default()
+                },
+            );
+        }
+    }
+    if requests.is_empty() {
+        return Ok(replies);
+    }
+
+    let sockets = [
+        sys::packet_socket(0, libc::ETH_P_ARP, &filter::neighbours(Protocol::Arp))?,
+        sys::packet_socket(0, libc::ETH_P_IPV6, &filter::neighbours(Protocol::Ndp))?,
+    ];
+    let mut buffer = [0; 256];
+    let started = Instant::now();
+    let (mut sent, mut last_reply) = (0, started);
+    while started.elapsed() < time {
+        if sent < REQUESTS && started.elapsed() >= INTERVAL * sent {
+            sent += 1;
+            for (interface, frame) in requests.values() {
+                // Without a reply, the IP counts as free.
+                let _ = sys::send(&sockets[0], *interface, frame);
+            }
+        }
+        thread::sleep(POLL);
+        let mut receive = |interface, frame: &[u8]| {
+            if let Some((ip, mac)) = Packet::decode(frame).and_then(|packet| packet.claim())
+                && requests
+                    .get(&ip)
+                    .is_some_and(|(probed, _)| *probed == interface)
+                && !own.contains(&mac)
+                && let Some(replies) = replies.get_mut(&ip)
+            {
+                if is_from_vip(frame) {
+                    replies.vip = Some(mac);
+                }
+                if replies.macs.insert(mac) {
+                    last_reply = Instant::now();
+                }
+            }
+        };
+        for socket in &sockets {
+            while sys::receive(socket, &mut buffer, &mut receive) {}
+        }
+        if last_reply.elapsed() > QUIET && replies.values().all(|replies| !replies.macs.is_empty())
+        {
+            break;
+        }
+    }
+    // The sockets are closed in the background: the kernel takes tens of milliseconds for each, and a Service is waiting.
+    let _ = thread::Builder::new().spawn(move || drop(sockets));
+    Ok(replies)
+}
+
+/// Tells the speaker on this node about a VIP, as long as the result lives. `ferrolb vip` does not receive that speaker's probes.
+///
+/// An abstract Unix socket belongs to the network namespace, which both pods share with the host.
+///
+/// # Errors
+/// Another process on this node serves the same VIP.
+pub fn register_local_vip(vip: IpAddr) -> io::Result<UnixDatagram> {
+    UnixDatagram::bind_addr(&vip_socket(vip)?)
+}
+
+fn is_local_vip(ip: IpAddr) -> bool {
+    let connect = || UnixDatagram::unbound()?.connect_addr(&vip_socket(ip)?);
+    connect().is_ok()
+}
+
+fn vip_socket(vip: IpAddr) -> io::Result<SocketAddr> {
+    SocketAddr::from_abstract_name(format!("ferrolb-vip/{vip}"))
+}

@@ -1,0 +1,295 @@
+//! Services do not take the IP of another device, whatever the pools contain, and a conflict never renumbers a running Service.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::api::{Api, NAMESPACE};
+use super::checks::{Format, address};
+use super::history::{
+    Cluster, History, TAKEN_ADDRESSES, create_nodes, create_service, in_virtual_time, write,
+};
+use super::lan::{Lan, Occupant, Site};
+use super::programs::{Manifest, Programs};
+
+/// An IP of the layer 2 pool. Those up to 1 are assigned at the start.
+const fn ip(last: u8) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::new(10, 1, 0, last))
+}
+
+const FIRST_FREE: IpAddr = ip(2);
+
+/// Services with odd numbers use layer 2.
+const SERVICE: usize = 5;
+
+/// Printed if a test fails.
+struct Log<'a>(&'a Api);
+
+impl Drop for Log<'_> {
+    fn drop(&mut self) {
+        println!("{}", self.0.take_log().join("\n"));
+    }
+}
+
+fn simulate(manifest: Manifest, test: impl AsyncFn(&mut Cluster, &Api)) {
+    let first = match manifest {
+        Manifest::Resources => Format::Resources,
+        _ => Format::ConfigMap,
+    };
+    let history = History {
+        seed: 1,
+        manifest,
+        nodes: 3,
+        first,
+        events: Vec::new(),
+    };
+    in_virtual_time(1, async {
+        let api = Api::new(true);
+        let _log = Log(&api);
+        let mut cluster = history.start(&api).await.unwrap();
+        test(&mut cluster, &api).await;
+        assert_eq!(cluster.programs.lan.stolen(), [].into());
+        assert_eq!(api.take_moves(), [].into(), "an IP in a status has changed");
+    });
+}
+
+fn address_of(api: &Api, number: usize) -> Option<IpAddr> {
+    let name = format!("service-{number}");
+    let mut services = api.all("services").into_iter();
+    let (_, service) = services.find(|(found, _)| *found == name).unwrap();
+    address(&service)
+}
+
+fn records(api: &Api) -> Value {
+    let mut all = api.all("configmaps").into_iter();
+    let found = all.find(|(name, _)| name == TAKEN_ADDRESSES);
+    found.map(|(_, map)| map).unwrap_or_default()
+}
+
+/// The number of Events that contain a text.
+fn events_with(api: &Api, text: &str) -> usize {
+    let has_text = |(_, event): &(String, Value)| {
+        let message = event["message"].as_str().or(event["note"].as_str());
+        message.is_some_and(|message| message.contains(text))
+    };
+    api.all("events").into_iter().filter(has_text).count()
+}
+
+/// The node whose speaker probes the subnet of the pool.
+fn prober(api: &Api) -> usize {
+    let prober = &records(api)["metadata"]["annotations"]["probes.ferrolb.io/subnet-10.0.0.0_15"];
+    let prober: Value = serde_json::from_str(prober.as_str().unwrap()).unwrap();
+    let node = prober["node"].as_str().unwrap();
+    node.strip_prefix("node-").unwrap().parse().unwrap()
+}
+
+#[test]
+fn device_is_skipped_until_it_has_been_gone_for_five_minutes() {
+    simulate(Manifest::Resources, async |cluster, api| {
+        cluster.programs.lan.set_host(FIRST_FREE, true);
+        create_service(api, SERVICE);
+        cluster.wait(2).await;
+        assert_eq!(address_of(api, SERVICE), Some(ip(3)));
+        assert_eq!(cluster.programs.lan.owners(ip(3)).len(), 1);
+        assert_eq!(events_with(api, "02:00:0a:01:00:02 has 10.1.0.2"), 1);
+        for index in 0..5 {
+            cluster.programs.stop(index, false).await;
+        }
+        for index in 0..5 {
+            cluster.programs.start(index, false);
+        }
+        cluster.programs.lan.set_host(FIRST_FREE, false);
+        create_service(api, SERVICE + 2);
+        api.change("services", "default", "service-7", |service| {
+            service["spec"]["loadBalancerIP"] = json!(FIRST_FREE);
+        });
+        // A router that reboots keeps its IP.
+        cluster.wait(280).await;
+        assert_eq!(
+            records(api)["data"],
+            json!({"10.1.0.2": "02:00:0a:01:00:02"})
+        );
+        assert_eq!(address_of(api, SERVICE + 2), None);
+        cluster.wait(50).await;
+        assert_eq!(records(api)["data"], json!({}));
+        assert_eq!(address_of(api, SERVICE + 2), Some(FIRST_FREE));
+        assert_eq!(cluster.programs.lan.owners(FIRST_FREE).len(), 1);
+    });
+}
+
+#[test]
+fn entry_for_the_ip_of_a_running_service_changes_nothing() {
+    simulate(Manifest::ConfigMap, async |cluster, api| {
+        let running = address_of(api, 1).unwrap();
+        api.change("configmaps", NAMESPACE, TAKEN_ADDRESSES, |map| {
+            map["data"] = json!({running.to_string(): "02:00:00:00:00:01"});
+        });
+        cluster.wait(2).await;
+        assert_eq!(events_with(api, "The Service keeps the IP"), 1);
+        cluster.programs.update_speakers().await;
+        cluster.wait(2).await;
+        assert_eq!(cluster.programs.lan.owners(running).len(), 1);
+    });
+}
+
+#[test]
+fn new_ip_is_probed_once_and_announced_within_200_ms() {
+    simulate(Manifest::ConfigMap, async |cluster, api| {
+        let lan = cluster.programs.lan.clone();
+        lan.take_probed();
+        create_service(api, SERVICE);
+        create_service(api, SERVICE + 1);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        assert_eq!(address_of(api, SERVICE), None);
+        assert!(address_of(api, SERVICE + 1).is_some(), "BGP does not wait");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        assert_eq!(lan.owners(FIRST_FREE).len(), 1);
+        assert!(lan.take_probed().contains(&FIRST_FREE));
+
+        api.delete("services", "default", "service-5");
+        create_service(api, SERVICE + 2);
+        cluster.wait(1).await;
+        assert_eq!(address_of(api, SERVICE + 2), Some(FIRST_FREE));
+        assert_eq!(lan.take_probed(), [].into(), "it was just released");
+    });
+}
+
+#[test]
+fn first_installation_waits_for_a_speaker() {
+    for (speakers_start, expected) in [(10, ip(1)), (40, ip(0))] {
+        in_virtual_time(1, async {
+            let api = Api::new(false);
+            create_nodes(&api, 3);
+            api.put("configmaps", NAMESPACE, TAKEN_ADDRESSES, json!({}));
+            write(&api, Format::ConfigMap, 1);
+            create_service(&api, 1);
+            let lan = Lan::new(3, 1);
+            lan.set_host(ip(0), true);
+            let mut programs = Programs::new(api.clone(), lan, Manifest::ConfigMap, 3);
+            for speaker in 2..5 {
+                programs.stop(speaker, false).await;
+            }
+            programs.run_for(Duration::from_secs(speakers_start)).await;
+            assert_eq!(address_of(&api, 1).is_some(), speakers_start > 30);
+            for speaker in 2..5 {
+                programs.start(speaker, false);
+            }
+            programs.run_for(Duration::from_secs(15)).await;
+            assert_eq!(address_of(&api, 1), Some(expected));
+        });
+    }
+}
+
+#[test]
+fn silent_prober_costs_two_seconds_and_a_dead_one_is_replaced() {
+    simulate(Manifest::ConfigMap, async |cluster, api| {
+        let node = prober(api);
+        api.change_faults(&format!("speaker-{node}"), |faults| faults.is_cut = true);
+        create_service(api, SERVICE);
+        tokio::time::sleep(Duration::from_millis(1900)).await;
+        assert_eq!(address_of(api, SERVICE), None);
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        assert_eq!(address_of(api, SERVICE), Some(FIRST_FREE));
+
+        cluster.programs.stop(2 + node, false).await;
+        cluster.wait(3).await;
+        assert_ne!(prober(api), node);
+        cluster.programs.lan.set_host(ip(3), true);
+        create_service(api, SERVICE + 2);
+        cluster.wait(2).await;
+        assert_eq!(address_of(api, SERVICE + 2), Some(ip(4)));
+    });
+}
+
+#[test]
+fn new_leader_probes_again() {
+    simulate(Manifest::ConfigMap, async |cluster, api| {
+        create_service(api, SERVICE);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        for controller in 0..2 {
+            cluster.programs.stop(controller, false).await;
+        }
+        // The report to the previous leader says that the IP is free.
+        cluster.wait(1).await;
+        cluster.programs.lan.set_host(FIRST_FREE, true);
+        cluster.programs.start(0, false);
+        cluster.wait(15).await;
+        assert_eq!(address_of(api, SERVICE), Some(ip(3)));
+    });
+}
+
+#[test]
+fn deleted_config_map_is_created_again() {
+    simulate(Manifest::ConfigMap, async |cluster, api| {
+        api.delete("configmaps", NAMESPACE, TAKEN_ADDRESSES);
+        cluster.wait(65).await;
+        cluster.programs.lan.set_host(FIRST_FREE, true);
+        create_service(api, SERVICE);
+        cluster.wait(2).await;
+        assert_eq!(address_of(api, SERVICE), Some(ip(3)));
+    });
+}
+
+#[test]
+fn proxy_arp_costs_no_ip_and_is_reported_once() {
+    for manifest in [Manifest::ConfigMap, Manifest::Metallb] {
+        simulate(manifest, async |cluster, api| {
+            cluster.programs.lan.set_site(Site {
+                has_proxy_arp: true,
+                ..Site::default()
+            });
+            for (number, expected) in [(SERVICE, FIRST_FREE), (SERVICE + 2, ip(3))] {
+                create_service(api, number);
+                cluster.wait(2).await;
+                assert_eq!(address_of(api, number), Some(expected));
+                assert_eq!(cluster.programs.lan.owners(expected).len(), 1);
+            }
+            // With MetalLB's RBAC, each announcing speaker probes and reports for itself.
+            let most = if manifest == Manifest::Metallb { 2 } else { 1 };
+            assert!((1..=most).contains(&events_with(api, "proxy ARP")));
+        });
+    }
+}
+
+#[test]
+fn with_the_rbac_of_metallb_speakers_withhold_ips_with_a_conflict() {
+    simulate(Manifest::Metallb, async |cluster, api| {
+        let lan = cluster.programs.lan.clone();
+        lan.set_site(Site {
+            gateway: Some(ip(5)),
+            ..Site::default()
+        });
+        let cases = [
+            (
+                Some(Occupant::Device),
+                Some("02:00:0a:01:00:02 has 10.1.0.2, so it is not announced"),
+            ),
+            (
+                Some(Occupant::Vip(1)),
+                Some("(ferrolb vip) has 10.1.0.3, so it is not announced"),
+            ),
+            (Some(Occupant::Node(1)), None),
+            // It does not reply at the moment.
+            (None, Some("10.1.0.5 is the default gateway")),
+        ];
+        for (last, (occupant, event)) in (2..).zip(cases) {
+            if let Some(occupant) = occupant {
+                lan.occupy(ip(last), occupant);
+            }
+            let number = 2 * usize::from(last) + 1;
+            create_service(api, number);
+            cluster.wait(3).await;
+            assert_eq!(address_of(api, number), Some(ip(last)));
+            assert_eq!(lan.owners(ip(last)).is_empty(), event.is_some(), "{last}");
+            assert!(
+                event.is_none_or(|text| events_with(api, text) == 1),
+                "{last}"
+            );
+        }
+        // A router that reboots does not lose its IP to a Service that has not requested it.
+        lan.set_host(FIRST_FREE, false);
+        cluster.wait(60).await;
+        assert_eq!(lan.owners(FIRST_FREE).len(), 0);
+    });
+}
