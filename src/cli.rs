@@ -68,7 +68,7 @@ enum Cli {
     Preflight(inspect::PlaceArgs),
     Drain(inspect::DrainArgs),
     Rebalance(inspect::RebalanceArgs),
-    Vip(vip::Args),
+    Vip(Box<vip::Args>),
     /// Print the version
     Version,
 }
@@ -128,7 +128,7 @@ fn run_ferrolb(args: &[String]) -> ExitCode {
         Cli::Preflight(args) => inspected(inspect::preflight(&args, out)),
         Cli::Drain(args) => inspected(inspect::drain(&args, out)),
         Cli::Rebalance(args) => inspected(inspect::rebalance(&args, out)),
-        Cli::Vip(args) => vip::run(args),
+        Cli::Vip(args) => vip::run(*args),
         Cli::Version => version(),
     }
 }

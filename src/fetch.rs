@@ -26,7 +26,11 @@ pub(crate) async fn request(
     let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut response = String::new();
-    stream.take(MAX_BODY).read_to_string(&mut response).await?;
+    match stream.take(MAX_BODY).read_to_string(&mut response).await {
+        // Some servers close a TLS connection without close_notify.
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && !response.is_empty() => {}
+        result => drop(result?),
+    }
     let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
     let status = head.split(' ').nth(1).and_then(|it| it.parse().ok());
     let status = status.ok_or_else(|| io::Error::other("unexpected response"))?;

@@ -33,9 +33,11 @@ pub mod preflight;
 mod reachability;
 pub mod rebalance;
 pub mod status;
+pub mod vip;
 
 use backends::Backends;
 use metrics::Metrics;
+use vip::Vips;
 
 /// Requests at the same time.
 const REQUESTS: usize = 32;
@@ -59,8 +61,7 @@ pub struct Cluster {
     changes: Vec<StatusWrite>,
     /// The pods of the load balancer. Metrics that cannot be read are empty.
     pods: Vec<(Pod, Metrics)>,
-    /// The control plane nodes with `ferrolb vip`.
-    vips: Vec<(Arc<str>, Metrics)>,
+    vips: Vips,
     findings: Vec<Finding>,
     /// Whether the controller uses an earlier configuration that is not stored, because the newest one is refused or deleted. Then its
     /// decisions cannot be repeated.
@@ -168,9 +169,7 @@ impl Cluster {
         let metrics = metrics.buffered(REQUESTS).collect::<Vec<_>>();
         let backends = OptionFuture::from(only.map(|key| Backends::read(observer, key)));
         let (changes, metrics, vips, backends) =
-            tokio::join!(changes, metrics, observer.vip_metrics(), backends);
-        let vips = vips.into_iter();
-        let vips = vips.map(|(node, page)| (node, Metrics::parse(&page)));
+            tokio::join!(changes, metrics, Vips::read(observer), backends);
         let mut cluster = Self {
             controller: Controller::new(class.clone()).of_namespace(&observer.namespace),
             speaker: Speaker::new(speaker::Params {
@@ -183,7 +182,7 @@ impl Cluster {
             class: class.clone(),
             changes: Vec::new(),
             pods: pods.into_iter().zip(metrics).collect(),
-            vips: vips.collect(),
+            vips,
             findings: Vec::new(),
             has_earlier_config: false,
             only: only.cloned(),
@@ -196,6 +195,9 @@ impl Cluster {
         cluster.find_problems(object("ConfigMap", &observer.namespace, &config_map));
         cluster.add_reported();
         cluster.add_warnings();
+        if only.is_none() {
+            cluster.findings.append(&mut cluster.vips.findings);
+        }
         let missing = cluster.missing_programs(observer, !with_our_manifest).await;
         let problems = missing.into_iter().chain(cluster.problems_of_backends());
         cluster.findings.extend(problems.map(Finding::from));

@@ -1,60 +1,50 @@
 //! `ferrolb vip run`: one address for the API servers of all control plane nodes.
 //!
 //! The address is on no interface. [`rules`] send connections to it to this node's own API server, and the node that
-//! [`Election`] chooses answers ARP and neighbour solicitations for it.
+//! [`Election`] chooses answers ARP and neighbour solicitations for it. After a takeover, it resets the [`connections`] of the previous owner.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use ferrolb_core::vip::Election;
+use ferrolb_core::vip::{Check, Election, Readiness};
 use ferrolb_protocols::layer2::{Command, Problem};
 use ferrolb_protocols::memberlist::{Key, Name, Status};
 use regex::RegexSet;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::http::{self, Health};
 use crate::metrics::{self, Exposition, Registry};
 use crate::net::layer2::{Layer2, probe};
 use crate::net::{lock, memberlist, sleep_until};
+use connections::Role;
 use discovery::Discovery;
+use health::HealthCheck;
 use host::Host;
-use rules::Rules;
-use server::Server;
+pub use options::Options;
+use rules::{Rules, Translation};
 
+mod connections;
 mod conntrack;
 mod discovery;
+mod expressions;
+mod health;
 mod host;
+mod options;
 mod rules;
-mod server;
 
-/// Between two questions to the API server.
+/// Between two health checks of the API server.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long this node still answers after it has left. By then, another one has announced the address.
 const HAND_OVER: Duration = Duration::from_millis(300);
 
-#[derive(Debug, Clone, clap::Args)]
-pub struct Options {
-    /// Interface in the network of the address [default: the one whose network contains it]
-    #[arg(long, value_name = "NAME")]
-    pub interface: Option<String>,
-    /// Port of the API servers
-    #[arg(long, value_name = "PORT", default_value_t = 6443, value_parser = clap::value_parser!(u16).range(1..))]
-    pub api_server_port: u16,
-    /// Port on which the control plane nodes find each other, UDP and TCP
-    #[arg(long, value_name = "PORT", default_value_t = 7947, value_parser = clap::value_parser!(u16).range(1..))]
-    pub gossip_port: u16,
-    /// Port for /metrics; 0: none
-    #[arg(long, value_name = "PORT", default_value_t = 7474)]
-    pub metrics_port: u16,
-    /// Addresses of all control plane nodes, separated by commas, if they do not find each other by broadcasts
-    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',')]
-    pub peers: Vec<IpAddr>,
-}
+/// Messages about the owner's connections that may wait: about 1 MB.
+const MESSAGES: usize = 1024;
 
 /// # Errors
 /// The node cannot have the address, or the kernel refuses a socket or a rule.
@@ -83,40 +73,59 @@ pub async fn main(
     // memberlist's own error names the speakers' settings.
     std::net::TcpListener::bind(bind)
         .with_context(|| format!("cannot bind {bind} (--gossip-port)"))?;
+    let (user_messages, messages) = mpsc::channel(MESSAGES);
     let gossip = memberlist::Handle::start(memberlist::Config {
         name: name.clone(),
         bind,
         key: Some(key.clone()),
+        user_messages: Some(user_messages),
     });
     let gossip = Arc::new(gossip.context("cannot start memberlist")?);
-    let discovery = Discovery::new(&host, address, options.gossip_port, key)?;
+    let discovery = Discovery::new(&host, address, options.gossip_port, key.clone())?;
     let layer2 = Layer2::start(vec![host.interface.clone()], RegexSet::empty())?;
     layer2.mark_as_vip();
     let _registration = probe::register_local_vip(address)
         .with_context(|| format!("another ferrolb vip on this node serves {address}"))?;
     // The kernel replies to ping, because the nftables rules translate echo requests, too.
     layer2.send(Command::AnswerPing(false));
-    let server = SocketAddr::new(host.ip, options.api_server_port);
+    let rules = rules::start(&Translation {
+        vip: address,
+        interface: host.interface.clone(),
+        node_ip: host.ip,
+        ports: options.ports(),
+        allowed_sources: options.allowed_sources.clone(),
+    })?;
+    let api_server = SocketAddr::new(host.ip, options.api_server_port);
+    let client_files = options
+        .client_files()
+        .map(|files| files.map(PathBuf::clone));
+    let health = HealthCheck::new(api_server, client_files)?;
     let node = Node {
         address,
         election: Arc::new(Mutex::new(Election::new(address, name))),
         gossip: gossip.clone(),
         layer2: Arc::new(layer2),
-        rules: rules::start(address, host.interface, server)?,
+        rules,
+        role: connections::start(address, host.ip, key, messages).await?,
+        host,
+        options,
     };
-    // The others must not wait for this node to take the address.
+    // The others must not wait for this node to take the VIP.
     node.gossip.set_metadata(lock(&node.election).metadata());
+    let options = &node.options;
     if options.metrics_port != 0 {
-        node.serve_metrics(host.ip, options.metrics_port);
+        node.serve_metrics();
     }
-    let peers = options.peers.iter();
-    let peers = peers.map(|ip| SocketAddr::new(*ip, options.gossip_port));
+    let peers = options
+        .peers
+        .iter()
+        .map(|ip| SocketAddr::new(*ip, options.gossip_port));
     tokio::spawn(discovery.run(peers.collect(), gossip));
     tokio::select! {
         () = stop.cancelled() => return Ok(()),
         () = host::wait_until_free(address, &options.peers, &node.gossip) => {}
     }
-    node.run(Server::new(server)?, stop).await
+    node.run(health, stop).await
 }
 
 /// Reads the key that all nodes share.
@@ -137,10 +146,25 @@ fn read_key(path: &Path) -> anyhow::Result<Key> {
     Key::from_secret(text.trim().as_bytes()).with_context(|| format!("the key {shown} is empty"))
 }
 
-fn count_members(status: &Status) -> usize {
-    match status {
-        Status::Members(members) => members.len(),
-        Status::Joining | Status::Isolated => 0,
+fn log_health(readiness: Readiness, check: &str) {
+    match readiness {
+        Readiness::Ready => {
+            tracing::info!(
+                event = "apiServerReady",
+                check,
+                "this node's API server is ready"
+            );
+        }
+        Readiness::Unknown => tracing::warn!(
+            event = "apiServerReadinessUnknown",
+            check,
+            "cannot tell whether this node's API server is ready, ranking below nodes that can; set --client-cert"
+        ),
+        Readiness::NotReady => tracing::warn!(
+            event = "apiServerNotReady",
+            check,
+            "this node's API server is not ready, leaving the VIP to other nodes"
+        ),
     }
 }
 
@@ -162,98 +186,148 @@ fn log_problem(problem: &Problem) {
 
 struct Node {
     address: IpAddr,
+    host: Host,
+    options: Options,
     /// The metrics read it, too.
     election: Arc<Mutex<Election>>,
     gossip: Arc<memberlist::Handle>,
     layer2: Arc<Layer2>,
     rules: Rules,
+    role: watch::Sender<Role>,
 }
 
 impl Node {
-    async fn run(mut self, server: Server, stop: CancellationToken) -> anyhow::Result<()> {
-        let (send, mut checks) = mpsc::channel(1);
+    async fn run(mut self, mut health: HealthCheck, stop: CancellationToken) -> anyhow::Result<()> {
+        let (send, mut verdicts) = mpsc::channel(1);
         tokio::spawn(async move {
-            while send.send(server.check().await).await.is_ok() {
+            while send.send(health.check().await).await.is_ok() {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
         });
         let mut status = self.gossip.status();
+        status.mark_changed();
         let mut problems = self.layer2.problems();
-        let first_status = status.borrow_and_update().clone();
-        let mut members = count_members(&first_status);
-        self.update(|election, now| election.set_members(now, &first_status));
-        loop {
+        let mut interfaces = self.layer2.interfaces();
+        let (mut last_verdict, mut has_conflict) = (None, false);
+        let result = loop {
             let deadline = lock(&self.election).next_deadline();
             tokio::select! {
-                () = stop.cancelled() => break,
+                () = stop.cancelled() => break Ok(()),
                 changed = status.changed() => {
                     changed.context("memberlist has stopped")?;
                     let status = status.borrow_and_update().clone();
-                    if status == Status::Isolated {
-                        tracing::warn!(
-                            event = "vipAlone",
-                            port = self.gossip.address().port(),
-                            "no other control plane node answers: check their keys, and UDP and TCP on this port"
-                        );
+                    self.set_members(&status);
+                }
+                Some((check, detail)) = verdicts.recv() => {
+                    self.update(|election, now| election.set_check(now, check));
+                    let readiness = lock(&self.election).readiness();
+                    // A single failed check changes nothing, and is not worth a line.
+                    let counts = readiness == Readiness::NotReady || check != Check::NotReady;
+                    let verdict = (readiness, detail);
+                    if counts && last_verdict.as_ref() != Some(&verdict) {
+                        log_health(readiness, &verdict.1);
+                        last_verdict = Some(verdict);
                     }
-                    self.update(|election, now| election.set_members(now, &status));
-                    let count = count_members(&status);
-                    if count > members {
+                }
+                () = sleep_until(deadline) => self.update(Election::tick),
+                Ok(()) = problems.changed() => {
+                    let problems = problems.borrow_and_update();
+                    problems.iter().for_each(log_problem);
+                    let is_conflict = |problem: &Problem| matches!(problem, Problem::AddressConflict { .. });
+                    if std::mem::replace(&mut has_conflict, problems.iter().any(is_conflict)) && !has_conflict {
                         self.announce_again();
                     }
-                    members = count;
                 }
-                Some(check) = checks.recv() => {
-                    self.update(|election, now| election.set_check(now, check));
-                }
-                () = sleep_until(deadline) => {
-                    self.update(Election::tick);
-                }
-                Ok(()) = problems.changed() => {
-                    problems.borrow_and_update().iter().for_each(log_problem);
+                Ok(()) = interfaces.changed() => {
+                    if let Err(error) = self.check_own_ip() {
+                        break Err(error);
+                    }
                 }
             }
-        }
+        };
         self.layer2.send(Command::HandOver);
         self.gossip.leave().await;
         if lock(&self.election).is_owner() {
             tokio::time::sleep(HAND_OVER).await;
         }
+        result
+    }
+
+    /// Fails if this node has another IP in place of the one that gossip and the rules use. The kubelet then restarts the pod.
+    ///
+    /// A node without any IP in the subnet keeps running, because its network manager may only have reacted to a lost link.
+    fn check_own_ip(&self) -> anyhow::Result<()> {
+        let local = self.layer2.local_network().borrow().clone();
+        if local.addresses.keys().all(|own| own.addr() != self.host.ip)
+            && let Ok(host) = Host::find(self.address, self.options.interface.as_deref())
+            && host.ip != self.host.ip
+        {
+            anyhow::bail!(
+                "this node's IP has changed from {} to {}, restarting to use the new one",
+                self.host.ip,
+                host.ip
+            );
+        }
         Ok(())
+    }
+
+    fn set_members(&mut self, status: &Status) {
+        let port = self.options.gossip_port;
+        let members: BTreeSet<SocketAddr> = match status {
+            // The name of each member is its IP.
+            Status::Members(members) => members
+                .keys()
+                .filter_map(|name| name.parse().ok())
+                .filter(|ip| *ip != self.host.ip)
+                .map(|ip| SocketAddr::new(ip, port))
+                .collect(),
+            Status::Joining | Status::Isolated => BTreeSet::new(),
+        };
+        if *status == Status::Isolated {
+            tracing::warn!(
+                event = "vipAlone",
+                port,
+                "no other control plane node answers: check their keys, and UDP and TCP on this port"
+            );
+        }
+        let has_grown = members.len() > self.role.borrow().members.len();
+        self.role
+            .send_if_modified(|role| std::mem::replace(&mut role.members, members) != role.members);
+        self.update(|election, now| election.set_members(now, status));
+        if has_grown {
+            self.announce_again();
+        }
     }
 
     /// Changes the election, and does what it decides.
     fn update(&mut self, change: impl FnOnce(&mut Election, Instant)) {
         let mut election = lock(&self.election);
-        let (was_ready, was_owner) = (election.is_ready(), election.is_owner());
+        let was_owner = election.is_owner();
         change(&mut election, Instant::now());
-        let (is_ready, is_owner) = (election.is_ready(), election.is_owner());
+        let (is_owner, is_confirmed_owner) = (election.is_owner(), election.is_confirmed_owner());
         let metadata = election.metadata();
         drop(election);
-        if is_ready && !was_ready {
-            tracing::info!(event = "apiServerReady", "this node's API server is ready");
-        } else if was_ready && !is_ready {
-            tracing::warn!(
-                event = "apiServerNotReady",
-                "this node's API server is not ready"
-            );
-        }
         if is_owner != was_owner {
             self.rules.send(is_owner);
             if is_owner {
                 self.layer2.send(Command::Announce(self.address));
-                tracing::info!(event = "vipOwned", address = %self.address, "answering for the address");
+                tracing::info!(event = "vipOwned", address = %self.address, "this node serves the VIP");
             } else {
                 self.layer2.send(Command::Withdraw(self.address));
-                tracing::info!(event = "vipReleased", address = %self.address, "no longer answering for the address");
+                tracing::info!(event = "vipReleased", address = %self.address, "this node no longer serves the VIP");
             }
         }
+        self.role.send_if_modified(|role| {
+            let before = (role.is_owner, role.is_confirmed_owner);
+            (role.is_owner, role.is_confirmed_owner) = (is_owner, is_confirmed_owner);
+            before != (is_owner, is_confirmed_owner)
+        });
         self.gossip.set_metadata(metadata);
     }
 
-    /// Announces the address again, for clients that have followed another node while the network was cut.
+    /// Announces the VIP again, for clients that have followed another node during a partition, or another host during a conflict.
     ///
-    /// Not for each conflict: if a firewall blocks the gossip port, two nodes would take the clients from each other, and break connections.
+    /// Not while a conflict lasts: if a firewall blocks the gossip port, two nodes would take the clients from each other, and break connections.
     fn announce_again(&self) {
         if lock(&self.election).is_owner() {
             self.layer2.send(Command::Withdraw(self.address));
@@ -261,24 +335,27 @@ impl Node {
         }
     }
 
-    /// The address works without metrics.
-    fn serve_metrics(&self, ip: IpAddr, port: u16) {
+    /// The VIP also works if the metrics cannot be served.
+    fn serve_metrics(&self) {
         let mut registry = Registry::of_process("vip");
         let (address, election) = (self.address.to_string(), self.election.clone());
         let (layer2, members) = (self.layer2.clone(), self.gossip.counters());
         registry.add(move |out: &mut Exposition| {
             let election = lock(&election);
             metrics::samples! { out, &[("ip", &*address)],
-                /// 1 if this node answers for the address of the API server.
+                /// 1 if this node serves the VIP.
                 Gauge "ferrolb_vip_owner" => election.is_owner();
-                /// 1 if this node's API server is ready.
-                Gauge "ferrolb_vip_api_server_ready" => election.is_ready();
+                /// 1 if this node's API server is ready, or runs with unknown readiness.
+                Gauge "ferrolb_vip_api_server_ready" => election.readiness() != Readiness::NotReady;
+                /// 1 if this node's API server runs, but neither it nor etcd tells whether it is ready.
+                Gauge "ferrolb_vip_api_server_readiness_unknown" => election.readiness() == Readiness::Unknown;
             }
             metrics::layer2(&layer2.counters(), out);
             metrics::memberlist(&members.borrow(), out);
         });
         let pages = http::pages(registry, Arc::new(Health::new(&[])));
-        if let Err(error) = http::start(&ip.to_string(), port, pages) {
+        if let Err(error) = http::start(&self.host.ip.to_string(), self.options.metrics_port, pages)
+        {
             tracing::warn!(op = "serveMetrics", %error, "not serving metrics (--metrics-port)");
         }
     }

@@ -111,6 +111,8 @@ impl Cluster {
         let cluster = Arc::new(self.clone());
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
+                // Otherwise each reply waits 40 ms for a delayed ACK.
+                stream.set_nodelay(true).unwrap();
                 let cluster = cluster.clone();
                 std::thread::spawn(move || cluster.answer_all(&stream));
             }
@@ -331,10 +333,27 @@ fn shows_which_node_answers_for_the_api_servers() {
             cluster.report(&name, &line);
         }
     }
+    // `kubeadm reset` has deleted the static pod of this one.
+    let labels = json!({"node-role.kubernetes.io/control-plane": ""});
+    cluster.add(&json!({"kind": "Node", "metadata": {"name": "node-4", "labels": labels}}));
     let expected = json!([{
-        "address": "192.0.2.200", "nodes": ["node-2"], "apiServers": {"ready": 2, "total": 3},
+        "address": "192.0.2.200", "nodes": ["node-2"], "apiServers": {"ready": 2, "total": 4},
     }]);
-    assert_eq!(cluster.read(&["status"])["apiServerAddresses"], expected);
+    for has_load_balancer in [true, false] {
+        if !has_load_balancer {
+            cluster
+                .objects
+                .retain(|object| object["metadata"]["namespace"] != NAMESPACE);
+        }
+        let status = cluster.read(&["status"]);
+        assert_eq!(status["apiServerAddresses"], expected);
+        assert_eq!(codes(&status), ["vip-standby"; 2]);
+        let nodes = [0, 1].map(|index| status["problems"][index]["objects"][0].clone());
+        assert!(
+            nodes.contains(&json!("Node node-3")) && nodes.contains(&json!("Node node-4")),
+            "{nodes:?}"
+        );
+    }
 }
 
 #[test]

@@ -596,7 +596,8 @@ fn vip_writes_static_pod_and_key() {
         "--peers",
         "192.0.2.1,192.0.2.2",
         "--image",
-        "registry/speaker:v9",
+        "registry/ARGS:v9",
+        "--client-cert=/etc/kubernetes/vip-client/client.pem",
     ]);
     assert!(written.status.success(), "{}", text(&written.stderr));
     let key = std::fs::read_to_string(output.join("vip.key")).unwrap();
@@ -617,7 +618,18 @@ fn vip_writes_static_pod_and_key() {
     let [container] = &spec.containers[..] else {
         panic!("one container");
     };
-    assert_eq!(container.image.as_deref(), Some("registry/speaker:v9"));
+    assert_eq!(container.image.as_deref(), Some("registry/ARGS:v9"));
+    let seccomp = spec.security_context.unwrap().seccomp_profile.unwrap();
+    assert_eq!(seccomp.type_, "RuntimeDefault");
+    let folder_of_certificate = "/etc/kubernetes/vip-client";
+    assert_eq!(
+        container.volume_mounts.as_ref().unwrap()[1].mount_path,
+        folder_of_certificate
+    );
+    assert_eq!(
+        spec.volumes.unwrap()[1].host_path.as_ref().unwrap().path,
+        folder_of_certificate
+    );
     let capabilities = container
         .security_context
         .clone()
@@ -646,6 +658,9 @@ fn vip_writes_static_pod_and_key() {
         (&["--peers", "192.0.2.10"][..], "--peers"),
         (&["--peers", "2001:db8::1"], "--peers"),
         (&["--gossip-port", "6443"], "--gossip-port"),
+        (&["--extra-ports", "6443:1"], "--extra-ports"),
+        (&["--allowed-sources", "2001:db8::/32"], "--allowed-sources"),
+        (&["--client-cert", "client.pem"], "--client-cert"),
     ] {
         let output = write(args);
         assert_eq!(output.status.code(), Some(1));

@@ -17,6 +17,7 @@ on_stack() { STACK=$1 in_lab "" acceptance; } # STACK
 acceptance() {
   local without=()
   [[ $STACK == ipvs ]] || without+=(--skip without_strict_arp)
+  [[ $STACK == kubeadm ]] || without+=(--skip acceptance::vip::)
   test_with_root "$STACK: acceptance tests" e2e --test-threads=1 --nocapture acceptance:: "${without[@]}"
 }
 

@@ -305,6 +305,8 @@ pub enum Reason {
     PodSecurity(String),
     /// The node announces nothing because of its label.
     ExcludedNode,
+    /// A control plane node cannot take over the VIP of `ferrolb vip`, or not reliably.
+    VipStandby(VipReason),
     TwoAnnouncers {
         ip: String,
         nodes: Vec<Arc<str>>,
@@ -353,6 +355,20 @@ pub enum PoolReason {
     /// For others, such as `Services with exposure=internal`.
     Reserved(String),
     NoFamily(IpFamily),
+}
+
+/// What is wrong with `ferrolb vip` on a control plane node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum VipReason {
+    NoPod,
+    /// With what Kubernetes gives as the cause, or empty.
+    PodNotReady(String),
+    /// Its metrics cannot be read.
+    Unreachable,
+    /// It sees no other member, although other nodes run the pod.
+    Isolated,
+    ApiServerNotReady,
+    ReadinessUnknown,
 }
 
 /// Why a Service has no ready endpoint.
@@ -506,6 +522,7 @@ impl Reason {
         Self::SettingIgnored(_) => "setting-ignored", Warning, "SettingIgnored";
         Self::NoController(_) => "no-controller", Error, "AllocationFailed";
         Self::NoSpeaker(..) | Self::NoSpeakers(_) => "no-speaker", Error, "AllocationFailed";
+        Self::VipStandby(_) => "vip-standby", Warning, "AllocationFailed";
         Self::Unreachable => "unreachable", Warning, "AllocationFailed";
         Self::TwoAnnouncers { .. } => "two-announcers", Error, "AllocationFailed";
         Self::OtherLoadBalancer | Self::KubeVip => "other-load-balancer", Warning, "AllocationFailed";

@@ -1,11 +1,19 @@
-//! Which control plane node answers for the address of the API server.
+//! Elects the control plane node that serves the VIP. `ferrolb vip run` feeds one [`Election`] with health checks, members and time.
 //!
-//! Each node reports by memberlist whether its own API server is ready, and its claim to the address: a number. The highest
-//! wins, so the last node that took the address keeps it, and clients follow only once when a network that was cut is whole again.
+//! Each node gossips the readiness of its own API server, and its claim to the VIP: a number. The highest claim wins, so the node that took
+//! the VIP last keeps it, and clients move only once when a partition heals. Nodes that cannot see each other each serve the VIP if their
+//! API server is ready, so that clients reach a working one either way.
 //!
-//! 1. The owner stays until it is not ready and another node is.
-//! 2. If none is ready, the owner stays for a while: etcd elects a leader. Then no node answers until one is ready.
-//! 3. If nodes do not see each other, each that is ready answers. Clients reach a working API server either way.
+//! | state | event | next state |
+//! | --- | --- | --- |
+//! | `Standby` | there is no owner, or its readiness is lower than this node's | `Candidate` |
+//! | `Candidate` | that is no longer so | `Standby` |
+//! | `Candidate` | its turn has come, and the last owner has vanished from memberlist | `Provisional` |
+//! | `Candidate` | its turn has come otherwise | `Owner` |
+//! | `Provisional` | [`FALSE_ALARM`] has passed | `Owner` |
+//! | `Provisional` | another node's claim appears, such as that of the last owner | `Standby` |
+//! | `Owner` | a higher claim appears | `Standby` |
+//! | `Provisional`, `Owner` | its API server has stopped, or no API server has been ready for [`NONE_READY`] | `Standby` |
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,153 +22,222 @@ use std::time::{Duration, Instant};
 
 use ferrolb_protocols::memberlist::{Metadata, Name, Status};
 
+pub mod connections;
 #[cfg(test)]
 mod tests;
 
-/// A busy API server can miss one.
+/// Failed health checks in a row before the API server counts as not ready. A busy one can miss a single check.
 const FAILED_CHECKS: u32 = 2;
 
-/// How long the owner stays if no node is ready. etcd elects a leader in one to two seconds.
+/// How long the owner stays if no API server is ready. etcd elects a leader in one to two seconds.
 const NONE_READY: Duration = Duration::from_secs(5);
 
-/// By then, a node that was declared dead by mistake is back.
+/// Within this time, a node that was declared dead by mistake is a member again.
 const FALSE_ALARM: Duration = Duration::from_millis(500);
 
-/// How long memberlist takes at most to find the others after the network was cut.
+/// How long memberlist takes at most to find the other nodes after a partition.
 const REJOIN: Duration = Duration::from_secs(3);
 
-/// If the first candidate does not take the address, the next one does after this time.
+/// If the first candidate does not take the VIP, the next one does after this time.
 const NEXT_CANDIDATE: Duration = Duration::from_secs(1);
 
-/// Moves of the address away from a running API server wait for each other: a slow disk makes one after the other miss its checks, and
-/// each move breaks the connections of all clients.
-const FIRST_PAUSE: Duration = Duration::from_secs(10);
-const LONGEST_PAUSE: Duration = Duration::from_secs(320);
+/// The backoff between moves away from a running API server. A slow disk makes one API server after the other miss its checks, and each
+/// move resets the connections of all clients.
+const FIRST_BACKOFF: Duration = Duration::from_secs(10);
+const LONGEST_BACKOFF: Duration = Duration::from_secs(320);
 
-/// The answer of a node's own API server when it is asked whether it is ready.
+/// The result of one health check of a node's own API server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Check {
     Ready,
-    /// Or it did not answer in time.
+    /// The API server runs, but neither it nor etcd tells whether it is ready.
+    Unknown,
+    /// Includes a timeout.
     NotReady,
-    /// It does not run: nothing listens on its port.
+    /// Nothing listens on the API server's port.
     Stopped,
 }
 
-/// What the nodes know about each other. Of two nodes with a claim, the greater one is the owner.
+/// A higher one is the better owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-struct Node {
-    is_ready: bool,
+pub enum Readiness {
+    #[default]
+    NotReady,
+    Unknown,
+    Ready,
+}
+
+/// What a node gossips.
+#[derive(Debug, Clone, Copy)]
+struct Member {
+    readiness: Readiness,
     claim: Option<u32>,
 }
 
-impl Node {
-    fn new(address: IpAddr, metadata: &Metadata) -> Self {
-        let held = metadata.held.as_ref();
-        Self {
-            is_ready: !metadata.is_drained,
-            claim: held.and_then(|held| held.get(&address).copied()),
-        }
+impl Member {
+    fn new(vip: IpAddr, metadata: &Metadata) -> Self {
+        let readiness = match (metadata.is_drained, metadata.is_unsure) {
+            (true, _) => Readiness::NotReady,
+            (false, true) => Readiness::Unknown,
+            (false, false) => Readiness::Ready,
+        };
+        let claim = metadata
+            .held
+            .as_ref()
+            .and_then(|held| held.get(&vip).copied());
+        Self { readiness, claim }
     }
+
+    /// Of two nodes with a claim, the higher one is the owner. [`Readiness::Unknown`] counts as ready here, because members of earlier
+    /// releases must come to the same result.
+    fn precedence(self, name: &Name) -> (bool, Option<u32>, &Name) {
+        (self.readiness != Readiness::NotReady, self.claim, name)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Standby,
+    /// Waits for its turn, after the `ahead` better candidates.
+    Candidate {
+        ahead: usize,
+        since: Instant,
+    },
+    /// Serves the VIP, but does not gossip its claim, so that the last owner wins if it was declared dead by mistake.
+    Provisional {
+        claim: u32,
+        until: Instant,
+    },
+    Owner {
+        claim: u32,
+    },
+}
+
+/// Why no node has a claim.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+enum Vacancy {
+    /// There has been no owner, or it has given the VIP up.
+    #[default]
+    Released,
+    OwnerVanished,
+    /// The owner vanished while this node was not ready. Perhaps this node was partitioned, and the owner is still there.
+    MaybePartitioned,
+}
+
+/// This node's own API server.
+#[derive(Debug, Default)]
+struct Health {
+    readiness: Readiness,
+    failed_checks: u32,
+}
+
+/// What this node has observed of the VIP's owners.
+#[derive(Debug, Default)]
+struct History {
+    owner: Option<Name>,
+    highest_claim: u32,
+    vacancy: Vacancy,
+    /// When the VIP last moved away from a running API server, and how long the next such move waits.
+    last_move: Option<(Instant, Duration)>,
+    none_ready_since: Option<Instant>,
 }
 
 /// The decisions of one node.
 #[derive(Debug)]
 pub struct Election {
-    address: IpAddr,
+    vip: IpAddr,
     name: Name,
-    own: Node,
-    /// The last checks that failed.
-    failed: u32,
-    /// The nodes that this one sees. `None`: it still looks for them.
-    others: Option<BTreeMap<Name, Node>>,
-    highest_claim: u32,
-    none_ready_since: Option<Instant>,
-    /// The owner disappeared while this node was not ready. Maybe this node was cut off, and the owner is still there.
-    may_have_owner: bool,
-    /// The last owner has disappeared, and there is no other.
-    has_lost_owner: bool,
-    /// Until when this node gives the address back if the owner that has disappeared returns.
-    provisional_until: Option<Instant>,
-    /// How many other candidates come first, and since when. `None`: this node is not a candidate.
-    candidate: Option<(usize, Instant)>,
-    owner: Option<Name>,
-    /// When the address moved last, and how long the next move waits.
-    last_move: Option<(Instant, Duration)>,
-    deadline: Option<Instant>,
+    state: State,
+    health: Health,
+    /// The other members. `None`: memberlist still looks for them.
+    others: Option<BTreeMap<Name, Member>>,
+    history: History,
 }
 
 impl Election {
     /// `name` is the node's name in memberlist.
-    pub fn new(address: IpAddr, name: Name) -> Self {
+    pub fn new(vip: IpAddr, name: Name) -> Self {
         Self {
-            address,
+            vip,
             name,
-            own: Node::default(),
-            failed: 0,
+            state: State::Standby,
+            health: Health::default(),
             others: None,
-            highest_claim: 0,
-            none_ready_since: None,
-            may_have_owner: false,
-            has_lost_owner: false,
-            provisional_until: None,
-            candidate: None,
-            owner: None,
-            last_move: None,
-            deadline: None,
+            history: History::default(),
         }
     }
 
-    /// Whether this node answers for the address.
+    /// Whether this node replies to ARP or NDP for the VIP.
     pub fn is_owner(&self) -> bool {
-        self.own.claim.is_some()
+        matches!(self.state, State::Provisional { .. } | State::Owner { .. })
     }
 
-    /// Whether its own API server is ready.
-    pub fn is_ready(&self) -> bool {
-        self.own.is_ready
+    /// Whether this node is the owner, and no longer expects the last one to return.
+    pub fn is_confirmed_owner(&self) -> bool {
+        matches!(self.state, State::Owner { .. })
     }
 
-    /// The node that answers for the address, as far as this one knows.
+    pub fn readiness(&self) -> Readiness {
+        self.health.readiness
+    }
+
+    /// The node that serves the VIP, as far as this one knows.
     pub fn owner(&self) -> Option<&Name> {
-        self.owner.as_ref()
+        self.history.owner.as_ref()
     }
 
-    /// What this node reports to the others.
+    /// What this node gossips.
     pub fn metadata(&self) -> Metadata {
-        let claim = self.published().claim;
-        let claim = claim.map(|number| (self.address, number));
+        let own = self.as_member();
+        let claim = own.claim.map(|number| (self.vip, number));
         Metadata {
             fast_detection: true,
-            is_drained: !self.own.is_ready,
+            is_drained: own.readiness == Readiness::NotReady,
+            is_unsure: own.readiness == Readiness::Unknown,
             held: Some(Arc::new(claim.into_iter().collect())),
             ..Metadata::default()
         }
     }
 
-    /// This node, as the others see it.
-    fn published(&self) -> Node {
-        let claim = self.own.claim.filter(|_| self.provisional_until.is_none());
-        Node { claim, ..self.own }
+    fn as_member(&self) -> Member {
+        Member {
+            readiness: self.health.readiness,
+            claim: match self.state {
+                State::Owner { claim } => Some(claim),
+                State::Standby | State::Candidate { .. } | State::Provisional { .. } => None,
+            },
+        }
     }
 
     /// When to call [`Election::tick`].
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.deadline
+        self.others.as_ref()?;
+        match self.state {
+            State::Standby => None,
+            State::Candidate { ahead, since } => Some(self.turn(ahead, since)),
+            State::Provisional { until, .. } => {
+                Some(self.give_up_at().map_or(until, |at| at.min(until)))
+            }
+            State::Owner { .. } => self.give_up_at(),
+        }
     }
 
     pub fn set_check(&mut self, now: Instant, check: Check) {
-        self.failed = match check {
-            Check::Ready => 0,
-            Check::NotReady => self.failed + 1,
+        let health = &mut self.health;
+        health.failed_checks = match check {
+            Check::Ready | Check::Unknown => 0,
+            Check::NotReady => health.failed_checks.saturating_add(1),
             Check::Stopped => FAILED_CHECKS,
         };
-        if self.failed == 0 || self.failed >= FAILED_CHECKS {
-            self.own.is_ready = self.failed == 0;
-        }
+        health.readiness = match check {
+            Check::Ready => Readiness::Ready,
+            Check::Unknown => Readiness::Unknown,
+            _ if health.failed_checks < FAILED_CHECKS => health.readiness,
+            _ => Readiness::NotReady,
+        };
         if check == Check::Stopped {
-            // Nothing is lost, and others need not wait.
-            self.own.claim = None;
+            // There is no connection to protect, so the next candidate need not wait for a backoff.
+            self.state = State::Standby;
         }
         self.tick(now);
     }
@@ -169,102 +246,157 @@ impl Election {
         self.others = match status {
             Status::Joining => None,
             Status::Isolated => Some(BTreeMap::new()),
-            Status::Members(members) => {
-                let others = members.iter().filter(|(name, _)| **name != self.name);
-                let node =
-                    |(name, it): (&Name, &Metadata)| (name.clone(), Node::new(self.address, it));
-                Some(others.map(node).collect())
-            }
+            Status::Members(members) => Some(
+                members
+                    .iter()
+                    .filter(|(name, _)| **name != self.name)
+                    .map(|(name, metadata)| (name.clone(), Member::new(self.vip, metadata)))
+                    .collect(),
+            ),
         };
         self.tick(now);
     }
 
-    /// Decides what the time and the last changes mean.
+    /// Makes the transitions that the time and the last changes call for.
     pub fn tick(&mut self, now: Instant) {
-        self.deadline = None;
-        self.provisional_until = self.provisional_until.filter(|until| *until > now);
-        let Some(others) = &self.others else {
-            return;
-        };
-        let claims = others.values().filter_map(|node| node.claim);
-        self.highest_claim = claims.fold(self.highest_claim, u32::max);
-        let with_claim = others.iter().filter(|(_, node)| node.claim.is_some());
-        let latest = with_claim.map(|(name, node)| (*node, name.clone())).max();
-
-        let is_any_ready = self.own.is_ready || others.values().any(|node| node.is_ready);
-        let since = self.none_ready_since.filter(|_| !is_any_ready);
-        self.none_ready_since = (!is_any_ready).then(|| since.unwrap_or(now));
-
-        if self.is_owner() {
-            let is_replaced = latest > Some((self.published(), self.name.clone()));
-            let until = self.none_ready_since.map(|since| since + NONE_READY);
-            if is_replaced || until.is_some_and(|until| until <= now) {
-                self.own.claim = None;
-            }
-            let deadlines = [until, self.provisional_until].into_iter().flatten();
-            self.deadline = deadlines.min().filter(|_| self.is_owner());
-        }
-        let is_visible = |name: &Name| *name == self.name || others.contains_key(name);
-        let has_vanished = self.owner.as_ref().is_some_and(|owner| !is_visible(owner));
-        if latest.is_some() {
-            (self.may_have_owner, self.has_lost_owner) = (false, false);
-        } else if has_vanished {
-            self.has_lost_owner = true;
-            self.may_have_owner = !self.own.is_ready;
-        }
-        let is_free = latest.as_ref().is_none_or(|(node, _)| !node.is_ready);
-        if self.is_owner() || !self.own.is_ready || !is_free {
-            self.candidate = None;
-        } else {
-            self.compete(now, latest.is_some());
-        }
-        let owner = if self.is_owner() {
-            Some(self.name.clone())
-        } else {
-            latest.map(|(_, name)| name)
-        };
-        self.set_owner(now, owner, has_vanished);
-    }
-
-    /// `has_vanished`: the former owner is no longer a member. That does not count as a move, nor does an address it had given up.
-    fn set_owner(&mut self, now: Instant, owner: Option<Name>, has_vanished: bool) {
-        if owner == self.owner {
+        if self.others.is_none() {
             return;
         }
-        let before = std::mem::replace(&mut self.owner, owner);
-        if before.is_some() && self.owner.is_some() && !has_vanished {
-            // After a quiet time as long as the pause, the next pause is short again.
-            let recent = self.last_move.filter(|(at, pause)| now < *at + 2 * *pause);
-            let pause = recent.map_or(FIRST_PAUSE, |(_, pause)| LONGEST_PAUSE.min(2 * pause));
-            self.last_move = Some((now, pause));
+        let has_vanished = self.observe(now);
+        // An owner that steps down can be a candidate at once, and a candidate whose turn has come an owner.
+        self.state = self.next_as_owner(now);
+        self.state = self.next_as_candidate(now);
+        if let State::Provisional { claim, .. } | State::Owner { claim } = self.state {
+            self.history.highest_claim = self.history.highest_claim.max(claim);
+            self.history.vacancy = Vacancy::Released;
         }
+        self.record_owner(now, has_vanished);
     }
 
-    /// Takes the address if no other candidate comes first. `is_held`: by a node that is not ready.
-    fn compete(&mut self, now: Instant, is_held: bool) {
+    fn others(&self) -> impl Iterator<Item = (&Name, Member)> {
         let others = self.others.iter().flatten();
-        let before = others.filter(|(name, node)| node.is_ready && **name < self.name);
-        let before = before.count();
-        let since = self.candidate.filter(|(count, _)| *count == before);
-        let since = since.map_or(now, |(_, since)| since);
-        self.candidate = Some((before, since));
-        let mut start = since;
-        if let Some((at, pause)) = self.last_move.filter(|_| is_held) {
-            start = start.max(at + pause);
-        }
-        if self.may_have_owner {
-            start += REJOIN;
-        }
-        let at = start + NEXT_CANDIDATE * u32::try_from(before).unwrap_or(u32::MAX);
-        if at > now {
-            self.deadline = Some(at);
+        others.map(|(name, member)| (name, *member))
+    }
+
+    /// The other node with the best claim.
+    fn rival(&self) -> Option<(&Name, Member)> {
+        self.others()
+            .filter(|(_, member)| member.claim.is_some())
+            .max_by_key(|(name, member)| member.precedence(name))
+    }
+
+    /// Updates the history. Returns whether the last owner is no longer a member.
+    fn observe(&mut self, now: Instant) -> bool {
+        let is_ready = self.health.readiness != Readiness::NotReady;
+        let is_any_ready = is_ready
+            || self
+                .others()
+                .any(|(_, member)| member.readiness != Readiness::NotReady);
+        let highest_claim = self.others().filter_map(|(_, member)| member.claim).max();
+        let has_vanished = self.owner().is_some_and(|owner| {
+            *owner != self.name && self.others().all(|(name, _)| name != owner)
+        });
+
+        let history = &mut self.history;
+        history.highest_claim = history.highest_claim.max(highest_claim.unwrap_or_default());
+        history.none_ready_since = (!is_any_ready).then(|| history.none_ready_since.unwrap_or(now));
+        history.vacancy = match (highest_claim, has_vanished) {
+            (Some(_), _) => Vacancy::Released,
+            (None, true) if is_ready => Vacancy::OwnerVanished,
+            (None, true) => Vacancy::MaybePartitioned,
+            (None, false) => history.vacancy,
+        };
+        has_vanished
+    }
+
+    fn give_up_at(&self) -> Option<Instant> {
+        Some(self.history.none_ready_since? + NONE_READY)
+    }
+
+    /// The transitions out of `Provisional` and `Owner`.
+    fn next_as_owner(&self, now: Instant) -> State {
+        let (state, claim) = match self.state {
+            State::Standby | State::Candidate { .. } => return self.state,
+            State::Provisional { until, .. } if now < until => (self.state, None),
+            State::Provisional { claim, .. } | State::Owner { claim } => {
+                (State::Owner { claim }, Some(claim))
+            }
+        };
+        let own = Member {
+            claim,
+            ..self.as_member()
+        };
+        let is_replaced = self
+            .rival()
+            .is_some_and(|(name, rival)| rival.precedence(name) > own.precedence(&self.name));
+        if is_replaced || self.give_up_at().is_some_and(|at| at <= now) {
+            State::Standby
         } else {
-            self.highest_claim = self.highest_claim.saturating_add(1);
-            self.own.claim = Some(self.highest_claim);
-            self.candidate = None;
-            self.provisional_until = self.has_lost_owner.then(|| now + FALSE_ALARM);
-            self.has_lost_owner = false;
-            self.deadline = self.provisional_until;
+            state
+        }
+    }
+
+    /// The transitions out of `Standby` and `Candidate`.
+    fn next_as_candidate(&self, now: Instant) -> State {
+        if self.is_owner() {
+            return self.state;
+        }
+        let own = self.health.readiness;
+        if own
+            <= self
+                .rival()
+                .map_or(Readiness::NotReady, |(_, rival)| rival.readiness)
+        {
+            return State::Standby;
+        }
+        let is_ahead = |(name, member): &(&Name, Member)| {
+            member.readiness > own || member.readiness == own && **name < self.name
+        };
+        let ahead = self.others().filter(is_ahead).count();
+        let since = match self.state {
+            State::Candidate {
+                ahead: before,
+                since,
+            } if before == ahead => since,
+            _ => now,
+        };
+        let claim = self.history.highest_claim.saturating_add(1);
+        match self.history.vacancy {
+            _ if now < self.turn(ahead, since) => State::Candidate { ahead, since },
+            Vacancy::Released => State::Owner { claim },
+            Vacancy::OwnerVanished | Vacancy::MaybePartitioned => State::Provisional {
+                claim,
+                until: now + FALSE_ALARM,
+            },
+        }
+    }
+
+    /// When a candidate takes the VIP.
+    fn turn(&self, ahead: usize, since: Instant) -> Instant {
+        let start = match (self.history.last_move, self.history.vacancy) {
+            (Some((at, backoff)), _) if self.rival().is_some() => since.max(at + backoff),
+            (_, Vacancy::MaybePartitioned) => since + REJOIN,
+            _ => since,
+        };
+        start + NEXT_CANDIDATE * u32::try_from(ahead).unwrap_or(u32::MAX)
+    }
+
+    /// Notes the present owner, and lengthens the backoff if the VIP was taken from a node that still served it.
+    fn record_owner(&mut self, now: Instant, has_vanished: bool) {
+        let rival = self.rival().map(|(name, _)| name.clone());
+        let was_served = rival.is_some() && !has_vanished;
+        let owner = self.is_owner().then(|| self.name.clone()).or(rival);
+        let history = &mut self.history;
+        let before = std::mem::replace(&mut history.owner, owner);
+        if before.is_some() && before != history.owner && was_served {
+            // After a quiet time as long as the backoff, the next one is short again.
+            let recent = history
+                .last_move
+                .filter(|(at, backoff)| now < *at + 2 * *backoff);
+            let backoff = recent.map_or(FIRST_BACKOFF, |(_, backoff)| {
+                LONGEST_BACKOFF.min(2 * backoff)
+            });
+            history.last_move = Some((now, backoff));
         }
     }
 }

@@ -51,10 +51,14 @@ impl Interface {
         networks.map(|net| net.trunc()).collect()
     }
 
-    /// Its own address in the smallest of its networks with another address.
+    /// Its own IP in the smallest of its subnets that contains another IP. A primary IP comes before one that keepalived or a hosting
+    /// provider has added, and that may move to another node.
     pub fn address_near(&self, ip: IpAddr) -> Option<IpNet> {
-        let near = self.shared().filter(|net| net.contains(&ip));
-        near.max_by_key(IpNet::prefix_len)
+        self.addresses
+            .iter()
+            .filter(|own| own.net.contains(&ip) && own.net.prefix_len() < own.net.max_prefix_len())
+            .max_by_key(|own| (own.net.prefix_len(), own.is_stable))
+            .map(|own| own.net)
     }
 
     /// The addresses in networks that can have other hosts.

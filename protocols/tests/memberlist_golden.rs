@@ -49,7 +49,7 @@ fn read(packet: &Packet) -> Vec<Message> {
     }
     // The message is complete with its last byte and not before. User data is not read to its end.
     let message = decode_stream(&bytes, key.as_mut()).unwrap().unwrap();
-    if message != Message::User {
+    if !matches!(message, Message::User(_)) {
         for length in 0..bytes.len() {
             assert_eq!(decode_stream(&bytes[..length], key.as_mut()), Ok(None));
         }
@@ -68,11 +68,11 @@ fn captured_packets_round_trip() {
     assert_eq!(packets.len(), 128);
     for packet in packets {
         let messages = read(&packet);
-        // memberlist 0.2.2, which was captured, adds fields to pings. User data is dropped.
+        // memberlist 0.2.2, which was captured, adds fields to pings.
         let is_shorter = |message: &Message| {
             matches!(
                 message,
-                Message::Ping { .. } | Message::IndirectPing { .. } | Message::User
+                Message::Ping { .. } | Message::IndirectPing { .. } | Message::User(_)
             )
         };
         if !messages.iter().any(is_shorter) {

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use ferrolb_core::view::ObjectKey;
 
 use crate::inspect::preflight::Preflight;
+use crate::inspect::vip::Vips;
 use crate::inspect::{Cluster, drain, rebalance};
 use crate::kubernetes::Observer;
 use crate::plain::write_json;
@@ -135,15 +136,30 @@ fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<
 /// # Errors
 /// There is no connection, or the output is closed.
 pub fn status(args: &StatusArgs, out: &mut dyn Write) -> anyhow::Result<bool> {
-    let cluster = block_on(async { Cluster::read(&args.place.find().await?, None).await })?;
-    match args.output {
-        Format::Json => {
-            let status = cluster.status_json();
-            write_json(out, &status)?;
-            Ok(status["healthy"] == true)
+    block_on(async {
+        let mut observer = args.place.connect().await?;
+        if args.place.namespace.is_none()
+            && !observer.find_load_balancer().await?
+            && observer.pods().await?.is_empty()
+            && let vips = Vips::read(&observer).await
+            && !vips.is_empty()
+        {
+            match args.output {
+                Format::Json => write_json(out, &vips.status_json())?,
+                _ => vips.write_status(out)?,
+            }
+            return Ok(true);
         }
-        format => Ok(cluster.write_status(out, format == Format::Wide)?),
-    }
+        let cluster = Cluster::read(&observer, None).await?;
+        match args.output {
+            Format::Json => {
+                let status = cluster.status_json();
+                write_json(out, &status)?;
+                Ok(status["healthy"] == true)
+            }
+            format => Ok(cluster.write_status(out, format == Format::Wide)?),
+        }
+    })
 }
 
 /// # Errors

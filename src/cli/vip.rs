@@ -2,6 +2,7 @@
 
 #![expect(clippy::print_stderr, reason = "command line")]
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write as _};
 use std::net::{IpAddr, SocketAddr};
@@ -9,8 +10,9 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use rand::distr::{Alphanumeric, SampleString as _};
+use serde_json::json;
 use tracing_subscriber::filter::LevelFilter;
 
 use crate::logging::{self, Log};
@@ -68,7 +70,7 @@ pub(super) fn run(args: Args) -> ExitCode {
             log_level,
             network,
         }) => run::program(Log::on_stdout(), logging::filter(log_level), async |stop| {
-            check(address, &network)?;
+            network.check(address)?;
             vip::main(address, &key_file, network, stop).await
         }),
         None => match write(&args) {
@@ -81,42 +83,16 @@ pub(super) fn run(args: Args) -> ExitCode {
     }
 }
 
-/// Finds mistakes that do not depend on the node.
-fn check(address: IpAddr, network: &vip::Options) -> anyhow::Result<()> {
-    let is_broadcast = matches!(address, IpAddr::V4(ip) if ip.is_broadcast());
-    let is_host = !(address.is_loopback() || address.is_unspecified() || address.is_multicast());
-    ensure!(
-        is_host && !is_broadcast,
-        "invalid address {address}: not the address of a host"
-    );
-    ensure!(
-        !network.peers.contains(&address),
-        "invalid --peers: {address} is the shared address, not that of a node"
-    );
-    for peer in &network.peers {
-        ensure!(
-            peer.is_ipv4() == address.is_ipv4(),
-            "invalid --peers: {peer} and {address} are of different IP versions"
-        );
-    }
-    ensure!(
-        network.api_server_port != network.gossip_port,
-        "invalid --gossip-port: the API server has port {}",
-        network.api_server_port
-    );
-    Ok(())
-}
-
 fn write(args: &Args) -> anyhow::Result<()> {
     // clap requires both.
     let (Some(address), Some(folder)) = (args.address, &args.output) else {
         return Ok(());
     };
-    check(address, &args.network)?;
+    args.network.check(address)?;
     fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     let (pod, key) = (folder.join("vip.yaml"), folder.join("vip.key"));
     let is_new = write_key(&key).with_context(|| format!("cannot write {}", key.display()))?;
-    fs::write(&pod, manifest(address, args)?)
+    fs::write(&pod, manifest(address, args))
         .with_context(|| format!("cannot write {}", pod.display()))?;
     let (pod, key) = (pod.display(), key.display());
     println!(
@@ -128,8 +104,8 @@ fn write(args: &Args) -> anyhow::Result<()> {
         }
     );
     println!("On each control plane node, before kubeadm init and join:");
-    println!("  cp {key} /etc/kubernetes/");
-    println!("  cp {pod} /etc/kubernetes/manifests/");
+    println!("  sudo install -m 0600 -D {key} {KEY_FILE}");
+    println!("  sudo install -m 0644 -D {pod} /etc/kubernetes/manifests/vip.yaml");
     println!(
         "Then: kubeadm init --control-plane-endpoint {} --upload-certs",
         SocketAddr::new(address, args.network.api_server_port)
@@ -152,28 +128,35 @@ fn write_key(path: &Path) -> std::io::Result<bool> {
     Ok(true)
 }
 
-fn manifest(address: IpAddr, args: &Args) -> anyhow::Result<String> {
-    let network = &args.network;
+fn manifest(address: IpAddr, args: &Args) -> String {
     let mut flags = vec![
         "vip".to_owned(),
         "run".to_owned(),
         format!("--address={address}"),
         format!("--key-file={KEY_FILE}"),
-        format!("--api-server-port={}", network.api_server_port),
-        format!("--gossip-port={}", network.gossip_port),
-        format!("--metrics-port={}", network.metrics_port),
     ];
-    let interface = network.interface.iter();
-    flags.extend(interface.map(|name| format!("--interface={name}")));
-    if !network.peers.is_empty() {
-        let peers: Vec<String> = network.peers.iter().map(ToString::to_string).collect();
-        flags.push(format!("--peers={}", peers.join(",")));
-    }
+    flags.extend(args.network.to_args());
     let image = args.image.clone();
     let image = image.unwrap_or_else(|| format!("ghcr.io/ferrolb/speaker:v{VERSION}"));
-    // JSON is YAML.
-    let image = serde_json::to_string(&image)?;
-    Ok(POD
-        .replace("IMAGE", &image)
-        .replace("ARGS", &serde_json::to_string(&flags)?))
+    // Whole folders, because a certificate may not exist before `kubeadm init`, and is replaced when it is renewed.
+    let files = args.network.client_files().into_iter().flatten();
+    let folders: BTreeSet<&Path> = files.filter_map(|file| file.parent()).collect();
+    let (mut mounts, mut volumes) = (String::new(), String::new());
+    for (number, folder) in folders.into_iter().enumerate() {
+        let name = format!("client-{number}");
+        let mount = json!({"name": name, "mountPath": folder, "readOnly": true});
+        let volume =
+            json!({"name": name, "hostPath": {"path": folder, "type": "DirectoryOrCreate"}});
+        mounts += &format!("        - {mount}\n");
+        volumes += &format!("    - {volume}\n");
+    }
+    // Line by line, so that no placeholder is replaced inside a value. JSON is YAML.
+    let lines = POD.split_inclusive('\n').map(|line| match line.trim() {
+        "image: IMAGE" => line.replace("IMAGE", &json!(image).to_string()),
+        "args: ARGS" => line.replace("ARGS", &json!(flags).to_string()),
+        "# MOUNTS" => mounts.clone(),
+        "# VOLUMES" => volumes.clone(),
+        _ => line.to_owned(),
+    });
+    lines.collect()
 }

@@ -10,6 +10,9 @@ metadata:
 spec:
   hostNetwork: true
   priorityClassName: system-node-critical
+  securityContext:
+    seccompProfile:
+      type: RuntimeDefault
   containers:
     - name: vip
       image: IMAGE
@@ -29,8 +32,10 @@ spec:
         - name: key
           mountPath: /etc/kubernetes/vip.key
           readOnly: true
+        # MOUNTS
   volumes:
     - name: key
       hostPath:
         path: /etc/kubernetes/vip.key
         type: File
+    # VOLUMES

@@ -39,8 +39,18 @@ pub(super) struct Metrics {
     pub(super) is_drained: Option<bool>,
     /// FerroLB's version.
     pub(super) version: Option<String>,
-    /// Of `ferrolb vip`: by address, whether this node answers for it, and whether its API server is ready.
-    pub(super) vips: BTreeMap<String, (bool, bool)>,
+    /// The members of memberlist, including the process itself.
+    pub(super) members: Option<i64>,
+    pub(super) vip: Option<VipMetrics>,
+}
+
+/// Those of `ferrolb vip`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct VipMetrics {
+    pub(super) address: String,
+    pub(super) is_owner: bool,
+    pub(super) is_ready: bool,
+    pub(super) is_readiness_unknown: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,11 +126,16 @@ impl Metrics {
                     metrics.networks.0.extend(network.map(|it| (it, reach)));
                 }
                 "ferrolb_vip_owner" => {
-                    metrics.vips.entry(label("ip")).or_default().0 = value == "1";
+                    let vip = metrics.vip.get_or_insert_default();
+                    (vip.address, vip.is_owner) = (label("ip"), value == "1");
                 }
                 "ferrolb_vip_api_server_ready" => {
-                    metrics.vips.entry(label("ip")).or_default().1 = value == "1";
+                    metrics.vip.get_or_insert_default().is_ready = value == "1";
                 }
+                "ferrolb_vip_api_server_readiness_unknown" => {
+                    metrics.vip.get_or_insert_default().is_readiness_unknown = value == "1";
+                }
+                "ferrolb_memberlist_members" => metrics.members = Some(count(value)),
                 "ferrolb_drained" => metrics.is_drained = Some(value == "1"),
                 "ferrolb_build_info" => metrics.version = Some(label("version")),
                 _ => {}

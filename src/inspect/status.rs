@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
-use std::sync::Arc;
 
 use ferrolb_core::view::{ObjectKey, ObjectReference};
 use serde_json::{Value, json};
@@ -19,15 +18,6 @@ fn share(works: impl Iterator<Item = bool>) -> Share {
     works.fold((0, 0), |(good, all), works| {
         (good + usize::from(works), all + 1)
     })
-}
-
-/// An address of the API servers.
-struct Vip {
-    address: String,
-    /// Those that answer for it.
-    nodes: Vec<Arc<str>>,
-    /// The API servers that are ready.
-    servers: Share,
 }
 
 struct Summary {
@@ -47,7 +37,6 @@ struct Summary {
     others: usize,
     /// Announced addresses that no speaker has tested yet.
     untried: usize,
-    vips: Vec<Vip>,
 }
 
 impl Cluster {
@@ -99,26 +88,7 @@ impl Cluster {
             unknown,
             others: self.others.len(),
             untried: self.untried(),
-            vips: self.vips(),
         }
-    }
-
-    fn vips(&self) -> Vec<Vip> {
-        let addresses = self.vips.iter().flat_map(|(_, it)| it.vips.keys());
-        let addresses: BTreeSet<&String> = addresses.collect();
-        let vip = |address: &String| {
-            let nodes = self.vips.iter();
-            let nodes = nodes.filter_map(|(node, it)| Some((node, it.vips.get(address)?)));
-            Vip {
-                address: address.clone(),
-                servers: share(nodes.clone().map(|(_, (_, is_ready))| *is_ready)),
-                nodes: nodes
-                    .filter(|(_, (is_owner, _))| *is_owner)
-                    .map(|(node, _)| node.clone())
-                    .collect(),
-            }
-        };
-        addresses.into_iter().map(vip).collect()
     }
 
     /// The pools in use: their names, assigned addresses and all addresses.
@@ -192,11 +162,7 @@ impl Cluster {
                 "BGP             {up} of {sessions} sessions established"
             )?;
         }
-        for vip in &all.vips {
-            let nodes = text_or(names(&vip.nodes), "no node");
-            let (address, ready) = (&vip.address, share(vip.servers));
-            writeln!(out, "API servers     {address} on {nodes}, {ready} ready")?;
-        }
+        self.vips.write_summary(out)?;
         let services = [
             (all.announced, "announced"),
             (all.unknown, "possibly announced"),
@@ -282,7 +248,7 @@ impl Cluster {
             "bgpSessions": share(all.sessions),
             "services": {"announced": all.announced, "pending": all.pending, "notAnnounced": all.not_announced, "unknown": all.unknown, "otherClass": all.others},
             "untriedAddresses": all.untried,
-            "apiServerAddresses": all.vips.iter().map(|it| json!({"address": it.address, "nodes": it.nodes.iter().map(|node| &**node).collect::<Vec<&str>>(), "apiServers": share(it.servers)})).collect::<Vec<_>>(),
+            "apiServerAddresses": self.vips.summary_json(),
             "problems": problems.iter().map(|(finding, objects)| finding.to_json(objects)).collect::<Vec<_>>(),
         })
     }

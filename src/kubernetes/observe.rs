@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ferrolb_compat::names::{ANNOTATION_DRAIN, ANNOTATION_MOVE_TO, DEFAULT_CONFIG_MAP};
+use ferrolb_compat::names::{
+    ANNOTATION_DRAIN, ANNOTATION_MOVE_TO, DEFAULT_CONFIG_MAP, LABELS_CONTROL_PLANE,
+};
 use ferrolb_core::view::{ObjectKey, ObjectReference};
-use futures::future::join_all;
 use http::Request;
 use kube::api::ListParams;
 use kube::{Api, Resource};
@@ -36,6 +37,8 @@ pub(crate) use pod::why_not_ready;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+const DEFAULT_VIP_METRICS_PORT: u16 = 7474;
 
 /// Where MetalLB's manifests install it.
 pub(crate) const DEFAULT_NAMESPACE: &str = "metallb-system";
@@ -85,9 +88,11 @@ impl Observer {
 
     /// Changes to the namespace of the load balancer, unless it runs in this one.
     ///
+    /// Returns false if the cluster is known to have no speakers at all.
+    ///
     /// # Errors
-    /// Finds none or several, or the account may not search.
-    pub async fn find_load_balancer(&mut self) -> anyhow::Result<()> {
+    /// Finds several, or the account may not search.
+    pub async fn find_load_balancer(&mut self) -> anyhow::Result<bool> {
         let all = self.list("/apis/apps/v1/daemonsets").await;
         // Other programs have a container `controller`, too.
         let has_speaker = |daemon_set: &&Value| {
@@ -104,8 +109,9 @@ impl Observer {
             Err(_) => (self.pods().await).is_ok_and(|pods| pods.iter().any(|pod| pod.is_speaker)),
         };
         if is_here {
-            return Ok(());
+            return Ok(true);
         }
+        let may_exist = all.is_err() || !found.is_empty();
         let mut namespaces = found.iter();
         self.namespace = match (namespaces.next(), namespaces.next()) {
             (Some(namespace), None) => (*namespace).to_owned(),
@@ -123,7 +129,7 @@ impl Observer {
                 "found no FerroLB or MetalLB in {DEFAULT_NAMESPACE}: name its namespace with -n, because this account cannot look for it: {error}"
             );
         }
-        Ok(())
+        Ok(may_exist)
     }
 
     async fn text(&self, path: &str) -> anyhow::Result<String> {
@@ -354,21 +360,36 @@ impl Observer {
         Ok(())
     }
 
-    /// The metrics of the pods of `ferrolb vip`, with their nodes. Without those that cannot be read.
-    pub async fn vip_metrics(&self) -> Vec<(Arc<str>, String)> {
+    /// The pods of `ferrolb vip`, or none if this account may not list them.
+    pub async fn vip_pods(&self) -> Vec<Pod> {
         let path = "/api/v1/namespaces/kube-system/pods?labelSelector=app%3Dferrolb-vip";
-        // Not everyone may read them.
         let pods = self.list(path).await.unwrap_or_default();
-        let pods = pods.iter().filter_map(|pod| {
-            let pod = Pod::with_container(pod, "vip")?;
-            let port = pod.flag("metrics-port")?.parse().ok()?;
-            Some(Pod { port, ..pod })
-        });
-        let pages = pods.map(|pod| async move {
-            let page = self.page(&pod, "metrics").await.ok()?;
-            Some((pod.node, page))
-        });
-        join_all(pages).await.into_iter().flatten().collect()
+        pods.iter()
+            .filter_map(|pod| Pod::with_container(pod, "vip"))
+            .map(|pod| {
+                let port = pod.flag("metrics-port").and_then(|port| port.parse().ok());
+                let port = port.unwrap_or(DEFAULT_VIP_METRICS_PORT);
+                Pod { port, ..pod }
+            })
+            .collect()
+    }
+
+    /// The names of the control plane nodes, or none if this account may not list them.
+    pub async fn control_plane_nodes(&self) -> BTreeSet<Arc<str>> {
+        let mut names = BTreeSet::new();
+        for label in LABELS_CONTROL_PLANE {
+            let nodes = self
+                .list(&format!("/api/v1/nodes?labelSelector={label}"))
+                .await;
+            names.extend(
+                nodes
+                    .iter()
+                    .flatten()
+                    .filter(|node| node["metadata"]["labels"].get(label).is_some())
+                    .filter_map(|node| node["metadata"]["name"].as_str().map(Arc::from)),
+            );
+        }
+        names
     }
 
     /// `metrics` or `problems` of a pod, through the API server, or directly from within the cluster.

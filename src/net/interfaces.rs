@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use ferrolb_protocols::interface::{Interface, InterfaceAddress};
 use ferrolb_protocols::layer2::MacAddr;
@@ -12,7 +12,10 @@ use ipnet::IpNet;
 use libc::{IFA_F_DADFAILED, IFA_F_DEPRECATED, IFA_F_OPTIMISTIC, IFA_F_SECONDARY, IFA_F_TENTATIVE};
 use netlink_bindings::rt_addr::{self, Ifaddrmsg, IterableAddrAttrs};
 use netlink_bindings::rt_link::{self, Ifinfomsg, IterableLinkAttrs};
+use netlink_bindings::rt_route::{self, Rtmsg};
 use netlink_socket2::NetlinkSocket;
+
+use super::family;
 
 /// All interfaces of this host, sorted by index.
 pub(crate) fn list() -> io::Result<Vec<Interface>> {
@@ -41,6 +44,9 @@ pub(crate) fn list() -> io::Result<Vec<Interface>> {
             }
         }
     }
+    for interface in interfaces.values_mut() {
+        add_on_link_prefix(&mut netlink, interface);
+    }
     // ip-sysctl: the greater of `all` and the interface's own value counts. It matters only with kube-proxy in IPVS mode.
     let has_ipvs = interfaces.values().any(|it| it.name == KUBE_IPVS);
     if has_ipvs && answers_for_host("all") {
@@ -49,6 +55,42 @@ pub(crate) fn list() -> io::Result<Vec<Interface>> {
         }
     }
     Ok(interfaces.into_values().collect())
+}
+
+/// DHCPv6 assigns addresses as /128, and the subnet is only a route (RFC 5942). This gives such an address the prefix length of that route.
+fn add_on_link_prefix(netlink: &mut NetlinkSocket, interface: &mut Interface) {
+    /// linux/rtnetlink.h: the reply describes the matching route, and not the destination.
+    const RTM_F_FIB_MATCH: u32 = 0x2000;
+
+    let has_subnet = interface.networks().iter().any(|net| net.addr().is_ipv6());
+    if has_subnet || interface.no_arp || interface.is_loopback {
+        return;
+    }
+    for address in &mut interface.addresses {
+        let IpNet::V6(own) = address.net else {
+            continue;
+        };
+        if own.prefix_len() < own.max_prefix_len() {
+            continue;
+        }
+        // Not the next address, which may be another one of this host.
+        let neighbour = IpAddr::from(Ipv6Addr::from_bits(own.addr().to_bits() ^ 0x80));
+        let mut header = Rtmsg::new();
+        header.rtm_family = family(neighbour);
+        header.rtm_dst_len = own.max_prefix_len();
+        header.rtm_flags = RTM_F_FIB_MATCH;
+        let mut request = rt_route::Request::new().op_getroute_do(&header);
+        request.encode().push_dst(neighbour);
+        if let Ok(mut reply) = netlink.request(&request)
+            && let Ok((header, route)) = reply.recv_one()
+            && header.rtm_dst_len > 0
+            && route.get_oif() == Ok(interface.index)
+            && route.get_gateway().is_err()
+            && let Ok(on_link) = IpNet::new(own.addr().into(), header.rtm_dst_len)
+        {
+            address.net = on_link;
+        }
+    }
 }
 
 fn answers_for_host(name: &str) -> bool {

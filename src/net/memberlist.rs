@@ -10,8 +10,8 @@ use std::time::Instant;
 
 use anyhow::Context as _;
 use ferrolb_protocols::memberlist::{
-    self, DecodeError, Input, Key, Memberlist, Metadata, Name, Nonce, Output, State, Status,
-    Warnings, decode_datagram,
+    self, DecodeError, Input, Key, Memberlist, Message, Metadata, Name, Nonce, Output, State,
+    Status, Warnings, decode_datagram,
 };
 use ferrolb_protocols::random::Random;
 use tokio::sync::{mpsc, watch};
@@ -42,6 +42,8 @@ pub struct Config {
     pub bind: SocketAddr,
     /// `None`: no encryption.
     pub key: Option<Key>,
+    /// Receives the application data of other members. If it is full, they are dropped.
+    pub user_messages: Option<mpsc::Sender<Vec<u8>>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -129,6 +131,7 @@ impl Handle {
                 list: Memberlist::new(Instant::now(), machine, Random::seeded(rand::random())),
                 socket: tokio::net::UdpSocket::from_std(socket)?,
                 key: config.key,
+                user_messages: config.user_messages,
                 with_long_key: HashSet::new(),
                 events,
                 status,
@@ -222,6 +225,7 @@ struct Node {
     list: Memberlist,
     socket: tokio::net::UdpSocket,
     key: Option<Key>,
+    user_messages: Option<mpsc::Sender<Vec<u8>>>,
     /// The members that encrypt with AES-256, such as MetalLB 0.14 and later.
     with_long_key: HashSet<IpAddr>,
     events: mpsc::Sender<Event>,
@@ -273,6 +277,12 @@ impl Node {
             self.learn_key(from, key.as_ref());
             for message in decoded {
                 match message {
+                    Ok(Message::User(data)) => {
+                        let _ = self
+                            .user_messages
+                            .as_ref()
+                            .map(|queue| queue.try_send(data));
+                    }
                     Ok(message) => messages.push(message),
                     Err(error) => self.drop_invalid(from, error),
                 }

@@ -239,6 +239,7 @@ fn start_memberlist(node: &str, options: &Memberlist) -> anyhow::Result<Arc<memb
         name,
         bind: SocketAddr::new(ip, options.bind_port),
         key: Key::from_secret(options.secret_key.expose_secret().as_bytes()),
+        user_messages: None,
     };
     let handle = memberlist::Handle::start(config).context("cannot start memberlist")?;
     Ok(Arc::new(handle))

@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use ferrolb_protocols::memberlist::{
-    DecodeError, Key, Message, Name, Warnings, decode_datagram, encode_datagram,
+    DecodeError, Key, Message, Name, Nonce, Warnings, decode_datagram, encode_datagram,
 };
 use nix::net::if_::if_nametoindex;
+use ring::digest::{SHA256, digest};
 use tokio::net::UdpSocket;
 
 use super::host::Host;
@@ -26,6 +27,12 @@ const FIRST: Duration = Duration::from_millis(1200);
 
 /// A node that has sent nothing for this time no longer exists.
 const FORGET: Duration = Duration::from_secs(60);
+
+/// Far more than any control plane has. A host that replays a packet with forged source IPs cannot add more.
+const MAX_NODES: usize = 64;
+
+/// The bytes of a nonce that depend on the VIP. The other 72 bits stay random.
+const TAG_LENGTH: usize = 3;
 
 /// All hosts on the link.
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
@@ -81,23 +88,33 @@ impl Discovery {
                     let Ok((length, from)) = received else {
                         continue;
                     };
-                    match self.read(&buffer[..length]) {
+                    let packet = &buffer[..length];
+                    match self.read(packet) {
                         Ok(true) => {
                             let node = SocketAddr::new(from.ip(), self.group.port());
-                            found.insert(node, Instant::now());
+                            if found.len() >= MAX_NODES && !found.contains_key(&node)
+                                || found.insert(node, Instant::now()).is_some()
+                            {
+                                continue;
+                            }
                         }
-                        Err(DecodeError::WrongKey) if warnings.is_due("keyDiffers", Instant::now()) => {
+                        Err(DecodeError::WrongKey)
+                            if self.is_for_our_vip(packet) && warnings.is_due("keyDiffers", Instant::now()) =>
+                        {
                             tracing::error!(
                                 event = "keyDiffers",
                                 address = %from.ip(),
-                                "another node has a different key: copy the same vip.key to all control plane nodes"
+                                "another node with the same VIP has a different key: copy the same vip.key to all control plane nodes, and restart their pods"
                             );
+                            continue;
                         }
-                        Ok(false) | Err(_) => {}
+                        Ok(false) | Err(_) => continue,
                     }
                 }
                 () = sleep_until(Some(next)) => {
-                    next = Instant::now() + INTERVAL;
+                    // The first attempt to join does not wait for a whole interval.
+                    let first_join = Some(start + FIRST).filter(|at| *at > Instant::now());
+                    next = first_join.into_iter().fold(Instant::now() + INTERVAL, Instant::min);
                     if let Err(error) = self.send().await
                         && warnings.is_due("findNodes", Instant::now())
                     {
@@ -106,11 +123,27 @@ impl Discovery {
                     found.retain(|_, at| at.elapsed() < FORGET);
                 }
             }
+            // Once per interval and for each new node, because memberlist's queue has no limit.
             if start.elapsed() >= FIRST {
                 let nodes = found.keys().chain(&configured).copied();
                 gossip.set_peers(Some(nodes.collect()));
             }
         }
+    }
+
+    /// Replaces the end of a nonce with a hash of its beginning and the VIP. The nonce is not encrypted, so a node with the wrong key can
+    /// tell its own cluster from another one in the subnet. To earlier releases, it is a nonce like any other.
+    fn tag(&self, mut nonce: Nonce) -> Nonce {
+        let (random, tag) = nonce.split_at_mut(size_of::<Nonce>() - TAG_LENGTH);
+        let hash = digest(&SHA256, &[&*random, self.name.as_bytes()].concat());
+        tag.copy_from_slice(&hash.as_ref()[..TAG_LENGTH]);
+        nonce
+    }
+
+    fn is_for_our_vip(&self, packet: &[u8]) -> bool {
+        // The nonce follows the version of the encryption.
+        let nonce = packet.get(1..).and_then(<[u8]>::first_chunk);
+        nonce.is_some_and(|nonce| self.tag(*nonce) == *nonce)
     }
 
     /// memberlist's own format, so that it needs no other.
@@ -120,7 +153,7 @@ impl Discovery {
             node: self.name.clone(),
         };
         let packet = encode_datagram(&[message.encode()]);
-        let packet = self.key.encrypt(nonce(), &[], &packet);
+        let packet = self.key.encrypt(self.tag(nonce()), &[], &packet);
         self.sender.send_to(&packet, self.group).await.map(drop)
     }
 

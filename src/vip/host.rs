@@ -43,7 +43,7 @@ impl Host {
 
     /// # Errors
     /// The node has no network for the address, or it has the address itself.
-    fn find(address: IpAddr, interface: Option<&str>) -> anyhow::Result<Self> {
+    pub(super) fn find(address: IpAddr, interface: Option<&str>) -> anyhow::Result<Self> {
         let mut all = interfaces::list().context("cannot list this node's interfaces")?;
         let has_it = |it: &&Interface| it.addresses.iter().any(|own| own.net.addr() == address);
         if let Some(same) = all.iter().find(has_it) {
@@ -71,10 +71,12 @@ impl Host {
             shown.collect::<Vec<String>>()
         };
         let networks: Vec<String> = all.iter().flat_map(networks).take(5).collect();
-        bail!(
-            "{address} is in no network of this node: it has {}",
+        let networks = if networks.is_empty() {
+            "no subnet of this IP version".to_owned()
+        } else {
             networks.join(", ")
-        )
+        };
+        bail!("{address} is in no network of this node: it has {networks}")
     }
 }
 

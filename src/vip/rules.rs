@@ -1,40 +1,46 @@
-//! The nftables rules that send connections to the address to this node's own API server.
+//! The nftables rules that send connections to the VIP to this node's own API server.
 //!
 //! ```text
 //! table ip ferrolb-vip {
 //!     set own { type ipv4_addr; flags timeout; }
 //!     chain prerouting {
-//!         type nat hook prerouting priority dstnat;
+//!         type nat hook prerouting priority dstnat - 10;
 //!         iifname "eth0" ip daddr 192.0.2.10 tcp dport 6443 dnat to 192.0.2.1:6443
 //!         ip daddr @own tcp dport 6443 dnat to 192.0.2.1:6443
 //!     }
 //!     chain output {
-//!         type nat hook output priority -100;
+//!         type nat hook output priority -110;
 //!         ip daddr @own tcp dport 6443 dnat to 192.0.2.1:6443
 //!     }
 //!     chain forward {
 //!         type filter hook forward priority filter;
 //!         iifname "eth0" ip daddr 192.0.2.10 reject
 //!     }
+//!     chain tickle {
+//!         type filter hook output priority raw;
+//!         ip saddr 192.0.2.10 notrack
+//!     }
 //! }
 //! ```
 //!
-//! Every node does this for what arrives from the network. Only the owner does so for its own pods and processes, as long as it keeps
-//! the address in the set `own`: those of other nodes reach the owner, because their own API server may not work.
+//! Every node translates what arrives from the network. Only the owner also translates the connections of its own pods and processes, as
+//! long as it keeps the VIP in the set `own`. Those of other nodes go to the owner, because their own API server may not work.
 
-use std::ffi::{CStr, CString};
+use std::ffi::CStr;
 use std::io;
 use std::iter;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use netlink_bindings::nftables::{Chained, Nfgenmsg, SetFlags};
+use ipnet::IpNet;
+use netlink_bindings::nftables::{Chained, Nfgenmsg, Request, SetFlags};
 use netlink_bindings::traits::Pusher as _;
-use netlink_bindings::utils::{align, push_header};
 use netlink_socket2::NetlinkSocket;
 
-use super::conntrack::{self, Connections};
+use super::conntrack::{self, Entries};
+use super::expressions::{self as nft, Expressions, octets, push};
+use super::options::Port;
 use crate::net::family;
 use crate::net::thread::{Commands, Thread};
 
@@ -44,38 +50,117 @@ const OWN: &CStr = c"own";
 const PREROUTING: &CStr = c"prerouting";
 const OUTPUT: &CStr = c"output";
 const FORWARD: &CStr = c"forward";
+const TICKLE: &CStr = c"tickle";
 
-/// How long the address stays in the set, and when that is renewed. The second also limits how long deleted rules are missing.
+/// How long the VIP stays in the set, and when that is renewed. The second also limits how long deleted rules are missing.
 const OWN_TIMEOUT: Duration = Duration::from_secs(2);
 const REFRESH: Duration = Duration::from_millis(500);
 
-/// linux/netfilter_ipv4.h: `NF_IP_PRI_NAT_DST`.
-const DSTNAT: i32 = -100;
+/// Before kube-proxy's chains at `NF_IP_PRI_NAT_DST`, so that a Service with the VIP cannot take the API server's port.
+const DNAT_PRIORITY: i32 = libc::NF_IP_PRI_NAT_DST - 10;
 
-/// Tells whether pods and processes of this node reach its own API server by the address. Dropping it deletes the rules.
+/// linux/netfilter/nf_tables.h: `NFTA_SET_ELEM_TIMEOUT`.
+const SET_ELEM_TIMEOUT: u16 = 4;
+
+/// More than the requests that install the table with the largest number of ports.
+const MAX_REQUESTS: u32 = 128;
+
+/// Tells whether this node is the owner. Dropping it deletes the rules.
 pub(super) type Rules = Thread<bool>;
+
+/// What the rules do.
+pub(super) struct Translation {
+    pub(super) vip: IpAddr,
+    pub(super) interface: String,
+    pub(super) node_ip: IpAddr,
+    pub(super) ports: Vec<Port>,
+    /// Empty for all.
+    pub(super) allowed_sources: Vec<IpNet>,
+}
+
+impl Translation {
+    /// Each rule with its chain.
+    fn rules(&self) -> Vec<(&'static CStr, Expressions)> {
+        let from_network = [
+            nft::arrives_on(&self.interface),
+            nft::destination_is(self.vip),
+        ]
+        .concat();
+        let to_owner = nft::destination_is_in(OWN, self.vip);
+        let icmp = match self.vip {
+            IpAddr::V4(_) => libc::IPPROTO_ICMP,
+            IpAddr::V6(_) => libc::IPPROTO_ICMPV6,
+        };
+        let ping = [nft::protocol_is(icmp), nft::dnat_to(self.node_ip, None)].concat();
+        let translations: Vec<Expressions> = self
+            .ports
+            .iter()
+            .map(|port| {
+                [
+                    nft::tcp_port_is(port.on_vip),
+                    nft::dnat_to(self.node_ip, Some(port.on_node)),
+                ]
+                .concat()
+            })
+            .chain([ping])
+            .collect();
+        let is_foreign: Expressions = self
+            .allowed_sources
+            .iter()
+            .flat_map(|range| nft::source_is_outside(*range))
+            .collect();
+
+        let mut rules = Vec::new();
+        let mut add = |chain, parts: &[&[u8]]| rules.push((chain, parts.concat()));
+        for (chain, packets) in [
+            (PREROUTING, &from_network),
+            (PREROUTING, &to_owner),
+            (OUTPUT, &to_owner),
+        ] {
+            if chain == PREROUTING && !is_foreign.is_empty() {
+                // Neighbour solicitations must still arrive, so this is only for TCP.
+                let tcp = nft::protocol_is(libc::IPPROTO_TCP);
+                add(chain, &[packets, &tcp, &is_foreign, &nft::drop_packet()]);
+            }
+            for translation in &translations {
+                add(chain, &[packets, translation]);
+            }
+        }
+        // Otherwise two nodes that both serve the VIP send packets in a circle. The reset also ends a connection of the previous owner
+        // where conntrack does not pick up open connections (`nf_conntrack_tcp_loose=0`).
+        add(FORWARD, &[&from_network, &nft::reset()]);
+        add(FORWARD, &[&from_network, &nft::reject(self.vip)]);
+        // Only tickle ACKs leave with this source: replies of the API server get it later, by NAT. If conntrack knew the connection, it
+        // would not translate the client's reply.
+        add(TICKLE, &[&nft::source_is(self.vip), &nft::no_tracking()]);
+        rules
+    }
+}
 
 /// # Errors
 /// The kernel refuses the rules, for example because a capability is missing.
-pub(super) fn start(
-    address: IpAddr,
-    interface: String,
-    server: SocketAddr,
-) -> anyhow::Result<Rules> {
+pub(super) fn start(translation: &Translation) -> anyhow::Result<Rules> {
     let mut table = Table {
         socket: NetlinkSocket::new(),
-        address,
-        interface: CString::new(interface)?,
-        server,
+        address: translation.vip,
+        rules: translation.rules(),
     };
     table.install().context(
-        "cannot add nftables rules, which need the capability NET_ADMIN and the kernel module nf_tables",
+        "cannot add nftables rules, which need the capability NET_ADMIN and the kernel modules nf_tables, nft_nat and nft_ct",
     )?;
     // This node may have been the owner. Its open connections still work, so they stay.
-    table.forget(Connections::Reset);
+    table.forget(Entries::Reset);
+    let mut warns_of_firewalld = translation.allowed_sources.is_empty();
     let run = move |commands: Commands<bool>| {
         let mut is_owner = false;
         loop {
+            if warns_of_firewalld && table.has_firewalld() {
+                warns_of_firewalld = false;
+                tracing::warn!(
+                    event = "firewallBypassed",
+                    "firewalld accepts all translated connections, so its rules do not apply to the VIP; restrict the clients with --allowed-sources"
+                );
+            }
             commands.wait(iter::empty(), Some(REFRESH));
             let Some(changes) = commands.take() else {
                 let _ = table.transaction(|_, header, batch| {
@@ -88,7 +173,7 @@ pub(super) fn start(
             table.refresh(is_owner);
             if !changes.is_empty() {
                 // Otherwise the connections of this node's own pods and processes hang: they lead to the former owner.
-                table.forget(Connections::All);
+                table.forget(Entries::All);
             }
         }
     };
@@ -98,8 +183,7 @@ pub(super) fn start(
 struct Table {
     socket: NetlinkSocket,
     address: IpAddr,
-    interface: CString,
-    server: SocketAddr,
+    rules: Vec<(&'static CStr, Expressions)>,
 }
 
 impl Table {
@@ -111,7 +195,7 @@ impl Table {
         let (mut header, mut batch_header) = (Nfgenmsg::new(), Nfgenmsg::new());
         header.nfgen_family = family(self.address);
         batch_header.set_res_id(u16::try_from(libc::NFNL_SUBSYS_NFTABLES).unwrap_or_default());
-        let mut batch = Chained::new(self.socket.reserve_seq(64));
+        let mut batch = Chained::new(self.socket.reserve_seq(MAX_REQUESTS));
         batch.request().op_batch_begin_do(&batch_header);
         change(self, &header, &mut batch);
         batch.request().op_batch_end_do(&batch_header);
@@ -146,9 +230,15 @@ impl Table {
                 .push_key_len(length);
             drop(set);
             for (chain, kind, hook, priority) in [
-                (PREROUTING, c"nat", libc::NF_INET_PRE_ROUTING, DSTNAT),
-                (OUTPUT, c"nat", libc::NF_INET_LOCAL_OUT, DSTNAT),
+                (PREROUTING, c"nat", libc::NF_INET_PRE_ROUTING, DNAT_PRIORITY),
+                (OUTPUT, c"nat", libc::NF_INET_LOCAL_OUT, DNAT_PRIORITY),
                 (FORWARD, c"filter", libc::NF_INET_FORWARD, 0),
+                (
+                    TICKLE,
+                    c"filter",
+                    libc::NF_INET_LOCAL_OUT,
+                    libc::NF_IP_PRI_RAW,
+                ),
             ] {
                 let mut request = batch.request().set_create().op_newchain_do(header);
                 let chain = request.encode().push_table(TABLE).push_name(chain);
@@ -158,76 +248,49 @@ impl Table {
                     .push_num(hook.cast_unsigned());
                 hook.push_priority(priority);
             }
-            for (chain, packets, action) in table.rules() {
+            for (chain, expressions) in &table.rules {
                 let request = batch.request().set_create().set_append();
                 let mut rule = request.op_newrule_do(header);
                 let rule = rule.encode().push_table(TABLE).push_chain(chain);
-                let mut expressions = rule.nested_expressions();
-                expressions.as_vec_mut().extend([packets, action].concat());
+                rule.nested_expressions().as_vec_mut().extend(expressions);
             }
         })
     }
 
-    /// The chain of each rule, which packets it is for, and what happens to them.
-    fn rules(&self) -> [(&'static CStr, Vec<u8>, Vec<u8>); 7] {
-        let (address_at, icmp, port_unreachable) = match self.address {
-            IpAddr::V4(_) => (16, libc::IPPROTO_ICMP, 3),
-            IpAddr::V6(_) => (24, libc::IPPROTO_ICMPV6, 4),
-        };
-        let (address, server) = (octets(self.address), octets(self.server.ip()));
-        let port = self.server.port().to_be_bytes();
-        let mut interface = self.interface.as_bytes().to_vec();
-        interface.resize(libc::IFNAMSIZ, 0);
+    /// `nft flush table` leaves the table and its set, so only the number of rules shows it.
+    fn count_rules(&mut self) -> io::Result<usize> {
+        let mut header = Nfgenmsg::new();
+        header.nfgen_family = family(self.address);
+        let mut request = Request::new().op_getrule_dump(&header);
+        request.encode().push_table(TABLE);
+        let mut rules = self.socket.request(&request)?;
+        let mut count = 0;
+        while let Some(rule) = rules.recv() {
+            rule?;
+            count += 1;
+        }
+        Ok(count)
+    }
 
-        let destination = payload(libc::NFT_PAYLOAD_NETWORK_HEADER, address_at, address.len());
-        let to_address = [&*destination, &equals(&address)].concat();
-        // It arrives on the interface in the network of the address.
-        let from_network = [meta(libc::NFT_META_IIFNAME), equals(&interface), to_address].concat();
-        // This node is the owner.
-        let lookup = expression(c"lookup", &[OWN.to_bytes_with_nul(), &REG_1]);
-        let to_own = [destination, lookup].concat();
-
-        let is_protocol = |number: i32| {
-            let number = u8::try_from(number).unwrap_or_default();
-            [meta(libc::NFT_META_L4PROTO), equals(&[number])].concat()
-        };
-        let load = |register, value| expression(c"immediate", &[register, &data(value)]);
-        let nat = [libc::NFT_NAT_DNAT, family(self.address).into()].map(i32::to_be_bytes);
-        let to_api_server = [
-            is_protocol(libc::IPPROTO_TCP),
-            payload(libc::NFT_PAYLOAD_TRANSPORT_HEADER, 2, 2),
-            equals(&port),
-            load(&REG_1, &server),
-            load(&REG_2, &port),
-            expression(c"nat", &[&nat[0], &nat[1], &REG_1, &[], &REG_2]),
-        ]
-        .concat();
-        let ping_to_node = [
-            is_protocol(icmp),
-            load(&REG_1, &server),
-            expression(c"nat", &[&nat[0], &nat[1], &REG_1]),
-        ]
-        .concat();
-        let unreachable = libc::NFT_REJECT_ICMP_UNREACH.to_be_bytes();
-        let reject = expression(c"reject", &[&unreachable, &[port_unreachable]]);
-        [
-            (PREROUTING, from_network.clone(), to_api_server.clone()),
-            (PREROUTING, from_network.clone(), ping_to_node.clone()),
-            (PREROUTING, to_own.clone(), to_api_server.clone()),
-            (PREROUTING, to_own.clone(), ping_to_node.clone()),
-            (OUTPUT, to_own.clone(), to_api_server),
-            (OUTPUT, to_own, ping_to_node),
-            // Otherwise two nodes that both answer for the address send packets in a circle.
-            (FORWARD, from_network, reject),
-        ]
+    fn has_firewalld(&mut self) -> bool {
+        let mut header = Nfgenmsg::new();
+        header.nfgen_family = u8::try_from(libc::NFPROTO_INET).unwrap_or_default();
+        let mut request = Request::new().op_gettable_do(&header);
+        request.encode().push_name(c"firewalld");
+        self.socket
+            .request(&request)
+            .is_ok_and(|mut reply| reply.recv_one().is_ok())
     }
 
     fn refresh(&mut self, is_owner: bool) {
         let mut done = self.renew(is_owner);
-        if done
-            .as_ref()
-            .is_err_and(|it| it.kind() == io::ErrorKind::NotFound)
-        {
+        let is_missing = match &done {
+            Ok(()) => self
+                .count_rules()
+                .is_ok_and(|count| count < self.rules.len()),
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
+        if is_missing {
             tracing::warn!(
                 event = "rulesMissing",
                 "nftables rules were deleted, adding them again"
@@ -262,7 +325,7 @@ impl Table {
         })
     }
 
-    fn forget(&mut self, which: Connections) {
+    fn forget(&mut self, which: Entries) {
         if let Err(error) = conntrack::forget(&mut self.socket, self.address, which) {
             tracing::warn!(
                 op = "deleteConnections",
@@ -271,60 +334,4 @@ impl Table {
             );
         }
     }
-}
-
-/// linux/netfilter/nf_tables.h: `NFTA_SET_ELEM_TIMEOUT`.
-const SET_ELEM_TIMEOUT: u16 = 4;
-
-const REG_1: [u8; 4] = libc::NFT_REG_1.to_be_bytes();
-const REG_2: [u8; 4] = libc::NFT_REG_2.to_be_bytes();
-
-fn octets(address: IpAddr) -> Vec<u8> {
-    match address {
-        IpAddr::V4(ip) => ip.octets().into(),
-        IpAddr::V6(ip) => ip.octets().into(),
-    }
-}
-
-/// Appends an attribute.
-pub(super) fn push(to: &mut Vec<u8>, number: u16, value: &[u8]) {
-    push_header(to, number, u16::try_from(value.len()).unwrap_or_default());
-    to.extend(value);
-    align(to);
-}
-
-/// A part of a rule, as `nft --debug=netlink` shows it. linux/netfilter/nf_tables.h numbers its attributes from 1 on. Empty ones are absent.
-fn expression(name: &CStr, attributes: &[&[u8]]) -> Vec<u8> {
-    let (mut list, mut content, mut element) = (Vec::new(), Vec::new(), Vec::new());
-    for (number, value) in (1..).zip(attributes).filter(|(_, value)| !value.is_empty()) {
-        push(&mut content, number, value);
-    }
-    push(&mut element, 1, name.to_bytes_with_nul());
-    push(&mut element, 2, &content);
-    push(&mut list, 1, &element);
-    list
-}
-
-fn data(value: &[u8]) -> Vec<u8> {
-    let mut data = Vec::new();
-    push(&mut data, 1, value);
-    data
-}
-
-/// Loads something that the kernel knows about the packet.
-fn meta(key: i32) -> Vec<u8> {
-    expression(c"meta", &[&REG_1, &key.to_be_bytes()])
-}
-
-/// Loads a part of the packet.
-fn payload(header: i32, offset: u32, length: usize) -> Vec<u8> {
-    let length = u32::try_from(length).unwrap_or_default().to_be_bytes();
-    let (header, offset) = (header.to_be_bytes(), offset.to_be_bytes());
-    expression(c"payload", &[&REG_1, &header, &offset, &length])
-}
-
-/// Compares what was loaded.
-fn equals(value: &[u8]) -> Vec<u8> {
-    let equal = libc::NFT_CMP_EQ.to_be_bytes();
-    expression(c"cmp", &[&REG_1, &equal, &data(value)])
 }

@@ -13,6 +13,8 @@ mod known_failures;
 mod node_failure;
 #[path = "acceptance/restarts.rs"]
 mod restarts;
+#[path = "acceptance/vip.rs"]
+mod vip;
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -428,3 +428,37 @@ fn two_owners_serve_all_clients() {
         Instant::now()
     });
 }
+
+#[test]
+#[ignore = "needs the lab: tests/run cluster vip"]
+fn address_leaves_a_stopped_etcd_without_anonymous_authentication() {
+    let restart_all = |change: &str, status: &str| {
+        for node in nodes() {
+            api_server(node, &format!("sed -i '{change}' kube-apiserver.yaml"));
+            let url = format!("https://{}:6443/readyz", address(node));
+            wait_for("the new API server works", || {
+                let reply = lab::try_run(
+                    "curl",
+                    &["-sk", "-m5", "-o/dev/null", "-w%{http_code}", &url],
+                );
+                (reply.ok()? == status && writes_and_reads(address(node))).then_some(())
+            });
+        }
+    };
+    fresh();
+    restart_all(
+        r"s/^    - kube-apiserver$/&\n    - --anonymous-auth=false/",
+        "401",
+    );
+    let owner = settle();
+    lead_etcd(*without(owner).first().unwrap());
+    observe(
+        "the owner's etcd stops",
+        &without(owner),
+        5 * SECOND,
+        || api_server(owner, "mv etcd.yaml .. && pkill -KILL etcd"),
+    );
+    assert_ne!(self::owner(), Some(owner));
+    in_manifests(owner, "mv ../etcd.yaml .");
+    restart_all("/--anonymous-auth=false/d", "200");
+}

@@ -192,6 +192,7 @@ impl Lan {
             name: name.clone(),
             bind: SocketAddr::new(node.ip, PORT),
             key: Key::from_secret(SECRET.as_bytes()),
+            user_messages: None,
         };
         let (layer2, gossip, (tester, tested)) = node.namespace.enter(|| {
             let layer2 = Layer2::start(Vec::new(), RegexSet::empty()).unwrap();

@@ -18,6 +18,10 @@ use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 use crate::lan::Lan;
 use crate::world::{Namespace, eventually, ip, now};
 
+mod failover;
+mod options;
+
+const FERROLB: &str = env!("CARGO_BIN_EXE_ferrolb");
 const VIP: &str = "172.31.0.100";
 const PORT: u16 = 6443;
 
@@ -159,7 +163,11 @@ fn key(folder: &Path, content: &str) -> PathBuf {
 }
 
 fn start(node: &Namespace, key: &Path, options: &[&str]) -> Running {
-    let mut command = node.command(env!("CARGO_BIN_EXE_ferrolb"));
+    start_program(FERROLB, node, key, options)
+}
+
+fn start_program(program: &str, node: &Namespace, key: &Path, options: &[&str]) -> Running {
+    let mut command = node.command(program);
     command.args(["vip", "run", "--key-file", key.to_str().unwrap()]);
     Running(
         command
@@ -168,6 +176,11 @@ fn start(node: &Namespace, key: &Path, options: &[&str]) -> Running {
             .spawn()
             .unwrap(),
     )
+}
+
+fn nft(namespace: &Namespace, commands: &str) {
+    let output = namespace.exec("nft", &[commands]);
+    assert!(output.status.success(), "{output:?}");
 }
 
 /// A process that is killed when dropped.
@@ -201,10 +214,17 @@ struct Cluster {
     servers: Vec<ApiServer>,
     folder: TempDir,
     running: Vec<Option<Running>>,
+    /// What [`Cluster::start`] runs.
+    program: String,
+    options: Vec<&'static str>,
 }
 
 impl Cluster {
     fn new() -> Self {
+        Self::with(FERROLB, &[])
+    }
+
+    fn with(program: &str, options: &[&'static str]) -> Self {
         let lan = Lan::new(3, "");
         let pods = (0..3).map(|_| Namespace::new("pod")).collect::<Vec<_>>();
         for (i, (node, pod)) in lan.nodes.iter().zip(&pods).enumerate() {
@@ -232,6 +252,8 @@ impl Cluster {
             servers: servers.collect(),
             folder: tempfile::tempdir().unwrap(),
             running: (0..3).map(|_| None).collect(),
+            program: program.to_owned(),
+            options: [&["--address", VIP], options].concat(),
             pods,
             lan,
         };
@@ -242,8 +264,12 @@ impl Cluster {
     #[expect(clippy::print_stdout, reason = "shown if the test fails")]
     fn start(&mut self, node: usize) {
         let key = key(self.folder.path(), "0123456789abcdef");
-        let options = ["--address", VIP];
-        let mut running = start(&self.lan.nodes[node].namespace, &key, &options);
+        let mut running = start_program(
+            &self.program,
+            &self.lan.nodes[node].namespace,
+            &key,
+            &self.options,
+        );
         let log = running.0.stdout.take().unwrap();
         thread::spawn(move || {
             for line in io::BufRead::lines(io::BufReader::new(log)).map_while(Result::ok) {
@@ -262,7 +288,7 @@ fn api_server_address_survives_faults_of_its_owner() {
     let nodes = cluster.lan.nodes.iter().map(|node| &node.namespace);
     let nodes: Vec<Client> = nodes.map(Client::start).collect();
     let pods: Vec<Client> = cluster.pods.iter().map(Client::start).collect();
-    for fault in ["process", "cable", "stopped", "hangs", "rules"] {
+    for fault in ["process", "cable", "stopped", "hangs", "rules", "table"] {
         let all = || std::iter::once(&outside).chain(&nodes).chain(&pods);
         for client in all() {
             client.recovers(now(), None);
@@ -280,14 +306,13 @@ fn api_server_address_survives_faults_of_its_owner() {
             "cable" => cluster.lan.cut(number),
             "stopped" => cluster.servers[number].0.store(STOPPED, SeqCst),
             "hangs" => cluster.servers[number].0.store(HANGS, SeqCst),
-            _ => {
-                let output = cluster.lan.nodes[number]
-                    .namespace
-                    .exec("nft", &["flush", "ruleset"]);
-                assert!(output.status.success(), "{output:?}");
-            }
+            "rules" => nft(&cluster.lan.nodes[number].namespace, "flush ruleset"),
+            _ => nft(
+                &cluster.lan.nodes[number].namespace,
+                "flush table ip ferrolb-vip",
+            ),
         }
-        let moves = fault != "rules";
+        let moves = !["rules", "table"].contains(&fault);
         let mut times = vec![outside.recovers(begin, Some(owner).filter(|_| moves))];
         for (node, client) in (0..3).zip(&nodes).chain((0..3).zip(&pods)) {
             // Without the network, a node does not reach the others.
@@ -383,6 +408,8 @@ fn ipv6_address_moves_when_its_owner_stops() {
     }
     thread::sleep(Duration::from_secs(3));
     let owner = clients[2].last().unwrap();
+    let idle = failover::open(&lan.client, ("fd00::100", PORT));
+    thread::sleep(failover::REPLICATION);
     // Like SIGTERM, without a pause.
     let process = running[usize::from(owner)].take().unwrap();
     let stopped = now();
@@ -392,6 +419,7 @@ fn ipv6_address_moves_when_its_owner_stops() {
         println!("{}: {time:?}", client.name);
         assert!(time < Duration::from_secs(3), "{time:?}");
     }
+    eventually("the idle connection is reset", || failover::is_reset(&idle));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use ferrolb_protocols::layer2::client::Outcome;
 use super::text::list;
 use super::{
     EndpointReason, MAX_NAMES, NO_API_SERVER, NodeReason, OTHER_BGP_PROGRAM, PeerReason, Place,
-    PoolReason, Reason, RequestError, SharingConflict, Taken,
+    PoolReason, Reason, RequestError, SharingConflict, Taken, VipReason,
 };
 use crate::config::parse::request_help;
 use crate::config::pool_index::PoolError;
@@ -238,6 +238,13 @@ impl Reason {
             }
             Self::OneFamily { .. } => "put addresses of both families into one pool, or set ipFamilyPolicy: SingleStack",
             Self::BgpSessionDown { why, .. } => session_down(why),
+            Self::VipStandby(why) => match why {
+                VipReason::NoPod => "install vip.key and vip.yaml on the node; `kubeadm reset` deletes vip.yaml",
+                VipReason::PodNotReady(_) | VipReason::ApiServerNotReady => "read the cause in the log: kubectl logs -n kube-system ferrolb-vip-NODE",
+                VipReason::Unreachable => "check that the node is running, and open the metrics port (TCP 7474) to the other control plane nodes",
+                VipReason::Isolated => "give all nodes the same vip.key and restart their pods, and open the gossip port (7947, TCP and UDP) between them",
+                VipReason::ReadinessUnknown => "write vip.yaml again with `ferrolb vip --client-cert`, because the API server rejects anonymous health checks",
+            },
             Self::ConfigRefused { .. } => "",
             Self::ConfigMissing(_) => "create it again",
             Self::ConfigMisnamed(_) => "create it with that name",

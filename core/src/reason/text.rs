@@ -9,7 +9,7 @@ use ferrolb_protocols::layer2::{Problem as Found, Protocol};
 
 use super::{
     EndpointReason, MAX_NAMES, NodeReason, Offer, PeerReason, Place, PoolReason, Problem, Reason,
-    RequestError, SharingConflict, Taken,
+    RequestError, SharingConflict, Taken, VipReason,
 };
 use crate::ip::{IpFamily, Quoted};
 use crate::ip_conflicts::IpOwner;
@@ -344,6 +344,17 @@ impl Display for Reason {
             Self::BgpSessionDown { peer, why, .. } => {
                 write!(f, "BGP session with {peer} is down: {why}")
             }
+            Self::VipStandby(why) => match why {
+                VipReason::NoPod => f.write_str("cannot take over the VIP: it has no pod ferrolb-vip"),
+                VipReason::PodNotReady(cause) if cause.is_empty() => f.write_str("cannot take over the VIP: its pod ferrolb-vip is not ready"),
+                VipReason::PodNotReady(cause) => write!(f, "cannot take over the VIP: its pod ferrolb-vip is not ready: {cause}"),
+                VipReason::Unreachable => f.write_str("may be unable to take over the VIP: the metrics of its pod ferrolb-vip cannot be read"),
+                VipReason::Isolated => f.write_str("cannot take over the VIP: its pod ferrolb-vip sees none of the other control plane nodes"),
+                VipReason::ApiServerNotReady => f.write_str("cannot take over the VIP: its API server fails the health check, or another host has the VIP"),
+                VipReason::ReadinessUnknown => f.write_str(
+                    "cannot tell whether its API server is ready, so it ranks below other nodes, and may keep the VIP while its API server does not work",
+                ),
+            },
             Self::ConfigRefused { error, result } => {
                 write!(f, "Configuration refused, {result}: {error}")
             }

@@ -157,7 +157,7 @@ fn next_candidate_takes_address_if_first_does_not() {
     nodes.check(0, Check::Stopped);
     assert_eq!(nodes.owners(), [1]);
     // The others still receive that node 1 is ready, but it does nothing.
-    nodes.nodes[1].own.claim = None;
+    nodes.nodes[1].state = State::Standby;
     nodes.nodes[1].others = None;
     nodes.now += SECOND / 2;
     let status = Status::Members(
@@ -209,10 +209,38 @@ fn owner_that_returns_at_once_keeps_address() {
         let without = all(&nodes, &[1, 2]);
         nodes.nodes[1].set_members(nodes.now, &without);
         assert!(nodes.nodes[1].is_owner(), "clients do not wait");
+        assert!(
+            !nodes.nodes[1].is_confirmed_owner(),
+            "no connection is reset yet"
+        );
         let now = nodes.now + pause;
         nodes.nodes[1].tick(now);
         nodes.now = now;
         nodes.exchange();
         assert_eq!(nodes.owners(), [owner]);
     }
+}
+
+#[test]
+fn node_that_cannot_tell_its_readiness_ranks_between_the_others() {
+    let mut nodes = Nodes::new();
+    (0..3).for_each(|node| nodes.check(node, Check::Unknown));
+    assert_eq!(nodes.owners(), [0], "the cluster gets its VIP");
+    nodes.check(2, Check::Ready);
+    assert_eq!(nodes.owners(), [2]);
+    nodes.run_for(60 * SECOND);
+    assert_eq!(nodes.owners(), [2]);
+    nodes.fail(2);
+    assert_eq!(nodes.owners(), [0]);
+}
+
+#[test]
+fn stopped_api_servers_do_not_lengthen_the_backoff() {
+    let mut nodes = Nodes::settled();
+    for stopped in [0, 1, 0, 1] {
+        nodes.check(stopped, Check::Stopped);
+        nodes.check(stopped, Check::Ready);
+    }
+    nodes.fail(0);
+    assert_eq!(nodes.owners(), [1]);
 }

@@ -148,8 +148,10 @@ impl Memberlist {
                     self.members.send(to, &[Message::Held(answer)]);
                 }
             }
-            Message::Ping { .. } | Message::PushPull { .. } | Message::User | Message::Error(_) => {
-            }
+            Message::Ping { .. }
+            | Message::PushPull { .. }
+            | Message::User(_)
+            | Message::Error(_) => {}
         }
     }
 

@@ -119,8 +119,8 @@ pub enum Message {
     },
     /// Application data of FerroLB, which MetalLB ignores.
     Held(HeldMessage),
-    /// Other application data.
-    User,
+    /// Other application data, which the state machine ignores.
+    User(Vec<u8>),
     /// Only on streams.
     Error(String),
 }
@@ -182,7 +182,7 @@ impl Message {
                 })
             }
             Self::Held(held) => Map(vec![kind::USER]).write(held),
-            Self::User => Map(vec![kind::USER]),
+            Self::User(data) => Map([&[kind::USER], &data[..]].concat()),
             Self::Error(text) => Map::new(kind::ERROR, 1).bytes("Error", text.as_bytes()),
         }
         .0
@@ -192,7 +192,9 @@ impl Message {
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (kind, mut body) = bytes.split_first().ok_or(DecodeError::Truncated)?;
         if *kind == kind::USER {
-            return Ok(rmp_serde::from_slice(body).map_or(Self::User, Self::Held));
+            return Ok(
+                rmp_serde::from_slice(body).map_or_else(|_| Self::User(body.to_vec()), Self::Held)
+            );
         }
         let fields = Fields::read(&mut body)?;
         let seq_no = fields.seq_no;

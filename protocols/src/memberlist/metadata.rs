@@ -28,6 +28,8 @@ pub struct Metadata {
     /// Whether it hands its addresses over before maintenance, and lets those of a drained node move.
     pub can_drain: bool,
     pub is_drained: bool,
+    /// Only for `ferrolb vip`: its API server runs, but may not be ready.
+    pub is_unsure: bool,
     /// `None`: this speaker applies no hold-down, so that no other speaker may apply one either.
     pub pod_network: Option<PodNetwork>,
     /// The interfaces that an L2Advertisement names and this node does not have.
@@ -55,6 +57,7 @@ impl Metadata {
             (self.fast_detection, "fast"),
             (self.can_drain, "drain"),
             (self.is_drained, "drained"),
+            (self.is_unsure, "unsure"),
             (self.pod_network == Some(PodNetwork::Up), "cni=up"),
             (self.pod_network == Some(PodNetwork::Down), "cni=down"),
         ] {
@@ -115,6 +118,7 @@ impl Metadata {
                 ("fast", "") => metadata.fast_detection = true,
                 ("drain", "") => metadata.can_drain = true,
                 ("drained", "") => metadata.is_drained = true,
+                ("unsure", "") => metadata.is_unsure = true,
                 ("cni", "up") => metadata.pod_network = Some(PodNetwork::Up),
                 ("cni", "down") => metadata.pod_network = Some(PodNetwork::Down),
                 ("bgp", "") => drop(metadata.sessions.get_or_insert_default()),

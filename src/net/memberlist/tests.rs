@@ -18,6 +18,7 @@ fn host(test: u8, node: u8, secret: &str) -> Host {
         name: format!("node-{node}").into(),
         bind: SocketAddr::from((Ipv4Addr::new(127, 78, test, node), 7946)),
         key: Key::from_secret(secret.as_bytes()),
+        user_messages: None,
     };
     Host {
         handle: Handle::start(config).unwrap(),
@@ -129,6 +130,7 @@ fn reports_a_port_in_use() {
         name: "node-2".into(),
         bind: first.handle.address(),
         key: None,
+        user_messages: None,
     };
     let error = Handle::start(config).unwrap_err();
     for word in ["127.78.5.1:7946", "METALLB_ML_BIND_PORT"] {

@@ -37,6 +37,7 @@ impl Ours {
                 name: name.into(),
                 bind,
                 key: Key::from_secret(secret.as_bytes()),
+                user_messages: None,
             };
             match Handle::start(config) {
                 Ok(handle) => break handle,

@@ -88,6 +88,7 @@ fn gossip(number: usize) -> anyhow::Result<Arc<memberlist::Handle>> {
         name: NAMES[number].into(),
         bind: SocketAddr::new(PEERS[number].parse().unwrap(), 7946),
         key: Key::from_secret(b"AAECAwQFBgcICQoLDA0ODw"),
+        user_messages: None,
     };
     memberlist::Handle::start(config).map(Arc::new)
 }

@@ -1,0 +1,191 @@
+//! The I/O for [`ferrolb_core::vip::connections`]: the owner reads its connections from conntrack and sends them to the other members, and a
+//! new owner sends the tickle ACKs.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use ferrolb_core::vip::connections::{Connection, Publisher, Replica};
+use ferrolb_protocols::layer2::MacAddr;
+use ferrolb_protocols::layer2::tcp::{ACK, Endpoint, Segment};
+use ferrolb_protocols::memberlist::{Key, Message, Warnings};
+use socket2::{Domain, Protocol, Socket, Type};
+use tokio::net::UdpSocket;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
+
+use super::conntrack;
+use crate::net::lock;
+use crate::net::memberlist::nonce;
+
+/// How often the owner looks for new connections. With a large conntrack table, it spends at most a twentieth of its time on that.
+const SCAN_INTERVAL: Duration = Duration::from_millis(500);
+const SCAN_FACTOR: u32 = 20;
+
+/// Between two messages. They share a socket buffer with the heartbeats, which must not get lost.
+const MESSAGE_GAP: Duration = Duration::from_millis(2);
+
+/// After a takeover, so that the gratuitous ARP and this node's rules come first.
+const TICKLE_DELAY: Duration = Duration::from_millis(50);
+
+/// Linux replies to at most one invalid segment per connection in this time (`tcp_invalid_ratelimit`).
+const TICKLE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Tickle ACKs that are sent without a break of a millisecond or two, so that switches do not drop them.
+const TICKLE_BURST: usize = 64;
+
+/// The sequence and acknowledgment numbers of the tickle ACKs. A client's TCP replies to all of them. A conntrack firewall in between drops
+/// numbers that lie ahead of the connection's, and from Linux 6.1 on passes those that lie behind. One of these pairs does.
+const NUMBERS: [(u32, u32); 4] = [(0, 0), (0, 1 << 31), (1 << 31, 0), (1 << 31, 1 << 31)];
+
+const ETHERNET_HEADER: usize = 14;
+
+/// What the election says about this node.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Role {
+    pub(super) is_owner: bool,
+    pub(super) is_confirmed_owner: bool,
+    /// The gossip addresses of the other members.
+    pub(super) members: BTreeSet<SocketAddr>,
+}
+
+/// Starts the tasks, which run until the process exits. `messages` are those that memberlist has received.
+///
+/// # Errors
+/// The kernel refuses a socket.
+pub(super) async fn start(
+    vip: IpAddr,
+    own_ip: IpAddr,
+    key: Key,
+    mut messages: mpsc::Receiver<Vec<u8>>,
+) -> anyhow::Result<watch::Sender<Role>> {
+    let role = watch::Sender::new(Role::default());
+    let sender = UdpSocket::bind((own_ip, 0)).await?;
+    // With IPPROTO_RAW, the packets include their IP header, and can have the VIP as their source.
+    let domain = Domain::for_address(SocketAddr::new(vip, 0));
+    let raw = Socket::new(
+        domain,
+        Type::RAW.nonblocking(),
+        Some(Protocol::from(libc::IPPROTO_RAW)),
+    );
+    let raw = raw.context("cannot open a raw socket, which needs the capability NET_RAW")?;
+    let replica = Arc::new(Mutex::new(Replica::new(vip)));
+    tokio::spawn(publish(vip, sender, key, role.subscribe()));
+    tokio::spawn(tickle(vip, raw, replica.clone(), role.subscribe()));
+    tokio::spawn(async move {
+        while let Some(message) = messages.recv().await {
+            lock(&replica).receive(Instant::now(), &message);
+        }
+    });
+    Ok(role)
+}
+
+async fn publish(vip: IpAddr, socket: UdpSocket, key: Key, mut roles: watch::Receiver<Role>) {
+    let mut publisher = Publisher::new(vip);
+    let mut warnings = Warnings::default();
+    let mut before = Role::default();
+    loop {
+        let role = roles.borrow_and_update().clone();
+        let mut interval = Duration::MAX;
+        if role.is_owner {
+            let started = Instant::now();
+            let scan = tokio::task::spawn_blocking(move || conntrack::established(vip));
+            match scan.await.unwrap_or_else(|error| Err(error.into())) {
+                Ok(open) => publisher.set_open(open),
+                Err(error) if warnings.is_due("listConnections", started) => tracing::warn!(
+                    op = "listConnections",
+                    %error,
+                    "cannot read the conntrack table, so idle connections will hang after the next failover"
+                ),
+                Err(_) => {}
+            }
+            interval = SCAN_INTERVAL.max(started.elapsed() * SCAN_FACTOR);
+        }
+        // Also when this node has just yielded: after a partition, the winner knows none of its connections.
+        if role != before {
+            publisher.repeat_all();
+        }
+        for message in publisher.messages(Instant::now()) {
+            let datagram = key.encrypt(nonce(), &[], &Message::User(message).encode());
+            for member in &role.members {
+                // memberlist notices if a member cannot be reached.
+                let _ = socket.send_to(&datagram, member).await;
+            }
+            sleep(MESSAGE_GAP).await;
+        }
+        if !role.is_owner {
+            publisher.set_open([]);
+        }
+        before = role;
+        if let Ok(Err(_)) = timeout(interval, roles.changed()).await {
+            return;
+        }
+    }
+}
+
+async fn tickle(
+    vip: IpAddr,
+    socket: Socket,
+    replica: Arc<Mutex<Replica>>,
+    mut roles: watch::Receiver<Role>,
+) {
+    let mut last_count = 0;
+    loop {
+        if !roles.borrow_and_update().is_confirmed_owner {
+            lock(&replica).expire(Instant::now());
+            last_count = 0;
+            match timeout(TICKLE_INTERVAL, roles.changed()).await {
+                Ok(Ok(())) => sleep(TICKLE_DELAY).await,
+                Ok(Err(_)) => return,
+                Err(_) => {}
+            }
+            continue;
+        }
+        let connections = lock(&replica).tickle(Instant::now());
+        if std::mem::replace(&mut last_count, connections.len()) == 0 && !connections.is_empty() {
+            tracing::info!(
+                event = "connectionsReset",
+                connections = connections.len(),
+                "resetting the connections of the previous owner, so that their clients reconnect"
+            );
+        }
+        for numbers in NUMBERS {
+            for burst in connections.chunks(TICKLE_BURST) {
+                if !roles.borrow().is_confirmed_owner {
+                    break;
+                }
+                for connection in burst {
+                    send_tickle(&socket, vip, *connection, numbers);
+                }
+                sleep(Duration::from_millis(1)).await;
+            }
+        }
+        sleep(TICKLE_INTERVAL).await;
+    }
+}
+
+/// The kernel routes the packet, also to a process or pod of this node. A rule keeps conntrack from tracking it.
+fn send_tickle(socket: &Socket, vip: IpAddr, connection: Connection, numbers: (u32, u32)) {
+    let endpoint = |ip, port| Endpoint {
+        mac: MacAddr::zero(),
+        ip,
+        port,
+    };
+    let client = connection.client;
+    let segment = Segment {
+        source: endpoint(vip, connection.vip_port),
+        destination: endpoint(client.ip(), client.port()),
+        sequence: numbers.0,
+        acknowledgment: numbers.1,
+        flags: ACK,
+    };
+    if let Some(frame) = segment.encode() {
+        // The client may be gone. Otherwise the next round reaches it.
+        let _ = socket.send_to(
+            &frame[ETHERNET_HEADER..],
+            &SocketAddr::new(client.ip(), 0).into(),
+        );
+    }
+}

@@ -1,0 +1,87 @@
+//! The owner of the control plane VIP crashes. kubeadm points every kube-proxy at the VIP, so their watches have to reconnect before they
+//! see that the pods of that node are gone.
+
+#![expect(clippy::print_stdout, reason = "the figures are of interest")]
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::{judge, prepare};
+use crate::failover::{AFTER, BEFORE, INTERVAL, is_served, measured, repeat, wait_until_repaired};
+use crate::{LATER, lab, lab_command, owner, stack, wait_for};
+
+const VIP: &str = "172.30.0.10";
+
+/// The local addresses of the connections to the VIP on these nodes.
+fn connections(nodes: &[usize]) -> BTreeSet<String> {
+    let list = |node: &usize| {
+        lab::run(
+            "ss",
+            &[
+                "-HtnN",
+                &format!("labn{node}"),
+                "state",
+                "established",
+                "dst",
+                VIP,
+            ],
+        )
+    };
+    let lines = nodes.iter().map(list).collect::<Vec<_>>().join("\n");
+    lines
+        .lines()
+        .filter_map(|line| Some(line.split_whitespace().nth(2)?.to_owned()))
+        .collect()
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run stacks kubeadm"]
+fn watches_and_services_recover_when_the_owner_crashes() {
+    let service = SocketAddr::new(prepare().parse().unwrap(), 80);
+    let node = wait_for("one node has the VIP", LATER, || owner(VIP));
+    let others: Vec<usize> = stack::nodes().filter(|other| *other != node).collect();
+    let start = Instant::now();
+    let is_over = |time| time >= BEFORE + AFTER;
+    let (attempts, fault, reset) = thread::scope(|scope| {
+        let attempts =
+            scope.spawn(|| repeat("labclient", start, INTERVAL, is_over, || is_served(service)));
+        let watches = connections(&others);
+        assert!(watches.len() >= others.len(), "{watches:?}");
+        thread::sleep(BEFORE);
+        lab_command("node", &["disconnect", &node.to_string()]);
+        let fault = start.elapsed();
+        while !connections(&others).is_disjoint(&watches) && !is_over(start.elapsed()) {
+            thread::sleep(INTERVAL);
+        }
+        let reset = start.elapsed().saturating_sub(fault);
+        (attempts.join().unwrap(), fault, reset)
+    });
+    lab_command("node", &["connect", &node.to_string()]);
+    wait_until_repaired();
+
+    let last_failure = attempts.iter().rfind(|attempt| !attempt.is_served);
+    let outage = last_failure.map_or(Duration::ZERO, |attempt| {
+        attempt.began.saturating_sub(fault)
+    });
+    println!(
+        "the watches were reset after {reset:.2?}, and the last connection to the Service failed after {outage:.2?}"
+    );
+    // Without tickle ACKs, both take up to 30 s. A measurement allows 2 s for the election of etcd's leader.
+    let limits = if measured().is_some() {
+        [2, 4]
+    } else {
+        [10, 10]
+    };
+    for (case, time, limit) in [
+        ("watches reconnect", reset, limits[0]),
+        ("the Service recovers", outage, limits[1]),
+    ] {
+        let is_in_time = time <= Duration::from_secs(limit);
+        judge(
+            case,
+            is_in_time.then_some(()).ok_or(format!("after {time:?}")),
+        );
+    }
+}

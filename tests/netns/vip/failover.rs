@@ -1,0 +1,194 @@
+//! What happens to open connections when the VIP moves, and how members of two releases work together.
+
+#![expect(clippy::print_stdout, reason = "the figures are of interest")]
+
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::thread;
+use std::time::Duration;
+
+use socket2::{Domain, Socket, Type};
+
+use super::{Client, Cluster, FERROLB, VIP, nft};
+use crate::world::{Namespace, eventually, ip, now};
+
+/// Long enough for the owner to find new connections, and to send them to the other members.
+pub(super) const REPLICATION: Duration = Duration::from_secs(3);
+
+/// A port of the VIP on which connections stay idle.
+const IDLE: u16 = 9345;
+
+pub(super) fn open(client: &Namespace, address: impl ToSocketAddrs + Send) -> TcpStream {
+    let stream = client.enter(move || TcpStream::connect(address)).unwrap();
+    stream.set_nonblocking(true).unwrap();
+    stream
+}
+
+/// Sends nothing, as an idle watch.
+pub(super) fn is_reset(stream: &TcpStream) -> bool {
+    !stream
+        .peek(&mut [0])
+        .is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+}
+
+/// Returns a cluster whose heartbeats count, its listeners, and the owner. The kernel establishes connections that nobody accepts.
+fn settled_cluster() -> (Cluster, Vec<Socket>, usize) {
+    let cluster = Cluster::with(FERROLB, &["--extra-ports=9345"]);
+    let listen = || {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        socket
+            .bind(&SocketAddr::from(([0; 4], IDLE)).into())
+            .unwrap();
+        socket.listen(30_000).unwrap();
+        socket
+    };
+    let nodes = cluster.lan.nodes.iter().map(|node| &node.namespace);
+    let listeners = nodes
+        .inspect(|node| node.write("net/core/somaxconn", "30000"))
+        .map(|node| node.enter(listen))
+        .collect();
+    let client = Client::start(&cluster.lan.client);
+    client.recovers(now(), None);
+    thread::sleep(Duration::from_secs(3));
+    let owner = client.last().unwrap().into();
+    (cluster, listeners, owner)
+}
+
+/// A host in 10.9.NUMBER.0/24, whose router is the LAN's client.
+fn behind_router(cluster: &Cluster, number: u8) -> Namespace {
+    let (host, router) = (Namespace::new("far"), &cluster.lan.client);
+    ip(&format!(
+        "link add name far{number} netns {} type veth peer name eth0 netns {}",
+        router.name, host.name
+    ));
+    router.write("net/ipv4/ip_forward", "1");
+    router.ip(&format!("addr add 10.9.{number}.1/24 dev far{number}"));
+    router.ip(&format!("link set far{number} up"));
+    host.ip(&format!("addr add 10.9.{number}.2/24 dev eth0"));
+    host.ip("link set eth0 up");
+    host.ip(&format!("route add default via 10.9.{number}.1"));
+    for node in &cluster.lan.nodes {
+        node.namespace
+            .ip(&format!("route add 10.9.{number}.0/24 via 172.31.0.250"));
+    }
+    host
+}
+
+/// The rules of a typical host firewall, and kube-proxy's rule against invalid packets.
+fn add_stateful_firewall(namespace: &Namespace) {
+    nft(
+        namespace,
+        "add table inet firewall; add chain inet firewall input { type filter hook input priority 0; }; add rule inet firewall input ct state invalid drop",
+    );
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn idle_connections_of_all_clients_are_reset_after_a_takeover() {
+    let (cluster, _listeners, owner) = settled_cluster();
+    let [far, protected] = [1, 2].map(|number| behind_router(&cluster, number));
+    add_stateful_firewall(&protected);
+    let mut clients = vec![
+        ("in the LAN", &cluster.lan.client),
+        ("behind a router", &far),
+        ("with a stateful firewall", &protected),
+    ];
+    for node in (0..3).filter(|node| *node != owner) {
+        clients.extend([
+            ("on a node", &cluster.lan.nodes[node].namespace),
+            ("in a pod", &cluster.pods[node]),
+        ]);
+    }
+    let streams: Vec<_> = clients
+        .iter()
+        .map(|(name, client)| (name, open(client, (VIP, IDLE))))
+        .collect();
+    thread::sleep(REPLICATION);
+    assert!(!streams.iter().any(|(_, stream)| is_reset(stream)));
+
+    let fault = now();
+    cluster.lan.cut(owner);
+    for (name, stream) in &streams {
+        eventually(&format!("the client {name} is reset"), || is_reset(stream));
+        println!("{name}: reset after {:?}", now() - fault);
+    }
+
+    // The tickle ACKs are repeated for 5 s.
+    let new: Vec<_> = clients
+        .iter()
+        .map(|(_, client)| open(client, (VIP, IDLE)))
+        .collect();
+    thread::sleep(Duration::from_secs(2));
+    assert!(!new.iter().any(is_reset), "new connections stay");
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn slow_twenty_thousand_connections_are_reset() {
+    let (cluster, _listeners, owner) = settled_cluster();
+    let client = &cluster.lan.client;
+    client.exec(
+        "prlimit",
+        &[
+            "--nofile=21000:21000",
+            &format!("--pid={}", std::process::id()),
+        ],
+    );
+    let streams: Vec<_> = (0..20_000).map(|_| open(client, (VIP, IDLE))).collect();
+    // The owner scans a large table less often.
+    thread::sleep(10 * REPLICATION);
+    for running in cluster.running.iter().flatten() {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", running.0.id())).unwrap();
+        println!(
+            "{}",
+            status
+                .lines()
+                .find(|line| line.starts_with("RssAnon"))
+                .unwrap()
+        );
+    }
+    let fault = now();
+    cluster.lan.cut(owner);
+    eventually("all connections are reset", || streams.iter().all(is_reset));
+    println!("all reset after {:?}", now() - fault);
+}
+
+#[test]
+#[ignore = "needs root, and RELEASED: run `tests/run cluster updates`"]
+fn rolling_update_from_the_last_release_keeps_one_owner() {
+    let released = std::env::var("RELEASED").unwrap() + "/bin/ferrolb";
+    let mut cluster = Cluster::with(&released, &[]);
+    let client = Client::start(&cluster.lan.client);
+    client.recovers(now(), None);
+    for program in [FERROLB, &released] {
+        program.clone_into(&mut cluster.program);
+        for node in 0..3 {
+            let mut process = cluster.running[node].take().unwrap();
+            cluster
+                .lan
+                .client
+                .exec("kill", &[&process.0.id().to_string()]);
+            process.0.wait().unwrap();
+            cluster.start(node);
+            thread::sleep(Duration::from_secs(5));
+
+            // Each mix of releases also survives the failure of the owner.
+            let (owner, fault) = (client.last().unwrap(), now());
+            cluster.lan.cut(owner.into());
+            let time = client.recovers(fault, Some(owner));
+            assert!(time < Duration::from_secs(3), "{time:?}");
+            cluster.lan.reconnect(owner.into());
+            eventually("one node replies to ARP", || {
+                let replies = cluster
+                    .lan
+                    .client
+                    .exec("arping", &["-c", "1", "-W", "0.5", "-i", "eth0", VIP]);
+                String::from_utf8_lossy(&replies.stdout)
+                    .matches(" from ")
+                    .count()
+                    == 1
+            });
+            thread::sleep(Duration::from_secs(4));
+        }
+    }
+}
