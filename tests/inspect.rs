@@ -8,7 +8,8 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Output};
 use std::sync::Arc;
 
-use ferrolb_core::reason::{OTHER_BGP_PROGRAM, Reason};
+use ferrolb_core::reason::Reason;
+use ferrolb_protocols::bgp::{Cause, SessionError};
 use serde_json::{Value, json};
 
 const NAMESPACE: &str = "metallb-system";
@@ -920,14 +921,18 @@ fn explain_shows_only_the_sessions_of_the_service() {
     cluster.serve("default/web", Some("192.0.2.1"));
     let metric = "ferrolb_problem{code=\"bgp-session-down\",object=\"Node node-1\"} 1";
     cluster.report("speaker", metric);
-    for (peer, is_shown) in [("10.0.0.9:179", true), ("10.0.0.9:1790", false)] {
+    for (peer, is_shown) in [
+        ("10.0.0.9:179", true),
+        ("10.0.0.9:1790", false),
+        ("10.0.0.9:179%red", false),
+    ] {
         let down = Reason::BgpSessionDown {
-            peer: peer.to_owned(),
+            peer: peer.into(),
             was_up: true,
-            why: OTHER_BGP_PROGRAM.to_owned(),
+            why: SessionError::new(Cause::OtherDaemon, "reset").into(),
         };
-        assert!(down.fix().starts_with("connect to that program"));
-        for reason in [down, Reason::BfdSessionDown(peer.to_owned())] {
+        assert!(down.fix().starts_with("peer with that BGP daemon"));
+        for reason in [down, Reason::BfdSessionDown(peer.into())] {
             let problem = json!({
                 "object": {"kind": "Node", "name": "node-1"},
                 "code": reason.code(), "message": reason.to_string(), "fix": reason.fix(),

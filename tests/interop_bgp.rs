@@ -32,9 +32,13 @@ mod files;
 mod multihop;
 #[path = "interop/bgp/recorded_tables.rs"]
 mod recorded_tables;
+#[path = "interop/bgp/recovery.rs"]
+mod recovery;
 #[path = "interop/bgp/restart.rs"]
 mod restart;
 #[path = "interop/bgp/unnumbered.rs"]
 mod unnumbered;
+#[path = "interop/bgp/vrf.rs"]
+mod vrf;
 #[path = "interop/bgp/weights.rs"]
 mod weights;

@@ -22,10 +22,16 @@ acceptance() {
 }
 
 guest() {
-  if [[ $(id -u) != 0 ]] || ! install arping ndisc6 ethtool iproute2 iputils-ping nftables || ! lab/guest build; then
+  if [[ $(id -u) != 0 ]] || ! install arping ndisc6 ethtool iproute2 iputils-ping nftables bird2 || ! lab/guest build; then
     skip "guest" "needs root, QEMU and Debian's kernel"
     return
   fi
-  RUNNER="lab/guest run $IMAGES.guest" test_with_root "VLANs, VRFs and bonds on Debian's kernel" netns --test-threads=1 --color=never needs_vlan needs_vrf needs_bond
-  rm -rf "$IMAGES.guest"
+  together guest_layer2 guest_bgp
+  rm -rf "$IMAGES".guest.*
 }
+
+guest_layer2() {
+  RUNNER="lab/guest run $IMAGES.guest.layer2" test_with_root "VLANs, VRFs and bonds on Debian's kernel" netns --test-threads=1 --color=never needs_vlan needs_vrf needs_bond
+}
+
+guest_bgp() { RUNNER="lab/guest run $IMAGES.guest.bgp" test_with_root "BGP and BFD in VRFs" interop_bgp --color=never needs_vrf; }

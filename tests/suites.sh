@@ -123,7 +123,7 @@ metallb_cases() { # FOCUS OPTION...
   skip_cases "MetalLB's tests" <<'E'
 IPV6|the first IP family of the cluster is IPv4
 metrics|needs a Prometheus in the cluster
-VRF|needs VRF interfaces on the nodes
+VRF|needs VRF devices on all nodes, and Docker networks for their routers; tests/run guest covers VRFs
 FRRK8S-MODE|about the FRR that MetalLB uses
 FRR must be deployed|about the FRR that MetalLB uses
 MetalLB FRR rejects|about the FRR that MetalLB uses

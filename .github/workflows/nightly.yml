@@ -17,7 +17,7 @@ jobs:
           "tests/run",
           "tests/run simulation",
           "tests/run memory",
-          "tests/run routers",
+          "tests/run routers debian13",
           "tests/run fuzz 600",
           "tests/run cluster chaos",
           "tests/run guest stacks kubeadm ipvs",

@@ -68,6 +68,7 @@ record! {
         "peer-address" | "peerAddress" => peer_address: String,
         /// Instead of `peer_address`. From 0.15.0 on.
         "" | "interface" => interface: String,
+        "" | "vrf" => vrf: String,
         "source-address" | "sourceAddress" => source_address: String,
         /// 0: the default.
         "peer-port" | "peerPort" => peer_port: u16,

@@ -9,6 +9,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ferrolb_protocols::bgp::PeerKey;
 use ipnet::IpNet;
 use serde::Serialize;
 
@@ -238,6 +239,8 @@ pub struct Peer {
     pub peer_address: IpAddr,
     /// Of a peer without an address.
     pub interface: Option<Arc<str>>,
+    /// The VRF on the nodes in which the peer is reached.
+    pub vrf: Option<Arc<str>>,
     pub source_address: Option<IpAddr>,
     pub peer_port: u16,
     /// Whole seconds: 0, or at least 3.
@@ -269,12 +272,9 @@ impl Peer {
         }
     }
 
-    /// As in metrics and log lines: address and port, or the interface.
-    pub(crate) fn endpoint(&self) -> String {
-        match &self.interface {
-            Some(interface) => interface.to_string(),
-            None => SocketAddr::new(self.peer_address, self.peer_port).to_string(),
-        }
+    pub(crate) fn key(&self) -> PeerKey {
+        let address = SocketAddr::new(self.peer_address, self.peer_port);
+        PeerKey::new(address, self.interface.as_ref(), self.vrf.as_ref())
     }
 
     /// Whether a node with these labels connects to the peer.

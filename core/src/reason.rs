@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_compat::shorten;
+use ferrolb_protocols::bgp::{PeerKey, SessionError};
 use ferrolb_protocols::layer2::Problem as Found;
 use ferrolb_protocols::layer2::client::Outcome;
 use ipnet::IpNet;
@@ -17,6 +18,7 @@ use crate::ip_conflicts::{IpOwner, Reply};
 use crate::view::{ObjectKey, ObjectReference, Port};
 
 mod advice;
+mod bgp;
 pub mod report;
 mod text;
 
@@ -25,8 +27,8 @@ pub use advice::closest_annotations;
 /// At most this many names are kept: thousands of Services may share an address.
 pub const MAX_NAMES: usize = 5;
 
-/// In the cause of [`Reason::BgpSessionDown`], if it applies. It has its own advice.
-pub const OTHER_BGP_PROGRAM: &str = "another BGP program on the node has a session with it";
+/// Advice links to the manual by URL, because the reader of an Event has no checkout.
+pub const MANUAL: &str = "https://github.com/ferrolb/ferrolb/blob/main/docs";
 
 /// How the programs' log message begins. Commands find it in the log of a pod that is not ready, also of another release.
 pub const NO_API_SERVER: &str = "cannot reach the API server";
@@ -225,12 +227,12 @@ pub enum Reason {
         node: Arc<str>,
     },
     BgpSessionDown {
-        peer: String,
+        peer: PeerKey,
         was_up: bool,
-        why: String,
+        why: Box<SessionError>,
     },
     /// The BGP session with this peer is established.
-    BfdSessionDown(String),
+    BfdSessionDown(PeerKey),
     ConfigRefused {
         error: String,
         /// What happens without it.
@@ -282,6 +284,8 @@ pub enum Reason {
     OtherWayBack {
         client: IpAddr,
         requests: String,
+        /// The VRF of the interface on which the requests arrive.
+        vrf: Option<Box<str>>,
         answers: String,
         /// A router where the requests arrive.
         gateway: Option<IpAddr>,
@@ -400,7 +404,7 @@ pub enum NodeReason {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PeerReason {
     /// The sessions are down, with the reason if it is known.
-    Down(String),
+    Down(SessionError),
     /// The sessions do not carry this family.
     NoFamily(IpFamily),
     /// The peer has an error.

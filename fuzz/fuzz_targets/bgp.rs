@@ -21,6 +21,7 @@ fn params() -> Params {
         peer_port: 179,
         source_address: None,
         interface: None,
+        vrf: None,
         hold_time: Duration::from_secs(90),
         keepalive_time: Duration::from_secs(30),
         connect_time: None,

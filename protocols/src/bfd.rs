@@ -12,7 +12,7 @@ use wire::Diagnostic;
 pub mod session;
 pub mod wire;
 
-/// Identifies a session. All BGP sessions with the same peer address share it.
+/// Identifies a session. All BGP sessions with the same peer address in one VRF share it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Peer {
     /// Unspecified for the router on `interface`: the session then waits for its first packet.
@@ -20,6 +20,7 @@ pub struct Peer {
     pub source: Option<IpAddr>,
     /// Only for link-local peers and those without an address.
     pub interface: Option<Arc<str>>,
+    pub vrf: Option<Arc<str>>,
     /// Whether it is several hops away. `None`: if it is outside the networks of this host.
     pub multihop: Option<bool>,
 }

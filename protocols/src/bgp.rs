@@ -16,9 +16,14 @@ use ipnet::IpNet;
 
 use self::wire::Family;
 
+mod error;
+mod key;
 pub mod rib_out;
 pub mod session;
 pub mod wire;
+
+pub use error::{Cause, SessionError};
+pub use key::{Endpoint, PeerKey};
 
 /// Identifies a peer for as long as the configuration contains it. Two peers may have the same address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -54,6 +59,8 @@ pub struct Params {
     pub source_address: Option<IpAddr>,
     /// Only for link-local peers and those without an address.
     pub interface: Option<Arc<str>>,
+    /// The VRF device that the session is bound to.
+    pub vrf: Option<Arc<str>>,
     /// Whole seconds: 0 or at least 3.
     pub hold_time: Duration,
     /// At most a third of the negotiated hold time is used.
@@ -98,12 +105,9 @@ impl Params {
         interface.filter(|_| self.peer_address.is_unspecified())
     }
 
-    /// The `peer` in metrics and log lines, as in MetalLB.
-    pub fn name(&self) -> String {
-        match self.unnumbered() {
-            Some(interface) => interface.to_string(),
-            None => SocketAddr::new(self.peer_address, self.peer_port).to_string(),
-        }
+    pub fn key(&self) -> PeerKey {
+        let address = SocketAddr::new(self.peer_address, self.peer_port);
+        PeerKey::new(address, self.unnumbered(), self.vrf.as_ref())
     }
 }
 
@@ -130,7 +134,7 @@ pub struct Attributes {
     pub large_communities: Box<[[u32; 3]]>,
     /// How many more times AS_PATH has our AS number. Only for external peers: internal ones get an empty path.
     pub prepend: u8,
-    /// The link bandwidth in Mbit/s, by which routers distribute connections (draft-ietf-idr-link-bandwidth). 0: not sent.
+    /// The link bandwidth in Mbit/s, by which routers distribute connections (RFC 10005). 0: not sent.
     pub bandwidth: u16,
 }
 
@@ -180,15 +184,15 @@ impl Families {
     }
 }
 
-/// The sessions of a node by [`Params::name`]. One that is down carries nothing.
-pub type Sessions = BTreeMap<String, Families>;
+/// The sessions of a node. One that is down carries nothing.
+pub type Sessions = BTreeMap<PeerKey, Families>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
     /// A session is established, or carries other address families than before.
     Up(PeerId, Families),
     /// A session was closed or could not be established, with the reason.
-    Down(PeerId, String),
+    Down(PeerId, SessionError),
     /// The connection of a removed or changed peer is closed, and the peer has received the NOTIFICATION. Never dropped.
     Closed(PeerId),
 }

@@ -23,6 +23,8 @@ pub struct Interface {
     pub is_port: bool,
     /// Whether the interface is a port of a bond.
     pub is_bond_port: bool,
+    /// The index of the VRF device that the interface belongs to, or that it is.
+    pub vrf: Option<u32>,
     /// Whether it is a virtual cable to another network namespace.
     pub leads_to_namespace: bool,
     /// In Linux' order: the newest IPv6 address first.

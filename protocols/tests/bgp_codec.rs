@@ -150,11 +150,12 @@ fn learn(
                 received.large_communities = communities.iter().map(value).collect();
             }
             other::PathAttribute::ExtendedCommunities(communities) => {
-                let [community] = communities.as_slice() else {
+                let [transitive, community] = communities.as_slice() else {
                     panic!("{communities:?}");
                 };
                 let octets = community.as_u64().to_be_bytes();
                 assert_eq!(octets[..2], [0x40, 4]);
+                assert_eq!(transitive.as_u64(), community.as_u64() & !(0x40 << 56));
                 let asn = u16::try_from(session.my_asn).unwrap_or(23_456);
                 assert_eq!(octets[2..4], asn.to_be_bytes());
                 let bandwidth = f32::from_be_bytes(*octets.last_chunk().unwrap());

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use anyhow::Context as _;
 
 use ferrolb_compat::names::ANNOTATION_LOAD_BALANCER_IPS;
-use ferrolb_core::reason::{MAX_NAMES, Problem, Reason};
+use ferrolb_core::reason::{MANUAL, MAX_NAMES, Problem, Reason};
 use ferrolb_core::view::{ObjectKey, Service};
+use ferrolb_protocols::bgp::PeerKey;
 use serde_json::{Value, json};
 
 use super::{Cluster, Finding, MAX_NODES, names};
@@ -143,9 +144,9 @@ impl Cluster {
         let uses_bgp = self
             .explain_speakers(&service.key)
             .is_some_and(|it| it.uses_bgp);
-        let peers: Vec<IpAddr> = peers
+        let peers: Vec<(IpAddr, Option<&str>)> = peers
             .filter(|_| uses_bgp)
-            .map(|it| it.peer_address)
+            .map(|peer| (peer.peer_address, peer.vrf.as_deref()))
             .collect();
         let path = ReturnPath::find(address, &peers, client)
             .with_context(|| format!("this node has no route to {client}"))?;
@@ -156,6 +157,7 @@ impl Cluster {
                 reason: Reason::OtherWayBack {
                     client,
                     requests,
+                    vrf: path.vrf.map(Into::into),
                     answers: path.answers,
                     gateway: path.gateway,
                     is_dropped: path.is_strict,
@@ -304,6 +306,27 @@ impl Cluster {
             if !decision.routers.is_empty() {
                 for text in BGP_UNKNOWNS {
                     add("not known", text.to_owned());
+                }
+                if decision.peers.iter().any(PeerKey::is_local) {
+                    add(
+                        "not known",
+                        format!(
+                            "whether the BGP daemon on the nodes passes the route on to its routers: {MANUAL}/bgp.md#calico"
+                        ),
+                    );
+                }
+                let vrfs: BTreeSet<&str> = decision
+                    .peers
+                    .iter()
+                    .filter_map(|peer| peer.vrf.as_deref())
+                    .collect();
+                for vrf in vrfs {
+                    add(
+                        "not known",
+                        format!(
+                            "whether the nodes have routes from VRF {vrf} to the pods and back: {MANUAL}/bgp.md#vrfs"
+                        ),
+                    );
                 }
             }
             let mut next = decision.candidates;

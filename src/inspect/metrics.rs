@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ferrolb_compat::names::metric;
 use ferrolb_core::reason::Severity;
 use ferrolb_core::view::{ObjectKey, ObjectReference, RESOURCE_KINDS};
-use ferrolb_protocols::bgp::{Families, Sessions};
+use ferrolb_protocols::bgp::{Families, PeerKey, Sessions};
 use ferrolb_protocols::memberlist::{Networks, Reach};
 use serde_json::Value;
 
@@ -17,9 +17,9 @@ pub(super) struct Metrics {
     pub(super) is_known: bool,
     pub(super) announced: Vec<Announced>,
     /// BGP peers, and whether the session is up.
-    pub(super) sessions: Vec<(String, bool)>,
+    pub(super) sessions: Vec<(PeerKey, bool)>,
     /// Of the sessions, if the program reports them.
-    families: BTreeMap<String, Families>,
+    families: BTreeMap<PeerKey, Families>,
     /// Whether it uses a configuration, perhaps not the newest.
     pub(super) has_config: bool,
     /// Whether the newest configuration is refused or deleted.
@@ -72,6 +72,13 @@ impl Metrics {
             };
             let (name, labels) = series.split_once('{').unwrap_or((series, ""));
             let label = |name| label(labels, name).unwrap_or_default();
+            let peer = || PeerKey {
+                endpoint: label("peer").as_str().into(),
+                // MetalLB's FRR mode has the label on every peer.
+                vrf: Some(label("vrf"))
+                    .filter(|vrf| !["", "default"].contains(&&**vrf))
+                    .map(Into::into),
+            };
             match name {
                 metric::SPEAKER_ANNOUNCED => metrics.announced.push(Announced {
                     service: match label("service").split_once('/') {
@@ -81,12 +88,12 @@ impl Metrics {
                     ip: label("ip"),
                     protocol: label("protocol"),
                 }),
-                metric::BGP_SESSION_UP => metrics.sessions.push((label("peer"), value == "1")),
+                metric::BGP_SESSION_UP => metrics.sessions.push((peer(), value == "1")),
                 "ferrolb_bgp_session_ipv4" => {
-                    metrics.families.entry(label("peer")).or_default().ipv4 = value == "1";
+                    metrics.families.entry(peer()).or_default().ipv4 = value == "1";
                 }
                 "ferrolb_bgp_session_ipv6" => {
-                    metrics.families.entry(label("peer")).or_default().ipv6 = value == "1";
+                    metrics.families.entry(peer()).or_default().ipv6 = value == "1";
                 }
                 metric::LAYER2_REQUESTS_RECEIVED => {
                     metrics.requests.push((label("ip"), value.to_owned()));
@@ -231,7 +238,7 @@ mod tests {
             ObjectKey::new("default", "web")
         );
         assert_eq!(metrics.announced[0].protocol, "layer2");
-        assert_eq!(metrics.sessions, [("10.0.0.9:179".to_owned(), false)]);
+        assert_eq!(metrics.sessions, [("10.0.0.9:179".into(), false)]);
         assert_eq!(metrics.pools["a"], (0, 1 << 20));
         let reach = metrics.networks.reach([10, 0, 0, 1].into());
         assert_eq!(reach, Reach::Recently);

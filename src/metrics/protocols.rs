@@ -52,9 +52,16 @@ pub fn layer2_problems(layer2: &net::layer2::Layer2, out: &mut Exposition) {
     }
 }
 
-pub fn bgp(peers: &BTreeMap<String, bgp::session::Stats>, out: &mut Exposition) {
-    for (peer, session) in peers {
-        samples! { out, &[("peer", peer)],
+/// The label `vrf` exists only for a peer in a VRF.
+fn peer_labels<'a>(peer: &'a str, vrf: Option<&'a str>) -> Vec<(&'static str, &'a str)> {
+    let vrf = vrf.map(|vrf| ("vrf", vrf));
+    [("peer", peer)].into_iter().chain(vrf).collect()
+}
+
+pub fn bgp(peers: &BTreeMap<bgp::PeerKey, bgp::session::Stats>, out: &mut Exposition) {
+    for (key, session) in peers {
+        let peer = key.endpoint.to_string();
+        samples! { out, &peer_labels(&peer, key.vrf.as_deref()),
             /// BGP session state (1 is up, 0 is down).
             Gauge metric::BGP_SESSION_UP => session.up;
             /// Number of prefixes currently being advertised on the BGP session.
@@ -81,10 +88,10 @@ pub fn bgp(peers: &BTreeMap<String, bgp::session::Stats>, out: &mut Exposition) 
 
 /// BFD sessions by peer, and dropped packets by reason.
 pub fn bfd(bfd: &net::bfd::Metrics, out: &mut Exposition) {
-    for (peer, session) in &bfd.peers() {
+    for ((peer, vrf), session) in &bfd.peers() {
         // FRR's bfdd notifies zebra of each.
         let changes = session.session_up_events + session.session_down_events;
-        samples! { out, &[("peer", peer)],
+        samples! { out, &peer_labels(peer, vrf.as_deref()),
             /// BFD session state (1 is up, 0 is down).
             Gauge "metallb_bfd_session_up" => session.up;
             /// Number of received BFD control packets.

@@ -52,14 +52,16 @@ pub struct Stats {
 }
 
 impl Metrics {
-    /// By the label `peer`. Sessions with the same address are added up.
-    pub fn peers(&self) -> BTreeMap<String, Stats> {
-        let mut peers: BTreeMap<String, Stats> = BTreeMap::new();
+    /// By the labels `peer` and `vrf`. Sessions that share them are added up.
+    pub fn peers(&self) -> BTreeMap<(String, Option<Arc<str>>), Stats> {
+        let mut peers = BTreeMap::new();
         for (peer, stats) in &self.sessions {
-            let sum = peers.entry(peer.name()).or_insert(Stats {
-                up: true,
-                ..Stats::default()
-            });
+            let sum = peers
+                .entry((peer.name(), peer.vrf.clone()))
+                .or_insert(Stats {
+                    up: true,
+                    ..Stats::default()
+                });
             sum.up &= stats.up;
             sum.control_packet_input += stats.control_packet_input;
             sum.control_packet_output += stats.control_packet_output;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ferrolb_protocols::bgp::session::{Input, Stats};
-use ferrolb_protocols::bgp::{Attributes, Command, Families, Params, PeerId, Report};
+use ferrolb_protocols::bgp::{Attributes, Command, Families, Params, PeerId, PeerKey, Report};
 use ipnet::IpNet;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -24,7 +24,7 @@ mod peer;
 mod tests;
 mod unnumbered;
 
-pub use connect::origin;
+pub use connect::Origin;
 
 /// Longest duration of [`Bgp::shutdown`]: a Pod has 2 s.
 const SHUTDOWN: Duration = Duration::from_millis(1500);
@@ -132,7 +132,14 @@ impl Bgp {
     }
 
     fn peer(&self, wanted: &mut Wanted, id: PeerId, params: Arc<Params>) {
-        lock(&self.shared.metrics.peers).entry(id).or_default().name = params.name();
+        // A peer keeps its key for as long as it has its ID.
+        lock(&self.shared.metrics.peers)
+            .entry(id)
+            .or_insert_with(|| PeerState {
+                key: params.key(),
+                stats: Stats::default(),
+                router: None,
+            });
         if wanted.peers.contains_key(&id) {
             return wanted.send(id, Input::Reconfigure(params));
         }
@@ -167,9 +174,9 @@ impl Drop for Bgp {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 struct PeerState {
-    name: String,
+    key: PeerKey,
     stats: Stats,
     /// The router's BGP identifier, and the negotiated address families.
     router: Option<(Ipv4Addr, Families)>,
@@ -181,12 +188,12 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// By `ip:port`. The numbers of peers with the same address and port are added up, because they share the label.
-    pub fn peers(&self) -> BTreeMap<String, Stats> {
-        let mut peers: BTreeMap<String, Stats> = BTreeMap::new();
+    /// The numbers of peers with the same key are added up, because they share the labels of the metrics.
+    pub fn peers(&self) -> BTreeMap<PeerKey, Stats> {
+        let mut peers: BTreeMap<PeerKey, Stats> = BTreeMap::new();
         for peer in lock(&self.peers).values() {
             peers
-                .entry(peer.name.clone())
+                .entry(peer.key.clone())
                 .and_modify(|sum| *sum = sum.add(&peer.stats))
                 .or_insert(peer.stats);
         }

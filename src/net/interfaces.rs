@@ -14,6 +14,7 @@ use netlink_bindings::rt_addr::{self, Ifaddrmsg, IterableAddrAttrs};
 use netlink_bindings::rt_link::{self, Ifinfomsg, IterableLinkAttrs};
 use netlink_bindings::rt_route::{self, Rtmsg};
 use netlink_socket2::NetlinkSocket;
+use nix::net::if_::if_nametoindex;
 
 use super::family;
 
@@ -55,6 +56,14 @@ pub(crate) fn list() -> io::Result<Vec<Interface>> {
         }
     }
     Ok(interfaces.into_values().collect())
+}
+
+/// The interfaces in a VRF, or with `None` those outside all VRFs.
+pub(crate) fn list_in(vrf: Option<&str>) -> io::Result<Vec<Interface>> {
+    let index = vrf.map(if_nametoindex).transpose()?;
+    let mut interfaces = list()?;
+    interfaces.retain(|interface| interface.vrf == index);
+    Ok(interfaces)
 }
 
 /// DHCPv6 assigns addresses as /128, and the subnet is only a route (RFC 5942). This gives such an address the prefix length of that route.
@@ -118,6 +127,11 @@ fn interface(header: &Ifinfomsg, link: &IterableLinkAttrs<'_>) -> Interface {
         no_arp: has(libc::IFF_NOARP),
         is_port: link.get_master().unwrap_or(0) != 0 && port_kind != Some(c"vrf"),
         is_bond_port: port_kind == Some(c"bond"),
+        vrf: match (kind, port_kind) {
+            (Some(kind), _) if kind == c"vrf" => Some(header.ifi_index.cast_unsigned()),
+            (_, Some(kind)) if kind == c"vrf" => link.get_master().ok(),
+            _ => None,
+        },
         leads_to_namespace: link.get_link_netnsid().is_ok() && is_cable,
         addresses: Vec::new(),
         has_link_local: false,

@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ferrolb_protocols::interface::Interface;
 use netlink_bindings::rt_route::{self, Rtmsg};
 use netlink_bindings::rt_rule::{self, FibRuleAttrs, FibRuleHdr, IterableFibRuleAttrs};
 use netlink_socket2::NetlinkSocket;
@@ -17,8 +18,10 @@ use super::sys::family;
 pub struct ReturnPath {
     /// Where requests arrive: the interface in the network of the Service's address, or else that of the BGP peer.
     pub requests: Option<String>,
+    /// The VRF of that interface.
+    pub vrf: Option<String>,
     pub answers: String,
-    /// A router behind the interface of the requests, if the host has a route by it.
+    /// A router behind the interface of the requests, if the host has a route by it, or the client itself if it is in that subnet.
     pub gateway: Option<IpAddr>,
     /// Whether the kernel drops requests that arrive on another interface than the answers take.
     pub is_strict: bool,
@@ -28,18 +31,35 @@ pub struct ReturnPath {
 }
 
 impl ReturnPath {
-    /// `peers` get the route to the address by BGP.
+    /// `peers` get the route to the address by BGP. Each comes with its VRF.
     ///
     /// # Errors
     /// There is no route to the client.
-    pub fn find(address: IpAddr, peers: &[IpAddr], client: IpAddr) -> io::Result<Self> {
+    pub fn find(
+        address: IpAddr,
+        peers: &[(IpAddr, Option<&str>)],
+        client: IpAddr,
+    ) -> io::Result<Self> {
         let mut netlink = NetlinkSocket::new();
         let interfaces = interfaces::list()?;
         let near = |ip: IpAddr| interfaces.iter().find(|it| it.address_near(ip).is_some());
         let answers = route_to(client)?.interface;
         let rules = policy_rules(&mut netlink, client)?;
-        let routers = peers.iter().filter(|ip| !ip.is_loopback());
-        let routers = routers.filter_map(|ip| Some((near(*ip)?, *ip)));
+        let vrf_of = |interface: &Interface| {
+            let device = interfaces
+                .iter()
+                .find(|device| Some(device.index) == interface.vrf)?;
+            Some(device.name.as_str())
+        };
+        let routers = peers
+            .iter()
+            .filter(|(ip, _)| !ip.is_loopback())
+            .filter_map(|(ip, vrf)| {
+                let leads_to_peer = |interface: &&Interface| {
+                    vrf_of(interface) == *vrf && interface.address_near(*ip).is_some()
+                };
+                Some((interfaces.iter().find(leads_to_peer)?, *ip))
+            });
         // Requests can come from each of them.
         let router = routers.min_by_key(|(interface, _)| interface.name != answers);
         let (requests, gateway) = match (near(address), router) {
@@ -47,10 +67,14 @@ impl ReturnPath {
             (None, Some((it, ip))) => (Some(it), (ip.is_ipv4() == client.is_ipv4()).then_some(ip)),
             (None, None) => (None, None),
         };
+        let is_on_link = requests.is_some_and(|interface| interface.address_near(client).is_some());
+        let gateway = if is_on_link { Some(client) } else { gateway };
+        let vrf = requests.and_then(vrf_of).map(str::to_owned);
         let requests = requests.map(|it| it.name.clone());
         let filter = requests.as_deref().map(reverse_path_filter);
         Ok(Self {
             requests,
+            vrf,
             answers,
             gateway,
             is_strict: client.is_ipv4() && filter == Some(1),
@@ -103,12 +127,20 @@ pub(super) fn default_gateways() -> BTreeSet<IpAddr> {
 
 /// The kernel's route to a host.
 pub(super) fn route_to(client: IpAddr) -> io::Result<Route> {
+    route_in(None, client)
+}
+
+/// The route to a host in the table of the VRF with this index, or in the main table.
+pub(super) fn route_in(vrf: Option<u32>, client: IpAddr) -> io::Result<Route> {
     let mut netlink = NetlinkSocket::new();
     let mut header = Rtmsg::new();
     header.rtm_family = family(client);
     header.rtm_dst_len = if client.is_ipv4() { 32 } else { 128 };
     let mut request = rt_route::Request::new().op_getroute_do(&header);
     request.encode().push_dst(client);
+    if let Some(vrf) = vrf {
+        request.encode().push_oif(vrf);
+    }
     let mut reply = netlink.request(&request)?;
     let (_, route) = reply.recv_one()?;
     let index = route.get_oif();
@@ -153,13 +185,14 @@ fn policy_rules(netlink: &mut NetlinkSocket, client: IpAddr) -> io::Result<Vec<S
     Ok(shown)
 }
 
-/// `None`: one of the kernel's own rules, for the tables local, main and default.
+/// `None`: one of the kernel's own rules, for the tables local, main and default, and for those of VRFs.
 fn describe(header: &FibRuleHdr, attributes: IterableFibRuleAttrs<'_>) -> Option<String> {
     let (mut priority, mut table) = (0, u32::from(header.table));
     let mut text = String::new();
     for attribute in attributes.flatten() {
         match attribute {
             FibRuleAttrs::Priority(number) => priority = number,
+            FibRuleAttrs::L3mdev(1) => return None,
             FibRuleAttrs::Table(number) => table = number,
             FibRuleAttrs::Src(ip) => text += &format!(" from {ip}/{}", header.src_len),
             FibRuleAttrs::Dst(ip) => text += &format!(" to {ip}/{}", header.dst_len),

@@ -419,7 +419,7 @@ impl Lan {
     }
 
     /// The BGP sessions of a node, for its metrics.
-    pub(super) fn sessions(&self, node: usize) -> BTreeMap<String, bgp::session::Stats> {
+    pub(super) fn sessions(&self, node: usize) -> BTreeMap<bgp::PeerKey, bgp::session::Stats> {
         let state = self.lock();
         let host = &state.hosts[node];
         let stats = |id| bgp::session::Stats {
@@ -429,7 +429,7 @@ impl Lan {
         };
         let peers = host.peers.iter();
         peers
-            .map(|(id, params)| (params.name(), stats(id)))
+            .map(|(id, params)| (params.key(), stats(id)))
             .collect()
     }
 

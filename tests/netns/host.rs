@@ -5,10 +5,9 @@ use std::net::{IpAddr, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use ferrolb::net::bgp::origin;
+use ferrolb::net::bgp::Origin;
 use ferrolb::net::hosts::{Question, answer};
 use ferrolb::net::return_path::ReturnPath;
-use ferrolb_core::reason::OTHER_BGP_PROGRAM;
 use ferrolb_protocols::layer2::Problem;
 use tempfile::TempDir;
 
@@ -206,6 +205,7 @@ fn finds_the_way_back_to_a_client() {
         lan.host.write("net/ipv4/conf/eth0/rp_filter", filter);
         let expected = ReturnPath {
             requests: Some("eth0".to_owned()),
+            vrf: None,
             answers: "eth1".to_owned(),
             gateway: None,
             is_strict,
@@ -234,7 +234,8 @@ fn finds_the_way_back_to_a_client() {
     // Requests for a routed address come from a BGP peer.
     let routed = |peers: &[IpAddr]| {
         let (address, client) = ([10, 9, 0, 1].into(), [203, 0, 113, 9].into());
-        let path = lan.host.enter(|| ReturnPath::find(address, peers, client));
+        let peers: Vec<_> = peers.iter().map(|ip| (*ip, None)).collect();
+        let path = lan.host.enter(|| ReturnPath::find(address, &peers, client));
         path.unwrap()
     };
     let peers = [[192, 0, 2, 7].into(), [198, 51, 100, 7].into()];
@@ -286,13 +287,24 @@ fn reports_requests_that_the_kernel_drops() {
 fn names_what_a_router_sees_of_the_node() {
     let lan = Lan::new();
     lan.host.ip("address add 192.0.2.1/24 dev eth0");
-    let far = || lan.host.enter(|| origin([203, 0, 113, 1].into(), None));
+    let far = || {
+        lan.host
+            .enter(|| Origin::find([203, 0, 113, 1].into(), None, None))
+            .map(|origin| origin.text)
+    };
     assert!(far().unwrap().contains("no route"));
     lan.host.ip("route add default via 192.0.2.2");
     assert!(far().unwrap().contains("192.0.2.2 on eth0"));
-    let origin = || lan.host.enter(|| origin([192, 0, 2, 7].into(), None));
+    let origin = || {
+        lan.host
+            .enter(|| Origin::find([192, 0, 2, 7].into(), None, None))
+    };
     let listen = |address: &str| lan.host.enter(|| TcpListener::bind(address)).unwrap();
-    let alone = Some("the node connects from 192.0.2.1".to_owned());
+    let alone = Some(Origin {
+        text: "the node connects from 192.0.2.1".to_owned(),
+        source: Some([192, 0, 2, 1].into()),
+        has_other_daemon: false,
+    });
     lan.client.ip("address add 192.0.2.7/24 dev eth0");
     let connect = |from: &Namespace, to: &str| from.enter(|| TcpStream::connect(to)).unwrap();
     let _other = listen("0.0.0.0:1790");
@@ -308,9 +320,7 @@ fn names_what_a_router_sees_of_the_node() {
         assert_eq!(origin(), alone);
         for (from, to) in [(&lan.client, "192.0.2.1:179"), (&lan.host, "192.0.2.7:179")] {
             let session = connect(from, to);
-            eventually("there is a session", || {
-                origin().unwrap().contains(OTHER_BGP_PROGRAM)
-            });
+            eventually("there is a session", || origin().unwrap().has_other_daemon);
             drop(session);
             eventually("it has ended", || origin() == alone);
         }
@@ -319,8 +329,8 @@ fn names_what_a_router_sees_of_the_node() {
     lan.client.ip("address add 2001:db8::7/64 dev eth0 nodad");
     let router = "2001:db8::7".parse().unwrap();
     let has_other = || {
-        let text = lan.host.enter(|| ferrolb::net::bgp::origin(router, None));
-        text.unwrap().contains(OTHER_BGP_PROGRAM)
+        let origin = lan.host.enter(|| Origin::find(router, None, None));
+        origin.unwrap().has_other_daemon
     };
     let _bgp = listen("[::]:179");
     assert!(!has_other());

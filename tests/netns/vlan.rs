@@ -31,6 +31,7 @@ fn router_of_a_vlan_is_not_that_of_the_parent() {
         peer_port: 179,
         source_address: None,
         interface: Some("eth0".into()),
+        vrf: None,
         hold_time: Duration::from_secs(90),
         keepalive_time: Duration::from_secs(30),
         connect_time: Some(Duration::from_secs(1)),
@@ -55,7 +56,7 @@ fn router_of_a_vlan_is_not_that_of_the_parent() {
                     tokio::select! {
                         _ = timer.tick() => advertise(&tap, address, vlan),
                         report = reports.recv() => match report.unwrap() {
-                            Report::Down(_, reason) => return reason,
+                            Report::Down(_, reason) => return reason.text,
                             report => panic!("{report:?}"),
                         },
                     }

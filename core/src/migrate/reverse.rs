@@ -55,6 +55,7 @@ pub fn reverse(config: &Config) -> Result<String, Vec<String>> {
             ("dynamicASN", peer.peer_asn == 0),
             ("connectTime", peer.connect_time.is_some()),
             ("interface", peer.interface.is_some()),
+            ("vrf", peer.vrf.is_some()),
         ];
         for (field, _) in fields.iter().filter(|(_, is_used)| *is_used) {
             let peer = peer.place();

@@ -14,22 +14,14 @@ use ferrolb_protocols::layer2::client::Outcome;
 
 use super::text::list;
 use super::{
-    EndpointReason, MAX_NAMES, NO_API_SERVER, NodeReason, OTHER_BGP_PROGRAM, PeerReason, Place,
-    PoolReason, Reason, RequestError, SharingConflict, Taken, VipReason,
+    EndpointReason, MAX_NAMES, NO_API_SERVER, NodeReason, PeerReason, Place, PoolReason, Reason,
+    RequestError, SharingConflict, Taken, VipReason,
 };
 use crate::config::parse::request_help;
 use crate::config::pool_index::PoolError;
 use crate::ip::IpFamily;
 use crate::ip_conflicts::Reply;
 use crate::view::{FOREIGN_ANNOTATIONS, REQUESTS};
-
-fn session_down(why: &str) -> &'static str {
-    if why.contains(OTHER_BGP_PROGRAM) {
-        "connect to that program instead, see \"Beside another BGP program\" in docs/bgp.md"
-    } else {
-        "compare the peer with this neighbour on the router, see docs/bgp.md"
-    }
-}
 
 impl Reason {
     /// How to correct it, or empty.
@@ -182,7 +174,7 @@ impl Reason {
                 }
             }
             Self::NoRoute { peers, .. } => match peers.first() {
-                Some((_, PeerReason::Down(why))) => session_down(why),
+                Some((_, PeerReason::Down(why))) => return super::bgp::advice(why),
                 Some((_, PeerReason::NoFamily(family))) => {
                     return format!("activate {family} for the nodes on the router, and set dualStackAddressFamily: true in a BGPPeer");
                 }
@@ -237,7 +229,7 @@ impl Reason {
                 "set rp_filter to 2, add a route by that interface, or name only other interfaces in the L2Advertisement or the key `ferrolb`"
             }
             Self::OneFamily { .. } => "put addresses of both families into one pool, or set ipFamilyPolicy: SingleStack",
-            Self::BgpSessionDown { why, .. } => session_down(why),
+            Self::BgpSessionDown { why, .. } => return super::bgp::advice(why),
             Self::VipStandby(why) => match why {
                 VipReason::NoPod => "install vip.key and vip.yaml on the node; `kubeadm reset` deletes vip.yaml",
                 VipReason::PodNotReady(_) | VipReason::ApiServerNotReady => "read the cause in the log: kubectl logs -n kube-system ferrolb-vip-NODE",
@@ -261,8 +253,13 @@ impl Reason {
             Self::NoSpeakers(_) => "see the Events of the DaemonSet",
             Self::Unreachable => "open its port for metrics, 7472 by default, unless MetalLB 0.16 protects them",
             Self::OtherWayBack { client, requests, gateway, .. } => {
-                let router = gateway.map_or_else(|| "ROUTER".to_owned(), |ip| ip.to_string());
-                return format!("run on this node: ip route replace {client} via {router} dev {requests}");
+                let via = match gateway {
+                    // The client is in the subnet of that interface.
+                    Some(gateway) if gateway == client => String::new(),
+                    Some(gateway) => format!(" via {gateway}"),
+                    None => " via ROUTER".to_owned(),
+                };
+                return format!("run on this node: ip route replace {client}{via} dev {requests}");
             }
             Self::OtherLoadBalancer => "disable it, for k3s: --disable=servicelb",
             Self::KubeVip => "set svc_enable=false in kube-vip, and remove the annotation kube-vip.io/vipHost",

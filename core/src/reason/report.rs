@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::{Duration, Instant};
 
+use ferrolb_protocols::bgp::SessionError;
 use ferrolb_protocols::layer2::Problem as Found;
 
 use super::{PeerReason, Place, PoolReason, Problem, Reason, Severity, SharingConflict};
@@ -102,7 +103,7 @@ impl Reason {
                 .address()
                 .map_or_else(String::new, |ip| ip.to_string()),
             Self::NoAnswer { address, .. } => address.to_string(),
-            Self::BgpSessionDown { peer, .. } | Self::BfdSessionDown(peer) => peer.clone(),
+            Self::BgpSessionDown { peer, .. } | Self::BfdSessionDown(peer) => peer.to_string(),
             Self::ConfigRefused { error, .. } => error.clone(),
             _ => String::new(),
         }
@@ -127,7 +128,7 @@ impl Reason {
             Self::NoRoute { peers, .. } => {
                 for (_, why) in peers {
                     if let PeerReason::Down(error) = why {
-                        error.clear();
+                        *error = SessionError::default();
                     }
                 }
             }
@@ -252,9 +253,9 @@ mod tests {
                 "no answer"
             };
             let reason = Reason::BgpSessionDown {
-                peer: "router".to_owned(),
+                peer: "router".into(),
                 was_up: true,
-                why: why.to_owned(),
+                why: Box::new(why.into()),
             };
             let problem = problem(reason);
             events += reporter

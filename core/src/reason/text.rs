@@ -386,8 +386,9 @@ impl Display for Reason {
                 write_cause(f, why)
             }
             Self::Unreachable => f.write_str("its metrics cannot be read"),
-            Self::OtherWayBack { client, requests, answers, is_dropped, .. } => {
-                write!(f, "requests of {client} arrive on {requests}, but the answers leave by {answers}")?;
+            Self::OtherWayBack { client, requests, vrf, answers, is_dropped, .. } => {
+                let vrf = vrf.as_ref().map_or_else(String::new, |name| format!(" in VRF {name}"));
+                write!(f, "requests of {client} arrive on {requests}{vrf}, but the answers leave by {answers}")?;
                 f.write_str(if *is_dropped { ", so the kernel drops the requests (rp_filter is 1)" } else { "" })
             }
             Self::OtherLoadBalancer => f.write_str("another load balancer may write the addresses of Services"),
@@ -469,7 +470,7 @@ impl Display for NodeReason {
 impl Display for PeerReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Down(error) if error.is_empty() => f.write_str("session down"),
+            Self::Down(error) if error.text.is_empty() => f.write_str("session down"),
             Self::Down(error) => write!(f, "session down, {error}"),
             Self::NoFamily(family) => write!(f, "no {family} routes in this session"),
             Self::Refused(error) => write!(f, "refused, {error}"),

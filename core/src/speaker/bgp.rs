@@ -76,14 +76,12 @@ impl Speaker {
             Some((peer, &**config))
         });
         let desired = peers::desired(valid.chain(kept), node_labels, &self.params.node_name);
-        let why_removed = |name: &str| {
-            let mut peers = config.peers.iter();
-            match peers.find(|peer| peer.endpoint() == name) {
+        let why_removed =
+            |key: &bgp::PeerKey| match config.peers.iter().find(|peer| peer.key() == *key) {
                 Some(peer) if config.settings.bgp.of(peer).is_disabled => "disabled",
                 Some(peer) if !peer.selects(node_labels) => "filteredByNodeSelector",
                 _ => "removedFromConfig",
-            }
-        };
+            };
         let commands = self.bgp.peers.set(desired, why_removed);
         self.bgp.routes.set_peers(self.bgp.peers.names());
         self.update_sessions();
@@ -112,9 +110,9 @@ impl Speaker {
     pub(super) fn failed_sessions(&self) -> impl Iterator<Item = Reason> + '_ {
         self.bgp.peers.current.iter().filter_map(|it| {
             Some(Reason::BgpSessionDown {
-                peer: it.desired.params.name(),
+                peer: it.desired.params.key(),
                 was_up: it.was_up,
-                why: it.session.as_ref().err()?.clone(),
+                why: it.session.as_ref().err()?.clone().into(),
             })
         })
     }
@@ -128,15 +126,20 @@ impl Speaker {
         let event = "bfdSessionDown";
         let command = match report {
             bfd::Report::Up(peer) => {
-                tracing::info!(event = "bfdSessionUp", peer = peer.name(), "BFD session up");
+                tracing::info!(
+                    event = "bfdSessionUp",
+                    peer = peer.name(),
+                    vrf = peer.vrf.as_deref(),
+                    "BFD session up"
+                );
                 bgp::Command::BfdUp
             }
             bfd::Report::Down(peer, reason) if reason.is_failure() => {
-                tracing::warn!(event, peer = peer.name(), %reason, "BFD session down");
+                tracing::warn!(event, peer = peer.name(), vrf = peer.vrf.as_deref(), %reason, "BFD session down");
                 bgp::Command::BfdDown
             }
             bfd::Report::Down(peer, reason) => {
-                return tracing::info!(event, peer = peer.name(), %reason, "BFD session down");
+                return tracing::info!(event, peer = peer.name(), vrf = peer.vrf.as_deref(), %reason, "BFD session down");
             }
         };
         let (bfd::Report::Up(peer) | bfd::Report::Down(peer, _)) = report;

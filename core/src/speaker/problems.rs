@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ferrolb_protocols::bgp::PeerKey;
 use ferrolb_protocols::layer2::Problem as Found;
 use ferrolb_protocols::memberlist::EVERYWHERE;
 use ipnet::IpNet;
@@ -26,8 +27,8 @@ pub struct Explanation {
     pub routers: Vec<(String, Vec<Arc<str>>)>,
     /// Whether externalTrafficPolicy is Local.
     pub is_local: bool,
-    /// The addresses and ports of the BGP peers that its advertisements name.
-    pub peers: Vec<String>,
+    /// The BGP peers that its advertisements name.
+    pub peers: Vec<PeerKey>,
     /// Whether an endpoint is ready, perhaps outside the cluster.
     pub has_endpoint: bool,
     /// The nodes with a ready endpoint.

@@ -260,9 +260,9 @@ impl Table {
     fn set(&mut self, prefix: IpNet, attributes: Option<Arc<Attributes>>) {
         self.too_many_communities.remove(&prefix);
         let wanted = attributes.filter(|attributes| {
-            // A large community has three times the size, and so has the attribute of the bandwidth.
+            // A large community has three times the size of a community, and the attribute of the bandwidth five times.
             let large = attributes.large_communities.as_flattened().len();
-            let bandwidth = if attributes.bandwidth > 0 { 3 } else { 0 };
+            let bandwidth = if attributes.bandwidth > 0 { 5 } else { 0 };
             let fits = attributes.communities.len() + large + bandwidth <= MAX_COMMUNITIES;
             if !fits {
                 self.too_many_communities.insert(prefix);

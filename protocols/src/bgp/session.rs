@@ -19,7 +19,7 @@ use ipnet::IpNet;
 
 use super::rib_out::RibOut;
 use super::wire::{Cease, Family, Open};
-use super::{Attributes, Families, Params};
+use super::{Attributes, Cause, Families, Params, SessionError};
 use crate::interface::InterfaceAddress;
 use crate::random::Random;
 
@@ -32,11 +32,11 @@ mod tests;
 pub use log::{connect_timeout, received};
 pub use negotiation::{Local, Negotiated};
 
-/// The timeout of a TCP connection attempt, and the time until a missing OPEN is logged. Upstream: 10 s.
+/// How long each step until Established may take: the TCP connection, the peer's OPEN, and its first KEEPALIVE.
+///
+/// RFC 4271 §8.2.2 suggests four minutes for the OPEN. But a connection that a misconfigured router has accepted stays dead after the router
+/// is corrected, and only a new one works. MetalLB's native mode also waits for 10 s.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The hold time before the OPEN of the peer: RFC 4271 §8.2.2 suggests 4 minutes.
-pub const INITIAL_HOLD_TIME: Duration = Duration::from_secs(4 * 60);
 
 /// RFC 9687 §3.2: the send hold time is this or twice the hold time, whichever is longer.
 pub const MIN_SEND_HOLD_TIME: Duration = Duration::from_secs(8 * 60);
@@ -72,7 +72,7 @@ pub enum Input {
     /// The addresses of [`Local::interface`] have changed.
     AddressesChanged(Vec<InterfaceAddress>),
     /// The connection could not be established, with the reason.
-    ConnectFailed(String),
+    ConnectFailed(SessionError),
     Received(Vec<u8>),
     /// The connection was lost, with the reason.
     Disconnected(String),
@@ -95,8 +95,8 @@ pub enum Output {
     Close(Close),
     /// Established, or the address families have changed.
     Up(Families),
-    /// A session ended, or is not established for a while, with the reason.
-    Down(String),
+    /// A session ended, or could not be established.
+    Down(SessionError),
     /// The peer does not accept the address family of some routes. Answer with [`Session::log_unsupported_family`], unless another
     /// session with the same router advertises them.
     UnsupportedFamily,
@@ -132,7 +132,7 @@ enum Timer {
     /// In state Idle, starts the next attempt. In state Connect, ends the current one.
     ConnectRetry,
     Keepalive,
-    /// Logs a missing OPEN or KEEPALIVE.
+    /// Closes a connection on which the OPEN or the first KEEPALIVE is missing.
     NoResponse,
     /// The next ROUTE-REFRESH may be answered.
     RouteRefresh,
@@ -197,7 +197,7 @@ pub struct Session {
     timers: BTreeMap<Timer, Instant>,
     connection: Option<Connection>,
     established_at: Option<Instant>,
-    /// When the current connection attempt began.
+    /// When the current connection attempt began, until the session is established.
     connecting_since: Option<Instant>,
     /// The peer has refused the last OPEN because of them. The next one has none.
     capabilities_refused: bool,
@@ -235,6 +235,10 @@ impl Session {
         }
     }
 
+    pub fn params(&self) -> &Params {
+        &self.params
+    }
+
     pub const fn state(&self) -> State {
         self.state
     }
@@ -264,12 +268,15 @@ impl Session {
             Input::Route(prefix, attributes) => self.rib.set(prefix, attributes),
             Input::Connected(local) => self.connected(local),
             Input::AddressesChanged(interface) => self.addresses_changed(interface),
-            Input::ConnectFailed(reason) => self.connect_failed(&reason),
+            Input::ConnectFailed(error) => self.connect_failed(error),
             Input::Received(octets) => self.receive(&octets),
             Input::Disconnected(reason) => self.disconnected(reason),
             Input::Written(octets) => self.written(octets),
             // RFC 5882 §4.3: as if the connection were lost. The peer could not receive a NOTIFICATION.
-            Input::BfdDown => self.fail("BFD session down", None, Close::Abort),
+            Input::BfdDown => {
+                let error = SessionError::new(Cause::PathFailed, "BFD session down");
+                self.fail(error, None, Close::Abort);
+            }
             Input::BfdUp => self.bfd_up(),
             Input::Reconfigure(params) => self.reconfigure(params),
             Input::Stop => self.cease(Cease::PeerDeconfigured),

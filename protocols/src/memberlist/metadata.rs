@@ -140,7 +140,7 @@ impl Metadata {
                             ipv6: families.contains('6'),
                         };
                         let sessions = metadata.sessions.get_or_insert_default();
-                        sessions.insert(peer.to_owned(), families);
+                        sessions.insert(peer.into(), families);
                     }
                 }
             }
@@ -203,7 +203,7 @@ mod tests {
             sessions: Some(
                 sessions
                     .iter()
-                    .map(|(name, it)| ((*name).to_owned(), *it))
+                    .map(|(name, it)| ((*name).into(), *it))
                     .collect(),
             ),
             ..metadata(true, &[])
@@ -214,7 +214,7 @@ mod tests {
         };
         let sessions = [
             ("192.0.2.1:179", Families::ALL),
-            ("192.0.2.2:179", Families::default()),
+            ("192.0.2.1:179%red", Families::default()),
             ("[fd00::1]:179", ipv6),
         ];
         let with_verdict = |verdict| Metadata {
@@ -240,7 +240,7 @@ mod tests {
             (with_sessions(&[]), "ferrolb/1 fast bgp"),
             (
                 with_sessions(&sessions),
-                "ferrolb/1 fast bgp +46@192.0.2.1:179 +@192.0.2.2:179 +6@[fd00::1]:179",
+                "ferrolb/1 fast bgp +46@192.0.2.1:179 +@192.0.2.1:179%red +6@[fd00::1]:179",
             ),
             (drained, "ferrolb/1 fast drain drained -eth1"),
             (keeping, "ferrolb/1 fast process=2a"),
@@ -283,8 +283,12 @@ mod tests {
     #[test]
     fn tells_all_sessions_or_none() {
         let with = |count| {
-            let sessions =
-                (0..count).map(|number| (format!("192.0.2.{number}:179"), Families::ALL));
+            let sessions = (0..count).map(|number| {
+                (
+                    format!("192.0.2.{number}:179").as_str().into(),
+                    Families::ALL,
+                )
+            });
             let metadata = Metadata {
                 fast_detection: true,
                 sessions: Some(sessions.collect()),

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsRawFd as _;
+use std::sync::Arc;
 
+use nix::net::if_::if_nametoindex;
 use nix::sys::socket::{
     ControlMessageOwned, MsgFlags, SockaddrStorage, cmsg_space, recvmsg, setsockopt, sockopt,
 };
@@ -29,10 +31,24 @@ pub(super) const fn any(address: IpAddr) -> IpAddr {
     }
 }
 
+/// What a listener is bound to. A socket receives only the packets of its own VRF.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Binding {
+    pub(super) address: SocketAddr,
+    pub(super) vrf: Option<Arc<str>>,
+}
+
+impl Binding {
+    fn vrf_index(&self) -> Option<u32> {
+        if_nametoindex(self.vrf.as_deref()?).ok()
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Datagram {
-    /// On which it was received.
+    /// The port and the VRF on which it was received.
     pub(super) port: u16,
+    pub(super) vrf: Option<Arc<str>>,
     pub(super) payload: Vec<u8>,
     pub(super) source: SocketAddr,
     pub(super) destination: IpAddr,
@@ -46,11 +62,20 @@ pub(super) struct Listener {
     pub(super) socket: Socket,
     /// Received packets begin with the IP header (IPv4) or the UDP header (IPv6).
     raw: bool,
+    /// A VRF that is created again gets another index, and needs a new socket.
+    vrf_index: Option<u32>,
 }
 
 impl Listener {
-    fn open(address: SocketAddr) -> io::Result<Self> {
-        let mut socket = open_socket(address, Type::DGRAM)?;
+    /// `others` are this process's listeners on the same port in other VRFs.
+    fn open<'a>(binding: &Binding, others: impl Iterator<Item = &'a Self>) -> io::Result<Self> {
+        let (address, vrf_index) = (binding.address, binding.vrf_index());
+        let mut socket = open_socket(binding, Type::DGRAM)?;
+        // Only then: with this option on every socket, a bfdd that has the port would go unnoticed, and lose its packets.
+        for other in others.filter(|other| !other.raw) {
+            other.socket.set_reuse_address(true)?;
+            socket.set_reuse_address(true)?;
+        }
         if address.is_ipv6() {
             socket.set_only_v6(true)?;
         }
@@ -60,15 +85,19 @@ impl Listener {
             Err(error) => return Err(error),
         };
         if raw {
-            socket = open_socket(address, Type::RAW)?;
+            socket = open_socket(binding, Type::RAW)?;
             socket.attach_filter(&filter::datagrams(address.port(), address.is_ipv6()))?;
         }
         let _ = socket.set_recv_buffer_size(RECEIVE_BUFFER);
-        Ok(Self { socket, raw })
+        Ok(Self {
+            socket,
+            raw,
+            vrf_index,
+        })
     }
 
     /// `Ok(None)`: the datagram is malformed.
-    pub(super) fn receive(&self, port: u16) -> io::Result<Option<Datagram>> {
+    pub(super) fn receive(&self, binding: &Binding) -> io::Result<Option<Datagram>> {
         let mut buffer = [0; 2048];
         let mut control = [0; 128];
         debug_assert!(
@@ -115,7 +144,8 @@ impl Listener {
                 (true, SocketAddr::V6(_)) => 8,
             };
             Some(Datagram {
-                port,
+                port: binding.address.port(),
+                vrf: binding.vrf.clone(),
                 payload: received.get(headers..)?.to_vec(),
                 source,
                 destination: destination?,
@@ -127,9 +157,13 @@ impl Listener {
     }
 }
 
-fn open_socket(address: SocketAddr, kind: Type) -> io::Result<Socket> {
+fn open_socket(binding: &Binding, kind: Type) -> io::Result<Socket> {
+    let address = binding.address;
     let kind = kind.nonblocking().cloexec();
     let socket = Socket::new(Domain::for_address(address), kind, Some(Protocol::UDP))?;
+    if let Some(vrf) = &binding.vrf {
+        socket.bind_device(Some(vrf.as_bytes()))?;
+    }
     if address.is_ipv6() {
         setsockopt(&socket, sockopt::Ipv6RecvHopLimit, &true)?;
         setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?;
@@ -142,22 +176,28 @@ fn open_socket(address: SocketAddr, kind: Type) -> io::Result<Socket> {
 
 #[derive(Debug, Default)]
 pub(super) struct Listeners {
-    pub(super) open: BTreeMap<SocketAddr, Listener>,
+    pub(super) open: BTreeMap<Binding, Listener>,
     /// The errors that were logged.
-    pub(super) failed: BTreeMap<SocketAddr, String>,
+    pub(super) failed: BTreeMap<Binding, String>,
 }
 
 impl Listeners {
     /// Opens and closes ports as needed.
-    pub(super) fn update(&mut self, wanted: &BTreeSet<SocketAddr>) {
-        self.open.retain(|address, _| wanted.contains(address));
-        self.failed.retain(|address, _| wanted.contains(address));
-        for address in wanted {
-            if self.open.contains_key(address) {
+    pub(super) fn update(&mut self, wanted: &BTreeSet<Binding>) {
+        self.open.retain(|binding, listener| {
+            wanted.contains(binding) && listener.vrf_index == binding.vrf_index()
+        });
+        self.failed.retain(|binding, _| wanted.contains(binding));
+        for binding in wanted {
+            if self.open.contains_key(binding) {
                 continue;
             }
-            let port = address.port();
-            match Listener::open(*address) {
+            let (port, vrf) = (binding.address.port(), binding.vrf.as_deref());
+            let others = self
+                .open
+                .iter()
+                .filter(|(other, _)| other.address == binding.address);
+            match Listener::open(binding, others.map(|(_, listener)| listener)) {
                 Ok(listener) => {
                     if listener.raw {
                         tracing::warn!(
@@ -166,14 +206,14 @@ impl Listeners {
                             "BFD port in use by another program, receiving through a raw socket"
                         );
                     }
-                    self.open.insert(*address, listener);
-                    self.failed.remove(address);
+                    self.open.insert(binding.clone(), listener);
+                    self.failed.remove(binding);
                 }
                 Err(error) => {
                     let error = error.to_string();
-                    if self.failed.get(address) != Some(&error) {
-                        tracing::error!(op = "bfdListen", port, error, "cannot open BFD port");
-                        self.failed.insert(*address, error);
+                    if self.failed.get(binding) != Some(&error) {
+                        tracing::error!(op = "bfdListen", port, vrf, error, "cannot open BFD port");
+                        self.failed.insert(binding.clone(), error);
                     }
                 }
             }
@@ -182,8 +222,8 @@ impl Listeners {
 
     /// Reads at most [`MAX_DATAGRAMS`] from each port. `None` stands for a malformed one.
     pub(super) fn receive(&self) -> Vec<Option<Datagram>> {
-        let ports = self.open.iter().flat_map(|(address, listener)| {
-            let received = std::iter::from_fn(|| listener.receive(address.port()).ok());
+        let ports = self.open.iter().flat_map(|(binding, listener)| {
+            let received = std::iter::from_fn(|| listener.receive(binding).ok());
             received.take(MAX_DATAGRAMS)
         });
         ports.collect()

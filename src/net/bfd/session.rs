@@ -72,7 +72,7 @@ impl PeerSession {
         };
         let random = Random::seeded(rand::random());
         // Only link-local peers have an interface.
-        let is_outside = || peer.interface.is_none() && !is_connected(peer.address);
+        let is_outside = || peer.interface.is_none() && !is_connected(&peer);
         let is_far = peer.multihop.unwrap_or_else(is_outside);
         Self {
             is_far,
@@ -181,6 +181,7 @@ impl PeerSession {
                     tracing::warn!(
                         op = "bfdSend",
                         peer = self.peer.name(),
+                        vrf = self.peer.vrf.as_deref(),
                         error,
                         "cannot send BFD packets"
                     );
@@ -211,6 +212,9 @@ impl PeerSession {
         let domain = if ipv6 { Domain::IPV6 } else { Domain::IPV4 };
         let kind = Type::DGRAM.nonblocking().cloexec();
         let socket = Socket::new(domain, kind, Some(Protocol::UDP))?;
+        if let Some(vrf) = &self.peer.vrf {
+            socket.bind_device(Some(vrf.as_bytes()))?;
+        }
         if ipv6 {
             socket.set_only_v6(true)?;
             socket.set_unicast_hops_v6(TTL.into())?;
@@ -242,11 +246,11 @@ fn scoped(address: IpAddr, port: u16, interface: u32) -> SocketAddr {
     }
 }
 
-/// Whether an address is in a network of this host.
-fn is_connected(address: IpAddr) -> bool {
-    interfaces::list().map_or(true, |all| {
+/// Whether a peer is in a subnet of this host.
+fn is_connected(peer: &Peer) -> bool {
+    interfaces::list_in(peer.vrf.as_deref()).map_or(true, |all| {
         let mut addresses = all.iter().flat_map(|it| &it.addresses);
-        addresses.any(|it| it.net.contains(&address))
+        addresses.any(|it| it.net.contains(&peer.address))
     })
 }
 

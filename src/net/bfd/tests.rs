@@ -16,6 +16,7 @@ fn peer(address: &str, source: &str, multihop: Option<bool>) -> Peer {
         address: address.parse().unwrap(),
         source: Some(source.parse().unwrap()),
         interface: None,
+        vrf: None,
         multihop,
     }
 }
@@ -53,7 +54,7 @@ fn two_sessions_come_up_and_end_with_admin_down() {
     for _ in &peers {
         assert!(matches!(next(&mut reports), Report::Up(_)));
     }
-    let stats = || bfd.metrics().peers()[&peers[0].name()];
+    let stats = || bfd.metrics().peers()[&(peers[0].name(), None)];
     assert!(stats().up && stats().control_packet_input > 0);
 
     bfd.send(Command::RemoveSession(peers[0].clone()));
@@ -90,7 +91,7 @@ fn stopped_session_is_not_up() {
     };
     let now = Instant::now();
     let peer = peer("127.0.0.3", "127.0.0.1", None);
-    let is_up = || lock(&metrics).peers()[&peer.name()].up;
+    let is_up = || lock(&metrics).peers()[&(peer.name(), None)].up;
     let mut session = PeerSession::new(now, peer.clone(), Params::default(), &[]);
     let control = Control {
         diagnostic: Diagnostic::NONE,

@@ -9,12 +9,12 @@ use ferrolb_protocols::bfd::session::Input;
 use ferrolb_protocols::bfd::wire::{CONTROL_PORT, Control, MALFORMED, MULTIHOP_PORT, State};
 use ferrolb_protocols::bfd::{Command, Params, Peer};
 
-use super::listener::{Datagram, any};
+use super::listener::{Binding, Datagram, any};
 use super::session::{Io, PeerSession};
 use super::{SHUTDOWN, lock, sys};
 use crate::net::thread::Commands;
 
-/// How often a port that could not be opened is tried again.
+/// How often a port that could not be opened is tried again, and how often a VRF is checked for having been created again.
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(super) struct Worker {
@@ -119,11 +119,15 @@ impl Worker {
         let mut wanted = BTreeSet::new();
         for session in &self.sessions {
             let address = any(session.peer.address);
-            wanted.extend([CONTROL_PORT, MULTIHOP_PORT].map(|port| SocketAddr::new(address, port)));
+            wanted.extend([CONTROL_PORT, MULTIHOP_PORT].map(|port| Binding {
+                address: SocketAddr::new(address, port),
+                vrf: session.peer.vrf.clone(),
+            }));
         }
         self.io.listeners.update(&wanted);
         let has_failed = !self.io.listeners.failed.is_empty();
-        self.retry_at = has_failed.then(|| now + RETRY);
+        let has_vrf = wanted.iter().any(|binding| binding.vrf.is_some());
+        self.retry_at = (has_failed || has_vrf).then(|| now + RETRY);
     }
 
     fn receive(&mut self, now: Instant) {
@@ -147,6 +151,7 @@ impl Worker {
         let session = self
             .sessions
             .iter_mut()
+            .filter(|session| session.peer.vrf == datagram.vrf || session.peer.interface.is_some())
             .filter(|session| match control.your_discriminator {
                 Some(discriminator) => session.machine.discriminator() == discriminator,
                 None => session.matches(datagram) && (session.port == port || !session.is_up()),

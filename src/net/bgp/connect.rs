@@ -6,12 +6,13 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
+use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
-use ferrolb_core::reason::OTHER_BGP_PROGRAM;
-use ferrolb_protocols::bgp::Params;
 use ferrolb_protocols::bgp::session::Local;
+use ferrolb_protocols::bgp::{Cause, Params, SessionError};
 use ferrolb_protocols::interface::{Interface, InterfaceAddress};
+use nix::net::if_::if_nametoindex;
 use procfs::FromReadSI as _;
 use procfs::net::{TcpNetEntries, TcpState};
 use socket2::{Domain, Protocol, SockAddr, SockAddrStorage, Socket, Type};
@@ -19,7 +20,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::spawn_blocking;
 
 use crate::net::interfaces;
-use crate::net::return_path::route_to;
+use crate::net::return_path::route_in;
 use crate::net::sys::set_option;
 
 const MAX_TTL: u8 = 255;
@@ -45,51 +46,103 @@ pub(super) async fn connect(
 ) -> anyhow::Result<(TcpStream, Local)> {
     let peer = with_scope(address, params.peer_port, params)?;
     let socket = socket(params, peer)?;
-    let stream = TcpSocket::from_std_stream(socket.into())
+    let connected = TcpSocket::from_std_stream(socket.into())
         .connect(peer)
-        .await
-        .with_context(|| format!("cannot connect to {peer}"))?;
+        .await;
+    let stream = connected.map_err(|error| {
+        let cause = match error.kind() {
+            io::ErrorKind::ConnectionRefused => Cause::Refused,
+            // The router has closed the connection before this process learned that it was established.
+            io::ErrorKind::ConnectionReset => Cause::UnknownNeighbor,
+            io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable => {
+                Cause::Unreachable
+            }
+            _ => Cause::Other,
+        };
+        SessionError::new(cause, format!("cannot connect to {peer}: {error}"))
+    })?;
     let local = stream.local_addr()?;
-    let interface = addresses(local).await.unwrap_or_default();
+    let interface = addresses(local, params.vrf.clone())
+        .await
+        .unwrap_or_default();
     let address = local.ip();
     Ok((stream, Local { address, interface }))
 }
 
 /// The addresses of the interface that this end of a connection belongs to.
-pub(super) async fn addresses(local: SocketAddr) -> anyhow::Result<Vec<InterfaceAddress>> {
-    // The kernel may take long to answer while it creates or deletes interfaces.
-    let all = spawn_blocking(interfaces::list).await??;
-    let is_it = |it: &Interface| match local {
-        // Several interfaces may have the same link-local address.
-        SocketAddr::V6(local) if local.scope_id() != 0 => it.index == local.scope_id(),
-        _ => it.addresses.iter().any(|it| it.net.addr() == local.ip()),
+pub(super) async fn addresses(
+    local: SocketAddr,
+    vrf: Option<Arc<str>>,
+) -> anyhow::Result<Vec<InterfaceAddress>> {
+    let all = spawn_blocking(move || match local {
+        // Several interfaces may have the same link-local address. It also selects the VRF.
+        SocketAddr::V6(local) if local.scope_id() != 0 => interfaces::list(),
+        _ => interfaces::list_in(vrf.as_deref()),
+    });
+    let is_local = |interface: &Interface| match local {
+        SocketAddr::V6(local) if local.scope_id() != 0 => interface.index == local.scope_id(),
+        _ => interface
+            .addresses
+            .iter()
+            .any(|own| own.net.addr() == local.ip()),
     };
-    let interface = all.into_iter().find(is_it);
+    // The kernel may take long to reply while it creates or deletes interfaces.
+    let interface = all.await??.into_iter().find(is_local);
     let interface = interface.with_context(|| format!("no interface has {}", local.ip()))?;
     Ok(interface.addresses)
 }
 
-/// How this node reaches a router that does not accept it. Blocks.
-pub fn origin(peer: IpAddr, source: Option<IpAddr>) -> Option<String> {
-    let is_link_local = matches!(peer, IpAddr::V6(ip) if ip.is_unicast_link_local());
-    if peer.is_loopback() || peer.is_unspecified() || is_link_local {
-        return None;
+/// How this node reaches a router that does not accept its connections.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Origin {
+    pub text: String,
+    pub source: Option<IpAddr>,
+    /// Whether another BGP daemon on this node has a session with the router.
+    pub has_other_daemon: bool,
+}
+
+impl Origin {
+    /// Blocks.
+    pub fn find(peer: IpAddr, source: Option<IpAddr>, vrf: Option<&str>) -> Option<Self> {
+        let is_link_local = matches!(peer, IpAddr::V6(ip) if ip.is_unicast_link_local());
+        if peer.is_loopback() || peer.is_unspecified() || is_link_local {
+            return None;
+        }
+        let vrf = vrf.map(if_nametoindex).transpose().ok()?;
+        let Ok(route) = route_in(vrf, peer) else {
+            return Some(Self {
+                text: "the node has no route to it".to_owned(),
+                source,
+                has_other_daemon: false,
+            });
+        };
+        let source = source.or(route.source)?;
+        let mut text = format!("the node connects from {source}");
+        if let Some(gateway) = route.gateway {
+            let interface = route.interface;
+            text += &format!(
+                " through the gateway {gateway} on {interface}, so check that route and the one back"
+            );
+        }
+        // The kernel's list of sockets does not show their VRF, so a session of this speaker in another one would look the same.
+        let has_other_daemon = vrf.is_none() && has_bgp_listener() && has_session(source, peer);
+        if has_other_daemon {
+            text += "; another BGP program on the node has a session with it, and a router accepts only one from an address";
+        }
+        Some(Self {
+            text,
+            source: Some(source),
+            has_other_daemon,
+        })
     }
-    let Ok(route) = route_to(peer) else {
-        return Some("the node has no route to it".to_owned());
-    };
-    let source = source.or(route.source)?;
-    let mut text = format!("the node connects from {source}");
-    if let Some(gateway) = route.gateway {
-        let interface = route.interface;
-        text += &format!(
-            " through the gateway {gateway} on {interface}, so check that route and the one back"
-        );
+
+    pub(super) fn add_to(&self, error: &mut SessionError) {
+        error.text = format!("{}; {}", error.text, self.text);
+        error.source = error.source.or(self.source);
+        if self.has_other_daemon {
+            error.cause = Cause::OtherDaemon;
+        }
     }
-    if has_bgp_listener() && has_session(source, peer) {
-        text += &format!("; {OTHER_BGP_PROGRAM}, and a router accepts only one from an address");
-    }
-    Some(text)
 }
 
 /// Whether a program of this host listens on port 179, such as that of Calico. FerroLB does not.
@@ -128,8 +181,8 @@ fn with_scope(address: IpAddr, port: u16, params: &Params) -> anyhow::Result<Soc
                 .interface
                 .as_deref()
                 .with_context(|| format!("link-local address {ip} needs an interface"))?;
-            let index = nix::net::if_::if_nametoindex(name)
-                .with_context(|| format!("interface {name} not found"))?;
+            let index =
+                if_nametoindex(name).with_context(|| format!("interface {name} not found"))?;
             Ok(SocketAddrV6::new(ip, port, 0, index).into())
         }
         _ => Ok(SocketAddr::new(address, port)),
@@ -139,6 +192,17 @@ fn with_scope(address: IpAddr, port: u16, params: &Params) -> anyhow::Result<Soc
 fn socket(params: &Params, peer: SocketAddr) -> anyhow::Result<Socket> {
     let kind = Type::STREAM.nonblocking().cloexec();
     let socket = Socket::new(Domain::for_address(peer), kind, Some(Protocol::TCP))?;
+    if let Some(vrf) = &params.vrf {
+        socket
+            .bind_device(Some(vrf.as_bytes()))
+            .map_err(|error| match error.raw_os_error() {
+                Some(libc::ENODEV) => SessionError::new(
+                    Cause::NoVrf,
+                    format!("VRF {vrf} does not exist on this node"),
+                ),
+                _ => SessionError::new(Cause::Other, format!("cannot use VRF {vrf}: {error}")),
+            })?;
+    }
     socket.set_tcp_nodelay(true)?;
     if params.ebgp_multihop || params.ttl_security.is_some() {
         match peer {
@@ -182,7 +246,12 @@ fn socket(params: &Params, peer: SocketAddr) -> anyhow::Result<Socket> {
         }
         socket
             .bind(&with_scope(source, 0, params)?.into())
-            .with_context(|| format!("cannot use source-address {source}"))?;
+            .map_err(|error| {
+                SessionError::new(
+                    Cause::SourceAddress,
+                    format!("cannot use source-address {source}: {error}"),
+                )
+            })?;
     }
     Ok(socket)
 }

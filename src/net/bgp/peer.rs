@@ -5,14 +5,14 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use ferrolb_protocols::bgp::session::{Close, Input, Output, Session};
-use ferrolb_protocols::bgp::{Params, PeerId, Report};
+use ferrolb_protocols::bgp::{Cause, Params, PeerId, Report, SessionError};
 use ferrolb_protocols::random::Random;
 use futures::future::OptionFuture;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
-use super::connect::{addresses, connect, origin};
+use super::connect::{Origin, addresses, connect};
 use super::connection::{Connection, Link};
 use super::unnumbered::Discovery;
 use super::{Shared, lock, sleep_until};
@@ -27,8 +27,8 @@ pub(super) struct Peer {
     closed: CancellationToken,
     /// Of the last attempt to connect, until it has succeeded or failed.
     attempt: Option<Arc<Params>>,
-    /// See [`origin`]. Found after each failed attempt, for the report of the next one.
-    origin: Arc<Mutex<Option<String>>>,
+    /// Found after each failed attempt, for the report of the next one.
+    origin: Arc<Mutex<Option<Origin>>>,
     shared: Shared,
     ended: bool,
 }
@@ -70,7 +70,10 @@ impl Peer {
                         self.link = Link::Open(Connection { stream, buffer });
                         self.handle(Input::Connected(local));
                     }
-                    Some(Err(error)) => self.handle(Input::ConnectFailed(format!("{error:#}"))),
+                    Some(Err(error)) => {
+                        let other = |error| SessionError::new(Cause::Other, format!("{error:#}"));
+                        self.handle(Input::ConnectFailed(error.downcast().unwrap_or_else(other)));
+                    }
                     None => self.read(),
                 },
                 // The router can be reached, as when BFD comes up.
@@ -123,7 +126,7 @@ impl Peer {
             return;
         };
         if let Ok(local) = connection.stream.local_addr()
-            && let Ok(interface) = addresses(local).await
+            && let Ok(interface) = addresses(local, self.session.params().vrf.clone()).await
         {
             self.handle(Input::AddressesChanged(interface));
         }
@@ -144,7 +147,12 @@ impl Peer {
                     self.link = Link::Connecting(Box::pin(async move {
                         closed.cancelled().await;
                         let address = match router {
-                            Some(router) => router.await?.into(),
+                            Some(router) => router
+                                .await
+                                .map_err(|error| {
+                                    SessionError::new(Cause::NoRouter, format!("{error:#}"))
+                                })?
+                                .into(),
                             None => params.peer_address,
                         };
                         connect(&params, address).await
@@ -160,7 +168,7 @@ impl Peer {
                     self.attempt = None;
                     self.report(Report::Up(self.id, families));
                 }
-                Output::Down(reason) => self.report_down(reason),
+                Output::Down(error) => self.report_down(error),
                 Output::UnsupportedFamily => {
                     if !self.shared.metrics.has_both_families(self.id) {
                         self.session.log_unsupported_family();
@@ -197,22 +205,26 @@ impl Peer {
         });
     }
 
-    fn report_down(&mut self, mut reason: String) {
+    fn report_down(&mut self, mut error: SessionError) {
         if let Some(params) = self.attempt.take() {
             if let Some(origin) = &*lock(&self.origin) {
-                reason = format!("{reason}; {origin}");
+                origin.add_to(&mut error);
             }
             let (known, closed) = (self.origin.clone(), self.closed.clone());
             tokio::spawn(async move {
                 // Otherwise this connection looks like that of another program.
                 closed.cancelled().await;
                 spawn_blocking(move || {
-                    let found = origin(params.peer_address, params.source_address);
+                    let found = Origin::find(
+                        params.peer_address,
+                        params.source_address,
+                        params.vrf.as_deref(),
+                    );
                     *lock(&known) = found;
                 });
             });
         }
-        self.report(Report::Down(self.id, reason));
+        self.report(Report::Down(self.id, error));
     }
 
     fn report(&self, report: Report) {

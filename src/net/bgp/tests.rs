@@ -52,6 +52,7 @@ impl Router {
             peer_port: self.0.local_addr().unwrap().port(),
             source_address: None,
             interface: None,
+            vrf: None,
             hold_time: Duration::from_secs(90),
             keepalive_time: Duration::from_secs(30),
             connect_time: None,
@@ -175,15 +176,15 @@ async fn advertises_routes_until_shutdown() {
     bgp.send(route(20_000));
     advertised(&bgp, 10_001).await;
     let metrics = bgp.metrics();
-    assert!(metrics.peers()[&params.name()].up);
+    assert!(metrics.peers()[&params.key()].up);
     let shutdown = tokio::spawn(bgp.shutdown());
     let cease = connection.notification().await;
     assert_eq!(cease.as_deref(), Some("Cease/Administrative Shutdown"));
     drop(connection);
     in_time(shutdown).await.unwrap();
-    let down = Report::Down(PeerId(1), "shutting down".to_owned());
+    let down = Report::Down(PeerId(1), "shutting down".into());
     report(&mut reports, down).await;
-    assert!(!metrics.peers()[&params.name()].up);
+    assert!(!metrics.peers()[&params.key()].up);
 }
 
 #[tokio::test]
@@ -202,7 +203,7 @@ async fn peers_get_their_own_routes() {
     bgp.send(Command::SetPeer(PeerId(1), Arc::new(first.params())));
     bgp.send(Command::SetPeer(PeerId(2), Arc::new(second.params())));
     let _connections = tokio::join!(first.establish(), second.establish());
-    let names = [first.params().name(), second.params().name()];
+    let names = [first.params().key(), second.params().key()];
     let have = async |expected: [usize; 2]| {
         in_time(async {
             while names
@@ -392,7 +393,8 @@ fn knows_whether_a_router_gets_both_address_families() {
         let router = Some((Ipv4Addr::new(10, 0, 0, router), families));
         let state = PeerState {
             router,
-            ..PeerState::default()
+            key: "192.0.2.1:179".into(),
+            stats: Stats::default(),
         };
         lock(&metrics.peers).insert(PeerId(id), state);
         metrics.has_both_families(PeerId(id))

@@ -168,7 +168,7 @@ impl State {
             }
             bgp::Command::BfdDown(id) => {
                 host.sessions.remove(&id);
-                host.report_bgp(bgp::Report::Down(id, "BFD session down".to_owned()));
+                host.report_bgp(bgp::Report::Down(id, "BFD session down".into()));
             }
             bgp::Command::BfdUp(id) => {
                 self.schedule(
@@ -399,7 +399,7 @@ impl Host {
 const RETRY: Duration = Duration::from_secs(10);
 
 /// Why there is no session with a peer, in the words of the real sessions.
-fn refusal(params: &bgp::Params, password: &str) -> Option<String> {
+fn refusal(params: &bgp::Params, password: &str) -> Option<bgp::SessionError> {
     let is_other = matches!(params.peer_address, IpAddr::V4(ip) if OTHER_ROUTERS.contains(&ip));
     let [router, neighbour] = ASNS;
     let wrong = |received, expected| bgp::wire::Error::PeerAs { received, expected };
@@ -408,15 +408,16 @@ fn refusal(params: &bgp::Params, password: &str) -> Option<String> {
     } else if params.peer_address != ROUTER || *params.password.0 != *password {
         Some(connect_timeout(params))
     } else if params.peer_port != 179 {
-        let peer = params.name();
-        Some(format!(
-            "cannot connect to {peer}: Connection refused (os error 111)"
-        ))
+        let text = format!(
+            "cannot connect to {}: Connection refused (os error 111)",
+            params.key()
+        );
+        Some(bgp::SessionError::new(bgp::Cause::Refused, text))
     } else if params.my_asn != neighbour {
         let answer = wrong(params.my_asn, neighbour).notification(&[]);
         Some(received(params, &answer))
     } else if ![router, 0].contains(&params.peer_asn) {
-        Some(wrong(router, params.peer_asn).to_string())
+        Some((&wrong(router, params.peer_asn)).into())
     } else {
         None
     }

@@ -1,8 +1,6 @@
 //! The owner of the control plane VIP crashes. kubeadm points every kube-proxy at the VIP, so their watches have to reconnect before they
 //! see that the pods of that node are gone.
 
-#![expect(clippy::print_stdout, reason = "the figures are of interest")]
-
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::thread;

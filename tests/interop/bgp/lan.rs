@@ -95,6 +95,15 @@ impl Lan {
         }
     }
 
+    /// Connects a host of another LAN with one more interface, which it puts into a VRF. The interface has the IPs of a host of this LAN.
+    pub(crate) fn connect_in_vrf(&self, host: &Host, interface: &str, vrf: &str) {
+        let namespace = &host.namespace;
+        self.cable(namespace, interface, host.number);
+        // Joining a VRF restarts the interface.
+        namespace.write(&format!("net/ipv6/conf/{interface}/keep_addr_on_down"), "1");
+        namespace.ip(&format!("link set {interface} master {vrf}"));
+    }
+
     fn cable(&self, namespace: &Namespace, interface: &str, number: u8) {
         let network = self.network;
         ip(&format!(

@@ -10,14 +10,14 @@ use crate::speaker::{FAST, Folder, Service, Speaker, bfd_profile, config, peer};
 const SOON: Duration = Duration::from_secs(5);
 
 /// Two networks, connected by a gateway.
-struct Networks {
+pub(crate) struct Networks {
     near: Lan,
     far: Lan,
     _gateway: Gateway,
 }
 
 impl Networks {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let (near, far) = (Lan::new(), Lan::second());
         Self {
             _gateway: Gateway::between(&near, &far),
@@ -27,7 +27,7 @@ impl Networks {
     }
 
     /// The router's host and the speaker's.
-    fn hosts(&self) -> (Host, Host) {
+    pub(crate) fn hosts(&self) -> (Host, Host) {
         let (router, speaker) = (self.far.host(250), self.near.host(11));
         router.route_to(&self.near);
         speaker.route_to(&self.far);

@@ -1,7 +1,5 @@
 //! What happens to open connections when the VIP moves, and how members of two releases work together.
 
-#![expect(clippy::print_stdout, reason = "the figures are of interest")]
-
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::thread;
@@ -9,7 +7,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use super::{Client, Cluster, FERROLB, VIP, nft};
+use super::{Client, Cluster, FERROLB, Running, VIP, nft};
 use crate::world::{Namespace, eventually, ip, now};
 
 /// Long enough for the owner to find new connections, and to send them to the other members.
@@ -127,14 +125,24 @@ fn idle_connections_of_all_clients_are_reset_after_a_takeover() {
 fn slow_twenty_thousand_connections_are_reset() {
     let (cluster, _listeners, owner) = settled_cluster();
     let client = &cluster.lan.client;
-    client.exec(
-        "prlimit",
-        &[
-            "--nofile=21000:21000",
-            &format!("--pid={}", std::process::id()),
-        ],
+    // A process may be limited to fewer open files.
+    let script = format!(
+        "ulimit -n 5100; for _ in {{1..5000}}; do exec {{fd}}<>/dev/tcp/{VIP}/{IDLE}; done; exec sleep 600"
     );
-    let streams: Vec<_> = (0..20_000).map(|_| open(client, (VIP, IDLE))).collect();
+    let _holders = [(); 4].map(|()| {
+        Running(
+            client
+                .command("bash")
+                .args(["-c", &script])
+                .spawn()
+                .unwrap(),
+        )
+    });
+    let established = || {
+        let sockets = client.exec("ss", &["-Htn", "state", "established", "dst", VIP]);
+        String::from_utf8_lossy(&sockets.stdout).lines().count()
+    };
+    eventually("all are open", || established() == 20_000);
     // The owner scans a large table less often.
     thread::sleep(10 * REPLICATION);
     for running in cluster.running.iter().flatten() {
@@ -149,7 +157,7 @@ fn slow_twenty_thousand_connections_are_reset() {
     }
     let fault = now();
     cluster.lan.cut(owner);
-    eventually("all connections are reset", || streams.iter().all(is_reset));
+    eventually("all connections are reset", || established() == 0);
     println!("all reset after {:?}", now() - fault);
 }
 

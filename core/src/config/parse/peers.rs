@@ -94,6 +94,7 @@ impl Rules<'_> {
                 // Neither family is that of the session.
                 || interface.is_some(),
             interface,
+            vrf: vrf(place, &raw.vrf)?,
         })
     }
 
@@ -166,6 +167,19 @@ fn interface(place: &Place<'_>, raw: &raw::Peer) -> Result<Option<Arc<str>>> {
     check_interface(&interface.value)
         .map_err(|message| place.error("invalid-interface", interface.node, message))?;
     Ok(Some(interface.value.as_str().into()))
+}
+
+fn vrf(place: &Place<'_>, field: &Field<String>) -> Result<Option<Arc<str>>> {
+    // FRR, to which MetalLB passes the name, calls the main routing table `default`.
+    if ["", "default"].contains(&field.value.as_str()) {
+        return Ok(None);
+    }
+    check_interface(&field.value).map_err(|message| {
+        place
+            .error("invalid-interface", field.node, message)
+            .help("use the name of the VRF device, as `ip vrf` shows it on the nodes")
+    })?;
+    Ok(Some(field.value.as_str().into()))
 }
 
 /// The AS numbers of both ends of the session.

@@ -11,7 +11,7 @@ use crate::config::settings::PeerSettings;
 use crate::config::{BfdProfile, Config, Peer};
 use crate::speaker::Effect;
 use crate::view::Labels;
-use ferrolb_protocols::bgp::{Families, Params, Password, PeerId};
+use ferrolb_protocols::bgp::{Families, Params, Password, PeerId, PeerKey, SessionError};
 use ferrolb_protocols::{bfd, bgp};
 
 /// RFC 4271 §4.2: the Hold Time has 16 bits.
@@ -75,6 +75,7 @@ fn params(peer: &Peer, settings: &PeerSettings, node_name: &str) -> Params {
         peer_port: peer.peer_port,
         source_address: peer.source_address,
         interface: peer.interface.clone().or(settings.interface.clone()),
+        vrf: peer.vrf.clone(),
         hold_time,
         // Without keepalives the peer would close the session after its hold time.
         keepalive_time: match (hold_time.is_zero(), peer.keepalive_time.is_zero()) {
@@ -118,6 +119,7 @@ fn bfd_peer(peer: &Peer, settings: &PeerSettings) -> bfd::Peer {
         address: peer.peer_address,
         source: peer.source_address,
         interface: peer.interface.clone().or(settings.interface.clone()),
+        vrf: peer.vrf.clone(),
         multihop: settings.bfd_multihop.or(is_far.then_some(true)),
     }
 }
@@ -149,7 +151,7 @@ pub(crate) struct CurrentPeer {
     pub(crate) id: PeerId,
     pub(crate) desired: DesiredPeer,
     /// The families whose routes it carries, or why it is down.
-    pub(crate) session: Result<Families, String>,
+    pub(crate) session: Result<Families, SessionError>,
     /// Whether it was up since the peer was configured.
     pub(crate) was_up: bool,
 }
@@ -166,11 +168,11 @@ pub(crate) struct Peers {
 
 impl Peers {
     /// Replaces the peers, and returns the commands before and after those for routes. An unchanged peer keeps its session, and one with
-    /// the same address and port its ID. `why_removed` is for the log: a peer with new parameters is removed and added, as in MetalLB.
+    /// the same key its ID. `why_removed` is for the log: a peer with new parameters is removed and added, as in MetalLB.
     pub(crate) fn set(
         &mut self,
         desired: Vec<DesiredPeer>,
-        why_removed: impl Fn(&str) -> &'static str,
+        why_removed: impl Fn(&PeerKey) -> &'static str,
     ) -> [Vec<Effect>; 2] {
         let (mut before_routes, mut after_routes) = (Vec::new(), Vec::new());
         let bfd_before = self.bfd_sessions();
@@ -193,8 +195,8 @@ impl Peers {
                 });
                 continue;
             }
-            let name = desired.params.name();
-            let changed = take(&|params| params.name() == name);
+            let key = desired.params.key();
+            let changed = take(&|params| params.key() == key);
             let id = changed.as_ref().map_or(PeerId(self.next_id), |it| it.id);
             if changed.is_none() {
                 self.next_id = self.next_id.wrapping_add(1);
@@ -202,20 +204,20 @@ impl Peers {
             closed.extend(changed);
             let command = bgp::Command::SetPeer(id, desired.params.clone());
             after_routes.push(Effect::Bgp(command));
-            added.push(name);
+            added.push(key);
             self.current.push(CurrentPeer {
                 id,
                 desired,
-                session: Err("no answer yet".to_owned()),
+                session: Err("not connected yet".into()),
                 was_up: false,
             });
         }
         let removed: Vec<PeerId> = before.iter().map(|it| it.id).collect();
         closed.append(&mut before);
-        for peer in closed.iter().map(|it| it.desired.params.name()) {
+        for peer in closed.iter().map(|it| it.desired.params.key()) {
             tracing::info!(
                 event = "peerRemoved",
-                peer,
+                %peer,
                 reason = why_removed(&peer),
                 "peer deconfigured, closing BGP session"
             );
@@ -223,7 +225,7 @@ impl Peers {
         for peer in added {
             tracing::info!(
                 event = "peerAdded",
-                peer,
+                %peer,
                 "peer configured, starting BGP session"
             );
         }
@@ -266,10 +268,10 @@ impl Peers {
     }
 
     /// The peers whose BGP session is established while their BFD session is down.
-    pub(crate) fn without_bfd(&self) -> impl Iterator<Item = String> + '_ {
+    pub(crate) fn without_bfd(&self) -> impl Iterator<Item = PeerKey> + '_ {
         self.current.iter().filter_map(|it| {
             let (session, _) = it.desired.bfd.as_ref()?;
-            (it.session.is_ok() && !self.bfd_up.contains(session)).then(|| it.desired.params.name())
+            (it.session.is_ok() && !self.bfd_up.contains(session)).then(|| it.desired.params.key())
         })
     }
 

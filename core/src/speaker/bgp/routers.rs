@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ferrolb_protocols::bgp::{Families, Sessions};
+use ferrolb_protocols::bgp::{Families, PeerKey, Sessions};
 
 use super::routes::Advertisement;
 use crate::config::{Config, Peer, Selector};
@@ -71,7 +71,7 @@ impl Speaker {
     pub(crate) fn update_sessions(&mut self) {
         let mut sessions = Sessions::new();
         for peer in &self.bgp.peers.current {
-            let session = sessions.entry(peer.desired.params.name()).or_default();
+            let session = sessions.entry(peer.desired.params.key()).or_default();
             *session = session.union(peer.session.clone().unwrap_or_default());
         }
         let has_peers = self.config().is_some_and(|config| !config.peers.is_empty());
@@ -118,7 +118,7 @@ impl<'a> Routers<'a> {
     fn carried(&self, node: &Arc<str>, peer: &Peer) -> Option<Families> {
         self.advertises(node, Some(peer)).ok()?;
         match self.speaker.sessions_of(node) {
-            Some(sessions) => sessions.get(&peer.endpoint()).copied(),
+            Some(sessions) => sessions.get(&peer.key()).copied(),
             None => {
                 let labels = self.labels(node);
                 let is_selected = labels.is_none_or(|labels| peer.selects(labels));
@@ -143,11 +143,11 @@ impl<'a> Routers<'a> {
         others.any(|node| addresses.iter().any(|ip| self.has_route(node, *ip)))
     }
 
-    /// The addresses and ports of the peers that the advertisements name.
-    pub(crate) fn named(&self) -> Vec<String> {
+    /// The peers that the advertisements name.
+    pub(crate) fn named(&self) -> Vec<PeerKey> {
         let peers = self.config.peers.iter();
         let named = peers.filter(|peer| self.advertisements().any(|it| it.names(&peer.name)));
-        named.map(Peer::endpoint).collect()
+        named.map(Peer::key).collect()
     }
 
     /// The peers that have a route, and the nodes that they have it from, as far as that is known.
@@ -251,15 +251,17 @@ impl<'a> Routers<'a> {
             return PeerReason::NoNode(Selector::describe(&peer.node_selectors));
         };
         if carried.iter().all(|(_, it)| *it == Families::default()) {
-            let endpoint = peer.endpoint();
+            let key = peer.key();
             // An observer has no sessions of its own.
             let is_node = !self.speaker.params.node_name.is_empty();
             let mut failed = self.speaker.failed_sessions().filter(|_| is_node);
             let error = failed.find_map(|it| match it {
-                Reason::BgpSessionDown { peer, why, .. } if peer == endpoint => Some(why),
+                Reason::BgpSessionDown { peer, why, .. } if peer == key => Some(*why),
                 _ => None,
             });
-            PeerReason::Down(error.unwrap_or_else(|| format!("see the Events of Node {node}")))
+            PeerReason::Down(
+                error.unwrap_or_else(|| format!("see the Events of Node {node}").as_str().into()),
+            )
         } else {
             PeerReason::NoFamily(IpFamily::of(ip))
         }
@@ -270,7 +272,7 @@ impl Peer {
     /// Its name, or its address in the 0.12 format.
     fn label(&self) -> String {
         if self.name.is_empty() {
-            self.endpoint()
+            self.key().to_string()
         } else {
             self.name.clone()
         }

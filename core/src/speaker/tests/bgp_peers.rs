@@ -53,7 +53,7 @@ fn labelled(name: &str, labels: &[(&str, &str)]) -> Event {
 fn known(host: &Host) -> Vec<String> {
     let peers = host.peers.iter();
     peers
-        .map(|(id, params)| format!("{} {}", id.0, params.name()))
+        .map(|(id, params)| format!("{} {}", id.0, params.key()))
         .collect()
 }
 
@@ -93,6 +93,7 @@ fn peer_uses_the_configured_parameters() {
             peer_port: 1179,
             source_address: Some(ip("192.0.2.9")),
             interface: None,
+            vrf: None,
             hold_time: Duration::from_secs(30),
             keepalive_time: Duration::from_secs(5),
             connect_time: None,
@@ -356,6 +357,7 @@ fn session(last: u8) -> bfd::Peer {
         address: IpAddr::from([192, 0, 2, last]),
         source: None,
         interface: None,
+        vrf: None,
         multihop: None,
     }
 }

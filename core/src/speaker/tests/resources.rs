@@ -557,7 +557,11 @@ fn peer_without_an_address_is_on_its_interface() {
         ("BGPPeer", first, &one),
         ("BGPPeer", second, &two),
     ]);
-    let found: Vec<_> = host.peers.values().map(|params| params.name()).collect();
+    let found: Vec<_> = host
+        .peers
+        .values()
+        .map(|params| params.key().to_string())
+        .collect();
     assert_eq!(found, ["eth0", "eth1"]);
     // Neither family is that of the session.
     assert!(host.peers.values().all(|params| params.is_dual_stack));

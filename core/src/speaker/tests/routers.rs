@@ -73,7 +73,7 @@ fn serving(configuration: Event, nodes: &[&str], addresses: &[&str]) -> Host {
 
 fn session_up(host: &mut Host, address: &str, families: Families) {
     let mut peers = host.peers.iter();
-    let found = peers.find(|(_, params)| params.name() == address);
+    let found = peers.find(|(_, params)| params.key() == address.into());
     let id = *found.unwrap().0;
     host.handle(Event::Bgp(bgp::Report::Up(id, families)));
 }
@@ -182,10 +182,10 @@ fn session_must_be_up_and_carry_the_family() {
     for id in [*id, PeerId(id.0 + 1)] {
         host.handle(Event::Bgp(bgp::Report::Down(
             id,
-            "hold timer expired".to_owned(),
+            "hold timer expired".into(),
         )));
     }
-    let down = PeerReason::Down("hold timer expired".to_owned());
+    let down = PeerReason::Down("hold timer expired".into());
     assert_eq!(
         reasons(&host),
         ["left", "right"].map(|it| named(it, down.clone()))
@@ -209,7 +209,7 @@ fn disabled_peer_is_named_as_such() {
 /// What other speakers report about their sessions with the peer `left`.
 fn others(sessions: &[(&str, Option<Families>)]) -> Event {
     let members = sessions.iter().map(|(node, families)| {
-        let sessions = families.map(|it| Sessions::from([(LEFT.to_owned(), it)]));
+        let sessions = families.map(|it| Sessions::from([(LEFT.into(), it)]));
         let metadata = Metadata {
             can_drain: true,
             sessions,

@@ -8,16 +8,16 @@ use tracing::Level;
 use super::log::{connect_timeout, received};
 use super::negotiation::{Local, Negotiated, our_open};
 use super::{
-    CONNECT_TIMEOUT, Close, Connection, INITIAL_HOLD_TIME, LONGEST_DELAY, MAX_GRACEFUL_SHUTDOWN,
-    MAX_UNSENT, MIN_SEND_HOLD_TIME, Output, REFRESH_INTERVAL, RESTART_DELAY, RESTART_MARGIN,
-    STABLE, Session, State, Timer,
+    CONNECT_TIMEOUT, Close, Connection, LONGEST_DELAY, MAX_GRACEFUL_SHUTDOWN, MAX_UNSENT,
+    MIN_SEND_HOLD_TIME, Output, REFRESH_INTERVAL, RESTART_DELAY, RESTART_MARGIN, STABLE, Session,
+    State, Timer,
 };
-use crate::bgp::Params;
 use crate::bgp::rib_out;
 use crate::bgp::wire::{
     self, Capabilities, Cease, Context, Message, Notification, Open, RouteRefresh, code, keepalive,
     kind, kind_of,
 };
+use crate::bgp::{Cause, Params, SessionError};
 use crate::interface::InterfaceAddress;
 
 const UNSUPPORTED_OPTIONAL_PARAMETER: (u8, u8) = (code::OPEN, 4);
@@ -31,7 +31,7 @@ impl Session {
 
     fn hold_time(&self) -> Duration {
         self.negotiated()
-            .map_or(INITIAL_HOLD_TIME, |negotiated| negotiated.hold_time)
+            .map_or(Duration::ZERO, |negotiated| negotiated.hold_time)
     }
 
     /// Octets that are not written yet.
@@ -65,7 +65,7 @@ impl Session {
         if self.connection.is_some() {
             let reason = "configuration changed";
             let cease = Notification::cease(Cease::OtherConfigurationChange);
-            self.close(reason, Some(cease), Close::Flush, Level::INFO);
+            self.close(reason.into(), Some(cease), Close::Flush, Level::INFO);
         } else if self.state == State::Connect {
             self.outputs.push_back(Output::Close(Close::Abort));
         }
@@ -88,7 +88,7 @@ impl Session {
         if self.negotiated().is_some_and(|it| it.graceful_restart) {
             // RFC 4724 §4.2: the peer keeps the routes because there is no NOTIFICATION.
             let reason = "shutting down, the peer keeps the routes (graceful restart)";
-            return self.fail(reason, None, Close::Flush);
+            return self.fail(reason.into(), None, Close::Flush);
         }
         match self.params.graceful_shutdown {
             Some(time) if !time.is_zero() => {
@@ -113,7 +113,7 @@ impl Session {
             if self.negotiated().is_some_and(|it| it.graceful_notification) {
                 cease = cease.into_hard_reset();
             }
-            self.fail(reason, Some(cease), Close::Flush);
+            self.fail(reason.into(), Some(cease), Close::Flush);
         } else if !was_ending {
             if self.state == State::Connect {
                 self.outputs.push_back(Output::Close(Close::Abort));
@@ -141,7 +141,6 @@ impl Session {
         if self.state != State::Connect {
             return;
         }
-        self.connecting_since = None;
         let mut our_open = our_open(&self.params, &local, self.stats.established == 0);
         if std::mem::take(&mut self.capabilities_refused) {
             our_open.capabilities = Capabilities::default();
@@ -155,25 +154,26 @@ impl Session {
             unsent: 0,
         });
         self.enter(State::OpenSent);
-        self.start_timer(Timer::Hold, INITIAL_HOLD_TIME);
         self.start_timer(Timer::NoResponse, CONNECT_TIMEOUT);
         self.transmit(message);
     }
 
-    pub(super) fn connect_failed(&mut self, reason: &str) {
+    pub(super) fn connect_failed(&mut self, error: SessionError) {
         if self.state == State::Connect {
             self.stats.connect_failures += 1;
-            self.log_connect_failure(reason);
-            self.outputs.push_back(Output::Down(reason.to_owned()));
+            self.log_connect_failure(&error.text);
+            self.outputs.push_back(Output::Down(error));
             self.retry();
         }
     }
 
-    pub(super) fn disconnected(&mut self, mut reason: String) {
-        if self.state == State::OpenSent {
-            reason.push_str(" before sending OPEN");
-        }
-        self.fail(&reason, None, Close::Abort);
+    pub(super) fn disconnected(&mut self, reason: String) {
+        let error = if self.state == State::OpenSent {
+            SessionError::new(Cause::UnknownNeighbor, reason + " before sending OPEN")
+        } else {
+            SessionError::new(Cause::Other, reason)
+        };
+        self.fail(error, None, Close::Abort);
     }
 
     /// Connects now, not after a delay that has grown while the peer was unreachable.
@@ -185,22 +185,22 @@ impl Session {
     }
 
     /// Ends the connection because of an error, and connects again later.
-    pub(super) fn fail(&mut self, reason: &str, answer: Option<Notification>, how: Close) {
+    pub(super) fn fail(&mut self, error: SessionError, answer: Option<Notification>, how: Close) {
         if self.connection.is_none() {
             return;
         }
         if self.ending {
-            self.close(reason, answer, how, Level::INFO);
+            self.close(error, answer, how, Level::INFO);
             self.end();
         } else {
-            self.close(reason, answer, how, Level::WARN);
+            self.close(error, answer, how, Level::WARN);
             self.retry();
         }
     }
 
     fn close(
         &mut self,
-        reason: &str,
+        mut error: SessionError,
         notification: Option<Notification>,
         how: Close,
         level: Level,
@@ -208,7 +208,10 @@ impl Session {
         if let Some(notification) = notification {
             self.transmit(notification.encode());
         }
-        self.connection = None;
+        error.source = self
+            .connection
+            .take()
+            .map(|connection| connection.local.address);
         self.outputs.push_back(Output::Close(how));
         if let Some(since) = self.established_at.take() {
             if self.now.duration_since(since) >= STABLE {
@@ -217,12 +220,12 @@ impl Session {
             self.begin_restart();
             self.rib.stop();
             self.refresh_requests.clear();
-            self.log_down(reason, level);
+            self.log_down(&error.text, level);
             self.throttle.session_down = Some(self.now);
-            self.outputs.push_back(Output::Down(reason.to_owned()));
+            self.outputs.push_back(Output::Down(error));
         } else if level == Level::WARN {
-            self.log_connect_failure(reason);
-            self.outputs.push_back(Output::Down(reason.to_owned()));
+            self.log_connect_failure(&error.text);
+            self.outputs.push_back(Output::Down(error));
         }
     }
 
@@ -271,8 +274,7 @@ impl Session {
         match timer {
             Timer::ConnectRetry if self.state == State::Connect => {
                 self.outputs.push_back(Output::Close(Close::Abort));
-                let reason = connect_timeout(&self.params);
-                self.connect_failed(&reason);
+                self.connect_failed(connect_timeout(&self.params));
             }
             Timer::ConnectRetry => self.connect(),
             Timer::Hold => {
@@ -281,23 +283,30 @@ impl Session {
                     self.hold_time().as_secs()
                 );
                 let answer = Notification::new(code::HOLD_TIMER_EXPIRED, 0);
-                self.fail(&reason, Some(answer), Close::Flush);
+                let error = SessionError::new(Cause::PathFailed, reason);
+                self.fail(error, Some(answer), Close::Flush);
             }
             Timer::SendHold => {
                 let reason = "Send Hold Timer Expired: peer is not reading";
                 let answer = Notification::new(code::SEND_HOLD_TIMER_EXPIRED, 0);
-                self.fail(reason, Some(answer), Close::Flush);
+                self.fail(reason.into(), Some(answer), Close::Flush);
             }
             Timer::Keepalive => self.transmit(keepalive()),
             Timer::GracefulShutdown => self.cease(Cease::AdministrativeShutdown),
             Timer::NoResponse => {
-                let missing = if self.state == State::OpenSent {
-                    "connected, but no OPEN received; check ebgp-multihop and ttl-security on the peer"
+                let (cause, text) = if self.state == State::OpenSent {
+                    (
+                        Cause::NoOpen,
+                        "connected, but no OPEN received; check ebgp-multihop and ttl-security on the router",
+                    )
                 } else {
-                    "OPEN received, but no KEEPALIVE; check ttl-security on the peer"
+                    (
+                        Cause::NoKeepalive,
+                        "OPEN received, but no KEEPALIVE; check ttl-security on the router",
+                    )
                 };
-                self.log_connect_failure(missing);
-                self.outputs.push_back(Output::Down(missing.to_owned()));
+                // Packets get lost in one direction, so waiting for the peer to read a NOTIFICATION would only delay the next attempt.
+                self.fail(SessionError::new(cause, text), None, Close::Abort);
             }
             Timer::RouteRefresh => self.refresh(),
         }
@@ -358,7 +367,7 @@ impl Session {
                     // RFC 4271 §6.4: no answer to a malformed NOTIFICATION.
                     let answer = (kind_of(message) != Some(kind::NOTIFICATION))
                         .then(|| error.notification(message));
-                    self.fail(&error.to_string(), answer, Close::Flush);
+                    self.fail((&error).into(), answer, Close::Flush);
                 }
             }
         }
@@ -371,13 +380,13 @@ impl Session {
         match (self.state, message) {
             (_, Message::Notification(notification)) => {
                 self.stats.notifications_received += 1;
-                let mut reason = received(&self.params, &notification);
+                let mut error = received(&self.params, &notification);
                 // RFC 5492 §3.
                 if (notification.code, notification.subcode) == UNSUPPORTED_OPTIONAL_PARAMETER {
                     self.capabilities_refused = true;
-                    reason.push_str(", trying without capabilities");
+                    error.text.push_str(", trying without capabilities");
                 }
-                self.fail(&reason, None, Close::Abort);
+                self.fail(error, None, Close::Abort);
             }
             (State::OpenSent, Message::Open(open)) => self.negotiate(&open),
             (State::OpenConfirm, Message::Keepalive) => self.establish(),
@@ -395,7 +404,11 @@ impl Session {
                     _ => 3,
                 };
                 let answer = Notification::new(code::FINITE_STATE_MACHINE, subcode);
-                self.fail(&answer.to_string(), Some(answer), Close::Flush);
+                self.fail(
+                    answer.to_string().as_str().into(),
+                    Some(answer),
+                    Close::Flush,
+                );
             }
         }
     }
@@ -408,24 +421,20 @@ impl Session {
             Ok(negotiated) => {
                 connection.negotiated = Some(negotiated);
                 self.enter(State::OpenConfirm);
-                // A hold time of 0 only applies to established sessions: the first KEEPALIVE is still required.
-                let time = match self.hold_time() {
-                    Duration::ZERO => INITIAL_HOLD_TIME,
-                    time => time,
-                };
-                self.start_timer(Timer::Hold, time);
+                self.restart_hold_timer();
                 self.start_timer(Timer::NoResponse, CONNECT_TIMEOUT);
                 self.transmit(keepalive());
             }
             Err(error) => {
                 let answer = error.notification(&[]);
-                self.fail(&error.to_string(), Some(answer), Close::Flush);
+                self.fail((&error).into(), Some(answer), Close::Flush);
             }
         }
     }
 
     fn establish(&mut self) {
         self.enter(State::Established);
+        self.connecting_since = None;
         self.established_at = Some(self.now);
         self.stats.established += 1;
         self.restart_hold_timer();

@@ -5,10 +5,17 @@ use std::time::{Duration, Instant};
 use tracing::Level;
 
 use super::{CONNECT_TIMEOUT, Output, Session};
-use crate::bgp::Params;
 use crate::bgp::wire::{Family, Notification, code};
+use crate::bgp::{Cause, Params, SessionError};
 
+// The NOTIFICATIONs that have advice of their own: RFC 4271 §6.2, RFC 4486 §4.
 const BAD_PEER_AS: (u8, u8) = (code::OPEN, 2);
+const BAD_IDENTIFIER: (u8, u8) = (code::OPEN, 3);
+const MAXIMUM_PREFIXES: (u8, u8) = (code::CEASE, 1);
+const ADMINISTRATIVE_SHUTDOWN: (u8, u8) = (code::CEASE, 2);
+const PEER_DECONFIGURED: (u8, u8) = (code::CEASE, 3);
+const CONNECTION_REJECTED: (u8, u8) = (code::CEASE, 5);
+const HARD_RESET: (u8, u8) = (code::CEASE, 9);
 
 /// The same failure is logged once in this time above level debug.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(5 * 60);
@@ -32,7 +39,7 @@ macro_rules! log {
     (@$level:ident $session:expr, $($line:tt)+) => {
         tracing::event!(
             Level::$level,
-            peer = $session.params.name(),
+            peer = %$session.params.key(),
             localASN = $session.params.my_asn,
             peerASN = $session.params.peer_asn,
             $($line)+
@@ -63,8 +70,8 @@ impl Throttle {
 }
 
 /// With a wrong password or TTL the kernel drops packets without an error.
-pub fn connect_timeout(params: &Params) -> String {
-    let (time, peer) = (CONNECT_TIMEOUT.as_secs(), params.name());
+pub fn connect_timeout(params: &Params) -> SessionError {
+    let (time, peer) = (CONNECT_TIMEOUT.as_secs(), params.key());
     let mut reason =
         format!("no answer within {time} s from {peer}; check the address and the firewall");
     reason.push_str(if params.password.0.is_empty() {
@@ -75,16 +82,33 @@ pub fn connect_timeout(params: &Params) -> String {
     if params.ttl_security.is_some() {
         reason.push_str(", and ttl-security on both sides");
     }
-    reason
+    SessionError::new(Cause::ConnectTimeout, reason)
 }
 
 /// Why the peer has closed the session.
-pub fn received(params: &Params, notification: &Notification) -> String {
-    let reason = format!("received NOTIFICATION {notification}");
-    match (notification.code, notification.subcode) {
-        BAD_PEER_AS => format!("{reason}: it expects another AS than {}", params.my_asn),
-        _ => reason,
-    }
+pub fn received(params: &Params, notification: &Notification) -> SessionError {
+    let mut text = format!("received NOTIFICATION {notification}");
+    let codes = match (
+        (notification.code, notification.subcode),
+        &notification.data[..],
+    ) {
+        // RFC 8538 §3.1: the data is the actual NOTIFICATION.
+        (HARD_RESET, [code, subcode, ..]) => (*code, *subcode),
+        (codes, _) => codes,
+    };
+    let cause = match codes {
+        BAD_PEER_AS => {
+            text += &format!(": it expects another AS than {}", params.my_asn);
+            Cause::OwnAs
+        }
+        BAD_IDENTIFIER => Cause::Identifier,
+        MAXIMUM_PREFIXES => Cause::MaximumPrefixes,
+        ADMINISTRATIVE_SHUTDOWN => Cause::Shutdown,
+        PEER_DECONFIGURED | CONNECTION_REJECTED => Cause::UnknownNeighbor,
+        (code::HOLD_TIMER_EXPIRED, _) => Cause::PathFailed,
+        _ => Cause::Other,
+    };
+    SessionError::new(cause, text)
 }
 
 impl Session {

@@ -80,7 +80,8 @@ impl Local {
     }
 
     fn others(&self) -> impl DoubleEndedIterator<Item = &InterfaceAddress> {
-        // Only a peer on this host reaches those of the loopback interface.
+        // Only a peer on this host gets a loopback address as the next hop. The node's IP would not work there: BIRD rejects a local IP
+        // as a next hop, and Calico then installs the route as `unreachable`, which cuts the node's own processes off from the Service.
         let is_here = self.address.is_loopback();
         let interface = self.interface.iter();
         interface.filter(move |address| is_here || !address.net.addr().is_loopback())

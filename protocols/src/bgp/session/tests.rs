@@ -21,6 +21,7 @@ fn params() -> Params {
         peer_port: 179,
         source_address: None,
         interface: None,
+        vrf: None,
         hold_time: 90 * SECOND,
         keepalive_time: 30 * SECOND,
         connect_time: None,
@@ -397,18 +398,41 @@ fn closes_the_session_after_the_hold_time() {
     test.take();
     test.pass(SECOND, false);
     assert_eq!(test.take()[..3], ["Hold Timer Expired", "flush", "down"]);
-    // A peer without an OPEN gets 4 minutes.
-    let mut test = Test::new(params());
-    test.handle(Input::Connected(local()));
-    test.pass(239 * SECOND, false);
-    assert_eq!(test.session.state(), State::OpenSent);
-    let logs = test.logs();
-    assert!(
-        logs.iter().any(|line| line.contains("no OPEN received")),
-        "{logs:?}"
-    );
-    test.pass(SECOND, false);
-    assert_eq!(test.session.state(), State::Idle);
+}
+
+/// A router that was corrected accepts the next connection, whatever it did with the last one.
+#[test]
+fn every_failed_handshake_has_its_cause_and_is_retried_within_ten_seconds() {
+    let notification = |code, subcode| Input::Received(Notification::new(code, subcode).encode());
+    let reset = Input::Disconnected("peer reset the connection".to_owned());
+    let other_as = Open::new(64999, 90, [192, 0, 2, 1].into(), Capabilities::default());
+    for (reply, cause) in [
+        (Input::Tick, Cause::NoOpen),
+        (Input::Received(their_open().encode()), Cause::NoKeepalive),
+        (Input::Received(other_as.encode()), Cause::PeerAs),
+        (reset, Cause::UnknownNeighbor),
+        (notification(2, 2), Cause::OwnAs),
+        (notification(2, 3), Cause::Identifier),
+        (notification(6, 2), Cause::Shutdown),
+        (notification(6, 5), Cause::UnknownNeighbor),
+    ] {
+        let mut test = Test::new(params());
+        for _ in 0..10 {
+            let attempt = test.now;
+            test.handle(Input::Connected(local()));
+            test.handle(reply.clone());
+            while test.session.state() != State::Connect {
+                test.now = test.session.next_deadline().unwrap();
+                test.handle(Input::Tick);
+            }
+            assert!(test.now - attempt <= 10 * SECOND, "{cause:?}");
+            let error = test.outputs.drain(..).find_map(|output| match output {
+                Output::Down(error) => Some((error.cause, error.source)),
+                _ => None,
+            });
+            assert_eq!(error, Some((cause, Some(local().address))));
+        }
+    }
 }
 
 #[test]
@@ -459,7 +483,7 @@ fn retries_with_increasing_delays() {
     let mut test = Test::new(params());
     let mut delays = Vec::new();
     for _ in 0..10 {
-        test.handle(Input::ConnectFailed("refused".to_owned()));
+        test.handle(Input::ConnectFailed("refused".into()));
         let delay = test.session.next_deadline().unwrap() - test.now;
         delays.push(delay.as_secs_f64().ceil());
         test.now += delay;
@@ -487,7 +511,7 @@ fn retries_every_two_seconds_while_the_peer_keeps_the_routes() {
         let mut longest = Duration::ZERO;
         let end = test.now + time;
         while test.now < end {
-            test.handle(Input::ConnectFailed("refused".to_owned()));
+            test.handle(Input::ConnectFailed("refused".into()));
             let delay = test.session.next_deadline().unwrap() - test.now;
             longest = longest.max(delay);
             test.now += delay;
@@ -531,7 +555,7 @@ fn connect_time_replaces_the_increasing_delay() {
         ..params()
     });
     for number in 0..5 {
-        test.handle(Input::ConnectFailed("refused".to_owned()));
+        test.handle(Input::ConnectFailed("refused".into()));
         let delay = test.session.next_deadline().unwrap() - test.now;
         let range = if number == 0 { 0..=0 } else { 7..=10 };
         assert!(range.contains(&delay.as_secs()), "{delay:?}");
@@ -581,7 +605,7 @@ fn only_a_stable_session_resets_the_delay() {
     for (lasted, expected) in [(59, 1..=2), (60, 0..=0)] {
         let mut test = Test::new(params());
         for _ in 0..2 {
-            test.handle(Input::ConnectFailed("refused".to_owned()));
+            test.handle(Input::ConnectFailed("refused".into()));
             test.pass(SECOND, false);
         }
         test.handle(Input::Connected(local()));
@@ -608,7 +632,7 @@ fn logs_why_a_session_ended() {
     assert_eq!(test.logs(), [expected]);
     // The peer may refuse the next connection for a moment.
     test.handle(Input::Tick);
-    test.handle(Input::ConnectFailed("refused".to_owned()));
+    test.handle(Input::ConnectFailed("refused".into()));
     assert_eq!(test.logs(), ["debug: refused"]);
 }
 
@@ -653,7 +677,7 @@ fn connects_at_once_when_bfd_is_up_again() {
     test.handle(Input::BfdDown);
     for _ in 0..5 {
         test.pass(SECOND * 30, false);
-        test.handle(Input::ConnectFailed("unreachable".to_owned()));
+        test.handle(Input::ConnectFailed("unreachable".into()));
     }
     test.take();
     test.handle(Input::BfdUp);

@@ -25,8 +25,9 @@ const EXTENDED_LENGTH: u8 = 0x10;
 
 const AS_SEQUENCE: u8 = 2;
 
-/// draft-ietf-idr-link-bandwidth §2: non-transitive, specific to an AS with two octets.
-const LINK_BANDWIDTH: [u8; 2] = [0x40, 0x04];
+/// RFC 10005: the transitive and the non-transitive type. Both are sent, because FRR 10.3 to 10.5.1 and Junos ignore the second, and other
+/// routers know only that one.
+const LINK_BANDWIDTH: [[u8; 2]; 2] = [[0x00, 0x04], [0x40, 0x04]];
 /// The community has octets in a second.
 const MEGABIT: f32 = 125_000.0;
 
@@ -65,8 +66,8 @@ pub fn encode(attributes: &Attributes, next_hop: Option<Ipv4Addr>, session: &Ses
     }
     if attributes.bandwidth > 0 {
         let bandwidth = (f32::from(attributes.bandwidth) * MEGABIT).to_be_bytes();
-        let community = [&LINK_BANDWIDTH[..], &short_asn, &bandwidth].concat();
-        add(flags, EXTENDED_COMMUNITIES, &community);
+        let communities = LINK_BANDWIDTH.map(|kind| [&kind[..], &short_asn, &bandwidth].concat());
+        add(flags, EXTENDED_COMMUNITIES, &communities.concat());
     }
     // RFC 6793 §4.2.2: the number that AS_PATH could not contain.
     if !context.internal && !context.four_octet_as && my_asn > u16::MAX.into() {

@@ -17,6 +17,7 @@ fn eth0() -> Interface {
         no_arp: false,
         is_port: false,
         is_bond_port: false,
+        vrf: None,
         leads_to_namespace: false,
         addresses: Vec::new(),
         has_link_local: true,

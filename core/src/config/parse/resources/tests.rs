@@ -89,7 +89,12 @@ fn refuses_invalid_fields() {
             "invalid-community",
             "spec.communities[0]",
         ),
-        ("BGPPeer", peer("vrf: red"), "unknown-field", "spec.vrf"),
+        (
+            "BGPPeer",
+            peer("vrf: red/blue"),
+            "invalid-interface",
+            "spec.vrf",
+        ),
         (
             "BGPPeer",
             peer("interface: eth0"),

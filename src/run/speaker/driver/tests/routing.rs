@@ -44,6 +44,7 @@ fn session() -> bfd::Peer {
         address: "192.0.2.77".parse().unwrap(),
         source: None,
         interface: None,
+        vrf: None,
         multihop: None,
     }
 }
@@ -142,7 +143,7 @@ async fn bfd_session_ends_after_bgp_is_closed() {
 async fn records_lost_sessions_on_the_node() {
     let driven = routing().await;
     let before = driven.fake.reasons().len();
-    let down = |id: u32, why: &str| bgp::Report::Down(bgp::PeerId(id), why.to_owned());
+    let down = |id: u32, why: &str| bgp::Report::Down(bgp::PeerId(id), why.into());
     for report in [
         // The old session of a peer with new parameters.
         down(0, "the configuration changed"),
@@ -169,7 +170,7 @@ async fn reports_a_session_that_never_came_up() {
         .bgp_reports
         .send(bgp::Report::Up(bgp::PeerId(0), bgp::Families::ALL))
         .unwrap();
-    let refused = bgp::Report::Down(bgp::PeerId(1), "Connection refused".to_owned());
+    let refused = bgp::Report::Down(bgp::PeerId(1), "Connection refused".into());
     driven.bgp_reports.send(refused).unwrap();
     tokio::time::sleep(Duration::from_secs(55)).await;
     assert_eq!(driven.fake.reasons().len(), before);
