@@ -283,10 +283,10 @@ pub enum Reason {
     /// The answers to a client leave by another interface than its requests arrive on.
     OtherWayBack {
         client: IpAddr,
-        requests: String,
+        requests: Box<str>,
         /// The VRF of the interface on which the requests arrive.
         vrf: Option<Box<str>>,
-        answers: String,
+        answers: Box<str>,
         /// A router where the requests arrive.
         gateway: Option<IpAddr>,
         is_dropped: bool,

@@ -156,9 +156,9 @@ impl Cluster {
                 about: service.reference(),
                 reason: Reason::OtherWayBack {
                     client,
-                    requests,
+                    requests: requests.into(),
                     vrf: path.vrf.map(Into::into),
-                    answers: path.answers,
+                    answers: path.answers.into(),
                     gateway: path.gateway,
                     is_dropped: path.is_strict,
                 },

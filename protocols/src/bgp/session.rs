@@ -75,7 +75,7 @@ pub enum Input {
     ConnectFailed(SessionError),
     Received(Vec<u8>),
     /// The connection was lost, with the reason.
-    Disconnected(String),
+    Disconnected(SessionError),
     /// This many octets of [`Output::Transmit`] were written.
     Written(usize),
     BfdDown,
@@ -197,7 +197,7 @@ pub struct Session {
     timers: BTreeMap<Timer, Instant>,
     connection: Option<Connection>,
     established_at: Option<Instant>,
-    /// When the current connection attempt began, until the session is established.
+    /// When the current connection attempt began. The delay until the next one counts from then.
     connecting_since: Option<Instant>,
     /// The peer has refused the last OPEN because of them. The next one has none.
     capabilities_refused: bool,
@@ -270,7 +270,7 @@ impl Session {
             Input::AddressesChanged(interface) => self.addresses_changed(interface),
             Input::ConnectFailed(error) => self.connect_failed(error),
             Input::Received(octets) => self.receive(&octets),
-            Input::Disconnected(reason) => self.disconnected(reason),
+            Input::Disconnected(error) => self.disconnected(error),
             Input::Written(octets) => self.written(octets),
             // RFC 5882 §4.3: as if the connection were lost. The peer could not receive a NOTIFICATION.
             Input::BfdDown => {

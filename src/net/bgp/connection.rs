@@ -3,10 +3,11 @@
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf as _, BytesMut};
 use ferrolb_protocols::bgp::session::Local;
+use ferrolb_protocols::bgp::{Cause, SessionError};
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
@@ -15,6 +16,12 @@ const READ_BUFFER: usize = 16 * 1024;
 
 /// How long the peer may take to read the last messages and to close its side.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// For this long after a connection is opened, the router has as long to acknowledge what the node sends.
+///
+/// FRR turns on TTL security only after it has accepted a connection. It may have read the OPEN by then, and reply with a KEEPALIVE, so
+/// that a session looks established although none of the node's further packets arrive. It would stay so for the whole hold time.
+const PROBATION: Duration = Duration::from_secs(12);
 
 type Connected = anyhow::Result<(TcpStream, Local)>;
 
@@ -54,13 +61,31 @@ pub(super) struct Connection {
     pub(super) stream: TcpStream,
     /// Not written yet. The session limits how much is waiting.
     pub(super) buffer: BytesMut,
+    /// When [`PROBATION`] ends. Afterwards, only the hold timer and BFD close a connection whose packets get lost.
+    probation_ends: Option<Instant>,
 }
 
 impl Connection {
+    pub(super) fn new(stream: TcpStream) -> Self {
+        let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(PROBATION));
+        Self {
+            stream,
+            buffer: BytesMut::new(),
+            probation_ends: Some(Instant::now() + PROBATION),
+        }
+    }
+
     /// Writes as much as the kernel takes.
-    pub(super) fn write(&mut self) -> Result<usize, String> {
+    pub(super) fn write(&mut self) -> Result<usize, SessionError> {
         if self.buffer.is_empty() {
             return Ok(0);
+        }
+        if self
+            .probation_ends
+            .take_if(|end| *end <= Instant::now())
+            .is_some()
+        {
+            let _ = SockRef::from(&self.stream).set_tcp_user_timeout(None);
         }
         match self.stream.try_write(&self.buffer) {
             Ok(count) => {
@@ -77,10 +102,10 @@ impl Connection {
     }
 
     /// Returns no octets if none are available.
-    pub(super) fn read(&mut self) -> Result<Vec<u8>, String> {
+    pub(super) fn read(&mut self) -> Result<Vec<u8>, SessionError> {
         let mut buffer = Vec::with_capacity(READ_BUFFER);
         match self.stream.try_read_buf(&mut buffer) {
-            Ok(0) => Err("peer closed the connection".to_owned()),
+            Ok(0) => Err("peer closed the connection".into()),
             Ok(_) => Ok(buffer),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(Vec::new()),
             Err(error) => Err(reason(&error)),
@@ -106,11 +131,15 @@ impl Connection {
     }
 }
 
-fn reason(error: &io::Error) -> String {
+fn reason(error: &io::Error) -> SessionError {
     match error.kind() {
         io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => {
-            "peer reset the connection".to_owned()
+            "peer reset the connection".into()
         }
-        _ => format!("connection lost: {error}"),
+        io::ErrorKind::TimedOut => SessionError::new(
+            Cause::PathFailed,
+            "connection lost: the router does not acknowledge the node's packets; if this repeats, check ttl-security on the router",
+        ),
+        _ => SessionError::new(Cause::Other, format!("connection lost: {error}")),
     }
 }

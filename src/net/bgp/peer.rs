@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use bytes::BytesMut;
 use ferrolb_protocols::bgp::session::{Close, Input, Output, Session};
 use ferrolb_protocols::bgp::{Cause, Params, PeerId, Report, SessionError};
 use ferrolb_protocols::random::Random;
@@ -66,8 +65,7 @@ impl Peer {
                 }
                 event = self.link.event() => match event {
                     Some(Ok((stream, local))) => {
-                        let buffer = BytesMut::new();
-                        self.link = Link::Open(Connection { stream, buffer });
+                        self.link = Link::Open(Connection::new(stream));
                         self.handle(Input::Connected(local));
                     }
                     Some(Err(error)) => {

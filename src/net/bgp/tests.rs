@@ -182,7 +182,11 @@ async fn advertises_routes_until_shutdown() {
     assert_eq!(cease.as_deref(), Some("Cease/Administrative Shutdown"));
     drop(connection);
     in_time(shutdown).await.unwrap();
-    let down = Report::Down(PeerId(1), "shutting down".into());
+    let error = ferrolb_protocols::bgp::SessionError {
+        source: Some(Ipv4Addr::LOCALHOST.into()),
+        .."shutting down".into()
+    };
+    let down = Report::Down(PeerId(1), error);
     report(&mut reports, down).await;
     assert!(!metrics.peers()[&params.key()].up);
 }

@@ -25,7 +25,7 @@ fn recovers(
         &neighbour.into_iter().fold(other, Router::neighbour),
     );
     let speaker = Speaker::start(node, folder);
-    speaker.logs(&["failed to connect", error]);
+    speaker.logs(&[error]);
     correct(&frr);
     frr.knows("10.80.0.1/32", &[NODE]);
 }
@@ -55,8 +55,8 @@ fn after_missing_multihop() {
 fn after_ttl_security_on_the_router_only() {
     let (lan, neighbour) = (Lan::new(), node().more("ttl-security hops 1"));
     let correct = command("no neighbor NODE ttl-security hops 1");
-    // Whether the router's OPEN still arrives depends on when it sets the lowest TTL.
-    recovers(hosts(&lan), Some(neighbour), "", correct);
+    // The error depends on whether FRR reads the node's OPEN before it turns TTL security on.
+    recovers(hosts(&lan), Some(neighbour), "check ttl-security", correct);
 }
 
 #[test]

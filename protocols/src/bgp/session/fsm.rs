@@ -167,12 +167,11 @@ impl Session {
         }
     }
 
-    pub(super) fn disconnected(&mut self, reason: String) {
-        let error = if self.state == State::OpenSent {
-            SessionError::new(Cause::UnknownNeighbor, reason + " before sending OPEN")
-        } else {
-            SessionError::new(Cause::Other, reason)
-        };
+    pub(super) fn disconnected(&mut self, mut error: SessionError) {
+        if self.state == State::OpenSent {
+            error.cause = Cause::UnknownNeighbor;
+            error.text.push_str(" before sending OPEN");
+        }
         self.fail(error, None, Close::Abort);
     }
 
@@ -434,7 +433,6 @@ impl Session {
 
     fn establish(&mut self) {
         self.enter(State::Established);
-        self.connecting_since = None;
         self.established_at = Some(self.now);
         self.stats.established += 1;
         self.restart_hold_timer();

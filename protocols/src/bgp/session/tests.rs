@@ -336,7 +336,7 @@ fn tries_without_capabilities_after_the_peer_refused_them() {
         assert_eq!(open.len(), HEADER + 10);
         test.receive([old.encode(), keepalive()].concat());
         assert_eq!(test.session.state(), State::Established);
-        test.handle(Input::Disconnected("restart".to_owned()));
+        test.handle(Input::Disconnected("restart".into()));
         test.pass(2 * SECOND, false);
     }
 }
@@ -404,7 +404,7 @@ fn closes_the_session_after_the_hold_time() {
 #[test]
 fn every_failed_handshake_has_its_cause_and_is_retried_within_ten_seconds() {
     let notification = |code, subcode| Input::Received(Notification::new(code, subcode).encode());
-    let reset = Input::Disconnected("peer reset the connection".to_owned());
+    let reset = Input::Disconnected("peer reset the connection".into());
     let other_as = Open::new(64999, 90, [192, 0, 2, 1].into(), Capabilities::default());
     for (reply, cause) in [
         (Input::Tick, Cause::NoOpen),
@@ -521,7 +521,7 @@ fn retries_every_two_seconds_while_the_peer_keeps_the_routes() {
     };
     // The program or only the session has restarted.
     let mut closed = Test::established(params.clone());
-    closed.handle(Input::Disconnected("peer closed the connection".to_owned()));
+    closed.handle(Input::Disconnected("peer closed the connection".into()));
     closed.handle(Input::Tick);
     for mut test in [Test::new(params), closed] {
         assert!(longest_delay(&mut test, 150 * SECOND) <= 2 * SECOND);
@@ -602,7 +602,7 @@ fn advertises_only_its_own_family_unless_dual_stack() {
 
 #[test]
 fn only_a_stable_session_resets_the_delay() {
-    for (lasted, expected) in [(59, 1..=2), (60, 0..=0)] {
+    for (lasted, expected) in [(59, 3..=4), (60, 0..=1)] {
         let mut test = Test::new(params());
         for _ in 0..2 {
             test.handle(Input::ConnectFailed("refused".into()));
@@ -612,7 +612,9 @@ fn only_a_stable_session_resets_the_delay() {
         test.receive(their_open().encode());
         test.receive(keepalive());
         test.pass(lasted * SECOND, true);
-        test.handle(Input::Disconnected("peer reset the connection".to_owned()));
+        test.handle(Input::Disconnected("peer reset the connection".into()));
+        test.handle(Input::Tick);
+        test.handle(Input::ConnectFailed("refused".into()));
         let delay = test.session.next_deadline().unwrap() - test.now;
         assert!(expected.contains(&delay.as_secs()), "{delay:?}");
     }
@@ -622,7 +624,7 @@ fn only_a_stable_session_resets_the_delay() {
 fn logs_why_a_session_ended() {
     let mut test = Test::new(params());
     test.handle(Input::Connected(local()));
-    test.handle(Input::Disconnected("peer closed the connection".to_owned()));
+    test.handle(Input::Disconnected("peer closed the connection".into()));
     let expected = "error: peer closed the connection before sending OPEN";
     assert_eq!(test.logs(), [expected]);
 
