@@ -1,12 +1,16 @@
-//! Reads the pages that controllers, speakers and API servers serve.
+//! An HTTP client for single pages: the metrics of a pod, and the health of an API server or of etcd.
 
 use std::io;
 use std::net::SocketAddr;
 
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use bytes::Bytes;
+use http::header::{CONNECTION, HOST};
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-const MAX_BODY: u64 = 64 << 20;
+const MAX_BODY: usize = 64 << 20;
 
 pub(crate) async fn get(address: SocketAddr, path: &str) -> io::Result<String> {
     let stream = TcpStream::connect(address).await?;
@@ -16,23 +20,30 @@ pub(crate) async fn get(address: SocketAddr, path: &str) -> io::Result<String> {
     }
 }
 
-/// Returns the status and the body.
+/// Returns the status and the body. Cancel safe: no task outlives the call.
 pub(crate) async fn request(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
     host: SocketAddr,
     path: &str,
 ) -> io::Result<(u16, String)> {
-    // HTTP 1.0: the answer has no chunks and ends with the connection.
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut response = String::new();
-    match stream.take(MAX_BODY).read_to_string(&mut response).await {
-        // Some servers close a TLS connection without close_notify.
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && !response.is_empty() => {}
-        result => drop(result?),
-    }
-    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
-    let status = head.split(' ').nth(1).and_then(|it| it.parse().ok());
-    let status = status.ok_or_else(|| io::Error::other("unexpected response"))?;
-    Ok((status, body.to_owned()))
+    let request = http::Request::get(path)
+        .header(HOST, host.to_string())
+        .header(CONNECTION, "close")
+        .body(Empty::<Bytes>::new())
+        .map_err(io::Error::other)?;
+    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
+    let (mut sender, connection) = handshake.map_err(io::Error::other)?;
+    let exchange = async move {
+        let response = sender
+            .send_request(request)
+            .await
+            .map_err(io::Error::other)?;
+        let status = response.status().as_u16();
+        let body = Limited::new(response.into_body(), MAX_BODY).collect().await;
+        let body = body.map_err(io::Error::other)?.to_bytes();
+        Ok((status, String::from_utf8_lossy(&body).into_owned()))
+    };
+    // The connection ends with the exchange, which also gets its errors.
+    let (reply, _) = tokio::join!(exchange, connection);
+    reply
 }

@@ -222,7 +222,8 @@ mod tests {
     /// Closes the connection without close_notify.
     async fn reply(mut stream: impl AsyncRead + AsyncWrite + Unpin, status: u16) {
         let _ = stream.read(&mut [0; 512]).await;
-        let response = format!("HTTP/1.0 {status} X\r\n\r\n[+]ping ok\n[-]etcd failed");
+        let response =
+            format!("HTTP/1.0 {status} X\r\nContent-Length: 25\r\n\r\n[+]ping ok\n[-]etcd failed");
         let _ = stream.write_all(response.as_bytes()).await;
         let _ = stream.flush().await;
     }
