@@ -15,7 +15,18 @@ scripts() { # EXTENSION INTERPRETER-PATTERN
   done
 }
 
+# FerroLB's owner has chosen these crates, so the product must depend on each of them directly.
+has_required_crates() {
+  local crate dependencies status=0
+  dependencies=$(cargo tree --workspace --locked --edges normal --depth 1 --prefix none)
+  for crate in kube serde_yaml notify tokio pnet_packet tokio-util humantime; do
+    grep -q "^$crate v" <<<"$dependencies" || { echo "$crate is not a normal dependency of any crate" && status=1; }
+  done
+  return "$status"
+}
+
 lint_dependencies() {
+  step "required crates" has_required_crates
   local name="licenses and sources of dependencies" folder=$linters/cargo-deny-0.19.0
   if ! command -v cargo-deny >/dev/null && [[ ! -x $folder/bin/cargo-deny ]]; then
     command -v micromamba >/dev/null || { skip "$name" "neither cargo-deny nor micromamba is installed" && return; }

@@ -2,9 +2,11 @@
 
 use std::net::Ipv4Addr;
 
-use etherparse::SlicedPacket;
-use etherparse::{ArpEthIpv4Packet, ArpOperation, LinkSlice, NetSlice, PacketBuilder};
 use pnet_base::MacAddr;
+use pnet_packet::arp::{ArpHardwareTypes, ArpOperation, ArpPacket, MutableArpPacket};
+use pnet_packet::ethernet::EtherTypes;
+
+use super::ip;
 
 #[cfg(test)]
 mod tests;
@@ -26,35 +28,33 @@ pub struct Arp {
 
 impl Arp {
     pub fn decode(frame: &[u8]) -> Option<Self> {
-        let packet = SlicedPacket::from_ethernet(frame).ok()?;
-        let (Some(LinkSlice::Ethernet2(ethernet)), Some(NetSlice::Arp(arp))) =
-            (&packet.link, &packet.net)
-        else {
-            return None;
-        };
-        let arp = arp.to_packet().try_eth_ipv4().ok()?;
-        packet.link_exts.is_empty().then(|| Self {
-            destination: ethernet.destination().into(),
-            operation: arp.operation.0,
-            sender: (arp.sender_mac.into(), arp.sender_ipv4.into()),
-            target: (arp.target_mac.into(), arp.target_ipv4.into()),
+        let (ethernet, payload) = ip::split_frame(frame)?;
+        let arp = ArpPacket::new(payload)?;
+        let is_ipv4_over_ethernet = ethernet.get_ethertype() == EtherTypes::Arp
+            && (arp.get_hardware_type(), arp.get_hw_addr_len()) == (ArpHardwareTypes::Ethernet, 6)
+            && (arp.get_protocol_type(), arp.get_proto_addr_len()) == (EtherTypes::Ipv4, 4);
+        is_ipv4_over_ethernet.then(|| Self {
+            destination: ethernet.get_destination(),
+            operation: arp.get_operation().0,
+            sender: (arp.get_sender_hw_addr(), arp.get_sender_proto_addr()),
+            target: (arp.get_target_hw_addr(), arp.get_target_proto_addr()),
         })
     }
 
     /// Returns the Ethernet frame. Its source is the sender's MAC address.
     pub fn encode(&self) -> Vec<u8> {
-        let ethernet = PacketBuilder::ethernet2(self.sender.0.octets(), self.destination.octets());
-        let arp = ArpEthIpv4Packet {
-            operation: ArpOperation(self.operation),
-            sender_mac: self.sender.0.octets(),
-            sender_ipv4: self.sender.1.octets(),
-            target_mac: self.target.0.octets(),
-            target_ipv4: self.target.1.octets(),
-        };
-        let mut frame = Vec::new();
-        let written = ethernet.arp(arp.into()).write(&mut frame);
-        written.expect("a vector takes all bytes");
-        frame
+        let mut bytes = [0; ArpPacket::minimum_packet_size()];
+        let mut arp = MutableArpPacket::new(&mut bytes).expect("the buffer has the packet's size");
+        arp.set_hardware_type(ArpHardwareTypes::Ethernet);
+        arp.set_hw_addr_len(6);
+        arp.set_protocol_type(EtherTypes::Ipv4);
+        arp.set_proto_addr_len(4);
+        arp.set_operation(ArpOperation(self.operation));
+        arp.set_sender_hw_addr(self.sender.0);
+        arp.set_sender_proto_addr(self.sender.1);
+        arp.set_target_hw_addr(self.target.0);
+        arp.set_target_proto_addr(self.target.1);
+        ip::frame(self.sender.0, self.destination, EtherTypes::Arp, &bytes)
     }
 
     /// Replies that the target address is at `mac`.

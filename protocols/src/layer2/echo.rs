@@ -4,11 +4,13 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use etherparse::{
-    IcmpEchoHeader, Icmpv4Header, Icmpv4Type, Icmpv6Header, Icmpv6Type, NetSlice, TransportSlice,
-    icmpv4, icmpv6,
-};
 use pnet_base::MacAddr;
+use pnet_packet::icmp::IcmpTypes;
+use pnet_packet::icmp::echo_request::EchoRequestPacket;
+use pnet_packet::icmpv6::Icmpv6Types;
+use pnet_packet::ip::IpNextHeaderProtocols;
+use pnet_packet::ipv4::Ipv4Packet;
+use pnet_packet::util;
 
 use super::{ip, is_host};
 
@@ -26,62 +28,54 @@ pub fn answer(frame: &[u8], mac: MacAddr) -> Option<(IpAddr, Vec<u8>)> {
         && client.0 != mac
         && [mac, client.0].into_iter().all(is_host)
         && [client.1, target.1].into_iter().all(is_unicast);
-    let mut reply = Vec::new();
-    let written = match (&request.net, &request.transport) {
-        (NetSlice::Ipv4(ip), TransportSlice::Icmpv4(icmp)) => {
-            let (header, kind) = (ip.header().to_header(), icmp.icmp_type());
-            let is_valid = header.options.is_empty()
-                && header.header_checksum == header.calc_header_checksum()
-                && icmp.checksum() == kind.calc_checksum(icmp.payload());
-            let Icmpv4Type::EchoRequest(id) = kind else {
-                return None;
-            };
-            let frame = ip::build(target, client, 64).filter(|_| is_for_us && is_valid)?;
-            let frame = frame.icmpv4(Icmpv4Type::EchoReply(id));
-            frame.write(&mut reply, icmp.payload())
-        }
-        (NetSlice::Ipv6(ip), TransportSlice::Icmpv6(icmp)) => {
-            let header = ip.header();
-            let is_valid = icmp.is_checksum_valid(header.source(), header.destination());
-            let Icmpv6Type::EchoRequest(id) = icmp.icmp_type() else {
-                return None;
-            };
-            let frame = ip::build(target, client, 255).filter(|_| is_for_us && is_valid)?;
-            let frame = frame.icmpv6(Icmpv6Type::EchoReply(id));
-            frame.write(&mut reply, icmp.payload())
-        }
-        _ => return None,
+    let (protocol, hop_limit) = match target.1 {
+        IpAddr::V4(_) => (IpNextHeaderProtocols::Icmp, 64),
+        IpAddr::V6(_) => (IpNextHeaderProtocols::Icmpv6, 255),
     };
-    written.ok()?;
-    Some((target.1, reply))
+    // Echo messages have the same layout in ICMP and ICMPv6.
+    let echo = EchoRequestPacket::new(request.payload)?;
+    let [request_type, reply_type] = types(target.1);
+    let is_request = request.protocol == protocol
+        && (echo.get_icmp_type().0, echo.get_icmp_code().0) == (request_type, 0);
+    if !(is_for_us && is_request && request.checksum() == 0) {
+        return None;
+    }
+    let reply = ip::Packet {
+        source: target,
+        destination: client,
+        protocol,
+        hop_limit,
+        payload: &[&[reply_type, 0, 0, 0], request.payload.get(4..)?].concat(),
+    };
+    Some((target.1, reply.encode()?))
+}
+
+/// The ICMP types of an echo request and of its reply.
+const fn types(ip: IpAddr) -> [u8; 2] {
+    match ip {
+        IpAddr::V4(_) => [IcmpTypes::EchoRequest.0, IcmpTypes::EchoReply.0],
+        IpAddr::V6(_) => [Icmpv6Types::EchoRequest.0, Icmpv6Types::EchoReply.0],
+    }
 }
 
 /// An echo request with this identifier and sequence number, for a raw socket.
 pub fn request(address: IpAddr, id: [u8; 4]) -> Vec<u8> {
-    let id = IcmpEchoHeader::from_bytes(id);
-    match address {
-        IpAddr::V4(_) => Icmpv4Header::with_checksum(Icmpv4Type::EchoRequest(id), &[])
-            .to_bytes()
-            .to_vec(),
-        // The kernel computes the checksum.
-        IpAddr::V6(_) => Icmpv6Header::new(Icmpv6Type::EchoRequest(id))
-            .to_bytes()
-            .to_vec(),
+    let [request_type, _] = types(address);
+    let mut message = [[request_type, 0, 0, 0], id].concat();
+    // The kernel computes the checksum only for ICMPv6.
+    if address.is_ipv4() {
+        let checksum = util::checksum(&message, 1);
+        message[2..4].copy_from_slice(&checksum.to_be_bytes());
     }
+    message
 }
 
 /// Whether a packet from a raw socket is the reply to [`request`].
 pub fn is_reply(address: IpAddr, id: [u8; 4], packet: &[u8]) -> bool {
-    let (start, kind) = match address {
-        // A raw IPv4 socket receives the IP header, too.
-        IpAddr::V4(_) => {
-            let length = packet
-                .first()
-                .map_or(0, |first| 4 * usize::from(first & 15));
-            (length, icmpv4::TYPE_ECHO_REPLY)
-        }
-        IpAddr::V6(_) => (0, icmpv6::TYPE_ECHO_REPLY),
-    };
+    // A raw IPv4 socket receives the IP header, too.
+    let header = Ipv4Packet::new(packet).filter(|_| address.is_ipv4());
+    let start = header.map_or(0, |header| 4 * usize::from(header.get_header_length()));
+    let [_, reply_type] = types(address);
     let message = packet.get(start..).unwrap_or_default();
-    message.len() >= 8 && message[..2] == [kind, 0] && message[4..8] == id
+    message.len() >= 8 && message[..2] == [reply_type, 0] && message[4..8] == id
 }

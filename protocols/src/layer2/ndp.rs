@@ -2,11 +2,12 @@
 //!
 //! Messages after an IPv6 extension header are ignored: hosts do not send them, and RFC 6980 forbids fragments.
 
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv6Addr};
 
-use etherparse::icmpv6::NeighborAdvertisementHeader;
-use etherparse::{Icmpv6Slice, Icmpv6Type, NetSlice, TransportSlice};
 use pnet_base::MacAddr;
+use pnet_packet::icmpv6::ndp::NeighborAdvertFlags;
+use pnet_packet::icmpv6::{Icmpv6Packet, Icmpv6Type, Icmpv6Types};
+use pnet_packet::ip::IpNextHeaderProtocols;
 
 use super::{ip, is_host};
 
@@ -34,16 +35,36 @@ fn multicast_mac(group: Ipv6Addr) -> MacAddr {
     MacAddr(0x33, 0x33, a, b, c, d)
 }
 
-/// The source, the destination and the content of a valid ICMPv6 message from this link (RFC 4861 §6.1 and §7.1).
-fn icmp<'a>(packet: &ip::Packet<'a>) -> Option<(Ipv6Addr, Ipv6Addr, Icmpv6Slice<'a>)> {
-    let (NetSlice::Ipv6(ip), TransportSlice::Icmpv6(icmp)) = (&packet.net, &packet.transport)
+/// An ICMPv6 message of neighbour discovery.
+struct Icmp<'a> {
+    source: Ipv6Addr,
+    destination: Ipv6Addr,
+    kind: Icmpv6Type,
+    /// The first of the four octets after the checksum.
+    flags: u8,
+    /// What follows those octets.
+    content: &'a [u8],
+}
+
+/// Checks that a message is intact, and comes from this link (RFC 4861 §6.1 and §7.1).
+fn icmp<'a>(packet: &ip::Packet<'a>) -> Option<Icmp<'a>> {
+    let (IpAddr::V6(source), IpAddr::V6(destination)) = (packet.source.1, packet.destination.1)
     else {
         return None;
     };
-    let header = ip.header();
-    let (source, destination) = (header.source(), header.destination());
-    let is_valid = header.hop_limit() == 255 && icmp.is_checksum_valid(source, destination);
-    is_valid.then(|| (source.into(), destination.into(), icmp.clone()))
+    let header = Icmpv6Packet::new(packet.payload)?;
+    let (&[_, _, _, _, flags, ..], content) = packet.payload.split_first_chunk::<8>()?;
+    let is_valid = packet.protocol == IpNextHeaderProtocols::Icmpv6
+        && packet.hop_limit == 255
+        && header.get_icmpv6_code().0 == 0
+        && packet.checksum() == 0;
+    is_valid.then(|| Icmp {
+        source,
+        destination,
+        kind: header.get_icmpv6_type(),
+        flags,
+        content,
+    })
 }
 
 /// A valid neighbour solicitation or advertisement.
@@ -66,13 +87,23 @@ impl Message {
     /// Applies the validation rules of RFC 4861 §7.1.1 and §7.1.2.
     pub fn decode(frame: &[u8]) -> Option<Self> {
         let packet = ip::Packet::decode(frame)?;
-        let (source, destination, icmp) = icmp(&packet)?;
-        let (is_solicitation, option, is_solicited) = match icmp.icmp_type() {
-            Icmpv6Type::NeighborSolicitation => (true, SOURCE_LINK_LAYER, false),
-            Icmpv6Type::NeighborAdvertisement(it) => (false, TARGET_LINK_LAYER, it.solicited),
+        let Icmp {
+            source,
+            destination,
+            kind,
+            flags,
+            content,
+        } = icmp(&packet)?;
+        let (is_solicitation, option, is_solicited) = match kind {
+            Icmpv6Types::NeighborSolicit => (true, SOURCE_LINK_LAYER, false),
+            Icmpv6Types::NeighborAdvert => (
+                false,
+                TARGET_LINK_LAYER,
+                flags & NeighborAdvertFlags::Solicited != 0,
+            ),
             _ => return None,
         };
-        let (target, options) = icmp.payload().split_first_chunk::<16>()?;
+        let (target, options) = content.split_first_chunk::<16>()?;
         let target = Ipv6Addr::from(*target);
         let link_layer = link_layer_option(options, option)?;
         let has_nonce = link_layer_option(options, NONCE)?.is_some();
@@ -96,7 +127,7 @@ impl Message {
 
 /// Returns the first option of this kind that has the length of a MAC address, or an outer `None` if any option is malformed.
 ///
-/// etherparse's own iterator over options stops at a link-layer address of another length.
+/// The iterator of pnet_packet does not report malformed options, which invalidate the whole message.
 fn link_layer_option(mut options: &[u8], wanted: u8) -> Option<Option<MacAddr>> {
     let mut found = None;
     while let [kind, length, ..] = *options {
@@ -153,14 +184,14 @@ fn advertisement(
     to: (MacAddr, Ipv6Addr),
     more_options: &[u8],
 ) -> Vec<u8> {
-    let kind = Icmpv6Type::NeighborAdvertisement(NeighborAdvertisementHeader {
-        router: false,
-        // §4.4: never in advertisements to all nodes.
-        solicited: !to.1.is_multicast(),
-        // §7.2.4: otherwise, a client keeps the MAC address of the previous node. MetalLB does not set it.
-        r#override: true,
-    });
+    // §7.2.4: without Override, a client keeps the MAC address of the previous node. MetalLB does not set it.
+    let mut flags = NeighborAdvertFlags::Override;
+    // §4.4: never in advertisements to all nodes.
+    if !to.1.is_multicast() {
+        flags |= NeighborAdvertFlags::Solicited;
+    }
     let content = [&target.octets(), more_options].concat();
+    let kind = (Icmpv6Types::NeighborAdvert, flags);
     encode((mac, target), to, kind, &content, &[TARGET_LINK_LAYER])
 }
 
@@ -177,7 +208,7 @@ pub fn test(target: Ipv6Addr, sender: (MacAddr, Ipv6Addr)) -> Vec<u8> {
 fn solicitation(target: Ipv6Addr, sender: (MacAddr, Ipv6Addr), options: &[u8]) -> Vec<u8> {
     let group = solicited_node(target);
     let to = (multicast_mac(group), group);
-    let kind = Icmpv6Type::NeighborSolicitation;
+    let kind = (Icmpv6Types::NeighborSolicit, 0);
     encode(sender, to, kind, &target.octets(), options)
 }
 
@@ -185,19 +216,23 @@ fn solicitation(target: Ipv6Addr, sender: (MacAddr, Ipv6Addr), options: &[u8]) -
 fn encode(
     from: (MacAddr, Ipv6Addr),
     to: (MacAddr, Ipv6Addr),
-    kind: Icmpv6Type,
+    (kind, flags): (Icmpv6Type, u8),
     content: &[u8],
     options: &[u8],
 ) -> Vec<u8> {
-    let mut payload = content.to_vec();
+    let mut payload = [&[kind.0, 0, 0, 0, flags, 0, 0, 0], content].concat();
     for option in options {
         payload.extend([*option, 1]);
         payload.extend(from.0.octets());
     }
-    let frame = ip::build((from.0, from.1.into()), (to.0, to.1.into()), 255);
-    let frame = frame.expect("both addresses are IPv6 addresses");
-    let mut bytes = Vec::new();
-    let written = frame.icmpv6(kind).write(&mut bytes, &payload);
-    written.expect("the message is short");
-    bytes
+    let packet = ip::Packet {
+        source: (from.0, from.1.into()),
+        destination: (to.0, to.1.into()),
+        protocol: IpNextHeaderProtocols::Icmpv6,
+        hop_limit: 255,
+        payload: &payload,
+    };
+    packet
+        .encode()
+        .expect("the message is short, and both addresses are IPv6 addresses")
 }
