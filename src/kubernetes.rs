@@ -303,6 +303,8 @@ impl Tasks {
         let api = Api::all(self.server.client.clone());
         // Until 1.20, Kubernetes silently drops watches of Services that do not keep up with a burst of changes.
         let mut config = watch::config().timeout(system::random(60..=90));
+        // A page is in memory twice while it is decoded, and leaves gaps in the heap that cannot be returned to the system.
+        config.page_size = Some(250);
         config.field_selector = selector.map(str::to_owned);
         let mut watch = Watch::new(&self.server, api, config);
         // An older API server does not know `spec.type`. Without the selector it sends more than needed.

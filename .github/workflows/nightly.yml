@@ -17,6 +17,7 @@ jobs:
           "tests/run",
           "tests/run simulation",
           "tests/run memory",
+          "tests/run bench",
           "tests/run routers debian13",
           "tests/run fuzz 600",
           "tests/run cluster chaos",

@@ -32,7 +32,7 @@ use crate::config::Config;
 use crate::config::live::LiveConfig;
 use crate::reachability::Target;
 use crate::status::ResourceStatus;
-use crate::view::{Change, Endpoint, KubernetesEvent, Node, ObjectKey, Service};
+use crate::view::{Change, Endpoint, KubernetesEvent, Node, ObjectKey, PortNames, Service};
 
 mod announcements;
 mod bgp;
@@ -348,7 +348,7 @@ impl Speaker {
         &mut self,
         key: &ObjectKey,
         endpoints: &[Endpoint],
-        port_names: Option<BTreeSet<String>>,
+        port_names: Option<PortNames>,
     ) {
         let entry = self.services.entry(key.clone()).or_default();
         entry.port_names = port_names;

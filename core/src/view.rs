@@ -130,7 +130,27 @@ pub struct Endpoints {
     /// One entry per address and subset or slice: an address may occur several times.
     pub endpoints: Vec<Endpoint>,
     /// The names of their ports, if they are known.
-    pub port_names: Option<BTreeSet<String>>,
+    pub port_names: Option<PortNames>,
+}
+
+/// A set of names. A speaker keeps two for each Service, and even the smallest `BTreeSet` would take 280 bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PortNames(Box<[String]>);
+
+impl PortNames {
+    pub fn contains(&self, name: &String) -> bool {
+        self.0.binary_search(name).is_ok()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &String> {
+        self.0.iter()
+    }
+}
+
+impl FromIterator<String> for PortNames {
+    fn from_iter<I: IntoIterator<Item = String>>(names: I) -> Self {
+        Self(BTreeSet::from_iter(names).into_iter().collect())
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -134,13 +134,39 @@ async fn slice_version(server: &Server) -> Option<&'static str> {
     None
 }
 
+/// The endpoints that one EndpointSlice or Endpoints object has.
+#[derive(PartialEq)]
+struct Slice {
+    key: ObjectKey,
+    endpoints: Vec<view::Endpoint>,
+    port_names: Option<view::PortNames>,
+}
+
 /// The endpoints of a Service.
 #[derive(Default)]
 struct Slices {
-    /// By the object that they come from.
-    objects: BTreeMap<ObjectKey, (Vec<view::Endpoint>, Option<BTreeSet<String>>)>,
+    /// Sorted by key. Most Services have one, for which a `BTreeMap` would take 800 bytes.
+    objects: Vec<Slice>,
     /// When they can be merged again.
     merge_at: Option<Instant>,
+}
+
+impl Slices {
+    /// Returns whether anything has changed.
+    fn set(&mut self, slice: Slice) -> bool {
+        match self
+            .objects
+            .binary_search_by(|known| known.key.cmp(&slice.key))
+        {
+            Ok(index) if self.objects[index] == slice => return false,
+            Ok(index) => self.objects[index] = slice,
+            Err(index) => {
+                self.objects.reserve_exact(1);
+                self.objects.insert(index, slice);
+            }
+        }
+        true
+    }
 }
 
 #[derive(Default)]
@@ -196,7 +222,7 @@ impl ServiceEndpoints {
         };
         for (service, slice) in self.tracker.observe(&event, id) {
             if let Some(slices) = self.services.get_mut(&service) {
-                slices.objects.remove(&slice);
+                slices.objects.retain(|known| known.key != slice);
                 self.changed.insert(service);
             }
         }
@@ -206,9 +232,12 @@ impl ServiceEndpoints {
             && let Some((service, slice)) = id(&object)
         {
             let slices = self.services.entry(service.clone()).or_default();
-            let now = (object.endpoints, object.port_names);
-            if slices.objects.get(&slice) != Some(&now) {
-                slices.objects.insert(slice, now);
+            let slice = Slice {
+                key: slice,
+                endpoints: object.endpoints,
+                port_names: object.port_names,
+            };
+            if slices.set(slice) {
                 self.changed.insert(service);
             }
         }
@@ -233,18 +262,21 @@ impl ServiceEndpoints {
             } else if !is_listed && slices.merge_at.is_some_and(|at| at > now) {
                 self.changed.insert(service);
             } else {
-                let all = slices.objects.values().map(|(endpoints, _)| endpoints);
+                let all = slices.objects.iter().map(|slice| &slice.endpoints);
                 let thousands = all.clone().map(Vec::len).sum::<usize>() / 1000;
-                let names = slices.objects.values().map(|(_, names)| names.clone());
+                let names = slices.objects.iter().map(|slice| slice.port_names.as_ref());
                 let pause = PAUSE_PER_THOUSAND * thousands.try_into().unwrap_or(u32::MAX);
                 slices.merge_at = (!is_listed).then_some(now + pause);
                 changes.push(Change::Endpoints(view::Endpoints {
                     service,
                     // Many slices can have endpoints on the same nodes.
                     endpoints: reduce(all.flatten()),
-                    port_names: names
-                        .collect::<Option<Vec<_>>>()
-                        .map(|all| all.into_iter().flatten().collect()),
+                    port_names: names.collect::<Option<Vec<_>>>().map(|all| {
+                        all.into_iter()
+                            .flat_map(view::PortNames::iter)
+                            .cloned()
+                            .collect()
+                    }),
                 }));
             }
         }

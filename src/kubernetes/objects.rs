@@ -60,6 +60,11 @@ pub(crate) fn new_service(service: Service) -> view::Service {
     service
 }
 
+/// Collects without spare capacity. Most lists of a Service have one item, for which `collect` would reserve four.
+fn exactly<T>(items: impl Iterator<Item = T>) -> Vec<T> {
+    items.collect::<Box<[T]>>().into_vec()
+}
+
 pub(crate) fn service(service: Service) -> view::Service {
     let key = key(&service);
     let spec = service.spec.unwrap_or_default();
@@ -98,7 +103,7 @@ pub(crate) fn service(service: Service) -> view::Service {
     let external_ips = spec.external_ips.into_iter().flatten();
     let port_names = spec.ports.iter().flatten();
     let port_names = port_names.map(|port| port.name.clone().unwrap_or_default());
-    let port_names = port_names.collect();
+    let port_names = exactly(port_names);
     let ports = spec.ports.into_iter().flatten();
     let port = |port: ServicePort| {
         let protocol = port.protocol.as_deref().unwrap_or_default();
@@ -127,17 +132,17 @@ pub(crate) fn service(service: Service) -> view::Service {
         prefers_dual_stack: spec.ip_family_policy.as_deref() == Some("PreferDualStack"),
         is_load_balancer: spec.type_.as_deref() == Some("LoadBalancer"),
         load_balancer_class: spec.load_balancer_class,
-        cluster_ips: cluster_ips.filter(|ip| !ip.is_empty()).collect(),
+        cluster_ips: exactly(cluster_ips.filter(|ip| !ip.is_empty())),
         load_balancer_ip: spec.load_balancer_ip.unwrap_or_default(),
         external_ips: external_ips.filter_map(|ip| ip.parse().ok()).collect(),
         local_traffic_policy: spec.external_traffic_policy.as_deref() == Some("Local"),
         has_source_ranges: !source_ranges.is_empty(),
         selector: spec.selector.unwrap_or_default(),
-        ports: ports.filter_map(port).collect(),
+        ports: exactly(ports.filter_map(port)),
         annotation_pool,
         annotation_ips,
         sharing_key: sharing_key.unwrap_or_default(),
-        ingress: ingress.map(|it| it.ip.unwrap_or_default()).collect(),
+        ingress: exactly(ingress.map(|entry| entry.ip.unwrap_or_default())),
     }
 }
 
@@ -238,7 +243,7 @@ pub(crate) struct Endpoints {
     pub(crate) metadata: ObjectMeta,
     /// See [`reduce`].
     pub(crate) endpoints: Vec<view::Endpoint>,
-    pub(crate) port_names: Option<BTreeSet<String>>,
+    pub(crate) port_names: Option<view::PortNames>,
 }
 
 impl Resource for Endpoints {
@@ -297,7 +302,7 @@ impl From<AllEndpoints> for Endpoints {
         let ports = ports.map(|port| port.name.clone());
         let slice_ports = object.ports.into_iter().flatten().map(|port| port.name);
         let names = ports.chain(slice_ports).map(Option::unwrap_or_default);
-        let names: BTreeSet<String> = names.collect();
+        let names: Vec<String> = names.collect();
         // Kubernetes writes none if the pods have no port of the Service. Others mean all ports.
         let labels = object.metadata.labels.iter().flatten();
         let mut writers = labels.filter(|(key, _)| key.ends_with("/managed-by"));
@@ -336,7 +341,7 @@ impl From<AllEndpoints> for Endpoints {
         Self {
             metadata: object.metadata,
             endpoints: reduce(&all),
-            port_names: (is_complete || !names.is_empty()).then_some(names),
+            port_names: (is_complete || !names.is_empty()).then(|| names.into_iter().collect()),
         }
     }
 }
@@ -383,5 +388,6 @@ pub(crate) fn reduce<'a>(
         // There are pods.
         endpoints.push(view::Endpoint::default());
     }
+    endpoints.shrink_to_fit();
     endpoints
 }

@@ -80,7 +80,7 @@ impl Speaker {
         if announced.peek().is_some() {
             let names = entry.port_names.as_ref();
             let mut ports = service.port_names.iter();
-            let missing = ports.find(|name| names.is_some_and(|names| !names.contains(*name)));
+            let missing = ports.find(|name| names.is_some_and(|names| !names.contains(name)));
             let found = announced.find_map(|it| {
                 self.missing_interface(it)
                     .or_else(|| self.network_address(it))

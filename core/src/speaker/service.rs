@@ -11,7 +11,7 @@ use super::bgp::routes::Advertisement;
 use super::claims::Interfaces;
 use super::election::Election;
 use crate::config::Protocol;
-use crate::view::{Endpoint, Labels, ObjectKey, ObjectReference};
+use crate::view::{Endpoint, Labels, ObjectKey, ObjectReference, PortNames};
 
 /// Endpoints may arrive before their Service.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub(super) struct Entry {
     /// The Service, if it has type LoadBalancer.
     pub(super) service: Option<Box<LoadBalancer>>,
     /// Of the endpoints, if they are known.
-    pub(super) port_names: Option<BTreeSet<String>>,
+    pub(super) port_names: Option<PortNames>,
     pub(super) endpoints: Endpoints,
 }
 

@@ -28,7 +28,7 @@ fn endpoints_must_have_the_ports_of_the_service() {
         let Event::Change(Change::Endpoints(mut found)) = endpoints("web", &["a"]) else {
             unreachable!();
         };
-        found.port_names = names.map(|name| BTreeSet::from([name.to_owned()]));
+        found.port_names = names.map(|name| [name.to_owned()].into_iter().collect());
         host.handle(Event::Change(Change::Endpoints(found)));
         let Event::Change(Change::Service(mut service)) = local("web", &["10.0.1.1"]) else {
             unreachable!();
