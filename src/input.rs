@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use ferrolb_compat::names::{CONFIG_KEY, DEFAULT_CONFIG_MAP};
 use ferrolb_compat::yaml::decode::similar;
@@ -15,11 +16,14 @@ use ferrolb_core::view::{RESOURCE_KINDS, SETTINGS_KEY};
 use serde_json::Value;
 
 mod chart;
+mod formats;
+pub mod repository;
 mod source;
 #[cfg(test)]
 mod tests;
 
 pub use chart::unknown_values;
+pub use formats::NOT_CHECKED;
 use source::Form;
 pub use source::Source;
 
@@ -29,16 +33,23 @@ const SIZE_LIMIT: u64 = 64 << 20;
 const SECTIONS: [&str; 4] = ["address-pools", "peers", "bgp-communities", "bfd-profiles"];
 /// The Helm value that holds the configuration.
 const INLINE: &str = "configInline";
+/// The kinds of `metallb.io` that are no configuration: status resources, and that of MetalLB's operator.
+const OTHER_KINDS: [&str; 4] = [
+    "ConfigurationState",
+    "ServiceBGPStatus",
+    "ServiceL2Status",
+    "MetalLB",
+];
 /// Written by `kubectl apply`: the object as text.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// All manifests of a folder, or one file.
+/// One file, or several that belong together.
 #[derive(Debug)]
 pub struct Input {
     /// The path, or `<stdin>`.
     pub name: String,
-    pub files: Vec<File>,
-    is_folder: bool,
+    files: Vec<Arc<File>>,
+    pub is_folder: bool,
 }
 
 #[derive(Debug)]
@@ -47,6 +58,10 @@ pub struct File {
     pub text: String,
     documents: Vec<Document>,
     syntax_error: Option<Diagnostic>,
+    /// Why the file has no documents, if it is a template or in another language.
+    foreign: Option<Diagnostic>,
+    /// Whether the file has no configuration, and was only found in a subfolder. Most of its objects belong to other applications.
+    pub is_incidental: bool,
 }
 
 /// An error that prevents a configuration from being found, and the name of its file.
@@ -64,12 +79,12 @@ impl Input {
             Some("-") => "<stdin>".to_owned(),
             _ => path.display().to_string(),
         };
-        let mut read = |path: &Path, name: &str| -> io::Result<File> {
+        let mut read = |path: &Path, name: &str| -> io::Result<Arc<File>> {
             let text = match name {
                 "<stdin>" => read_text(stdin, &mut left),
                 _ => read_text(&mut fs::File::open(path)?, &mut left),
             };
-            Ok(File::new(name.to_owned(), text?))
+            Ok(Arc::new(File::new(name.to_owned(), text?)))
         };
         let files = if is_folder {
             let files = manifests(path)?.into_iter().map(|path| {
@@ -90,10 +105,12 @@ impl Input {
 
     /// The Kubernetes objects in all files, and documents that are something else.
     pub fn objects(&self) -> impl Iterator<Item = (&File, NodeRef<'_>)> {
-        self.files.iter().flat_map(|file| {
-            let objects = file.documents.iter().flat_map(Document::objects);
-            objects.map(move |object| (file, object))
-        })
+        self.files()
+            .flat_map(|file| file.objects().map(move |object| (file, object)))
+    }
+
+    pub fn files(&self) -> impl Iterator<Item = &File> {
+        self.files.iter().map(Arc::as_ref)
     }
 
     /// Finds the configurations, and errors in what looks like one.
@@ -135,7 +152,10 @@ impl Input {
             }
         }
         let mut empty_values = None;
-        for file in self.files.iter().filter(|file| file.text.contains(INLINE)) {
+        for file in self
+            .files()
+            .filter(|file| !file.is_incidental && file.text.contains(INLINE))
+        {
             for values in file.documents.iter().flat_map(Document::mappings) {
                 for (key, value) in values.pairs() {
                     if key == INLINE && value.pairs().next().is_some() {
@@ -164,9 +184,11 @@ impl Input {
         }
         if sources.is_empty() && problems.is_empty() && !self.is_folder {
             // A failed export leaves an empty file.
-            let is_text = |file: &&File| !file.has_objects() && !file.text.trim().is_empty();
-            let file = self.files.first().filter(is_text);
-            let file = file.filter(|_| self.chart_values().is_none());
+            let is_text = |file: &&File| {
+                file.skipped().is_empty() && !file.has_objects() && !file.text.trim().is_empty()
+            };
+            let file = self.files().next().filter(is_text);
+            let file = file.filter(|_| self.chart_values().next().is_none());
             // So that an error in a field that is misspelt names the field.
             let text = || Some(file?.source("", Form::Text(&file?.text)));
             sources.extend(empty_values.or_else(text));
@@ -179,7 +201,7 @@ impl Input {
     /// # Errors
     /// A file is not valid YAML.
     pub fn values(&self, kind: &str) -> Result<Vec<Value>, Vec<String>> {
-        let errors = messages(self.syntax_errors());
+        let errors = messages(self.syntax_errors().chain(self.skipped()));
         if !errors.is_empty() {
             return Err(errors);
         }
@@ -188,13 +210,22 @@ impl Input {
         Ok(objects.map(|(_, object)| to_value(object)).collect())
     }
 
+    /// What looks like a configuration, and is not read.
+    pub fn skipped(&self) -> impl Iterator<Item = Problem<'_>> {
+        self.files().flat_map(|file| {
+            file.skipped()
+                .into_iter()
+                .map(|warning| (&*file.name, warning))
+        })
+    }
+
     fn syntax_errors(&self) -> impl Iterator<Item = Problem<'_>> {
         // In a folder, it can be a template of something else.
         let is_relevant = |file: &&File| {
             let mut words = ["address-pools", "metallb"].iter();
-            !self.is_folder || words.any(|word| file.text.contains(word))
+            !file.is_incidental && (!self.is_folder || words.any(|word| file.text.contains(word)))
         };
-        let files = self.files.iter().filter(is_relevant);
+        let files = self.files().filter(is_relevant);
         files.filter_map(|file| Some((&*file.name, file.syntax_error.clone()?)))
     }
 
@@ -203,7 +234,9 @@ impl Input {
     /// # Errors
     /// There are several, or an error prevents one from being found.
     pub fn source(&self, is_resources: bool) -> Result<Option<Source<'_>>, Vec<String>> {
-        let (mut sources, problems) = self.sources();
+        let (mut sources, mut problems) = self.sources();
+        // A conversion of half a configuration would lose the rest.
+        problems.extend(self.skipped());
         if !problems.is_empty() {
             return Err(messages(problems));
         }
@@ -321,15 +354,45 @@ fn check_object(object: NodeRef<'_>) -> Option<Diagnostic> {
     if object.get(&["apiVersion"]).is_some() {
         let known = RESOURCE_KINDS.into_iter().chain(["ConfigMap"]);
         let name = kind.text(&[]);
-        if known.clone().any(|known| known == name)
-            || version != "v1" && !version.starts_with("metallb.io/")
+        let group = version.split('/').next().unwrap_or_default().to_lowercase();
+        let is_like_ours = group.contains("metallb") || group.contains("metalb");
+        if RESOURCE_KINDS.contains(&name)
+            && !version.starts_with("metallb.io/")
+            && (is_like_ours || !group.contains('.'))
         {
+            let right = if name == "BGPPeer" {
+                "v1beta2"
+            } else {
+                "v1beta1"
+            };
+            let (message, help) = (
+                format!("{name} is not a kind of {version:?}"),
+                format!("write `apiVersion: metallb.io/{right}`"),
+            );
+            return error(
+                "unknown-kind",
+                "apiVersion",
+                object.get(&["apiVersion"])?,
+                message,
+                &help,
+            );
+        }
+        let is_known = known.clone().chain(OTHER_KINDS).any(|known| known == name);
+        if is_known || group == "frrk8s.metallb.io" || version != "v1" && !is_like_ours {
             return None;
         }
-        let similar = similar(name, &mut known.clone())?;
-        let message = format!("unknown kind {name:?}");
-        let help = format!("did you mean `{similar}`?");
-        return error("unknown-kind", "kind", kind, message, &help);
+        let help = match similar(name, &mut known.clone()) {
+            Some(similar) => format!("did you mean `{similar}`?"),
+            None if is_like_ours => format!("MetalLB has the kinds {}", RESOURCE_KINDS.join(", ")),
+            None => return None,
+        };
+        return error(
+            "unknown-kind",
+            "kind",
+            kind,
+            format!("unknown kind {name:?}"),
+            &help,
+        );
     }
     let is_misspelt = |key: &str| key.to_lowercase().contains("apiversion");
     let (key, node) = object.pairs().find(|(key, _)| is_misspelt(key))?;
@@ -357,6 +420,65 @@ pub fn not_found() -> Diagnostic {
 
 impl File {
     fn new(name: String, text: String) -> Self {
+        let mut file = Self::parse(name, text);
+        // Text that was copied from a web page, together with what surrounds it there.
+        if !file.is_yaml()
+            && let Some(text) = formats::unwrap(&file.text)
+            && let unwrapped = Self::parse(file.name.clone(), text)
+            && unwrapped.is_yaml()
+        {
+            file = unwrapped;
+        }
+        file.foreign = formats::foreign(&file.name, &file.text, file.is_yaml());
+        if file.foreign.is_some() {
+            (file.documents, file.syntax_error) = (Vec::new(), None);
+        }
+        file
+    }
+
+    /// Whether the text is valid YAML whose documents are mappings or lists. Most prose is a valid scalar.
+    fn is_yaml(&self) -> bool {
+        let is_collection =
+            |root: NodeRef<'_>| root.pairs().next().is_some() || root.items().next().is_some();
+        self.syntax_error.is_none()
+            && self
+                .documents
+                .iter()
+                .filter_map(Document::root)
+                .any(is_collection)
+    }
+
+    /// The documents, the items of lists, and custom resources of MetalLB at any depth, as in an Ansible task or a chart's `extraObjects`.
+    fn objects(&self) -> impl Iterator<Item = NodeRef<'_>> {
+        let matters = |object: &NodeRef<'_>| {
+            !self.is_incidental
+                || object.text(&["spec", "type"]) == "LoadBalancer"
+                    && object.text(&["kind"]) == "Service"
+                || object.text(&["type"]) == "kubernetes.io/basic-auth"
+        };
+        let has_resources = self.text.contains("metallb.io/");
+        let of_document = move |document| {
+            let mut objects = Document::objects(document);
+            if has_resources {
+                let known: HashSet<_> = objects.iter().map(|object| object.id).collect();
+                // A reference to an object, such as an owner, has no `metadata`.
+                let is_resource = |node: &NodeRef<'_>| {
+                    node.text(&["apiVersion"]).starts_with("metallb.io/")
+                        && node.get(&["metadata"]).is_some()
+                };
+                objects.extend(
+                    document
+                        .mappings()
+                        .filter(|node| !known.contains(&node.id))
+                        .filter(is_resource),
+                );
+            }
+            objects
+        };
+        self.documents.iter().flat_map(of_document).filter(matters)
+    }
+
+    fn parse(name: String, text: String) -> Self {
         let mut syntax_error = None;
         let documents = Document::parse_all(&text).unwrap_or_else(|error| {
             // MetalLB does not read more than the first document of the ConfigMap's text.
@@ -381,13 +503,18 @@ impl File {
             text,
             documents,
             syntax_error,
+            foreign: None,
+            is_incidental: false,
         }
     }
 
     /// Whether the file has Kubernetes objects, or may have some if there is a syntax error.
     pub fn has_objects(&self) -> bool {
-        let mut objects = self.documents.iter().flat_map(Document::objects);
-        self.syntax_error.is_some() || objects.any(|object| !object.text(&["kind"]).is_empty())
+        self.syntax_error.is_some()
+            || self.foreign.is_some()
+            || self
+                .objects()
+                .any(|object| !object.text(&["kind"]).is_empty())
     }
 
     fn source<'i>(&'i self, namespace: &'i str, form: Form<'i>) -> Source<'i> {
@@ -424,18 +551,25 @@ pub(crate) fn to_value(node: NodeRef<'_>) -> Value {
     }
 }
 
+fn is_manifest(path: &Path) -> bool {
+    let extension = path.extension().unwrap_or_default();
+    ["yaml", "yml", "json"]
+        .iter()
+        .any(|known| extension.eq_ignore_ascii_case(known))
+}
+
 /// The YAML and JSON files in a folder that are not hidden, sorted by name.
 fn manifests(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let is_manifest = |path: &PathBuf| {
-        let name = path.file_name().unwrap_or_default();
-        let extension = path.extension().and_then(|extension| extension.to_str());
-        !name.as_encoded_bytes().starts_with(b".")
-            && matches!(extension, Some("yaml" | "yml" | "json"))
-            && path.is_file()
+    let is_visible = |path: &Path| {
+        !path
+            .file_name()
+            .unwrap_or_default()
+            .as_encoded_bytes()
+            .starts_with(b".")
     };
     let paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path()));
     let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
-    paths.retain(is_manifest);
+    paths.retain(|path| is_visible(path) && is_manifest(path) && path.is_file());
     paths.sort();
     Ok(paths)
 }

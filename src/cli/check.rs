@@ -1,19 +1,23 @@
 //! `ferrolb check`: validates a configuration without a cluster.
 
+use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 
 use ferrolb_compat::yaml::Position;
-use ferrolb_core::config::BgpType;
 use ferrolb_core::config::error::Diagnostic;
-use serde_json::{Value, json};
+use ferrolb_core::config::{BgpType, Config};
 
-use crate::input::{Input, Source, not_found, unknown_values};
+use crate::input::repository::{self, Group};
+use crate::input::{File, NOT_CHECKED, Source, not_found, unknown_values};
 use crate::plain::{Plain, write_json};
 
 mod backends;
 mod objects;
+mod report;
 mod services;
+
+use report::Report;
 
 #[cfg(test)]
 mod tests;
@@ -30,7 +34,7 @@ pub const USAGE: u8 = 2;
 /// Exit codes: 0 valid, 1 invalid, 2 usage error or unreadable file.
 #[derive(Debug, Clone, clap::Args)]
 pub struct CheckArgs {
-    /// A file, or a folder with manifests; `-` for standard input
+    /// A file, or a folder with its subfolders; `-` for standard input
     #[arg(value_name = "FILE", default_value = "-")]
     pub file: PathBuf,
     /// What must support the configuration: MetalLB 0.12 with native BGP, MetalLB 0.12 with FRR, or FerroLB
@@ -61,8 +65,8 @@ pub fn run(
     stderr: &mut dyn Write,
 ) -> io::Result<u8> {
     let (stdout, stderr) = (&mut Plain(stdout), &mut Plain(stderr));
-    let input = match Input::read(&args.file, stdin) {
-        Ok(input) => input,
+    let groups = match repository::read(&args.file, stdin) {
+        Ok(groups) => groups,
         Err(error) => {
             writeln!(
                 stderr,
@@ -72,150 +76,152 @@ pub fn run(
             return Ok(USAGE);
         }
     };
-    let reports = check(&input, args.mode);
+    let name = match &groups[..] {
+        [only] if !args.file.is_dir() => only.input.name.clone(),
+        _ => args.file.display().to_string(),
+    };
+    let reports = check_all(&name, &groups, args.mode);
     if args.json {
-        write_json(stdout, &to_json(&reports))?;
+        write_json(stdout, &report::to_json(&reports))?;
     } else {
-        reports.iter().try_for_each(|report| report.write(stdout))?;
+        report::write(&reports, stdout)?;
     }
-    let is_valid = reports.iter().all(|report| report.errors == 0);
+    let is_valid = reports.iter().all(|report| report.errors() == 0);
     Ok(if is_valid { VALID } else { INVALID })
 }
 
-/// The result for a configuration, or for all Services.
-#[derive(Debug, Default)]
-struct Report<'i> {
-    /// The file or folder.
-    name: &'i str,
-    problems: Vec<Problem<'i>>,
-    /// Also counts those that are not in `problems`.
-    errors: usize,
-    /// What is valid if there are no errors.
-    content: String,
-}
-
-#[derive(Debug)]
-struct Problem<'i> {
-    severity: &'static str,
-    file: &'i str,
-    diagnostic: Diagnostic,
-}
-
-impl<'i> Report<'i> {
-    fn add(&mut self, severity: &'static str, file: &'i str, diagnostic: Diagnostic) {
-        self.errors += usize::from(severity == "error");
-        self.problems.push(Problem {
-            severity,
-            file,
-            diagnostic,
-        });
+/// `name` is the file or folder that the user has named.
+fn check_all<'i>(name: &'i str, groups: &'i [Group], mode: Option<BgpType>) -> Vec<Report<'i>> {
+    let mut reports: Vec<Report<'_>> = groups.iter().map(|group| check(group, mode)).collect();
+    if let [only] = &mut reports[..]
+        && only.contents.is_empty()
+        && only.errors() == 0
+        && only
+            .problems
+            .iter()
+            .all(|problem| problem.diagnostic.code != NOT_CHECKED)
+    {
+        only.add("error", name, not_found());
     }
-
-    /// Writes one line for each problem, like a compiler, and a summary.
-    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        for problem in &self.problems {
-            let (file, severity) = (problem.file, problem.severity);
-            let Position { line, column } = problem.diagnostic.position;
-            let diagnostic = Diagnostic {
-                position: Position::default(),
-                ..problem.diagnostic.clone()
-            };
-            match line {
-                0 => writeln!(out, "{file}: {severity}: {diagnostic}")?,
-                _ => writeln!(out, "{file}:{line}:{column}: {severity}: {diagnostic}")?,
-            }
-        }
-        match self.errors {
-            0 => writeln!(out, "{}: valid ({})", self.name, self.content),
-            errors => writeln!(out, "{}: invalid (errors: {errors})", self.name),
-        }
-    }
-}
-
-fn check(input: &Input, mode: Option<BgpType>) -> Vec<Report<'_>> {
-    let (sources, problems) = input.sources();
-    let mut reports = Vec::new();
-    let mut configs = Vec::new();
-    let has_resources = sources.iter().any(Source::is_resources);
-    for source in &sources {
-        let validation = source.check(mode);
+    reports.retain(|report| !report.is_empty());
+    if reports.is_empty() {
         let mut report = Report {
-            name: source.name,
-            errors: validation.omitted,
+            name,
             ..Report::default()
         };
-        let file = source.files();
-        for error in validation.errors {
-            report.add("error", file(&error), error);
-        }
-        for warning in validation.warnings {
-            report.add("warning", file(&warning), warning);
-        }
-        if has_resources && !source.is_resources() {
-            let message = "there are also custom resources, and only one of the two is used";
-            let warning = Diagnostic::new("config-ignored", "", Position::default(), message);
-            let help = "remove one; with MetalLB 0.12's manifests, the ConfigMap is used";
-            report.add("warning", source.name, warning.help(help));
-        }
-        if source.namespace == "default" {
-            let message =
-                "the configuration is in the namespace default, but FerroLB reads only its own";
-            let warning = Diagnostic::new("not-read", "", Position::default(), message);
-            let help = "write the namespace where FerroLB runs, such as metallb-system";
-            report.add("warning", source.name, warning.help(help));
-        }
-        if let Some(config) = validation.config {
-            let (pools, peers) = (config.pools.len(), config.peers.len());
-            report.content = format!("pools: {pools}, peers: {peers}");
-            configs.push((source.to_view(), config));
-        }
+        report.add("error", name, not_found());
         reports.push(report);
-    }
-    let mut other = Report {
-        name: &input.name,
-        ..Report::default()
-    };
-    for (file, error) in problems {
-        other.add("error", file, error);
-    }
-    let services = objects::check(input, &configs, &mut other);
-    objects::check_schemas(input, &reports, &mut other);
-    other.content = format!("Services: {services}");
-    if reports.is_empty() && other.errors == 0 && services == 0 {
-        if let Some((file, values)) = input.chart_values() {
-            "Helm values without configInline, so the pools are in custom resources"
-                .clone_into(&mut other.content);
-            for warning in unknown_values(values) {
-                other.add("warning", &file.name, warning);
-            }
-            return vec![other];
-        }
-        other.add("error", &input.name, not_found());
-    }
-    if services > 0 || !other.problems.is_empty() {
-        reports.push(other);
     }
     reports
 }
 
-fn to_json(reports: &[Report<'_>]) -> Value {
-    let problems = reports.iter().flat_map(|report| &report.problems);
-    let diagnostics = problems.map(|problem| {
-        let diagnostic = &problem.diagnostic;
-        json!({
-            "severity": problem.severity,
-            "file": problem.file,
-            "code": diagnostic.code,
-            "line": diagnostic.position.line,
-            "column": diagnostic.position.column,
-            "path": diagnostic.path,
-            "field": diagnostic.field,
-            "message": diagnostic.message,
-            "help": diagnostic.help,
-        })
-    });
-    json!({
-        "valid": reports.iter().all(|report| report.errors == 0),
-        "diagnostics": diagnostics.collect::<Vec<_>>(),
-    })
+fn check(group: &Group, mode: Option<BgpType>) -> Report<'_> {
+    let input = &group.input;
+    let mut report = Report {
+        name: &input.name,
+        ..Report::default()
+    };
+    let (sources, problems) = input.sources();
+    let has_resources = sources.iter().any(Source::is_resources);
+    let mut configs = Vec::new();
+    for source in &sources {
+        let config = check_source(source, has_resources, mode, &mut report);
+        configs.extend(config.map(|config| (source.to_view(), config)));
+    }
+    for (file, error) in problems {
+        report.add("error", file, error);
+    }
+    let services = objects::check(input, &configs, &mut report);
+    objects::check_schemas(input, &mut report);
+    match services {
+        0 => {}
+        _ if sources.is_empty() => report.contents.push(format!(
+            "Services: {services}, without pools to compare them with"
+        )),
+        _ => report.contents.push(format!("Services: {services}")),
+    }
+    let mut has_values = false;
+    for (file, values) in input.chart_values() {
+        has_values = true;
+        for warning in unknown_values(values) {
+            report.add("warning", &file.name, warning);
+        }
+    }
+    if has_values && sources.is_empty() {
+        report
+            .contents
+            .push("only the names of Helm values, which contain no pools".to_owned());
+    }
+    excuse_errors(group, &mut report);
+    for (file, warning) in input
+        .skipped()
+        .chain(group.doubt.clone().map(|doubt| (&*input.name, doubt)))
+    {
+        report.add("warning", file, warning);
+    }
+    report
+}
+
+/// Returns the configuration if it is valid.
+fn check_source<'i>(
+    source: &Source<'i>,
+    has_resources: bool,
+    mode: Option<BgpType>,
+    report: &mut Report<'i>,
+) -> Option<Config> {
+    let validation = source.check(mode);
+    report.omitted += validation.omitted;
+    let file = source.files();
+    for error in validation.errors {
+        report.add("error", file(&error), error);
+    }
+    for warning in validation.warnings {
+        report.add("warning", file(&warning), warning);
+    }
+    if has_resources && !source.is_resources() {
+        let message = "there are also custom resources, and only one of the two is used";
+        let warning = Diagnostic::new("config-ignored", "", Position::default(), message);
+        let help = "remove one; with MetalLB 0.12's manifests, the ConfigMap is used";
+        report.add("warning", source.name, warning.help(help));
+    }
+    if source.namespace == "default" {
+        let message =
+            "the configuration is in the namespace default, but FerroLB reads only its own";
+        let warning = Diagnostic::new("not-read", "", Position::default(), message);
+        let help = "write the namespace where FerroLB runs, such as metallb-system";
+        report.add("warning", source.name, warning.help(help));
+    }
+    let config = validation.config?;
+    report.contents.push(format!(
+        "pools: {}, peers: {}",
+        config.pools.len(),
+        config.peers.len()
+    ));
+    Some(config)
+}
+
+/// Turns an error into a warning where the cluster may get something else than the file says.
+fn excuse_errors(group: &Group, report: &mut Report<'_>) {
+    let files: HashMap<&str, &File> = group
+        .input
+        .files()
+        .map(|file| (&*file.name, file))
+        .collect();
+    for problem in report
+        .problems
+        .iter_mut()
+        .filter(|problem| problem.severity == "error")
+    {
+        let file = files.get(problem.file);
+        let diagnostic = &mut problem.diagnostic;
+        if let Some(warning) = file.and_then(|file| file.as_placeholder(diagnostic)) {
+            *diagnostic = warning;
+        } else if diagnostic.code == "unknown-secret" && group.input.is_folder {
+            // Repositories rarely contain plain Secrets. The error has ended the check of that peer.
+            diagnostic.code = NOT_CHECKED;
+        } else if !group.is_patched && !file.is_some_and(|file| file.is_incidental) {
+            continue;
+        }
+        problem.severity = "warning";
+    }
 }

@@ -14,42 +14,95 @@ static DEFAULTS: LazyLock<Value> = LazyLock::new(|| {
     serde_yaml::from_str(text).unwrap_or_default()
 });
 
+/// The values of MetalLB's charts 0.12 to 0.16 that FerroLB's chart accepts and does not need.
+const UNUSED: [&str; 26] = [
+    "controller.command",
+    "controller.tlsCipherSuites",
+    "controller.tlsMinVersion",
+    "controller.webhookMode",
+    "crds.validationFailurePolicy",
+    "enabled",
+    "frrk8s.enabled",
+    "global",
+    "prometheus.controllerMetricsTLSSecret",
+    "prometheus.rbacProxy",
+    "prometheus.serviceMonitor.controller.tlsConfig",
+    "prometheus.serviceMonitor.speaker.tlsConfig",
+    "prometheus.speakerMetricsTLSSecret",
+    "speaker.bgpDebounceTimeout",
+    "speaker.command",
+    "speaker.frr.image",
+    "speaker.frr.logLevel",
+    "speaker.frr.resources",
+    "speaker.frr.secureMetricsPort",
+    "speaker.initContainers",
+    "speaker.memberlist.mlSecretKeyPath",
+    "speaker.reloader",
+    "speaker.secretValue",
+    "speaker.startupProbe",
+    "tls",
+    // The values of the subchart. Only `frrk8s.enabled` turns it on or off.
+    "frr-k8s",
+];
+
+/// Flags of the programs that people try as values, and the values that set them.
+const FLAGS: [(&str, &str); 4] = [
+    ("ignore-exclude-lb", "speaker.ignoreExcludeLB"),
+    ("lb-class", "loadBalancerClass"),
+    ("log-level", "speaker.logLevel"),
+    ("ml-bindport", "speaker.memberlist.mlBindPort"),
+];
+
 impl Input {
-    /// The values of a chart, which may be a part of a HelmRelease or an Application.
-    pub fn chart_values(&self) -> Option<(&File, NodeRef<'_>)> {
-        let is_program = |(key, value): (&str, NodeRef<'_>)| {
-            ["controller", "speaker"].contains(&key) && value.pairs().next().is_some()
-        };
-        self.files.iter().find_map(|file| {
+    /// The values of the chart in each file that has some. They may be a part of a HelmRelease or an Application.
+    pub fn chart_values(&self) -> impl Iterator<Item = (&File, NodeRef<'_>)> {
+        self.files().filter_map(|file| {
+            // Many charts have a controller.
+            let is_ours = !self.is_folder || file.name.contains("metallb");
+            let is_program = |(key, value): (&str, NodeRef<'_>)| {
+                (key == "speaker" || key == "controller" && is_ours)
+                    && value.pairs().next().is_some()
+            };
             let mut mappings = file.documents.iter().flat_map(Document::mappings);
-            let values = mappings.find(|it| it.pairs().any(is_program))?;
-            Some((file, values))
+            Some((
+                file,
+                mappings.find(|values| values.pairs().any(is_program))?,
+            ))
         })
     }
 }
 
-/// Finds values that the charts do not have. Helm ignores them.
+/// Finds values that neither MetalLB's nor FerroLB's chart has. Helm ignores them.
 pub fn unknown_values(values: NodeRef<'_>) -> Vec<Diagnostic> {
     let mut found = Vec::new();
-    compare(values, values, &DEFAULTS, &mut found);
+    compare("", values, &DEFAULTS, &mut found);
     found
 }
 
-fn compare(root: NodeRef<'_>, values: NodeRef<'_>, defaults: &Value, found: &mut Vec<Diagnostic>) {
+/// `prefix` is the path of `values`. The document's own path would be that of a YAML anchor.
+fn compare(prefix: &str, values: NodeRef<'_>, defaults: &Value, found: &mut Vec<Diagnostic>) {
     let Some(known) = defaults.as_object().filter(|known| !known.is_empty()) else {
         return;
     };
     for (key, value) in values.pairs() {
+        let path = format!("{prefix}{key}");
+        // By convention, such keys only hold anchors.
+        let is_anchor = key == "<<" || key.starts_with(['_', '.']) || key.starts_with("x-");
+        let is_switch_of_subchart = path == "frr-k8s" && value.get(&["enabled"]).is_some();
         match known.get(key) {
-            Some(defaults) => compare(root, value, defaults, found),
+            Some(defaults) => compare(&format!("{path}."), value, defaults, found),
+            None if is_anchor || UNUSED.contains(&&*path) && !is_switch_of_subchart => {}
             None => {
-                let document = root.document;
-                let path = document.path(root.id, value.id);
                 let message = format!("the chart has no value {key:?}");
-                let mut warning =
-                    Diagnostic::new("unknown-field", path, document.position(value.id), message);
-                let similar = similar(key, &mut known.keys().map(String::as_str));
-                warning.help = similar.map(|name| format!("did you mean `{name}`?"));
+                let position = value.document.position(value.id);
+                let mut warning = Diagnostic::new("unknown-field", path, position, message);
+                let flag = FLAGS
+                    .iter()
+                    .find(|(flag, _)| *flag == key.trim_start_matches('-'));
+                let meant = flag
+                    .map(|(_, value)| *value)
+                    .or_else(|| similar(key, &mut known.keys().map(String::as_str)));
+                warning.help = meant.map(|name| format!("did you mean `{name}`?"));
                 found.push(warning);
             }
         }

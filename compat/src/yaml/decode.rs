@@ -414,6 +414,12 @@ pub fn first_word(value: &str) -> String {
 
 /// What to do about an unknown field. `fields` are the valid ones, each with its name in Rust.
 fn suggest(name: &str, fields: &[(&str, &str)]) -> Option<String> {
+    if name == "cidr" && fields.iter().any(|(field, _)| *field == "addresses") {
+        return Some(
+            "MetalLB 0.5 renamed it to `addresses`, and the protocols `arp` and `ndp` to `layer2`"
+                .to_owned(),
+        );
+    }
     if let Some(field) = similar(name, &mut fields.iter().map(|(field, _)| *field)) {
         return Some(format!("did you mean `{field}`?"));
     }

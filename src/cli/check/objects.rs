@@ -90,17 +90,16 @@ pub(super) fn check<'i>(
 }
 
 /// Finds what Kubernetes refuses. Lines that have an error already are not reported again.
-pub(super) fn check_schemas<'i>(input: &'i Input, reports: &[Report<'i>], report: &mut Report<'i>) {
-    let problems = reports
-        .iter()
-        .flat_map(|it| &it.problems)
-        .chain(&report.problems);
-    let errors = problems.filter(|it| it.severity == "error");
+pub(super) fn check_schemas<'i>(input: &'i Input, report: &mut Report<'i>) {
+    let errors = report.problems.iter().filter(|it| it.severity == "error");
     let mut known: BTreeSet<_> = errors
         .map(|it| (it.file, it.diagnostic.position.line))
         .collect();
     for (file, object) in input.objects() {
-        for violation in schema::admit(&mut to_value(object)).unwrap_or_default() {
+        let mut value = to_value(object);
+        // The API server ignores the status of a new object. Generators write an empty one.
+        value.as_object_mut().map(|fields| fields.remove("status"));
+        for violation in schema::admit(&mut value).unwrap_or_default() {
             // Where a part of the path is missing, its place is that of the rest.
             let steps = violation.path.iter();
             let node = steps.fold(object, |node, step| {

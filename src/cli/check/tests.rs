@@ -1,6 +1,8 @@
 use clap::Parser as _;
 use serde_json::{Value, json};
 
+mod repositories;
+
 use super::{CheckArgs, INVALID, USAGE, VALID, run};
 
 #[derive(Debug, clap::Parser)]
@@ -246,7 +248,7 @@ apiVersion: metallb.io/v1beta1
 kind: L2Advertisement
 metadata: {name: all}
 ";
-    let expected = "<stdin>: valid (pools: 1, peers: 0)\n<stdin>: valid (Services: 1)\n";
+    let expected = "<stdin>: valid (pools: 1, peers: 0, Services: 1)\n";
     assert_eq!(check(text, &[]), (VALID, expected.to_owned()));
     for (from, to, expected) in [
         ("100.16/28", "100.16", (4, 20, "invalid-cidr")),

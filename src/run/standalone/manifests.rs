@@ -51,7 +51,7 @@ impl Objects {
             config: read_config(&input)?,
             ..Self::default()
         };
-        for file in input.files.iter().filter(|file| file.has_objects()) {
+        for file in input.files().filter(|file| file.has_objects()) {
             objects.read_file(file).with_context(|| file.name.clone())?;
         }
         Ok(objects)
@@ -136,7 +136,7 @@ fn read_config(input: &Input) -> anyhow::Result<view::ConfigSource> {
     let config_map = input.source(false).map_err(error)?;
     let resources = input.source(true).map_err(error)?;
     let sources = || config_map.iter().chain(&resources);
-    for file in &input.files {
+    for file in input.files() {
         let is_used = file.has_objects() || sources().any(|source| source.name == file.name);
         if !is_used && !file.text.trim().is_empty() {
             warn(

@@ -231,7 +231,8 @@ impl<'d> Resources<'d> {
             };
             let is_old = version == "metallb.io/v1beta1";
             if !is_old && (version, kind) != ("metallb.io/v1beta2", "BGPPeer") {
-                let message = format!("{version} is not supported");
+                let message =
+                    format!("{version} is not supported for {kind}: write metallb.io/v1beta1");
                 refuse("unsupported", &["apiVersion"], message);
                 continue;
             }

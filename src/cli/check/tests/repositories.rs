@@ -1,0 +1,238 @@
+//! Folders and formats as people keep them.
+
+use std::fs;
+
+use super::{INVALID, VALID, check, diagnostics};
+
+const POOL: &str = "\
+apiVersion: metallb.io/v1beta1
+kind: IPAddressPool
+metadata: {name: lan, namespace: metallb-system}
+spec:
+  addresses:
+  - 192.0.2.10-192.0.2.50
+status: {}
+";
+
+const ADVERTISEMENT: &str = "\
+apiVersion: metallb.io/v1beta1
+kind: L2Advertisement
+metadata: {name: lan, namespace: metallb-system}
+";
+
+fn broken(text: &str) -> String {
+    text.replace("2.50", "2.500")
+}
+
+/// Checks a folder with these files, or the subfolder `start`. Paths in the output start with `.`.
+fn check_folder(files: &[(&str, &str)], start: &str) -> (u8, String) {
+    let folder = tempfile::tempdir().unwrap();
+    let root = folder.path().canonicalize().unwrap();
+    for (name, text) in files {
+        let path = root.join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    std::os::unix::fs::symlink(&root, root.join("loop")).unwrap();
+    let root = root.to_str().unwrap();
+    let (code, output) = check("", &[&format!("{root}{start}")]);
+    (code, output.replace(root, "."))
+}
+
+#[test]
+fn pools_and_advertisements_in_subfolders_are_one_configuration() {
+    let other_application =
+        "kind: ConfigMap\nmetadata: {name: config}\ndata: {config: 'not for metallb'}\n";
+    let files = |pool| {
+        [
+            ("metallb/pools/lan.yaml", pool),
+            ("metallb/advertisements/lan.YML", ADVERTISEMENT),
+            ("wiki/config.yaml", other_application),
+            ("README.md", "apiVersion: metallb.io/v1beta1 {{"),
+            (".old/lan.yaml", "address-pools: ["),
+        ]
+    };
+    let expected = "./metallb/pools: valid (pools: 1, peers: 0)\n".to_owned();
+    assert_eq!(check_folder(&files(POOL), ""), (VALID, expected));
+    let (code, output) = check_folder(&files(&broken(POOL)), "");
+    assert_eq!(code, INVALID);
+    assert!(
+        output.starts_with("./metallb/pools/lan.yaml:6:5: error"),
+        "{output}"
+    );
+}
+
+#[test]
+fn each_overlay_is_a_configuration_of_its_own() {
+    let overlay = "resources: [../../base, pool.yaml, 'https://example.com/metallb.yaml']";
+    let broken = broken(POOL);
+    let files = [
+        (
+            "base/kustomization.yaml",
+            "resources: [advertisement.yaml, ../base]",
+        ),
+        ("base/advertisement.yaml", ADVERTISEMENT),
+        ("clusters/a/kustomization.yaml", overlay),
+        ("clusters/a/pool.yaml", POOL),
+        ("clusters/b/kustomization.yaml", overlay),
+        ("clusters/b/pool.yaml", &broken),
+    ];
+    let valid = "./clusters/a/kustomization.yaml: valid (pools: 1, peers: 0)\n";
+    assert_eq!(
+        check_folder(&files, "/clusters/a"),
+        (VALID, valid.to_owned())
+    );
+    let (code, output) = check_folder(&files, "");
+    assert_eq!(code, INVALID);
+    assert!(output.starts_with(valid), "{output}");
+    assert!(
+        output.ends_with("2 groups of files: 1 with errors, 0 not fully checked\n"),
+        "{output}"
+    );
+}
+
+#[test]
+fn files_that_define_the_same_pool_are_alternatives() {
+    let files = [
+        ("home.yaml", POOL),
+        ("office.yaml", POOL),
+        ("layer2.yaml", ADVERTISEMENT),
+    ];
+    let (code, output) = check_folder(&files, "");
+    assert_eq!(code, VALID);
+    assert_eq!(
+        output.matches("[several-configurations]").count(),
+        2,
+        "{output}"
+    );
+}
+
+#[test]
+fn skipped_input_is_neither_an_error_nor_valid() {
+    let with = |value: &str| POOL.replace("192.0.2.10-192.0.2.50", value);
+    let terraform = "resource \"kubernetes_manifest\" \"lan\" {\n  manifest = { apiVersion = \"metallb.io/v1beta1\" }\n}\n";
+    let jinja = POOL.replace("  - 192", "{% for range in ranges %}\n  - 192");
+    let in_text = format!("manifests: |\n  {}", POOL.replace('\n', "\n  "));
+    for (name, text, advice) in [
+        ("pool.yaml", &*with("${RANGE}"), "envsubst"),
+        ("pool.yaml", &with("\"{{ metallb_range }}\""), "envsubst"),
+        (
+            "templates/pool.yaml",
+            &with("{{ .Values.range }}"),
+            "helm template",
+        ),
+        ("templates/pool.yaml.j2", &jinja, "Jinja"),
+        ("main.tf", terraform, "Terraform"),
+        (
+            "pool.jsonnet",
+            "local a = 1;\n{ apiVersion: 'metallb.io/v1beta1' }: :",
+            "not YAML",
+        ),
+        ("values.yaml", &in_text, "inside a text"),
+    ] {
+        for start in [String::new(), format!("/{name}")] {
+            let (code, output) = check_folder(&[(name, text)], &start);
+            assert_eq!(code, VALID, "{output}");
+            assert!(
+                output.contains(advice) && output.contains("[not-checked]"),
+                "{output}"
+            );
+            assert!(!output.contains("valid"), "{output}");
+        }
+    }
+}
+
+#[test]
+fn patches_make_the_result_incomplete() {
+    let placeholder = POOL.replace("192.0.2.10-192.0.2.50", "REPLACED");
+    let files = [
+        (
+            "kustomization.yaml",
+            "resources: [pool.yaml]\npatches: [{path: patch.yaml}]",
+        ),
+        ("pool.yaml", &placeholder),
+        ("patch.yaml", POOL),
+    ];
+    let (code, output) = check_folder(&files, "");
+    assert_eq!(code, VALID);
+    assert!(
+        output.contains("kubectl kustomize") && !output.contains(": valid"),
+        "{output}"
+    );
+}
+
+#[test]
+fn objects_are_found_in_tasks_fences_and_commands() {
+    let objects = format!("{POOL}---\n{ADVERTISEMENT}");
+    let task = |object: &str| {
+        format!(
+            "- kubernetes.core.k8s:\n    definition:\n      {}\n",
+            object.trim().replace('\n', "\n      ")
+        )
+    };
+    for (text, line) in [
+        (task(POOL) + &task(ADVERTISEMENT), 8),
+        (
+            format!("Apply this:\n```yaml\n{objects}```\nThen run:\n```\nkubectl get pods\n```\n"),
+            8,
+        ),
+        (
+            format!("cat <<'EOF' | kubectl apply -f -\n{objects}EOF\n"),
+            7,
+        ),
+        (
+            format!("```sh\nkubectl apply -f - <<EOF\n{objects}EOF\n```\n"),
+            8,
+        ),
+        (format!("$ cat pool.yaml\n{objects}"), 7),
+    ] {
+        assert_eq!(diagnostics(&text), [], "{text}");
+        let found = diagnostics(&broken(&text));
+        assert_eq!((found[0].0, &*found[0].2), (line, "invalid-cidr"), "{text}");
+    }
+}
+
+#[test]
+fn wrong_groups_and_kinds_are_errors() {
+    for (from, to, advice) in [
+        ("metallb.io", "metalb.io", "apiVersion: metallb.io/v1beta1"),
+        ("metallb.io/v1beta1", "v1", "apiVersion: metallb.io/v1beta1"),
+        ("v1beta1", "v1beta2", "write metallb.io/v1beta1"),
+        ("L2Advertisement", "ArpAnnouncer", "MetalLB has the kinds"),
+        (
+            "metallb.io/v1beta1\nkind: L2Advertisement",
+            "rules.metallb.io/v1\nkind: Policy",
+            "MetalLB has the kinds",
+        ),
+    ] {
+        let (code, output) = check(
+            &format!("{POOL}---\n{}", ADVERTISEMENT.replace(from, to)),
+            &[],
+        );
+        assert_eq!(code, INVALID);
+        assert!(
+            output.contains(advice) && !output.contains(": valid"),
+            "{output}"
+        );
+    }
+}
+
+#[test]
+fn values_of_metallbs_chart_are_known_and_flags_lead_to_their_values() {
+    let values = "_limits: &limits {cpu: 1}\nfrrk8s: {enabled: false}\nspeaker: {reloader: {resources: *limits}}\n";
+    assert_eq!(diagnostics(values), []);
+    let (_, output) = check(&format!("{values}ignore-exclude-lb: true\n"), &[]);
+    assert!(output.contains("`speaker.ignoreExcludeLB`"), "{output}");
+}
+
+#[test]
+fn fields_of_the_first_releases_lead_to_their_new_names() {
+    let (_, output) = check(
+        "address-pools: [{name: a, protocol: arp, cidr: [192.0.2.0/24]}]",
+        &[],
+    );
+    assert!(
+        output.contains("`addresses`") && output.contains("`layer2`"),
+        "{output}"
+    );
+}
