@@ -13,6 +13,7 @@ use ferrolb_core::allocator::IncompatiblePools;
 use ferrolb_core::config::parse;
 use ferrolb_core::config::sources::SETTLE_TIME;
 use ferrolb_core::controller::{Controller, Effect};
+use ferrolb_core::reason::causes::remove_symptoms;
 use ferrolb_core::reason::{Problem, Reason, Severity};
 use ferrolb_core::speaker::{self, Event, Speaker};
 use ferrolb_core::view::{Change, Kind, ObjectKey, ObjectReference, Service, StatusWrite};
@@ -24,6 +25,7 @@ use serde_json::{Value, json};
 use crate::kubernetes::{Observer, Pod};
 
 pub(crate) mod backends;
+mod degraded;
 pub mod drain;
 pub mod explain;
 mod installation;
@@ -53,8 +55,8 @@ pub struct Cluster {
     speaker: Speaker,
     /// Those that this load balancer handles.
     services: BTreeMap<ObjectKey, Service>,
-    /// The `loadBalancerClass` of the others, or empty.
-    others: BTreeMap<ObjectKey, String>,
+    /// Those of another `loadBalancerClass`.
+    others: BTreeMap<ObjectKey, Service>,
     /// That which this load balancer handles.
     class: Option<String>,
     /// Statuses that FerroLB's controller would write now.
@@ -208,6 +210,10 @@ impl Cluster {
             let missing = missing.into_iter().flatten().map(Finding::from);
             cluster.findings.extend(missing);
         }
+        cluster.remove_blocked_probes(observer).await;
+        remove_symptoms(&mut cluster.findings, |finding| {
+            (&finding.code, &finding.about)
+        });
         cluster.findings.sort_by(|one, other| {
             let order = |it: &Finding| (it.weight(), it.code.clone(), it.text.clone());
             (order(one), &one.about).cmp(&(order(other), &other.about))
@@ -234,13 +240,15 @@ impl Cluster {
             if let Change::Config(snapshot) = &mut change {
                 snapshot.evidence.uses_resources = uses_resources;
             }
-            if let Change::Service(service) = &change {
+            // Kubernetes 1.22 cannot select Services by their type.
+            if let Change::Service(service) = &change
+                && service.is_load_balancer
+            {
                 let key = service.key.clone();
                 if service.load_balancer_class.as_deref() == class {
                     self.services.insert(key, (**service).clone());
                 } else {
-                    let other = service.load_balancer_class.clone();
-                    self.others.insert(key, other.unwrap_or_default());
+                    self.others.insert(key, (**service).clone());
                 }
             }
             self.speaker.handle(Event::Change(change.clone()));
@@ -330,8 +338,10 @@ impl Cluster {
         } else {
             problems.extend(services);
         }
+        problems.extend(self.degradations());
+        let down = self.nodes_down();
         for (pod, metrics) in &self.pods {
-            if pod.is_ready && !metrics.is_known {
+            if pod.is_ready && !metrics.is_known && !down.contains(&*pod.node) {
                 let (about, reason) = (object("Pod", &namespace, &pod.name), Reason::Unreachable);
                 problems.push(Problem { about, reason });
             }
@@ -415,8 +425,9 @@ impl Cluster {
 
     /// Whether the metrics of all speakers are known.
     fn knows_announcers(&self) -> bool {
+        let down = self.nodes_down();
         self.speakers()
-            .all(|(pod, metrics)| !pod.is_ready || metrics.is_known)
+            .all(|(pod, metrics)| !pod.is_ready || metrics.is_known || down.contains(&*pod.node))
     }
 
     /// Each announced address with its Service and the nodes that announce it.

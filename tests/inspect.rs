@@ -29,6 +29,8 @@ struct Cluster {
     forbidden: Vec<&'static str>,
     /// The resource for which the load balancer lacks permissions.
     not_permitted: &'static str,
+    /// Whether the field selector `spec.type` works, which Kubernetes 1.22 lacks.
+    selects_types: bool,
 }
 
 impl Cluster {
@@ -43,6 +45,7 @@ impl Cluster {
             problems: BTreeMap::new(),
             forbidden: Vec::new(),
             not_permitted: "",
+            selects_types: true,
         };
         cluster.add(&config_map(namespace, "config", CONFIG));
         for name in ["controller", "speaker"] {
@@ -169,6 +172,9 @@ impl Cluster {
         };
         if self.forbidden.iter().any(|part| path.contains(part)) {
             return refuse(403);
+        }
+        if query.contains("spec.type") && !self.selects_types {
+            return refuse(400);
         }
         if path == "/version" {
             let version = json!({"major": "1", "minor": "30", "gitVersion": "v1.30.0", "gitCommit": "", "gitTreeState": "",
@@ -1025,4 +1031,139 @@ fn shows_warnings_about_the_configuration() {
     let status = cluster.read(&["status"]);
     assert_eq!(codes(&status), ["host-bits"]);
     assert_eq!(status["healthy"], true);
+}
+
+/// Adds the nodes 2 and 3. Each speaker sees so many members, or cannot be reached.
+fn three_speakers(members: [Option<u8>; 3]) -> Cluster {
+    let mut cluster = Cluster::new(NAMESPACE);
+    for (number, members) in (1..).zip(members) {
+        let (node, name) = (
+            format!("node-{number}"),
+            format!("speaker-{number}").replace("-1", ""),
+        );
+        let mut speaker = pod(NAMESPACE, "speaker");
+        speaker["metadata"]["name"] = json!(name);
+        speaker["spec"]["nodeName"] = json!(node);
+        cluster.add(&speaker);
+        cluster.add(&json!({"kind": "Node", "metadata": {"name": node}}));
+        if let Some(members) = members {
+            cluster.report(&name, &format!("ferrolb_memberlist_members {members}"));
+        }
+    }
+    cluster
+}
+
+#[test]
+fn status_never_says_ok_about_a_degraded_cluster() {
+    for (members, expected, last_line) in [
+        ([Some(3), Some(3), Some(3)], "speakers 3/3", "OK\n"),
+        (
+            [Some(2), Some(2), Some(1)],
+            "warning[no-gossip] Node node-3",
+            "No errors, 1 warning\n",
+        ),
+        (
+            [Some(2), Some(2), None],
+            "warning[node-down] Node node-3",
+            "No errors, 1 warning\n",
+        ),
+        (
+            [Some(2), Some(2), None],
+            "speakers 2/3",
+            "No errors, 1 warning\n",
+        ),
+        (
+            [Some(3), Some(3), None],
+            "warning[unreachable]",
+            "No errors, 1 warning\n",
+        ),
+    ] {
+        let output = three_speakers(members).run(&["status"]);
+        assert_eq!(output.status.code(), Some(0));
+        assert!(
+            text(&output.stdout).contains(expected) && text(&output.stdout).ends_with(last_line)
+        );
+    }
+}
+
+#[test]
+fn status_names_a_service_of_another_class_with_an_ip_of_a_pool() {
+    let mut cluster = Cluster::new(NAMESPACE);
+    let mut service = cluster.serve("default/gateway", None);
+    service["spec"]["loadBalancerClass"] = json!("example.com/gateway");
+    for (ip, expected) in [("192.0.2.1", &["other-class"][..]), ("203.0.113.1", &[])] {
+        service["status"]["loadBalancer"]["ingress"] = json!([{"ip": ip}]);
+        cluster.add(&service);
+        assert_eq!(codes(&cluster.read(&["status"])), expected);
+    }
+}
+
+#[test]
+fn cause_replaces_its_symptoms() {
+    for (cause, object) in [
+        ("address-conflict", "Service default/web"),
+        ("strict-arp-off", "Node node-1"),
+    ] {
+        let mut cluster = Cluster::new(NAMESPACE);
+        cluster.serve("default/web", Some("192.0.2.1"));
+        for (code, object) in [("no-answer", "Service default/web"), (cause, object)] {
+            cluster.report(
+                "speaker",
+                &format!("ferrolb_problem{{code=\"{code}\",object=\"{object}\"}} 1"),
+            );
+        }
+        assert_eq!(codes(&cluster.read(&["status"])), [cause]);
+        assert_eq!(codes(&cluster.read(&["explain", "web"])), [cause]);
+    }
+}
+
+#[test]
+fn policies_are_judged_by_the_source_ips_that_pods_see() {
+    let (clients, nodes, pods) = ("203.0.113.0/24", "192.0.2.0/24", "10.244.0.0/16");
+    for (policy, blocks, expected) in [
+        ("Cluster", &[nodes][..], &["network-policy"][..]),
+        ("Cluster", &[clients], &["network-policy"]),
+        ("Cluster", &[clients, pods], &[]),
+        // The speakers report that their probes fail.
+        ("Local", &[clients], &[]),
+    ] {
+        let mut cluster = three_speakers([Some(3); 3]);
+        let mut service = cluster.serve("default/web", Some("192.0.2.1"));
+        service["spec"]["selector"] = json!({"app": "web"});
+        service["spec"]["externalTrafficPolicy"] = json!(policy);
+        let mut backend = pod("default", "web");
+        backend["metadata"]["labels"] = json!({"app": "web"});
+        backend["status"]["podIP"] = json!("10.244.1.5");
+        let from: Vec<Value> = blocks
+            .iter()
+            .map(|cidr| json!({"ipBlock": {"cidr": cidr}}))
+            .collect();
+        let metadata = json!({"namespace": "default", "name": "ingress"});
+        let rules = json!({"kind": "NetworkPolicy", "metadata": metadata, "spec": {"podSelector": {}, "ingress": [{"from": from}]}});
+        for object in [service, backend, rules] {
+            cluster.add(&object);
+        }
+        if policy == "Local" {
+            cluster.report(
+                "speaker",
+                "ferrolb_problem{code=\"no-answer\",object=\"Service default/web\"} 1",
+            );
+            assert_eq!(cluster.read(&["status"])["healthy"], true);
+        }
+        assert_eq!(
+            codes(&cluster.read(&["explain", "web"])),
+            expected,
+            "{policy} {blocks:?}"
+        );
+    }
+}
+
+#[test]
+fn services_of_other_types_are_not_pending_on_a_server_without_field_selectors() {
+    let mut cluster = Cluster::new(NAMESPACE);
+    let mut service = cluster.serve("default/internal", None);
+    service["spec"]["type"] = json!("ClusterIP");
+    cluster.add(&service);
+    cluster.selects_types = false;
+    assert_eq!(cluster.read(&["status"])["services"]["pending"], 0);
 }

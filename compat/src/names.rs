@@ -6,6 +6,9 @@
 pub const ANNOTATION_MOVE_TO: &str = "ferrolb.io/move-to";
 /// Annotation of a Service that is announced without endpoints if it is `true`. FerroLB only.
 pub const ANNOTATION_WITHOUT_ENDPOINTS: &str = "ferrolb.io/announce-without-endpoints";
+
+/// With the value `false`, reachability probes do not connect to the Service.
+pub const ANNOTATION_REACHABILITY_PROBE: &str = "ferrolb.io/reachability-probe";
 /// Annotation of a Node whose addresses move to other nodes. FerroLB only.
 pub const ANNOTATION_DRAIN: &str = "ferrolb.io/drain";
 /// Label of a pod that stays in its Services when its node is found dead, if it is `false`. FerroLB only.

@@ -19,6 +19,7 @@ use crate::view::{ObjectKey, ObjectReference, Port};
 
 mod advice;
 mod bgp;
+pub mod causes;
 pub mod report;
 mod text;
 
@@ -270,13 +271,23 @@ pub enum Reason {
     NetworkPolicy {
         policies: Vec<String>,
         target: String,
-        /// Whether they admit networks of clients, whose addresses the pods do not see.
-        hides_clients: bool,
+        admits: Admits,
     },
     /// Another object has an annotation that the Service lacks.
     AnnotationElsewhere {
         name: String,
         object: String,
+    },
+    /// The speaker on this node sees none of the others in memberlist, whose port this is.
+    NoGossip(String),
+    /// The node does not reply to ping, so its failure cannot be told from that of its speaker.
+    NoPing,
+    /// The node's speaker has left memberlist and cannot be reached, but Kubernetes still counts its pod as ready.
+    NodeDown,
+    /// A Service of another `loadBalancerClass` has an IP of our pools.
+    OtherClass {
+        class: String,
+        address: IpAddr,
     },
     /// The metrics of a pod cannot be read.
     Unreachable,
@@ -373,6 +384,16 @@ pub enum VipReason {
     Isolated,
     ApiServerNotReady,
     ReadinessUnknown,
+}
+
+/// Which sources outside the cluster NetworkPolicies admit to a Service with `externalTrafficPolicy: Cluster`, if that is not enough.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Admits {
+    Nothing,
+    /// Neither the nodes' IPs nor the pod network.
+    OnlyClients,
+    /// Not the pod network, from which an overlay takes the source IP of forwarded connections.
+    OnlyNodes,
 }
 
 /// Why a Service has no ready endpoint.
@@ -527,6 +548,10 @@ impl Reason {
         Self::NoController(_) => "no-controller", Error, "AllocationFailed";
         Self::NoSpeaker(..) | Self::NoSpeakers(_) => "no-speaker", Error, "AllocationFailed";
         Self::VipStandby(_) => "vip-standby", Warning, "AllocationFailed";
+        Self::NoGossip(_) => "no-gossip", Warning, "AllocationFailed";
+        Self::NoPing => "no-ping", Warning, "SlowFailover";
+        Self::NodeDown => "node-down", Warning, "AllocationFailed";
+        Self::OtherClass { .. } => "other-class", Warning, "AllocationFailed";
         Self::Unreachable => "unreachable", Warning, "AllocationFailed";
         Self::TwoAnnouncers { .. } => "two-announcers", Error, "AllocationFailed";
         Self::OtherLoadBalancer | Self::KubeVip => "other-load-balancer", Warning, "AllocationFailed";

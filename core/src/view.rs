@@ -101,6 +101,8 @@ pub struct Service {
     pub local_traffic_policy: bool,
     /// Whether `spec.loadBalancerSourceRanges` allows only some clients.
     pub has_source_ranges: bool,
+    /// Whether an annotation tells the speakers not to connect to it.
+    pub declines_probes: bool,
     pub selector: BTreeMap<String, String>,
     pub ports: Vec<Port>,
     /// Of the ports. One can be empty.
@@ -292,7 +294,10 @@ impl Service {
 
     /// The first TCP port, if all clients may use it.
     pub fn open_port(&self) -> Option<u16> {
-        let mut ports = self.ports.iter().filter(|_| !self.has_source_ranges);
+        let mut ports = self
+            .ports
+            .iter()
+            .filter(|_| !self.has_source_ranges && !self.declines_probes);
         ports.find(|it| &*it.protocol == "TCP").map(|it| it.port)
     }
 }

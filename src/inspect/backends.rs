@@ -240,6 +240,17 @@ impl Backends {
         [found, self.misplaced.clone()].concat()
     }
 
+    /// Whether NetworkPolicies admit clients, and drop the speakers' probes.
+    pub(super) fn block_only_probes(&self, nodes: &[IpAddr]) -> bool {
+        let pods = selected(&self.service, &self.pods);
+        policies::block_only_probes(
+            &self.service,
+            &one_of_each(&workloads(&pods)),
+            &self.policies,
+            nodes,
+        )
+    }
+
     /// The type of the Service, if it exists.
     pub(super) fn service_type(&self) -> Option<&str> {
         self.service["spec"]["type"].as_str()

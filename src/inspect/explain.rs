@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 
-use ferrolb_compat::names::ANNOTATION_LOAD_BALANCER_IPS;
+use ferrolb_compat::names::{ANNOTATION_LOAD_BALANCER_IPS, ANNOTATION_REACHABILITY_PROBE};
 use ferrolb_core::reason::{MANUAL, MAX_NAMES, Problem, Reason};
 use ferrolb_core::view::{ObjectKey, Service};
 use ferrolb_protocols::bgp::PeerKey;
@@ -88,12 +88,16 @@ impl Cluster {
             None => "those without a class".to_owned(),
         };
         let mut all = self.services.keys().chain(self.others.keys());
-        let why = match (self.others.get(key), self.backends.service_type()) {
-            (Some(class), _) if class.is_empty() => format!(
+        let class = self
+            .others
+            .get(key)
+            .map(|service| service.load_balancer_class.as_deref().unwrap_or_default());
+        let why = match (class, self.backends.service_type()) {
+            (Some(""), _) => format!(
                 "Service {key} has no loadBalancerClass, and this load balancer handles only {ours}: create the Service with that class, or start FerroLB without --lb-class"
             ),
             (Some(class), _) => format!(
-                "Service {key} has loadBalancerClass {class:?}, and this load balancer handles only {ours}: create the Service again without it, or start FerroLB with --lb-class={class}"
+                "Service {key} has loadBalancerClass {class:?}, and this load balancer handles only {ours}: create the Service again without it, in the chart or the controller that makes it. With --lb-class={class}, FerroLB would handle only that class"
             ),
             (None, Some(other)) => {
                 format!(
@@ -118,9 +122,7 @@ impl Cluster {
         let Some(service) = self.only.as_ref().and_then(|key| self.services.get(key)) else {
             return Vec::new();
         };
-        let nodes = self.speakers();
-        let nodes: Vec<IpAddr> = nodes.flat_map(|(pod, _)| pod.address.parse()).collect();
-        let mut reasons = self.backends.problems(&nodes);
+        let mut reasons = self.backends.problems(&self.node_ips());
         // Containers need not declare their ports.
         if self.has_only_open_port(service) {
             reasons.retain(|it| !matches!(it, Reason::UndeclaredPort { .. }));
@@ -205,7 +207,11 @@ impl Cluster {
             let service = self.controller.interpret(service);
             let why = if !service.load_balancer_ip.is_empty() {
                 "requested by spec.loadBalancerIP"
-            } else if service.annotation_ips.is_some() {
+            } else if service
+                .annotation_ips
+                .as_ref()
+                .is_some_and(|ips| !ips.is_empty())
+            {
                 "requested by annotation"
             } else if service.annotation_pool.is_some() {
                 "the pool is requested by annotation"
@@ -287,7 +293,14 @@ impl Cluster {
                 add("network", text);
             }
         }
-        if !announcers.is_empty() && self.tests_addresses() {
+        if self.backends.block_only_probes(&self.node_ips()) {
+            add(
+                "answer",
+                format!(
+                    "the NetworkPolicy admits clients, but not the reachability probes of the nodes; to stop their Events, set the annotation {ANNOTATION_REACHABILITY_PROBE}: \"false\""
+                ),
+            );
+        } else if !announcers.is_empty() && self.tests_addresses() {
             for ip in &service.ingress {
                 add("answer", self.last_answer(service, ip));
             }
@@ -352,7 +365,7 @@ impl Cluster {
         let ports = ports.map(|port| format!("{} {}", port.protocol, port.port));
         let ports: Vec<String> = ports.collect();
         let ping = if self.answers_ping() {
-            ", ping"
+            ", and ping unless kube-proxy uses IPVS"
         } else {
             "; ping may get no reply"
         };
@@ -362,7 +375,10 @@ impl Cluster {
         } else {
             String::new()
         };
-        add("client", format!("{}{ping}{ranges}", ports.join(", ")));
+        add(
+            "client",
+            format!("can use {}{ping}{ranges}", ports.join(", ")),
+        );
     }
 
     /// Some Services that want to share their addresses with this one, but have others.

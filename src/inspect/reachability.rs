@@ -40,7 +40,7 @@ impl Cluster {
             answers.map(move |(ip, time)| (time, &pod.node, ip))
         });
         match answers.filter(|(.., tested)| *tested == ip).max() {
-            None => format!("{ip} was not tried"),
+            None => format!("no speaker has probed {ip} yet"),
             Some((0, node, _)) => format!(
                 "{ip} has not answered {node} yet (if clients get no reply either, check targetPort and the names of the Service's ports, network policies, and \
                  kube-proxy and the firewall of the announcing node)"

@@ -7,6 +7,7 @@ use ferrolb_core::view::{ObjectKey, ObjectReference};
 use serde_json::{Value, json};
 
 use super::{Cluster, Finding, names, text_or};
+use crate::kubernetes::Pod;
 
 /// At most this many objects with the same problem are named.
 const MAX_OBJECTS: usize = 10;
@@ -70,10 +71,12 @@ impl Cluster {
         } else {
             (0, silent)
         };
+        let down = self.nodes_down();
+        let is_running = |(pod, _): &(Pod, _)| pod.is_ready && !down.contains(&*pod.node);
         Summary {
             program: self.program(),
-            controllers: share(self.controllers().map(|(pod, _)| pod.is_ready)),
-            speakers: share(self.speakers().map(|(pod, _)| pod.is_ready)),
+            controllers: share(self.controllers().map(is_running)),
+            speakers: share(self.speakers().map(is_running)),
             configuration: match self.controller.source() {
                 Some(source) if is_refused => format!("{source}, refused"),
                 Some(source) => source,
@@ -177,7 +180,11 @@ impl Cluster {
         let services = text_or(services.join(", "), "none");
         writeln!(out, "Services        {services}")?;
         if all.untried > 0 {
-            writeln!(out, "not tried       {} addresses", all.untried)?;
+            writeln!(
+                out,
+                "not probed yet  {} IPs, by the speakers on other nodes",
+                all.untried
+            )?;
         }
         if is_wide {
             self.write_services(out)?;
@@ -190,7 +197,7 @@ impl Cluster {
         }
         self.write_findings(out)?;
         if !self.has_errors() {
-            writeln!(out, "OK")?;
+            write_verdict(out, self.grouped().len())?;
         }
         Ok(!self.has_errors())
     }
@@ -251,6 +258,15 @@ impl Cluster {
             "apiServerAddresses": self.vips.summary_json(),
             "problems": problems.iter().map(|(finding, objects)| finding.to_json(objects)).collect::<Vec<_>>(),
         })
+    }
+}
+
+/// The last line of a status without errors.
+pub(super) fn write_verdict(out: &mut dyn Write, warnings: usize) -> io::Result<()> {
+    match warnings {
+        0 => writeln!(out, "OK"),
+        1 => writeln!(out, "No errors, 1 warning"),
+        _ => writeln!(out, "No errors, {warnings} warnings"),
     }
 }
 

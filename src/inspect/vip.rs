@@ -120,7 +120,7 @@ impl Vips {
         for finding in &self.findings {
             finding.write(out, &finding.about.to_string())?;
         }
-        writeln!(out, "OK")
+        super::status::write_verdict(out, self.findings.len())
     }
 
     /// The fields of the usual status that apply to a cluster without a load balancer.

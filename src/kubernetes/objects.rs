@@ -91,6 +91,7 @@ pub(crate) fn service(service: Service) -> view::Service {
     let annotation_ips = annotations.remove(names::ANNOTATION_LOAD_BALANCER_IPS);
     let sharing_key = annotations.remove(names::ANNOTATION_ALLOW_SHARED_IP);
     let without_endpoints = annotations.remove(names::ANNOTATION_WITHOUT_ENDPOINTS);
+    let probes = annotations.remove(names::ANNOTATION_REACHABILITY_PROBE);
     let move_to = annotations.remove(names::ANNOTATION_MOVE_TO);
     let is_shown = |name: &&String| name.ends_with("/ip-allocated-from-pool");
     let shown = annotations.keys().find(is_shown).cloned();
@@ -136,6 +137,7 @@ pub(crate) fn service(service: Service) -> view::Service {
         load_balancer_ip: spec.load_balancer_ip.unwrap_or_default(),
         external_ips: external_ips.filter_map(|ip| ip.parse().ok()).collect(),
         local_traffic_policy: spec.external_traffic_policy.as_deref() == Some("Local"),
+        declines_probes: probes.is_some_and(|value| value == "false"),
         has_source_ranges: !source_ranges.is_empty(),
         selector: spec.selector.unwrap_or_default(),
         ports: exactly(ports.filter_map(port)),

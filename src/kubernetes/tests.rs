@@ -1117,6 +1117,7 @@ fn reads_services_of_all_api_versions() {
             port_names: vec![String::new(); 3],
             local_traffic_policy: true,
             has_source_ranges: true,
+            declines_probes: false,
             selector: [("app".to_owned(), "web".to_owned())].into(),
             ports: vec![port("TCP", 80), port("UDP", 53)],
             annotation_pool: Some("gold".to_owned()),

@@ -115,8 +115,11 @@ impl Controller {
         found.extend(warnings::one_family(config, service, pool, addresses));
         found.extend(self.pod_networks.iter().find_map(|(network, node)| {
             let address = *addresses.iter().find(|ip| network.contains(*ip))?;
+            // Calico ignores `podCIDRs`. If one contains a node, the pods cannot really be there.
+            let mut node_ips = self.infrastructure.nodes.values().flatten();
             let node = node.clone();
-            Some(Reason::PodNetwork { address, node })
+            (!node_ips.any(|ip| network.contains(ip)))
+                .then_some(Reason::PodNetwork { address, node })
         }));
         found.extend(addresses.iter().find_map(|ip| {
             let owner = self.allocator.owners.get(ip)?;

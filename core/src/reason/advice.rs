@@ -14,8 +14,8 @@ use ferrolb_protocols::layer2::client::Outcome;
 
 use super::text::list;
 use super::{
-    EndpointReason, MAX_NAMES, NO_API_SERVER, NodeReason, PeerReason, Place, PoolReason, Reason,
-    RequestError, SharingConflict, Taken, VipReason,
+    Admits, EndpointReason, MAX_NAMES, NO_API_SERVER, NodeReason, PeerReason, Place, PoolReason,
+    Reason, RequestError, SharingConflict, Taken, VipReason,
 };
 use crate::config::parse::request_help;
 use crate::config::pool_index::PoolError;
@@ -194,7 +194,7 @@ impl Reason {
             }
             Self::InterfaceMissing { .. } => "select other nodes or interfaces in the L2Advertisement, or other interfaces in the key `ferrolb`",
             Self::Layer2(Found::AddressConflict { .. }, _) => {
-                "remove it there, or exclude it from the address pools; if that host is another node, open port 7946 (TCP and UDP) between them"
+                "remove the IP from that device, and keep the address pools outside of the DHCP range; if the device is another node, open port 7946 (TCP and UDP) between the nodes"
             }
             Self::Layer2(Found::AddressOnHost { .. }, _) => "remove it there, or exclude it from the address pools",
             Self::NodeAddress { .. } | Self::NetworkAddress { .. } => {
@@ -212,8 +212,18 @@ impl Reason {
             Self::RoutedInNetwork { .. } => "use another network for the pool, or announce it by layer 2, too",
             Self::UndeclaredPort { .. } => "correct targetPort or protocol, unless the pods listen there without declaring it",
             Self::OtherPods { .. } => "add a label to the selector that only the right pods have",
-            Self::NetworkPolicy { hides_clients: true, .. } => "set externalTrafficPolicy: Local, or admit the networks of the nodes and pods",
-            Self::NetworkPolicy { .. } => "add an ingress rule for the port with an ipBlock of the clients, or without `from`",
+            Self::NetworkPolicy { admits, .. } => match admits {
+                Admits::Nothing => "add an ingress rule for the port without `from`; to admit only some clients by ipBlock, also set externalTrafficPolicy: Local",
+                Admits::OnlyClients | Admits::OnlyNodes => "set externalTrafficPolicy: Local, or admit the subnets of the nodes and the pod network",
+            },
+            Self::NoGossip(port) => {
+                return format!("allow TCP and UDP port {port} between the nodes; if that is so, restart all speakers, because their keys may differ");
+            }
+            Self::NoPing => "allow ICMP echo between the nodes, or set `failover.dead-nodes: false` in FerroLB's settings",
+            Self::NodeDown => "check the node's power and network, with `kubectl describe node`",
+            Self::OtherClass { .. } => {
+                "remove the class where the Service is made, such as its chart or its Gateway's controller; or exclude the IP from the pools, if another load balancer serves it"
+            }
             Self::AnnotationElsewhere { .. } => {
                 "set it on the Service: in the values of its chart, or in spec.infrastructure.annotations of a Gateway"
             }
@@ -247,7 +257,7 @@ impl Reason {
             Self::OtherNamespace(_) => "create it there",
             Self::SettingIgnored(_) => "update FerroLB, or remove them",
             Self::NoController(why) | Self::NoSpeaker(_, why) if why.contains(NO_API_SERVER) => {
-                "it connects to the Service default/kubernetes: check kube-proxy, the pod network and the firewall of its node"
+                "it connects to the Service default/kubernetes: check NetworkPolicies in its namespace (egress to the API server's port), and kube-proxy, the pod network and the firewall of its node"
             }
             Self::NoController(_) | Self::NoSpeaker(..) => "see the Events and the log of the pod",
             Self::NoSpeakers(_) => "see the Events of the DaemonSet",

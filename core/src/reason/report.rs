@@ -216,6 +216,8 @@ impl Reason {
             | Self::InvalidStatus(_) => Duration::from_secs(30),
             // Clients need a moment to ask, and tools create one advertisement after the other.
             Self::OutsideNetworks { .. } | Self::RoutedInNetwork { .. } => Duration::from_secs(30),
+            // After a stall of this process, the next ping is up to 20 s away.
+            Self::NoPing => Duration::from_secs(30),
             Self::BgpSessionDown { was_up: false, .. } | Self::BfdSessionDown(_) => {
                 Duration::from_secs(60)
             }

@@ -8,8 +8,8 @@ use ferrolb_protocols::layer2::client::Outcome;
 use ferrolb_protocols::layer2::{Problem as Found, Protocol};
 
 use super::{
-    EndpointReason, MAX_NAMES, NodeReason, Offer, PeerReason, Place, PoolReason, Problem, Reason,
-    RequestError, SharingConflict, Taken, VipReason,
+    Admits, EndpointReason, MAX_NAMES, NodeReason, Offer, PeerReason, Place, PoolReason, Problem,
+    Reason, RequestError, SharingConflict, Taken, VipReason,
 };
 use crate::ip::{IpFamily, Quoted};
 use crate::ip_conflicts::IpOwner;
@@ -305,12 +305,26 @@ impl Display for Reason {
                 "besides {serving}, the selector fits the pods of {}, which have other images or ports and get some of the connections",
                 list(others)
             ),
-            Self::NetworkPolicy { policies, target, hides_clients } => {
+            Self::NetworkPolicy { policies, target, admits } => {
                 write!(f, "NetworkPolicy {} admits ", list(policies))?;
-                match hides_clients {
-                    true => write!(f, "only some networks to {target}, but with externalTrafficPolicy Cluster the pods see the addresses of nodes"),
-                    false => write!(f, "no client from outside the cluster to {target} of the pods"),
-                }
+                match admits {
+                    Admits::Nothing => write!(f, "no client from outside the cluster to {target} of the pods"),
+                    Admits::OnlyClients => write!(f, "only some subnets to {target}, but with externalTrafficPolicy Cluster the pods see IPs of nodes instead of clients"),
+                    Admits::OnlyNodes => write!(
+                        f,
+                        "the nodes' IPs to {target}, but not the pod network. With an overlay such as VXLAN, connections that another node forwards come from its tunnel IP, and fail"
+                    ),
+                }?;
+                f.write_str(", if the CNI plugin enforces policies")
+            }
+            Self::NoGossip(port) => write!(
+                f,
+                "its speaker reaches no other speaker on port {port}, so failover takes 40 s or more instead of a second"
+            ),
+            Self::NoPing => f.write_str("does not reply to ping from other nodes, so after its failure its pods would stay Ready for 40 s or more"),
+            Self::NodeDown => f.write_str("seems to be down: its speaker has left memberlist and cannot be reached. Other nodes announce its IPs"),
+            Self::OtherClass { class, address } => {
+                write!(f, "has {address} from an address pool, but FerroLB does not announce it, because its loadBalancerClass is {}", quote(class))
             }
             Self::AnnotationElsewhere { name, object } => {
                 write!(f, "the annotation {} is on {object}, but not on the Service", quote(name))

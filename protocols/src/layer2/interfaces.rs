@@ -155,21 +155,27 @@ pub fn foreign_addresses(interfaces: &[Interface], elsewhere: &BTreeSet<IpAddr>)
 pub fn host_problems(
     interfaces: &[Interface],
     is_announced: impl Fn(&IpAddr) -> bool,
+    elsewhere: &BTreeSet<IpAddr>,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut on_ipvs = Vec::new();
     for interface in interfaces {
         let all = interface.addresses.iter().map(|it| it.net.addr());
-        let announced = all.filter(|ip| is_announced(ip));
         if interface.name == KUBE_IPVS {
             // The kernel answers neighbour solicitations only for addresses of the same interface.
-            on_ipvs.extend(announced.filter(IpAddr::is_ipv4));
+            // Without strict ARP, the harm is to the IPs that other nodes announce.
+            on_ipvs.extend(
+                all.filter(|ip| ip.is_ipv4() && (is_announced(ip) || elsewhere.contains(ip))),
+            );
         } else {
             let interface = &interface.name;
-            problems.extend(announced.map(|address| Problem::AddressOnHost {
-                address,
-                interface: interface.clone(),
-            }));
+            problems.extend(
+                all.filter(&is_announced)
+                    .map(|address| Problem::AddressOnHost {
+                        address,
+                        interface: interface.clone(),
+                    }),
+            );
         }
     }
     let open: Vec<String> = interfaces

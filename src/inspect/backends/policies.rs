@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use ferrolb_core::reason::Reason;
+use ferrolb_core::reason::{Admits, Reason};
 use ipnet::IpNet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::core::{Selector, SelectorExt as _};
@@ -18,6 +18,14 @@ struct Limit<'a> {
     target: Port<'a>,
     /// The admitted networks.
     blocks: Vec<IpNet>,
+}
+
+impl Limit<'_> {
+    fn admits_any(&self, ips: &[IpAddr]) -> bool {
+        self.blocks
+            .iter()
+            .any(|block| ips.iter().any(|ip| block.contains(ip)))
+    }
 }
 
 fn limits_ingress(policy: &Value, pod: &Value) -> bool {
@@ -85,15 +93,40 @@ pub(super) fn closed_port(
     nodes: &[IpAddr],
 ) -> Option<Reason> {
     let is_local = service["spec"]["externalTrafficPolicy"] == "Local";
+    let pod_ips: Vec<IpAddr> = pods
+        .iter()
+        .filter_map(|pod| text(&pod["status"]["podIP"]).parse().ok())
+        .collect();
     limits(service, pods, policies).find_map(|limit| {
-        let has_node = |block: &IpNet| nodes.iter().any(|ip| block.contains(ip));
-        let admits_clients = is_local || nodes.is_empty() || limit.blocks.iter().any(has_node);
-        (limit.blocks.is_empty() || !admits_clients).then(|| Reason::NetworkPolicy {
+        let admits = if limit.blocks.is_empty() {
+            Admits::Nothing
+        } else if is_local || nodes.is_empty() || limit.admits_any(&pod_ips) {
+            return None;
+        } else if !limit.admits_any(nodes) {
+            Admits::OnlyClients
+        } else if !pod_ips.is_empty() && nodes.len() > 1 {
+            Admits::OnlyNodes
+        } else {
+            return None;
+        };
+        Some(Reason::NetworkPolicy {
             policies: limit.policies,
             target: limit.target.to_string(),
-            hides_clients: !limit.blocks.is_empty(),
+            admits,
         })
     })
+}
+
+/// Whether policies admit clients to a Service with `externalTrafficPolicy: Local`, but not the reachability probes of the nodes.
+pub(super) fn block_only_probes(
+    service: &Value,
+    pods: &[&Value],
+    policies: &[Value],
+    nodes: &[IpAddr],
+) -> bool {
+    service["spec"]["externalTrafficPolicy"] == "Local"
+        && limits(service, pods, policies)
+            .any(|limit| !limit.blocks.is_empty() && !limit.admits_any(nodes))
 }
 
 /// The networks that policies admit, if they admit only some.

@@ -284,7 +284,7 @@ impl Announcer {
                 .get(ip)
                 .is_some_and(|it| it.interfaces.is_some())
         };
-        let mut problems = host_problems(&self.interfaces, is_announced);
+        let mut problems = host_problems(&self.interfaces, is_announced, &self.elsewhere);
         let dropped = self.dropped.iter();
         problems.extend(
             dropped

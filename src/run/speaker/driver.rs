@@ -25,9 +25,11 @@ use crate::run::speaker::hosts::{AskFn, monitor};
 use crate::run::speaker::probes::{ProbeFn, Probes, Surroundings};
 use ferrolb_core::config::Protocol as ConfigProtocol;
 use ferrolb_core::reachability::Reachability;
-use ferrolb_core::reason::Reason;
+use ferrolb_core::reason::causes::remove_symptoms;
 use ferrolb_core::reason::report::Reporter;
+use ferrolb_core::reason::{self, Reason};
 use ferrolb_core::speaker::{Announcement, Effect, Event, Speaker};
+use ferrolb_core::view::{ObjectKey, ObjectReference};
 use ferrolb_protocols::layer2::client::{Outcome, Test};
 use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use ferrolb_protocols::layer2::{Command, Problem};
@@ -140,11 +142,19 @@ pub async fn drive<C: Cluster, M: Membership>(
     let members = connections.members.as_ref();
     let mut status = members.map(Membership::status);
     let finds_dead = watch::Sender::new(false);
+    let (report_without_ping, without_ping) = watch::channel(BTreeSet::new());
     let _monitor = members.map(|members| {
         let (cluster, ask_host) = (connections.cluster.clone(), connections.ask_host.clone());
         let report = move |dead| cluster.report_dead(dead);
         let (members, is_on) = (members.hosts(), finds_dead.subscribe());
-        let monitor = monitor(node.clone(), members, is_on, ask_host, report);
+        let monitor = monitor(
+            node.clone(),
+            members,
+            is_on,
+            ask_host,
+            report,
+            report_without_ping,
+        );
         AbortOnDropHandle::new(tokio::spawn(monitor))
     });
     let probes = Probes::new(connections.probe.clone());
@@ -166,6 +176,7 @@ pub async fn drive<C: Cluster, M: Membership>(
         publish_at: None,
         drain: None,
         finds_dead,
+        without_ping,
         routed: BTreeSet::new(),
         elsewhere: BTreeSet::new(),
         probes,
@@ -293,6 +304,8 @@ struct Driver<'a, C, M> {
     drain: Option<(Instant, Option<Instant>)>,
     /// Whether to look for dead nodes.
     finds_dead: watch::Sender<bool>,
+    /// The live nodes that do not reply to this one's pings.
+    without_ping: watch::Receiver<BTreeSet<Arc<str>>>,
     /// The addresses of the last [`Command::Routed`].
     routed: BTreeSet<IpAddr>,
     /// Those of the last [`Command::Elsewhere`].
@@ -453,6 +466,26 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         let is_requested = &self.connections.is_requested;
         let problems = problems.filter(|problem| {
             !matches!(problem.reason, Reason::OutsideNetworks { address, .. } if is_requested(address))
+        });
+        let mut problems: Vec<_> = problems.collect();
+        // Without fast detection, the user has chosen slow failover.
+        if self
+            .speaker
+            .config()
+            .is_some_and(|config| config.settings.fast_detection)
+        {
+            problems.extend(
+                self.without_ping
+                    .borrow()
+                    .iter()
+                    .map(|node| reason::Problem {
+                        about: ObjectReference::new("Node", &ObjectKey::new("", node), node),
+                        reason: Reason::NoPing,
+                    }),
+            );
+        }
+        remove_symptoms(&mut problems, |problem| {
+            (problem.reason.code(), &problem.about)
         });
         for event in self.reporter.update(problems, Instant::now().into_std()) {
             self.connections.cluster.record(event);

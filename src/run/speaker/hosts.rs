@@ -52,6 +52,8 @@ struct Host {
     /// When its speaker has failed.
     failed_at: Option<Instant>,
     answered_at: Option<Instant>,
+    /// Since when it has been a live member that gets pings.
+    pinged_since: Instant,
     is_silent: bool,
     ask_at: Instant,
 }
@@ -62,6 +64,7 @@ impl Host {
             address,
             failed_at: None,
             answered_at: None,
+            pinged_since: now,
             is_silent: false,
             ask_at: now + Duration::from_secs_f64(crate::system::random(0.0..1.0)),
         }
@@ -69,7 +72,9 @@ impl Host {
 
     fn set_failed(&mut self, now: Instant, has_failed: bool) {
         if !has_failed {
-            self.failed_at = None;
+            if self.failed_at.take().is_some() {
+                self.pinged_since = now;
+            }
             self.is_silent = false;
         } else if self.failed_at.is_none() {
             self.failed_at = Some(now);
@@ -79,6 +84,14 @@ impl Host {
 
     fn has_just_failed(&self, now: Instant) -> bool {
         self.failed_at.is_some_and(|at| now < at + LONGEST_REPORT)
+    }
+
+    /// Whether its failure would not be reported, because it has not replied for too long.
+    fn ignores_pings(&self, now: Instant) -> bool {
+        let since = self
+            .answered_at
+            .map_or(self.pinged_since, |at| at.max(self.pinged_since));
+        self.failed_at.is_none() && now > since + MEMORY
     }
 
     fn is_dead(&self, now: Instant) -> bool {
@@ -119,13 +132,14 @@ impl Host {
     }
 }
 
-/// Reports all dead nodes whenever that may have changed. Ends with memberlist.
+/// Reports all dead nodes whenever that may have changed, and the live ones that do not reply to ping. Ends with memberlist.
 pub(super) async fn monitor(
     node: Arc<str>,
     mut members: watch::Receiver<Hosts>,
     mut is_on: watch::Receiver<bool>,
     ask: AskFn,
     report: impl Fn(BTreeSet<Arc<str>>),
+    without_ping: watch::Sender<BTreeSet<Name>>,
 ) {
     let mut hosts: BTreeMap<Name, Host> = BTreeMap::new();
     let mut answers = FuturesUnordered::new();
@@ -150,6 +164,9 @@ pub(super) async fn monitor(
         let now = Instant::now();
         let is_on = *is_on.borrow_and_update();
         for (name, host) in &mut hosts {
+            if !is_on {
+                host.pinged_since = now;
+            }
             if let Some(answer) = host.ask(now, &ask) {
                 let name = name.clone();
                 if is_on {
@@ -159,6 +176,8 @@ pub(super) async fn monitor(
         }
         let dead = hosts.iter().filter(|(_, host)| is_on && host.is_dead(now));
         report(dead.map(|(name, _)| name.clone()).collect());
+        let ignoring = hosts.iter().filter(|(_, host)| host.ignores_pings(now));
+        without_ping.send_replace(ignoring.map(|(name, _)| name.clone()).collect());
     }
 }
 

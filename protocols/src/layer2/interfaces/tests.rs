@@ -117,25 +117,41 @@ fn finds_announced_addresses_of_this_host() {
         address: ip,
         interface: "eth0".to_owned(),
     };
-    assert_eq!(host_problems(&host, |other| *other == ip), [found]);
-    assert_eq!(host_problems(&host, |_| false), []);
+    assert_eq!(
+        host_problems(&host, |other| *other == ip, &BTreeSet::new()),
+        [found]
+    );
+    assert_eq!(host_problems(&host, |_| false, &BTreeSet::new()), []);
 }
 
 #[test]
 fn finds_ipvs_without_strict_arp() {
     let host = [eth0(), kube_ipvs(&["192.0.2.1", "2001:db8::1"])];
-    assert_eq!(host_problems(&host, |ip| ip.is_ipv6()), []);
+    assert_eq!(
+        host_problems(&host, |ip| ip.is_ipv6(), &BTreeSet::new()),
+        []
+    );
     let found = Problem::StrictArpOff {
         addresses: vec!["192.0.2.1".parse().unwrap()],
         interfaces: vec!["eth0".to_owned()],
     };
-    assert_eq!(host_problems(&host, |_| true), [found]);
+    assert_eq!(host_problems(&host, |_| true, &BTreeSet::new()), [found]);
+    let elsewhere = host
+        .iter()
+        .flat_map(|interface| &interface.addresses)
+        .map(|address| address.net.addr())
+        .collect();
+    assert_eq!(
+        host_problems(&host, |_| false, &elsewhere).len(),
+        1,
+        "also on a node that announces nothing"
+    );
     let strict = Interface {
         answers_for_host: false,
         ..eth0()
     };
     let host = [strict, kube_ipvs(&["192.0.2.1"])];
-    assert_eq!(host_problems(&host, |_| true), []);
+    assert_eq!(host_problems(&host, |_| true, &BTreeSet::new()), []);
 }
 
 #[test]

@@ -16,6 +16,7 @@ struct Test {
     network: Arc<Mutex<Network>>,
     members: watch::Sender<Hosts>,
     is_on: watch::Sender<bool>,
+    without_ping: watch::Receiver<BTreeSet<Name>>,
     task: JoinHandle<()>,
 }
 
@@ -46,11 +47,13 @@ impl Test {
         let report = move |dead| reports.lock().unwrap().reported = dead;
         let (members, known) = watch::channel(Hosts::new());
         let (is_on, on) = watch::channel(true);
-        let task = tokio::spawn(monitor("node-0".into(), known, on, ask, report));
+        let (sender, without_ping) = watch::channel(BTreeSet::new());
+        let task = tokio::spawn(monitor("node-0".into(), known, on, ask, report, sender));
         let test = Self {
             network,
             members,
             is_on,
+            without_ping,
             task,
         };
         for node in 1..=2 {
@@ -156,4 +159,14 @@ async fn asks_nothing_while_it_is_off() {
     test.set_state(1, State::Dead);
     assert!(test.after(60_000).await.is_empty());
     assert_eq!(test.network.lock().unwrap().asked.len(), asked);
+}
+
+#[tokio::test(start_paused = true)]
+async fn names_a_live_node_while_it_does_not_reply_to_ping() {
+    let test = Test::new(&[Question::Ping]).await;
+    for (replies, expected) in [(false, &["node-1".into()][..]), (true, &[])] {
+        test.set_answer(1, Question::Ping, replies);
+        sleep(Duration::from_secs(90)).await;
+        assert!(test.without_ping.borrow().iter().eq(expected));
+    }
 }
