@@ -1,4 +1,4 @@
-# Lets the pods of a dead node leave their Services within a second: docs/failover.md. Apply it after one of the others.
+# Lets the pods of a dead node leave their Services within a second: docs/dead-nodes.md. Apply it after one of the others.
 # For Kubernetes 1.30 and later. Older releases have no ValidatingAdmissionPolicy: see docs/security.md first.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

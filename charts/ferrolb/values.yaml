@@ -25,7 +25,7 @@ psp:
   create: true
 
 deadNodes:
-  # Lets the controller take the pods of a dead node out of their Services (docs/failover.md). Default: true if an admission policy can
+  # Lets the controller take the pods of a dead node out of their Services (docs/dead-nodes.md). Default: true if an admission policy can
   # limit this permission, from Kubernetes 1.30 on.
   enabled:
 
