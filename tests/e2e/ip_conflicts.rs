@@ -288,16 +288,19 @@ fn proxy_arp_costs_no_ip() {
         ])
         .unwrap();
     };
-    // A speaker remembers for a minute that its subnet has no proxy.
-    kubectl(&[
-        "delete",
-        "pods",
-        "-n",
-        "metallb-system",
-        "-l",
-        "component=speaker",
-    ]);
-    wait_for("the new speakers announce", LATER, || super::owner(ADDRESS));
+    // A speaker remembers for a minute whether its subnet has a proxy.
+    let restart_speakers = || {
+        kubectl(&[
+            "delete",
+            "pods",
+            "-n",
+            "metallb-system",
+            "-l",
+            "component=speaker",
+        ]);
+        wait_for("the new speakers announce", LATER, || super::owner(ADDRESS));
+    };
+    restart_speakers();
     set_proxy(1);
     let result = std::panic::catch_unwind(|| {
         for (name, ip) in [("one", "172.30.0.172"), ("two", "172.30.0.173")] {
@@ -310,6 +313,7 @@ fn proxy_arp_costs_no_ip() {
     for node in ["1", "2", "3"] {
         lab::lab("sh", &[node, "ip", "neighbour", "flush", "dev", "eth0"]);
     }
+    restart_speakers();
     result.unwrap();
     let events = get(&["events", "-A", "--field-selector=reason=ProxyARP"]);
     assert_eq!(events["items"].as_array().unwrap().len(), 1, "{events}");

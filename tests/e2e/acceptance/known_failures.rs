@@ -12,12 +12,7 @@ struct KnownFailure {
     fault: &'static str,
 }
 
-const KNOWN_FAILURES: &[KnownFailure] = &[KnownFailure {
-    case: "strict ARP is the only finding",
-    stacks: &["ipvs"],
-    is_race: true,
-    fault: "the ARP replies of a node without strict ARP are also reported as an IP conflict",
-}];
+const KNOWN_FAILURES: &[KnownFailure] = &[];
 
 /// Panics if a case has failed without a known reason, or has passed although its known fault does not depend on a race.
 #[track_caller]
