@@ -256,7 +256,7 @@ pub struct ObjectReference {
 }
 
 impl ObjectReference {
-    pub(crate) fn new(kind: &'static str, key: &ObjectKey, uid: &Arc<str>) -> Self {
+    pub fn new(kind: &'static str, key: &ObjectKey, uid: &Arc<str>) -> Self {
         let (key, uid) = (key.clone(), uid.clone());
         Self { kind, key, uid }
     }

@@ -288,14 +288,15 @@ impl Kustomization {
         let resources = ["resources", "bases", "components"]
             .into_iter()
             .flat_map(items);
-        let patches = [
+        let patches: Vec<NodeRef<'_>> = [
             "patches",
             "patchesStrategicMerge",
             "patchesJson6902",
             "replacements",
         ]
         .into_iter()
-        .flat_map(items);
+        .flat_map(items)
+        .collect();
         let names_our_kind = |patch: NodeRef<'_>| {
             let text = to_value(patch).to_string();
             RESOURCE_KINDS
@@ -310,8 +311,9 @@ impl Kustomization {
                 .chain(generated)
                 .filter_map(local)
                 .collect(),
-            has_own_patch: patches.clone().any(names_our_kind),
+            has_own_patch: patches.iter().copied().any(names_our_kind),
             patches: patches
+                .iter()
                 .flat_map(|patch| [patch.text(&[]), patch.text(&["path"])])
                 .filter_map(local)
                 .filter(|path| path.is_file())

@@ -29,8 +29,8 @@ use ferrolb_protocols::layer2::client::Outcome;
 use ferrolb_protocols::memberlist::{Key, valid_name};
 use ferrolb_protocols::{bfd, bgp};
 
+pub mod dead_nodes;
 pub mod driver;
-pub mod hosts;
 pub mod probes;
 
 use driver::{Connections, Protocol, drive};
@@ -119,7 +119,9 @@ impl Protocols {
             members,
             probe: Arc::new(|ips, time| Box::pin(probe(ips, time))),
             check_forwarding: Box::new(|target| Box::pin(net::forwarding::check(target))),
-            ask_host: Arc::new(|address, question| Box::pin(net::hosts::answer(address, question))),
+            probe_node: Arc::new(|address, question| {
+                Box::pin(net::liveness::reply(address, question))
+            }),
         };
         drive(speaker, node, changes, connections, context).await;
         drop(layer2);

@@ -532,7 +532,7 @@ fn start(api: &Api, lan: &Lan, manifest: Manifest, pod: &Pod) -> Process {
         let connections = Connections {
             cluster,
             layer2: connection.layer2(),
-            ask_host: connection.ask_host(),
+            probe_node: connection.probe_node(),
             probe: connection.probe(),
             check_forwarding: connection.check_forwarding(),
             local_network: connection.local_network(),

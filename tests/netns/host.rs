@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use ferrolb::net::bgp::Origin;
-use ferrolb::net::hosts::{Question, answer};
+use ferrolb::net::liveness::{Probe, reply};
 use ferrolb::net::return_path::ReturnPath;
 use ferrolb_protocols::layer2::Problem;
 use tempfile::TempDir;
@@ -111,7 +111,7 @@ fn host_answers_without_a_program() {
         lan.client.enter(|| {
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             runtime.enable_all().build().unwrap().block_on(async {
-                let answer = answer(address, question);
+                let answer = reply(address, question);
                 let answer = tokio::time::timeout(Duration::from_secs(1), answer);
                 answer.await.is_ok()
             })
@@ -124,7 +124,7 @@ fn host_answers_without_a_program() {
         ("2001:db8::9", false),
     ] {
         // The kernel refuses the connection.
-        for question in [Question::Ping, Question::Connect] {
+        for question in [Probe::Ping, Probe::Connect] {
             let found = answers(address, question);
             assert_eq!(found, is_used, "{address}, {question:?}");
         }

@@ -234,7 +234,7 @@ impl Lan {
                 reports: mpsc::unbounded_channel().1,
             },
             members: Some(gossip.clone()),
-            ask_host: Arc::new(|_, _| Box::pin(std::future::pending())),
+            probe_node: Arc::new(|_, _| Box::pin(std::future::pending())),
             local_network: layer2.local_network(),
             probe: Arc::new(|ips, time| Box::pin(probe(ips, time))),
             check_forwarding: Box::new(|_| Box::pin(std::future::ready(true))),

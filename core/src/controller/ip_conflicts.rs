@@ -17,7 +17,7 @@ use crate::view::{Node, ObjectKey};
 /// The IPs that the cluster depends on, as far as the API server tells.
 #[derive(Debug, Default)]
 pub(super) struct Infrastructure {
-    nodes: BTreeMap<Arc<str>, Vec<IpAddr>>,
+    pub(super) nodes: BTreeMap<Arc<str>, Vec<IpAddr>>,
     pub(super) api_servers: BTreeSet<IpAddr>,
     pub(super) control_plane_endpoint: BTreeSet<IpAddr>,
 }

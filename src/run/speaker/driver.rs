@@ -21,7 +21,7 @@ use crate::metrics;
 use crate::net::memberlist::{self, Hosts};
 use crate::net::sleep_until;
 use crate::run::TaskContext;
-use crate::run::speaker::hosts::{AskFn, monitor};
+use crate::run::speaker::dead_nodes::{LivenessFn, monitor};
 use crate::run::speaker::probes::{ProbeFn, Probes, Surroundings};
 use ferrolb_core::config::Protocol as ConfigProtocol;
 use ferrolb_core::reachability::Reachability;
@@ -125,7 +125,7 @@ pub struct Connections<'a, C, M> {
     pub bfd: Protocol<'a, bfd::Command, bfd::Report>,
     /// `None`: memberlist is disabled.
     pub members: Option<M>,
-    pub ask_host: AskFn,
+    pub probe_node: LivenessFn,
     pub probe: ProbeFn,
     /// See [`crate::net::forwarding::check`].
     pub check_forwarding: Box<dyn Fn(SocketAddr) -> BoxFuture<'static, bool> + Send + 'a>,
@@ -144,14 +144,14 @@ pub async fn drive<C: Cluster, M: Membership>(
     let finds_dead = watch::Sender::new(false);
     let (report_without_ping, without_ping) = watch::channel(BTreeSet::new());
     let _monitor = members.map(|members| {
-        let (cluster, ask_host) = (connections.cluster.clone(), connections.ask_host.clone());
+        let (cluster, probe_node) = (connections.cluster.clone(), connections.probe_node.clone());
         let report = move |dead| cluster.report_dead(dead);
         let (members, is_on) = (members.hosts(), finds_dead.subscribe());
         let monitor = monitor(
             node.clone(),
             members,
             is_on,
-            ask_host,
+            probe_node,
             report,
             report_without_ping,
         );

@@ -15,10 +15,10 @@ use ipnet::IpNet;
 use tokio::sync::watch;
 
 use super::{Host, INTERFACE, Lan, Occupant, PORT, Port, State, address, node_at, now};
-use crate::net::hosts::Question;
+use crate::net::liveness::Probe;
 use crate::net::memberlist::Hosts;
+use crate::run::speaker::dead_nodes::LivenessFn;
 use crate::run::speaker::driver::{Membership, Protocol};
-use crate::run::speaker::hosts::AskFn;
 use crate::run::speaker::probes::ProbeFn;
 use crate::simulation::node_name;
 
@@ -80,14 +80,14 @@ impl Connection {
     }
 
     /// Hosts answer after a millisecond.
-    pub(in crate::simulation) fn ask_host(&self) -> AskFn {
+    pub(in crate::simulation) fn probe_node(&self) -> LivenessFn {
         let (lan, node) = (self.plug.lan.clone(), self.plug.node);
         Arc::new(move |address, question| {
             let lan = lan.clone();
             Box::pin(async move {
                 let port = match question {
-                    Question::Ping => Port::Ping,
-                    Question::Connect => Port::Kubelet,
+                    Probe::Ping => Port::Ping,
+                    Probe::Connect => Port::Kubelet,
                 };
                 let other = node_at(SocketAddr::new(address, 0));
                 let delay = 2 * lan.lock().hosts[other].faults.delay;

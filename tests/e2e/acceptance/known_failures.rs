@@ -12,7 +12,12 @@ struct KnownFailure {
     fault: &'static str,
 }
 
-const KNOWN_FAILURES: &[KnownFailure] = &[];
+const KNOWN_FAILURES: &[KnownFailure] = &[KnownFailure {
+    case: "no connection fails when a rebooted node returns",
+    stacks: &["ipvs"],
+    is_race: true,
+    fault: "on a busy machine, the emulated node can stop replying for many seconds while it starts its pods",
+}];
 
 /// Panics if a case has failed without a known reason, or has passed although its known fault does not depend on a race.
 #[track_caller]

@@ -312,7 +312,7 @@ async fn announces_all_addresses_before_recording_events() {
         bgp: silent(),
         bfd: silent(),
         members: Some(gossip.clone()),
-        ask_host: Arc::new(|_, _| Box::pin(std::future::pending())),
+        probe_node: Arc::new(|_, _| Box::pin(std::future::pending())),
         local_network: watch::Sender::default().subscribe(),
         probe: Arc::new(|_, _| Box::pin(std::future::ready(Default::default()))),
         check_forwarding: Box::new(|_| Box::pin(std::future::ready(true))),

@@ -1,6 +1,6 @@
-//! Finds dead nodes: memberlist says that the speaker has failed, and the host does not answer either.
+//! Finds dead nodes: memberlist says that the speaker has failed, and the node's kernel does not reply to probes either.
 //!
-//! The silence of a host counts only if it has answered shortly before. Otherwise, a firewall drops the question.
+//! A timeout counts only if the node has replied shortly before. Otherwise a firewall may be dropping the probes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -15,34 +15,34 @@ use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::net::hosts::Question;
+use crate::net::liveness::Probe;
 use crate::net::memberlist::Hosts;
 
-/// Asks a host. The future ends when it answers, otherwise never.
-pub type AskFn = Arc<dyn Fn(IpAddr, Question) -> BoxFuture<'static, ()> + Send + Sync>;
+/// See [`crate::net::liveness::reply`].
+pub type LivenessFn = Arc<dyn Fn(IpAddr, Probe) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// The seconds between two questions to a live host.
+/// The seconds between two pings to a live node.
 const INTERVAL: std::ops::Range<f64> = 10.0..20.0;
 
-/// How recently a host must have answered.
+/// How recently a node must have replied for a timeout to count.
 const MEMORY: Duration = Duration::from_secs(60);
 
-/// How long to wait for an answer. Hosts that need longer are never found dead.
+/// How long to wait for a reply. Nodes that need longer are never declared dead.
 const TIMEOUT: Duration = Duration::from_millis(50);
 
-/// What to ask a host whose speaker has failed, and when. Only then its kubelet is asked, because that logs it.
-const QUESTIONS: [(Duration, Question); 4] = [
-    (Duration::ZERO, Question::Ping),
-    (TIMEOUT, Question::Ping),
-    (TIMEOUT, Question::Connect),
-    (Duration::from_millis(100), Question::Ping),
+/// The probes for a node whose speaker has failed, with their delays. The kubelet is probed only then, because it logs each connection.
+const PROBES: [(Duration, Probe); 4] = [
+    (Duration::ZERO, Probe::Ping),
+    (TIMEOUT, Probe::Ping),
+    (TIMEOUT, Probe::Connect),
+    (Duration::from_millis(100), Probe::Ping),
 ];
 const TIMEOUT_OF_ALL: Duration = Duration::from_millis(150);
 
-/// How often to repeat them, to notice when the host is back.
+/// How often those probes are repeated, to notice when the node is back.
 const REPEAT: Duration = Duration::from_millis(500);
 
-/// Later, Kubernetes has noticed, too.
+/// How long a dead node is reported. By then, Kubernetes has noticed the failure itself.
 const LONGEST_REPORT: Duration = Duration::from_secs(60);
 
 /// Another node that this one monitors.
@@ -51,11 +51,11 @@ struct Host {
     address: IpAddr,
     /// When its speaker has failed.
     failed_at: Option<Instant>,
-    answered_at: Option<Instant>,
+    replied_at: Option<Instant>,
     /// Since when it has been a live member that gets pings.
     pinged_since: Instant,
-    is_silent: bool,
-    ask_at: Instant,
+    has_timed_out: bool,
+    probe_at: Instant,
 }
 
 impl Host {
@@ -63,10 +63,10 @@ impl Host {
         Self {
             address,
             failed_at: None,
-            answered_at: None,
+            replied_at: None,
             pinged_since: now,
-            is_silent: false,
-            ask_at: now + Duration::from_secs_f64(crate::system::random(0.0..1.0)),
+            has_timed_out: false,
+            probe_at: now + Duration::from_secs_f64(crate::system::random(0.0..1.0)),
         }
     }
 
@@ -75,10 +75,10 @@ impl Host {
             if self.failed_at.take().is_some() {
                 self.pinged_since = now;
             }
-            self.is_silent = false;
+            self.has_timed_out = false;
         } else if self.failed_at.is_none() {
             self.failed_at = Some(now);
-            self.ask_at = now;
+            self.probe_at = now;
         }
     }
 
@@ -89,45 +89,49 @@ impl Host {
     /// Whether its failure would not be reported, because it has not replied for too long.
     fn ignores_pings(&self, now: Instant) -> bool {
         let since = self
-            .answered_at
+            .replied_at
             .map_or(self.pinged_since, |at| at.max(self.pinged_since));
         self.failed_at.is_none() && now > since + MEMORY
     }
 
     fn is_dead(&self, now: Instant) -> bool {
-        self.is_silent && self.has_just_failed(now)
+        self.has_timed_out && self.has_just_failed(now)
     }
 
-    /// Asks, if it is time to. Returns whether all questions were asked, and whether there was an answer.
-    fn ask(&mut self, now: Instant, ask: &AskFn) -> Option<BoxFuture<'static, (bool, bool)>> {
-        if now < self.ask_at {
+    /// Starts the probes that are due. The future tells whether they were the full set, and whether the node replied.
+    fn probe(
+        &mut self,
+        now: Instant,
+        probe: &LivenessFn,
+    ) -> Option<BoxFuture<'static, (bool, bool)>> {
+        if now < self.probe_at {
             return None;
         }
-        let (address, ask) = (self.address, ask.clone());
+        let (address, probe) = (self.address, probe.clone());
         if !self.has_just_failed(now) {
-            self.ask_at = now + Duration::from_secs_f64(crate::system::random(INTERVAL));
-            let answer = timeout(TIMEOUT, ask(address, Question::Ping));
-            return Some(answer.map(|answer| (false, answer.is_ok())).boxed());
+            self.probe_at = now + Duration::from_secs_f64(crate::system::random(INTERVAL));
+            let reply = timeout(TIMEOUT, probe(address, Probe::Ping));
+            return Some(reply.map(|reply| (false, reply.is_ok())).boxed());
         }
-        self.ask_at = now + REPEAT;
-        let questions = QUESTIONS.map(|(delay, question)| {
-            let ask = ask.clone();
+        self.probe_at = now + REPEAT;
+        let probes = PROBES.map(|(delay, kind)| {
+            let probe = probe.clone();
             async move {
                 sleep(delay).await;
-                ask(address, question).await;
+                probe(address, kind).await;
             }
             .boxed()
         });
-        let answer = timeout(TIMEOUT_OF_ALL, select_all(questions));
-        Some(answer.map(|answer| (true, answer.is_ok())).boxed())
+        let reply = timeout(TIMEOUT_OF_ALL, select_all(probes));
+        Some(reply.map(|reply| (true, reply.is_ok())).boxed())
     }
 
-    fn answer(&mut self, now: Instant, (was_asked_all, has_answered): (bool, bool)) {
-        if has_answered {
-            self.answered_at = Some(now);
-            self.is_silent = false;
-        } else if was_asked_all && self.answered_at.is_some_and(|at| now < at + MEMORY) {
-            self.is_silent = true;
+    fn record_reply(&mut self, now: Instant, (was_full_set, has_replied): (bool, bool)) {
+        if has_replied {
+            self.replied_at = Some(now);
+            self.has_timed_out = false;
+        } else if was_full_set && self.replied_at.is_some_and(|at| now < at + MEMORY) {
+            self.has_timed_out = true;
         }
     }
 }
@@ -137,21 +141,21 @@ pub(super) async fn monitor(
     node: Arc<str>,
     mut members: watch::Receiver<Hosts>,
     mut is_on: watch::Receiver<bool>,
-    ask: AskFn,
+    probe: LivenessFn,
     report: impl Fn(BTreeSet<Arc<str>>),
     without_ping: watch::Sender<BTreeSet<Name>>,
 ) {
     let mut hosts: BTreeMap<Name, Host> = BTreeMap::new();
-    let mut answers = FuturesUnordered::new();
+    let mut replies = FuturesUnordered::new();
     members.mark_changed();
     loop {
-        let ask_at = hosts.values().map(|host| host.ask_at).min();
+        let probe_at = hosts.values().map(|host| host.probe_at).min();
         tokio::select! {
             biased;
-            Some((name, answer)) = answers.next() => {
+            Some((name, reply)) = replies.next() => {
                 let host: Option<&mut Host> = hosts.get_mut(&name);
                 if let Some(host) = host {
-                    host.answer(Instant::now(), answer);
+                    host.record_reply(Instant::now(), reply);
                 }
             }
             changed = members.changed() => match changed {
@@ -159,7 +163,7 @@ pub(super) async fn monitor(
                 Err(_) => return,
             },
             Ok(()) = is_on.changed() => {}
-            () = sleep_until(ask_at.unwrap_or_else(Instant::now)), if ask_at.is_some() => {}
+            () = sleep_until(probe_at.unwrap_or_else(Instant::now)), if probe_at.is_some() => {}
         }
         let now = Instant::now();
         let is_on = *is_on.borrow_and_update();
@@ -167,10 +171,10 @@ pub(super) async fn monitor(
             if !is_on {
                 host.pinged_since = now;
             }
-            if let Some(answer) = host.ask(now, &ask) {
+            if let Some(reply) = host.probe(now, &probe) {
                 let name = name.clone();
                 if is_on {
-                    answers.push(answer.map(|answer| (name, answer)));
+                    replies.push(reply.map(|reply| (name, reply)));
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Asks other hosts whether they are alive, without a program there.
+//! Probes whether another node is alive. Its kernel replies, even if no process runs there.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -11,24 +11,24 @@ use tokio::net::{TcpStream, UdpSocket};
 const KUBELET: u16 = 10250;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Question {
+pub enum Probe {
     /// An ICMP echo request.
     Ping,
-    /// A connection to the kubelet, which logs it. Refusing it is an answer, too.
+    /// A connection to the kubelet, which logs it. A refusal counts as a reply.
     Connect,
 }
 
-/// Ends when the host answers, otherwise never.
-pub async fn answer(address: IpAddr, question: Question) {
-    let answered = match question {
-        Question::Ping => ping(address).await,
-        Question::Connect => match TcpStream::connect((address, KUBELET)).await {
+/// Completes when the node replies, and otherwise never.
+pub async fn reply(address: IpAddr, probe: Probe) {
+    let replied = match probe {
+        Probe::Ping => ping(address).await,
+        Probe::Connect => match TcpStream::connect((address, KUBELET)).await {
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(()),
             connected => connected.map(drop),
         },
     };
-    // For example, no route.
-    if answered.is_err() {
+    // A local error, such as a missing route, is no reply.
+    if replied.is_err() {
         std::future::pending().await
     }
 }

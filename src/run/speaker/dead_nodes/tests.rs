@@ -4,11 +4,11 @@ use tokio::task::JoinHandle;
 
 use super::*;
 
-/// What the hosts answer, and what node-0 has reported.
+/// What the hosts reply, and what node-0 has reported.
 #[derive(Default)]
 struct Network {
-    answers: BTreeSet<(IpAddr, bool)>,
-    asked: Vec<(IpAddr, Question)>,
+    replies: BTreeSet<(IpAddr, bool)>,
+    probed: Vec<(IpAddr, Probe)>,
     reported: BTreeSet<Arc<str>>,
 }
 
@@ -26,20 +26,20 @@ fn address(node: u8) -> IpAddr {
 
 impl Test {
     /// With node-1 and node-2, whose speakers run.
-    async fn new(answers: &[Question]) -> Self {
+    async fn new(replies: &[Probe]) -> Self {
         let network = Arc::new(Mutex::new(Network::default()));
-        let (asked, reports) = (network.clone(), network.clone());
-        let ask: AskFn = Arc::new(move |address, question| {
-            let network = asked.clone();
+        let (probed, reports) = (network.clone(), network.clone());
+        let probe: LivenessFn = Arc::new(move |address, kind| {
+            let network = probed.clone();
             Box::pin(async move {
                 sleep(Duration::from_millis(1)).await;
-                let answers = {
+                let replies = {
                     let mut network = network.lock().unwrap();
-                    network.asked.push((address, question));
-                    let key = (address, question == Question::Ping);
-                    network.answers.contains(&key)
+                    network.probed.push((address, kind));
+                    let key = (address, kind == Probe::Ping);
+                    network.replies.contains(&key)
                 };
-                if !answers {
+                if !replies {
                     std::future::pending().await
                 }
             })
@@ -48,7 +48,7 @@ impl Test {
         let (members, known) = watch::channel(Hosts::new());
         let (is_on, on) = watch::channel(true);
         let (sender, without_ping) = watch::channel(BTreeSet::new());
-        let task = tokio::spawn(monitor("node-0".into(), known, on, ask, report, sender));
+        let task = tokio::spawn(monitor("node-0".into(), known, on, probe, report, sender));
         let test = Self {
             network,
             members,
@@ -58,8 +58,8 @@ impl Test {
         };
         for node in 1..=2 {
             test.set_state(node, State::Alive);
-            for question in answers {
-                test.set_answer(node, *question, true);
+            for kind in replies {
+                test.set_reply(node, *kind, true);
             }
         }
         sleep(Duration::from_secs(30)).await;
@@ -72,10 +72,10 @@ impl Test {
         });
     }
 
-    fn set_answer(&self, node: u8, question: Question, answers: bool) {
-        let all = &mut self.network.lock().unwrap().answers;
-        let key = (address(node), question == Question::Ping);
-        if answers {
+    fn set_reply(&self, node: u8, kind: Probe, replies: bool) {
+        let all = &mut self.network.lock().unwrap().replies;
+        let key = (address(node), kind == Probe::Ping);
+        if replies {
             all.insert(key);
         } else {
             all.remove(&key);
@@ -92,20 +92,20 @@ impl Test {
 
 #[tokio::test(start_paused = true)]
 async fn reports_dead_host_until_it_answers() {
-    let test = Test::new(&[Question::Ping]).await;
-    test.set_answer(1, Question::Ping, false);
-    // Its speaker may still be alive, and the answers are lost.
+    let test = Test::new(&[Probe::Ping]).await;
+    test.set_reply(1, Probe::Ping, false);
+    // Its speaker may still be alive, and the replies are lost.
     assert!(test.after(60_000).await.is_empty());
-    test.set_answer(1, Question::Ping, true);
+    test.set_reply(1, Probe::Ping, true);
     sleep(Duration::from_secs(20)).await;
 
-    test.set_answer(1, Question::Ping, false);
+    test.set_reply(1, Probe::Ping, false);
     test.set_state(1, State::Dead);
     assert_eq!(test.after(170).await, ["node-1"]);
     assert_eq!(test.after(20_000).await, ["node-1"]);
-    test.set_answer(1, Question::Ping, true);
+    test.set_reply(1, Probe::Ping, true);
     assert!(test.after(600).await.is_empty());
-    test.set_answer(1, Question::Ping, false);
+    test.set_reply(1, Probe::Ping, false);
     assert_eq!(test.after(700).await, ["node-1"]);
     test.set_state(1, State::Alive);
     assert!(test.after(1).await.is_empty());
@@ -113,18 +113,18 @@ async fn reports_dead_host_until_it_answers() {
 
 #[tokio::test(start_paused = true)]
 async fn host_lives_without_its_speaker() {
-    let test = Test::new(&[Question::Ping]).await;
+    let test = Test::new(&[Probe::Ping]).await;
     test.set_state(1, State::Dead);
     assert!(test.after(10_000).await.is_empty());
     // The kubelet would log each connection.
-    let asked = |question| {
+    let probed = |kind| {
         let network = test.network.lock().unwrap();
-        network.asked.iter().any(|(_, asked)| *asked == question)
+        network.probed.iter().any(|(_, probed)| *probed == kind)
     };
-    assert!(asked(Question::Ping) && !asked(Question::Connect));
-    test.set_answer(1, Question::Ping, false);
+    assert!(probed(Probe::Ping) && !probed(Probe::Connect));
+    test.set_reply(1, Probe::Ping, false);
     assert_eq!(test.after(700).await, ["node-1"]);
-    assert!(asked(Question::Connect));
+    assert!(probed(Probe::Connect));
 }
 
 #[tokio::test(start_paused = true)]
@@ -133,39 +133,39 @@ async fn silence_counts_only_after_an_answer() {
     test.set_state(1, State::Dead);
     assert!(test.after(10_000).await.is_empty());
 
-    // Only the kubelet answers.
-    let test = Test::new(&[Question::Ping, Question::Connect]).await;
-    test.set_answer(1, Question::Ping, false);
+    // Only the kubelet replies.
+    let test = Test::new(&[Probe::Ping, Probe::Connect]).await;
+    test.set_reply(1, Probe::Ping, false);
     test.set_state(1, State::Dead);
     assert!(test.after(10_000).await.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn speaker_that_left_is_not_reported() {
-    let test = Test::new(&[Question::Ping]).await;
-    test.set_answer(1, Question::Ping, false);
+    let test = Test::new(&[Probe::Ping]).await;
+    test.set_reply(1, Probe::Ping, false);
     test.set_state(1, State::Left);
     assert!(test.after(10_000).await.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn asks_nothing_while_it_is_off() {
-    let test = Test::new(&[Question::Ping]).await;
+    let test = Test::new(&[Probe::Ping]).await;
     test.is_on.send_replace(false);
     sleep(Duration::from_secs(1)).await;
-    let asked = test.network.lock().unwrap().asked.len();
-    assert!(asked > 0);
-    test.set_answer(1, Question::Ping, false);
+    let probed = test.network.lock().unwrap().probed.len();
+    assert!(probed > 0);
+    test.set_reply(1, Probe::Ping, false);
     test.set_state(1, State::Dead);
     assert!(test.after(60_000).await.is_empty());
-    assert_eq!(test.network.lock().unwrap().asked.len(), asked);
+    assert_eq!(test.network.lock().unwrap().probed.len(), probed);
 }
 
 #[tokio::test(start_paused = true)]
 async fn names_a_live_node_while_it_does_not_reply_to_ping() {
-    let test = Test::new(&[Question::Ping]).await;
+    let test = Test::new(&[Probe::Ping]).await;
     for (replies, expected) in [(false, &["node-1".into()][..]), (true, &[])] {
-        test.set_answer(1, Question::Ping, replies);
+        test.set_reply(1, Probe::Ping, replies);
         sleep(Duration::from_secs(90)).await;
         assert!(test.without_ping.borrow().iter().eq(expected));
     }
