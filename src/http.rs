@@ -1,7 +1,7 @@
-//! The server for `/metrics`, `/problems`, `/healthz` and `/readyz`, with HTTP and HTTPS on the same port.
+//! The server for `/metrics`, `/problems`, `/state`, `/healthz` and `/readyz`, with HTTP and HTTPS on the same port.
 //!
 //! 0.12's liveness and readiness probes are `GET /metrics` with a timeout of 1 s, also while no API server can be reached.
-//! So the server has a thread and a runtime of its own, and never waits for the event loop.
+//! So the server has a thread and a runtime of its own, and waits for the event loop only for `/state/services/`.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::io::ErrorKind;
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
+use ferrolb_core::view::ObjectKey;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use http_body_util::Full;
@@ -116,15 +117,17 @@ pub fn response(status: StatusCode, content_type: &str, body: impl Into<Bytes>) 
 
 /// Metrics and health.
 pub fn pages(registry: Registry, health: Arc<Health>) -> Router {
-    // The last page of each content type, and when it was built.
+    let registry = Arc::new(registry);
+    let speaker = registry.clone();
+    // The last page of each path, and when it was built.
     let built = Mutex::new(HashMap::<&'static str, (Instant, Bytes)>::new());
-    let build = move |content_type, render: fn(&Registry) -> String| {
+    let build = move |path: &'static str, content_type, render: fn(&Registry) -> String| {
         let mut built = lock(&built);
-        let page = match built.get(content_type) {
+        let page = match built.get(path) {
             Some((at, page)) if at.elapsed() < PAGE_AGE => page.clone(),
             _ => {
                 let page = Bytes::from(render(&registry));
-                built.insert(content_type, (Instant::now(), page.clone()));
+                built.insert(path, (Instant::now(), page.clone()));
                 page
             }
         };
@@ -136,8 +139,9 @@ pub fn pages(registry: Registry, health: Arc<Health>) -> Router {
     };
     Arc::new(move |path| {
         let page = match path {
-            "/metrics" => build(METRICS, Registry::render),
-            "/problems" => build(JSON, Registry::problems),
+            "/metrics" => build("/metrics", METRICS, Registry::render),
+            "/problems" => build("/problems", JSON, Registry::problems),
+            "/state" => build("/state", JSON, Registry::state),
             "/healthz" => check(health.stuck_for().map(|silence| {
                 let silence = humantime::format_duration(Duration::from_secs(silence.as_secs()));
                 format!("the event loop has been stuck for {silence}\n")
@@ -146,10 +150,24 @@ pub fn pages(registry: Registry, health: Arc<Health>) -> Router {
                 let waiting = health.waiting_for().join(", ");
                 check((!waiting.is_empty()).then(|| format!("waiting for {waiting}\n")))
             }
-            _ => return None,
+            _ => {
+                let (namespace, name) = path.strip_prefix("/state/services/")?.split_once('/')?;
+                return Some(decision(speaker.clone(), ObjectKey::new(namespace, name)).boxed());
+            }
         };
         Some(ready(page).boxed())
     })
+}
+
+async fn decision(registry: Arc<Registry>, service: ObjectKey) -> Response {
+    match registry.decision(service).await {
+        Some(page) => response(StatusCode::OK, JSON, page),
+        None => response(
+            StatusCode::NOT_FOUND,
+            TEXT,
+            "only a speaker has this route\n",
+        ),
+    }
 }
 
 /// Serves `router` from a thread of its own until the process exits, and returns its address. `host` is an address or a host name, or

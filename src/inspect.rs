@@ -1,44 +1,43 @@
-//! What a cluster's load balancer does and why, for `ferrolb status` and `ferrolb explain`.
+//! What a cluster's load balancer does and why, for `ferrolb status`, `explain`, `preflight`, `drain` and `rebalance`.
 //!
-//! The decisions of the controller and of all speakers are made once more, from the same objects and by the same code. What only
-//! the running programs know comes from their metrics, which have the names of MetalLB 0.12, and from `/problems`.
+//! The components serve their decisions and problems as JSON (see [`crate::state`]); [`legacy`] covers those that do not. The commands
+//! also run the controller's decisions on the cluster's objects. That explains a pending Service while no controller is running, and shows
+//! what the routes keep private, such as sharing keys.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Context as _;
-use ferrolb_core::allocator::IncompatiblePools;
-use ferrolb_core::config::parse;
 use ferrolb_core::config::sources::SETTLE_TIME;
 use ferrolb_core::controller::{Controller, Effect};
-use ferrolb_core::reason::causes::remove_symptoms;
-use ferrolb_core::reason::{Problem, Reason, Severity};
-use ferrolb_core::speaker::{self, Event, Speaker};
 use ferrolb_core::view::{Change, Kind, ObjectKey, ObjectReference, Service, StatusWrite};
-use ferrolb_protocols::memberlist::{Metadata, Networks, PodNetwork, Reach};
 use futures::future::OptionFuture;
 use futures::{StreamExt as _, stream};
-use serde_json::{Value, json};
 
-use crate::kubernetes::{Observer, Pod};
+use crate::kubernetes::Observer;
+use crate::state::ServiceDecision;
 
 pub(crate) mod backends;
+mod component;
 mod degraded;
 pub mod drain;
 pub mod explain;
+mod finding;
 mod installation;
-mod metrics;
+mod legacy;
 mod permissions;
 pub mod preflight;
+mod problems;
 mod reachability;
 pub mod rebalance;
 pub mod status;
 pub mod vip;
 
 use backends::Backends;
-use metrics::Metrics;
+use component::Component;
+use finding::Finding;
+use legacy::Replay;
 use vip::Vips;
 
 /// Requests at the same time.
@@ -47,79 +46,39 @@ const REQUESTS: usize = 32;
 /// At most this many nodes are listed.
 const MAX_NODES: usize = 10;
 
-/// Problems that often follow from another one.
-const CONSEQUENCES: [&str; 2] = ["address-conflict", "address-outside-pools"];
+/// How many speakers are asked about a Service before giving up. One may just be restarting.
+const ATTEMPTS: usize = 3;
 
 pub struct Cluster {
     controller: Controller,
-    speaker: Speaker,
-    /// Those that this load balancer handles.
+    /// `None`: the speakers serve their own decisions.
+    replay: Option<Replay>,
+    /// The Services that this load balancer handles.
     services: BTreeMap<ObjectKey, Service>,
-    /// Those of another `loadBalancerClass`.
+    /// The Services of another `loadBalancerClass`.
     others: BTreeMap<ObjectKey, Service>,
-    /// That which this load balancer handles.
+    /// The `loadBalancerClass` that this load balancer handles.
     class: Option<String>,
     /// Statuses that FerroLB's controller would write now.
     changes: Vec<StatusWrite>,
-    /// The pods of the load balancer. Metrics that cannot be read are empty.
-    pods: Vec<(Pod, Metrics)>,
+    /// The controllers and speakers.
+    components: Vec<Component>,
     vips: Vips,
     findings: Vec<Finding>,
-    /// Whether the controller uses an earlier configuration that is not stored, because the newest one is refused or deleted. Then its
+    /// Whether the controller uses an earlier configuration that is not stored, because the newest one is rejected or deleted. Then its
     /// decisions cannot be repeated.
     has_earlier_config: bool,
-    /// Only this Service has endpoints and findings.
+    /// The Service that `explain` is about. Other Services then have no findings.
     only: Option<ObjectKey>,
-    /// Of that Service.
+    /// Where that Service is announced.
+    decision: Option<ServiceDecision>,
+    /// The pods and policies of that Service.
     backends: Backends,
-    /// Of this host, if it answers the client that is asked about.
+    /// This host's policy routing rules, for `explain --client`.
     policy_rules: Option<Vec<String>>,
     namespace: String,
-    /// For commands to copy.
+    /// The flags that select the cluster, for commands to copy.
     connection: String,
-}
-
-/// A problem, as commands show it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Finding {
-    about: ObjectReference,
-    code: String,
-    severity: Severity,
-    text: String,
-    fix: String,
-}
-
-impl From<Problem> for Finding {
-    fn from(Problem { about, reason }: Problem) -> Self {
-        Self {
-            about,
-            code: reason.code().to_owned(),
-            severity: reason.severity(),
-            text: reason.to_string(),
-            fix: reason.fix(),
-        }
-    }
-}
-
-impl Finding {
-    fn is_error(&self) -> bool {
-        self.severity == Severity::Error
-    }
-
-    /// The lowest comes first: errors before warnings, causes before consequences.
-    fn weight(&self) -> (Severity, bool) {
-        (self.severity, CONSEQUENCES.contains(&&*self.code))
-    }
-
-    fn to_json(&self, objects: &[&ObjectReference]) -> Value {
-        json!({
-            "code": self.code,
-            "severity": self.severity.name(),
-            "objects": objects.iter().map(ToString::to_string).collect::<Vec<_>>(),
-            "message": self.text,
-            "fix": self.fix,
-        })
-    }
 }
 
 impl Cluster {
@@ -152,110 +111,103 @@ impl Cluster {
         let config_map = config_map.unwrap_or("config").to_owned();
         let class = flag("lb-class").map(str::to_owned);
         let has_config_flag = with_our_manifest || flag("config").is_some();
-        let has_flag = |name| pods.iter().any(|pod| pod.flag(name).is_some());
         let changes = observer.changes(&config_map, has_config_flag, class.as_deref(), only);
-        let metrics = stream::iter(&pods).map(|pod| async {
-            let Ok(text) = observer.page(pod, "metrics").await else {
-                return Metrics::default();
-            };
-            let mut metrics = Metrics::parse(&text);
-            // Older releases have only the metric.
-            if !metrics.problems.is_empty()
-                && let Ok(page) = observer.page(pod, "problems").await
-                && let Some(problems) = metrics::read_problems(&page)
-            {
-                metrics.problems = problems;
-            }
-            metrics
-        });
-        let metrics = metrics.buffered(REQUESTS).collect::<Vec<_>>();
+        let components = stream::iter(pods)
+            .map(|pod| Component::read(observer, pod))
+            .buffered(REQUESTS)
+            .collect();
         let backends = OptionFuture::from(only.map(|key| Backends::read(observer, key)));
-        let (changes, metrics, vips, backends) =
-            tokio::join!(changes, metrics, Vips::read(observer), backends);
+        let (changes, components, vips, backends) =
+            tokio::join!(changes, components, Vips::read(observer), backends);
         let mut cluster = Self {
             controller: Controller::new(class.clone()).of_namespace(&observer.namespace),
-            speaker: Speaker::new(speaker::Params {
-                load_balancer_class: class.clone(),
-                ignore_exclude_label: has_flag("ignore-exclude-lb"),
-                ..speaker::Params::default()
-            }),
+            replay: None,
             services: BTreeMap::new(),
             others: BTreeMap::new(),
-            class: class.clone(),
+            class,
             changes: Vec::new(),
-            pods: pods.into_iter().zip(metrics).collect(),
+            components,
             vips,
             findings: Vec::new(),
             has_earlier_config: false,
             only: only.cloned(),
+            decision: None,
             backends: backends.unwrap_or_default(),
             policy_rules: None,
             namespace: observer.namespace.clone(),
             connection: observer.flags.clone(),
         };
-        cluster.decide(changes?, class.as_deref());
-        cluster.find_problems(object("ConfigMap", &observer.namespace, &config_map));
-        cluster.add_reported();
-        cluster.add_warnings();
-        if only.is_none() {
-            cluster.findings.append(&mut cluster.vips.findings);
+        let changes = cluster.with_format_in_use(changes?);
+        if with_our_manifest || !cluster.speakers_serve_decisions() {
+            cluster.replay = Some(Replay::new(
+                &cluster.components,
+                cluster.class.clone(),
+                &changes,
+            ));
         }
-        let missing = cluster.missing_programs(observer, !with_our_manifest).await;
-        let problems = missing.into_iter().chain(cluster.problems_of_backends());
-        cluster.findings.extend(problems.map(Finding::from));
-        if cluster.has_errors() && !with_our_manifest {
-            cluster.add_elsewhere(observer.elsewhere().await);
-            // Not everyone may ask.
-            let missing = cluster.missing_permissions(observer).await;
-            let missing = missing.into_iter().flatten().map(Finding::from);
-            cluster.findings.extend(missing);
+        cluster.run_controller(changes);
+        if let Some(replay) = &cluster.replay
+            && !cluster.has_earlier_config
+        {
+            replay.mark_ineffective(&mut cluster.components);
         }
-        cluster.remove_blocked_probes(observer).await;
-        remove_symptoms(&mut cluster.findings, |finding| {
-            (&finding.code, &finding.about)
-        });
-        cluster.findings.sort_by(|one, other| {
-            let order = |it: &Finding| (it.weight(), it.code.clone(), it.text.clone());
-            (order(one), &one.about).cmp(&(order(other), &other.about))
-        });
-        // Several programs can report the same.
-        cluster.findings.dedup();
+        if let Some(key) = only {
+            cluster.decision = cluster.decision_about(observer, key).await;
+        }
+        let config_map = object("ConfigMap", &observer.namespace, &config_map);
+        cluster
+            .collect_findings(observer, config_map, with_our_manifest)
+            .await;
         Ok(cluster)
     }
 
-    /// Makes the decisions of the controller and the speakers.
-    fn decide(&mut self, changes: Vec<Change>, class: Option<&str>) {
-        let ready = self.speakers().filter(|(pod, _)| pod.is_ready);
-        let nodes = ready.map(|(pod, _)| pod.node.clone()).collect();
-        self.speaker
-            .handle(Event::Change(Change::Speakers(Some(nodes))));
-        let mut reported = self.pods.iter().flat_map(|(_, it)| &it.problems);
-        let ignored = reported.find(|it| it.code == "config-ignored");
-        let uses_resources = ignored.map(|it| it.about.kind == "ConfigMap");
-        if self.controllers().any(|(_, it)| it.has_config) {
-            self.controller.has_earlier_config = true;
-        }
-        for mut change in changes {
-            // If there are both the ConfigMap and custom resources, a running controller keeps to those that it has used first.
-            if let Change::Config(snapshot) = &mut change {
+    /// Each problem of a Service is reported by one speaker, so the reports are complete only if all speakers reply.
+    fn speakers_serve_decisions(&self) -> bool {
+        let mut ready = self
+            .speakers()
+            .filter(|speaker| speaker.pod.is_ready)
+            .peekable();
+        ready.peek().is_some()
+            && ready.all(|speaker| speaker.serves_state() && speaker.state.has_config)
+    }
+
+    /// If there are both the ConfigMap and custom resources, a running controller keeps to the format that it has used first.
+    fn with_format_in_use(&self, mut changes: Vec<Change>) -> Vec<Change> {
+        let uses_resources = self
+            .components
+            .iter()
+            .flat_map(|component| &component.state.problems)
+            .find(|problem| problem.code == "config-ignored")
+            .map(|problem| problem.object.kind == "ConfigMap");
+        for change in &mut changes {
+            if let Change::Config(snapshot) = change {
                 snapshot.evidence.uses_resources = uses_resources;
             }
+        }
+        changes
+    }
+
+    fn run_controller(&mut self, changes: Vec<Change>) {
+        if self
+            .controllers()
+            .any(|controller| controller.state.has_config)
+        {
+            self.controller.has_earlier_config = true;
+        }
+        for change in changes {
             // Kubernetes 1.22 cannot select Services by their type.
             if let Change::Service(service) = &change
                 && service.is_load_balancer
             {
                 let key = service.key.clone();
-                if service.load_balancer_class.as_deref() == class {
+                if service.load_balancer_class == self.class {
                     self.services.insert(key, (**service).clone());
                 } else {
                     self.others.insert(key, (**service).clone());
                 }
             }
-            self.speaker.handle(Event::Change(change.clone()));
             self.controller.apply(change);
         }
-        self.speaker.handle(Event::Observed(self.metadata()));
-        self.speaker.handle(Event::Start);
         self.controller.apply(Change::Synced(Kind::Services));
         let now = Instant::now();
         self.controller.pass_time(now);
@@ -269,231 +221,104 @@ impl Cluster {
         }
     }
 
-    /// What decides the election beside the hash: nodes may keep their addresses, and those that clients do not reach come last.
-    fn metadata(&self) -> BTreeMap<Arc<str>, Metadata> {
-        let speaker = |(pod, metrics): &(Pod, Metrics)| {
-            let addresses = metrics.announced.iter();
-            let addresses = addresses.filter(|it| it.protocol == "layer2");
-            let held = addresses.filter_map(|it| Some((it.ip.parse().ok()?, 1)));
-            let networks = if metrics.is_known {
-                metrics.networks.clone()
-            } else {
-                Networks::everywhere(Reach::Yes)
-            };
-            // A speaker that still announces something has not given up on its node.
-            let pod_network = if metrics.announced.is_empty() {
-                PodNetwork::Down
-            } else {
-                PodNetwork::Up
-            };
-            let metadata = Metadata {
-                pod_network: Some(pod_network),
-                held: Some(Arc::new(held.collect())),
-                networks: Some(networks),
-                sessions: metrics.bgp_sessions(),
-                ..Metadata::default()
-            };
-            (pod.node.clone(), metadata)
-        };
-        self.speakers().map(speaker).collect()
-    }
-
     fn uses_unknown_config(&self) -> bool {
         let own = self.controller.stats();
         let is_stored = own.config_loaded && own.config_stale;
-        let mut controllers = self.controllers().map(|(_, metrics)| metrics);
-        !is_stored && controllers.any(|it| it.has_config && it.is_stale)
+        !is_stored
+            && self
+                .controllers()
+                .any(|controller| controller.state.has_config && controller.state.is_config_stale)
     }
 
-    fn speakers(&self) -> impl Iterator<Item = &(Pod, Metrics)> + Clone {
-        self.pods.iter().filter(|(pod, _)| pod.is_speaker)
+    fn speakers(&self) -> impl Iterator<Item = &Component> + Clone {
+        self.components
+            .iter()
+            .filter(|component| component.pod.is_speaker)
     }
 
-    fn speaker_on(&self, node: &str) -> anyhow::Result<&(Pod, Metrics)> {
-        let mut speakers = self.speakers();
-        let speaker = speakers.find(|(pod, _)| *pod.node == *node);
-        speaker.with_context(|| format!("node {node} has no speaker"))
+    fn speaker_on(&self, node: &str) -> anyhow::Result<&Component> {
+        self.speakers()
+            .find(|speaker| *speaker.pod.node == *node)
+            .with_context(|| format!("node {node} has no speaker"))
     }
 
-    fn controllers(&self) -> impl Iterator<Item = &(Pod, Metrics)> + Clone {
-        self.pods.iter().filter(|(pod, _)| !pod.is_speaker)
+    fn controllers(&self) -> impl Iterator<Item = &Component> + Clone {
+        self.components
+            .iter()
+            .filter(|component| !component.pod.is_speaker)
     }
 
     /// What decides where a Service is announced, if that is known.
-    fn explain_speakers(&self, service: &ObjectKey) -> Option<speaker::Explanation> {
-        let is_known = !self.has_earlier_config;
-        is_known.then(|| self.speaker.explain(service)).flatten()
-    }
-
-    fn find_problems(&mut self, config_map: ObjectReference) {
-        let problems = self.controller.problems().chain(self.speaker.problems());
-        // The speaker here belongs to no node, and has no BGP sessions.
-        let problems = problems.filter(|problem| !problem.about.key.name().is_empty());
-        let (services, mut problems): (Vec<Problem>, Vec<Problem>) =
-            problems.partition(|problem| problem.about.kind == "Service");
-        let namespace = config_map.key.namespace().to_owned();
-        if self.has_earlier_config {
-            // What is wrong with Services by the newest configuration is not wrong now.
-            problems.extend(self.refusal(config_map, &services));
-        } else {
-            problems.extend(services);
+    async fn decision_about(
+        &self,
+        observer: &Observer,
+        service: &ObjectKey,
+    ) -> Option<ServiceDecision> {
+        if let Some(replay) = &self.replay {
+            return replay
+                .decision(service)
+                .filter(|_| !self.has_earlier_config);
         }
-        problems.extend(self.degradations());
-        let down = self.nodes_down();
-        for (pod, metrics) in &self.pods {
-            if pod.is_ready && !metrics.is_known && !down.contains(&*pod.node) {
-                let (about, reason) = (object("Pod", &namespace, &pod.name), Reason::Unreachable);
-                problems.push(Problem { about, reason });
-            }
-        }
-        for (service, ip, nodes) in self.announcers("layer2") {
-            if let Some(service) = self.services.get(&service)
-                && nodes.len() > 1
-            {
-                let (about, reason) = (service.reference(), Reason::TwoAnnouncers { ip, nodes });
-                problems.push(Problem { about, reason });
-            }
-        }
-        problems.extend(self.node_addresses());
-        let on_kube_vip = self.services.values().filter(|it| it.is_on_kube_vip);
-        problems.extend(on_kube_vip.map(|service| Problem {
-            about: service.reference(),
-            reason: Reason::KubeVip,
-        }));
-        problems.retain(|problem| self.is_asked(&problem.about));
-        self.findings = problems.into_iter().map(Finding::from).collect();
-    }
-
-    /// Why the running controller does not use the newest configuration, unless it reports that itself or there is an error.
-    fn refusal(&self, about: ObjectReference, services: &[Problem]) -> Option<Problem> {
-        let mut reported = self.controllers().flat_map(|(_, it)| &it.problems);
-        if reported.any(|it| ["config-missing", "config-refused"].contains(&&*it.code)) {
-            return None;
-        }
-        let result = "keeping the last valid one";
-        let Some(source) = self.controller.source() else {
-            let reason = Reason::ConfigMissing(result);
-            return Some(Problem { about, reason });
-        };
-        if self.controller.refused().is_some() {
-            return None;
-        }
-        let announced: BTreeSet<ObjectKey> = self.all_announcers().map(|(key, ..)| key).collect();
-        let missing = services.iter().filter_map(|problem| match &problem.reason {
-            Reason::OutsidePools { why, .. } => Some((problem.about.key.clone(), *why)),
-            _ => None,
-        });
-        let missing: Vec<_> = missing.filter(|(key, _)| announced.contains(key)).collect();
-        let error = if missing.is_empty() {
-            "see the log of the controller".to_owned()
-        } else {
-            IncompatiblePools(missing).to_string()
-        };
-        let reason = Reason::ConfigRefused { error, result };
-        let about = if source.starts_with("ConfigMap ") {
-            about
-        } else {
-            // It does not say which custom resource.
-            object("Deployment", about.key.namespace(), "controller")
-        };
-        Some(Problem { about, reason })
-    }
-
-    /// Services with the address of a node from a pool. The speakers use the network of their nodes.
-    fn node_addresses(&self) -> impl Iterator<Item = Problem> {
-        let nodes: BTreeMap<IpAddr, &Arc<str>> = self
+        for speaker in self
             .speakers()
-            .filter_map(|(pod, _)| Some((pod.address.parse().ok()?, &pod.node)))
-            .collect();
-        self.services.values().filter_map(move |service| {
-            let mut addresses = service.ingress.iter().filter_map(|ip| ip.parse().ok());
-            let (address, node) = addresses.find_map(|ip| Some((ip, nodes.get(&ip)?)))?;
-            // Other load balancers write the addresses of nodes, too.
-            self.explain_speakers(&service.key)?;
-            let about = service.reference();
-            let node = Arc::clone(node);
-            let reason = Reason::NodeAddress { address, node };
-            Some(Problem { about, reason })
+            .filter(|speaker| speaker.pod.is_ready)
+            .take(ATTEMPTS)
+        {
+            if let Ok(decision) = speaker.decision(observer, service).await {
+                return decision;
+            }
+        }
+        None
+    }
+
+    async fn decisions_about(
+        &self,
+        observer: &Observer,
+        services: impl Iterator<Item = &ObjectKey>,
+    ) -> BTreeMap<ObjectKey, ServiceDecision> {
+        stream::iter(services)
+            .map(
+                |key| async move { Some((key.clone(), self.decision_about(observer, key).await?)) },
+            )
+            .buffer_unordered(REQUESTS)
+            .filter_map(std::future::ready)
+            .collect()
+            .await
+    }
+
+    /// Whether the state of all speakers is known.
+    fn knows_announcers(&self) -> bool {
+        let down = self.nodes_down();
+        self.speakers().all(|speaker| {
+            !speaker.pod.is_ready || speaker.is_reachable() || down.contains(&*speaker.pod.node)
         })
     }
 
-    /// Whether the problems of an object matter.
-    fn is_asked(&self, about: &ObjectReference) -> bool {
-        let is_only = |only: &ObjectKey| about.kind != "Service" || about.key == *only;
-        self.only.as_ref().is_none_or(is_only)
-    }
-
-    /// Whether the metrics of all speakers are known.
-    fn knows_announcers(&self) -> bool {
-        let down = self.nodes_down();
-        self.speakers()
-            .all(|(pod, metrics)| !pod.is_ready || metrics.is_known || down.contains(&*pod.node))
-    }
-
-    /// Each announced address with its Service and the nodes that announce it.
+    /// Each announced IP with its Service and the nodes that announce it.
     fn announcers(&self, protocol: &str) -> Vec<(ObjectKey, String, Vec<Arc<str>>)> {
-        let mut announced: BTreeMap<(ObjectKey, String), BTreeSet<Arc<str>>> = BTreeMap::new();
-        // The speaker counts these, too, but has none of their interfaces.
-        let mute = self
+        let mut nodes: BTreeMap<(ObjectKey, String), BTreeSet<Arc<str>>> = BTreeMap::new();
+        // A speaker counts these Services, too, but has none of their interfaces.
+        let mute: BTreeSet<&ObjectKey> = self
             .findings
             .iter()
-            .filter(|it| it.code == "interface-missing");
-        let mute: BTreeSet<&ObjectKey> = mute.map(|it| &it.about.key).collect();
-        for (pod, metrics) in &self.pods {
-            let all = metrics.announced.iter();
-            let all = all.filter(|it| it.protocol != "layer2" || !mute.contains(&it.service));
-            let is_announced = |one: &&metrics::Announced| {
-                let ip = one.ip.parse().ok().filter(|_| protocol == "bgp");
-                self.has_earlier_config
-                    || ip.is_none_or(|ip| self.speaker.has_route(&pod.node, &one.service, ip))
-            };
-            let all = all.filter(|one| one.protocol == protocol);
-            for one in all.filter(is_announced) {
-                let key = (one.service.clone(), one.ip.clone());
-                announced.entry(key).or_default().insert(pod.node.clone());
+            .filter(|finding| protocol == "layer2" && finding.code == "interface-missing")
+            .map(|finding| &finding.about.key)
+            .collect();
+        for Component { pod, state, .. } in &self.components {
+            for announced in &state.announced {
+                if announced.protocol == protocol
+                    && announced.is_effective
+                    && !mute.contains(&announced.service)
+                {
+                    let key = (announced.service.clone(), announced.ip.clone());
+                    nodes.entry(key).or_default().insert(pod.node.clone());
+                }
             }
         }
-        announced
+        nodes
             .into_iter()
             .map(|((service, ip), nodes)| (service, ip, nodes.into_iter().collect()))
             .collect()
-    }
-
-    /// Adds the problems that only the running programs know.
-    fn add_reported(&mut self) {
-        let id = |it: &Finding| (it.code.clone(), it.about.kind, it.about.key.clone());
-        let known: BTreeSet<_> = self.findings.iter().map(id).collect();
-        let reported = self.pods.iter().flat_map(|(_, it)| &it.problems);
-        let reported: Vec<Finding> = reported
-            .filter(|it| self.is_asked(&it.about) && !known.contains(&id(it)))
-            .cloned()
-            .collect();
-        self.findings.extend(reported);
-    }
-
-    /// Adds what `ferrolb check` finds in the configuration in force, and no program reports.
-    fn add_warnings(&mut self) {
-        let Some(source) = self.controller.source_in_force() else {
-            return;
-        };
-        let warnings = parse::warnings(source).into_iter();
-        let warnings = warnings.filter(|it| ["selects-nothing", "host-bits"].contains(&it.code));
-        self.findings.extend(warnings.map(|warning| Finding {
-            about: source.object(&warning.path),
-            code: warning.code.to_owned(),
-            severity: Severity::Warning,
-            text: warning.message.into(),
-            fix: warning.help.unwrap_or_default(),
-        }));
-    }
-
-    /// Adds the objects in other namespaces that may be what is missing.
-    fn add_elsewhere(&mut self, objects: Vec<ObjectReference>) {
-        let problems = objects.into_iter().map(|about| Problem {
-            about,
-            reason: Reason::OtherNamespace(self.namespace.as_str().into()),
-        });
-        self.findings.extend(problems.map(Finding::from));
     }
 
     fn all_announcers(&self) -> impl Iterator<Item = (ObjectKey, String, Vec<Arc<str>>)> {

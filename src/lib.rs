@@ -23,6 +23,7 @@ mod plain;
 #[cfg(target_os = "linux")]
 pub mod run;
 mod schema;
+pub mod state;
 mod system;
 #[cfg(target_os = "linux")]
 pub mod vip;

@@ -10,18 +10,23 @@ use arc_swap::ArcSwap;
 use ferrolb_compat::names::metric;
 use ferrolb_core::reason::Problem;
 use ferrolb_core::reason::report::Reporter;
+use ferrolb_core::view::ObjectKey;
 use ferrolb_core::{controller, speaker};
 use ferrolb_protocols::memberlist::{Networks, Reach};
-use serde_json::{Value, json};
+use serde::Serialize;
+use tokio::sync::{Mutex, mpsc, oneshot};
 
 use crate::cluster::WriteError;
 use crate::logging;
+use crate::state::{
+    Announced, ComponentState, PoolUsage, ProblemList, ProblemReport, ServiceDecision,
+};
 
 mod process;
 mod protocols;
 mod text;
 
-pub use protocols::{bfd, bgp, layer2, layer2_problems, memberlist};
+pub use protocols::{bfd, bgp, bgp_state, layer2, layer2_problems, layer2_state, memberlist};
 pub use text::{Exposition, Type};
 
 /// Adds a sample to each of some metrics. The documentation of a metric is its help text.
@@ -35,10 +40,14 @@ pub(crate) use samples;
 
 type Source = Box<dyn Fn(&mut Exposition) + Send + Sync>;
 
-/// The sources of all metrics.
+type StateSource = Box<dyn Fn(&mut ComponentState) + Send + Sync>;
+
+/// The sources of all metrics, and of the JSON routes.
 #[derive(Default)]
 pub struct Registry {
     sources: Vec<Source>,
+    state_sources: Vec<StateSource>,
+    queries: Option<mpsc::Sender<Query>>,
 }
 
 impl Registry {
@@ -88,47 +97,88 @@ impl Registry {
         self.collect().into_text()
     }
 
-    /// What users need to correct, as JSON. Every client in the cluster can read it.
+    /// Adds a function that fills in its part of `/state`.
+    pub fn add_state(&mut self, source: impl Fn(&mut ComponentState) + Send + Sync + 'static) {
+        self.state_sources.push(Box::new(source));
+    }
+
+    fn collect_state(&self) -> ComponentState {
+        let mut state = ComponentState {
+            version: Some(crate::VERSION.to_owned()),
+            ..ComponentState::default()
+        };
+        for source in &self.state_sources {
+            source(&mut state);
+        }
+        state
+    }
+
+    /// The route `/state`.
+    pub fn state(&self) -> String {
+        to_json(&self.collect_state())
+    }
+
+    /// The route `/problems`.
     pub fn problems(&self) -> String {
-        let problems = self.collect().problems;
-        let problems = problems.iter().flat_map(|all| all.iter());
-        json!({"problems": problems.map(to_json).collect::<Value>()}).to_string()
+        let mut problems = self.collect_state().problems;
+        problems.retain(|problem| !problem.is_new);
+        to_json(&ProblemList { problems })
+    }
+
+    /// The route `/state/services/NAMESPACE/NAME`, which is `null` for a Service without a valid IP. `None`: no speaker runs in this process.
+    pub async fn decision(&self, service: ObjectKey) -> Option<String> {
+        let (reply, decision) = oneshot::channel();
+        self.queries
+            .as_ref()?
+            .send(Query { service, reply })
+            .await
+            .ok()?;
+        Some(to_json(&decision.await.ok()?.map(ServiceDecision::from)))
     }
 }
 
-fn to_json(Problem { about, reason }: &Problem) -> Value {
-    json!({
-        "object": {
-            "kind": about.kind,
-            "namespace": about.key.namespace(),
-            "name": about.key.name(),
-            "uid": &*about.uid,
-        },
-        "code": reason.code(),
-        "severity": reason.severity().name(),
-        "message": reason.to_string(),
-        "fix": reason.fix(),
-    })
+fn to_json(page: &impl Serialize) -> String {
+    serde_json::to_string(page).expect("the keys of all maps are strings")
 }
 
-/// The reported problems.
+/// Asks the speaker's event loop about one Service. A snapshot for all Services would cost one election per Service and change.
+#[derive(Debug)]
+pub struct Query {
+    pub service: ObjectKey,
+    pub reply: oneshot::Sender<Option<speaker::Explanation>>,
+}
+
+/// The current problems.
 #[derive(Debug, Default)]
-pub struct Problems(ArcSwap<Vec<Problem>>);
+pub struct Problems {
+    reported: ArcSwap<Vec<Problem>>,
+    pending: ArcSwap<Vec<Problem>>,
+}
 
 impl Problems {
     pub fn publish(&self, reporter: &Reporter) {
-        self.0.store(Arc::new(reporter.reported().collect()));
+        self.reported.store(Arc::new(reporter.reported().collect()));
+        self.pending.store(Arc::new(reporter.pending().collect()));
     }
 
     fn collect(&self, out: &mut Exposition) {
         let help = "1 for each problem that users need to correct: see docs/problems.md.";
         let family = out.family("ferrolb_problem", Type::Gauge, help);
-        let problems = self.0.load_full();
-        for Problem { about, reason } in problems.iter() {
+        for Problem { about, reason } in self.reported.load_full().iter() {
             let labels = [("code", reason.code()), ("object", &about.to_string())];
             family.sample(&labels, 1.0);
         }
-        out.problems.push(problems);
+    }
+
+    fn fill(&self, state: &mut ComponentState) {
+        for (problems, is_new) in [(&self.reported, false), (&self.pending, true)] {
+            let problems = problems.load_full();
+            state.problems.extend(
+                problems
+                    .iter()
+                    .map(|problem| ProblemReport::new(problem, is_new)),
+            );
+        }
     }
 }
 
@@ -169,6 +219,25 @@ pub struct Controller {
 }
 
 impl Controller {
+    pub fn register(self: &Arc<Self>, registry: &mut Registry) {
+        let (for_metrics, for_state) = (self.clone(), self.clone());
+        registry.add(move |out| for_metrics.collect(out));
+        registry.add_state(move |state| for_state.fill(state));
+    }
+
+    fn fill(&self, state: &mut ComponentState) {
+        let stats = self.stats.load();
+        (state.has_config, state.is_config_stale) = (stats.config_loaded, stats.config_stale);
+        self.problems.fill(state);
+        for pool in &stats.pools {
+            let usage = pool.total();
+            let (used, total) = (usage.in_use, usage.capacity);
+            state
+                .pools
+                .insert(pool.name.clone(), PoolUsage { used, total });
+        }
+    }
+
     pub fn publish(&self, stats: controller::Stats) {
         self.stats.store(Arc::new(stats));
     }
@@ -223,21 +292,60 @@ impl Controller {
 }
 
 /// The speaker's metrics.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Speaker {
     pub problems: Problems,
     node: Arc<str>,
     state: ArcSwap<(speaker::Stats, Vec<speaker::Announcement>, Networks)>,
     /// The tested addresses of other nodes, and when they answered last.
     answers: ArcSwap<Vec<(IpAddr, u64)>>,
+    query_sender: mpsc::Sender<Query>,
+    queries: Mutex<mpsc::Receiver<Query>>,
 }
 
 impl Speaker {
     pub fn new(node: Arc<str>) -> Self {
+        let (query_sender, queries) = mpsc::channel(1);
         Self {
+            problems: Problems::default(),
             node,
-            ..Self::default()
+            state: ArcSwap::default(),
+            answers: ArcSwap::default(),
+            query_sender,
+            queries: Mutex::new(queries),
         }
+    }
+
+    pub fn register(self: &Arc<Self>, registry: &mut Registry) {
+        let (for_metrics, for_state) = (self.clone(), self.clone());
+        registry.add(move |out| for_metrics.collect(out));
+        registry.add_state(move |state| for_state.fill(state));
+        registry.queries = Some(self.query_sender.clone());
+    }
+
+    /// Waits for a query from the HTTP server. The event loop calls this.
+    pub async fn next_query(&self) -> Option<Query> {
+        self.queries.lock().await.recv().await
+    }
+
+    fn fill(&self, state: &mut ComponentState) {
+        let published = self.state.load_full();
+        let (stats, announcements, _) = &*published;
+        (state.has_config, state.is_config_stale) = (stats.config_loaded, stats.config_stale);
+        state.is_drained = Some(stats.is_drained);
+        self.problems.fill(state);
+        state
+            .announced
+            .extend(announcements.iter().map(|announcement| Announced {
+                service: announcement.service.clone(),
+                ip: announcement.ip.to_string(),
+                protocol: announcement.protocol.as_str().to_owned(),
+                is_effective: announcement.is_effective,
+            }));
+        let replies = self.answers.load_full();
+        state
+            .probe_replies
+            .extend(replies.iter().map(|(ip, time)| (ip.to_string(), *time)));
     }
 
     pub fn publish_answers(&self, answers: Vec<(IpAddr, u64)>) {

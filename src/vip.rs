@@ -353,6 +353,18 @@ impl Node {
             metrics::layer2(&layer2.counters(), out);
             metrics::memberlist(&members.borrow(), out);
         });
+        let (address, election) = (self.address, self.election.clone());
+        let members = self.gossip.counters();
+        registry.add_state(move |state| {
+            let election = lock(&election);
+            state.members = Some(members.borrow().memberlist.members);
+            state.vip = Some(crate::state::VipState {
+                address: address.to_string(),
+                is_owner: election.is_owner(),
+                is_ready: election.readiness() != Readiness::NotReady,
+                is_readiness_unknown: election.readiness() == Readiness::Unknown,
+            });
+        });
         let pages = http::pages(registry, Arc::new(Health::new(&[])));
         if let Err(error) = http::start(&self.host.ip.to_string(), self.options.metrics_port, pages)
         {

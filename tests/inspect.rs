@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Output};
 use std::sync::Arc;
 
-use ferrolb_core::reason::Reason;
+use ferrolb_core::reason::{self, Reason};
 use ferrolb_protocols::bgp::{Cause, SessionError};
 use serde_json::{Value, json};
 
@@ -25,6 +25,8 @@ struct Cluster {
     metrics: BTreeMap<String, String>,
     /// The pages `/problems`, by the name of the pod.
     problems: BTreeMap<String, String>,
+    /// The other routes, by `POD/PATH`.
+    routes: BTreeMap<String, Value>,
     /// Parts of paths that answer 403.
     forbidden: Vec<&'static str>,
     /// The resource for which the load balancer lacks permissions.
@@ -43,6 +45,7 @@ impl Cluster {
             ],
             metrics: BTreeMap::new(),
             problems: BTreeMap::new(),
+            routes: BTreeMap::new(),
             forbidden: Vec::new(),
             not_permitted: "",
             selects_types: true,
@@ -190,9 +193,13 @@ impl Cluster {
         }
         if let Some((pod, page)) = path.split_once("/proxy/") {
             let pod = pod.rsplit('/').next().unwrap().split(':').next().unwrap();
+            if let Some(route) = self.routes.get(&format!("{pod}/{page}")) {
+                return (200, route.to_string());
+            }
             let (pages, error) = match page {
                 "metrics" => (&self.metrics, 503),
-                _ => (&self.problems, 404),
+                "problems" => (&self.problems, 404),
+                _ => return refuse(404),
             };
             return match pages.get(pod) {
                 Some(page) => (200, page.clone()),
@@ -932,13 +939,13 @@ fn explain_shows_only_the_sessions_of_the_service() {
         ("10.0.0.9:1790", false),
         ("10.0.0.9:179%red", false),
     ] {
-        let down = Reason::BgpSessionDown {
+        let down = Reason::new(reason::BgpSessionDown {
             peer: peer.into(),
             was_up: true,
-            why: SessionError::new(Cause::OtherDaemon, "reset").into(),
-        };
+            why: SessionError::new(Cause::OtherDaemon, "reset"),
+        });
         assert!(down.fix().starts_with("peer with that BGP daemon"));
-        for reason in [down, Reason::BfdSessionDown(peer.into())] {
+        for reason in [down, Reason::new(reason::BfdSessionDown(peer.into()))] {
             let problem = json!({
                 "object": {"kind": "Node", "name": "node-1"},
                 "code": reason.code(), "message": reason.to_string(), "fix": reason.fix(),
@@ -1166,4 +1173,32 @@ fn services_of_other_types_are_not_pending_on_a_server_without_field_selectors()
     cluster.add(&service);
     cluster.selects_types = false;
     assert_eq!(cluster.read(&["status"])["services"]["pending"], 0);
+}
+
+/// The replay would choose node-1, and find no problem.
+#[test]
+fn explain_prints_what_the_speakers_serve() {
+    let mut cluster = Cluster::new(NAMESPACE);
+    cluster.serve("default/web", Some("192.0.2.1"));
+    let state = json!({
+        "version": "9.0.0", "hasConfig": true, "fieldOfALaterRelease": 1,
+        "announced": [{"service": "default/web", "ip": "192.0.2.1", "protocol": "layer2", "isEffective": true}],
+        "problems": [{"object": {"kind": "Service", "namespace": "default", "name": "web"}, "code": "new-code", "severity": "warning", "isNew": true}],
+    });
+    let decision =
+        json!({"candidates": ["node-1", "node-7"], "passedOver": [["node-8", "a new reason"]]});
+    cluster.metrics.remove("speaker");
+    cluster.routes.insert("speaker/state".to_owned(), state);
+    cluster
+        .routes
+        .insert("speaker/state/services/default/web".to_owned(), decision);
+    assert_eq!(codes(&cluster.read(&["explain", "web"])), ["new-code"]);
+    let output = text(&cluster.run(&["explain", "web"]).stdout);
+    for expected in [
+        "is announced by node-1",
+        "node-7, in this order",
+        "a new reason",
+    ] {
+        assert!(output.contains(expected), "{expected}");
+    }
 }

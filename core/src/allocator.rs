@@ -13,7 +13,8 @@ use crate::config::Pool;
 use crate::config::pool_index::PoolError;
 use crate::ip::IpFamily;
 use crate::ip_conflicts::IpOwner;
-use crate::reason::{MAX_NAMES, PoolReason, Reason, SharingConflict, excerpt};
+use crate::reason::{self, PoolReason, Reason, SharingConflict};
+use crate::text::{MAX_NAMES, excerpt};
 use crate::view::{ObjectKey, Port};
 
 mod error;
@@ -176,11 +177,11 @@ impl Allocator {
     /// The addresses are not available to this Service. Nothing has changed.
     pub(crate) fn assign(&mut self, addresses: &[IpAddr], sharing: &Sharing) -> Result<(), Reason> {
         if let Err(why) = self.pools.find(addresses) {
-            return Err(Reason::AddressNotAllowed {
+            return Err(Reason::new(reason::AddressNotAllowed {
                 addresses: addresses.to_vec(),
                 why,
                 offer: None,
-            });
+            }));
         }
         self.keep(addresses, sharing)
     }
@@ -239,7 +240,7 @@ impl Allocator {
         // With the same port, sharing would not help.
         match self.check_ports(ip, sharing).and(self.check(ip, sharing)) {
             Ok(()) => full(),
-            Err(conflict) => PoolReason::InUse(Box::new(conflict)),
+            Err(conflict) => PoolReason::InUse(conflict),
         }
     }
 
@@ -397,13 +398,13 @@ impl Allocator {
         };
         // One more shows that there are others.
         let holders = self.others(ip, &sharing.service).take(MAX_NAMES + 1);
-        Err(Reason::AddressInUse {
+        Err(Reason::new(reason::AddressInUse {
             service: sharing.service.clone(),
             address: ip,
             holders: holders.cloned().collect(),
             why,
             has_same_port: self.check_ports(ip, sharing).is_err(),
-        })
+        }))
     }
 
     /// Checks whether another Service with the address has the same port.
@@ -423,11 +424,11 @@ impl Allocator {
         let mut users = ports.filter_map(|port| Some((port, user(port)?)));
         match users.find(|(_, by)| **by != sharing.service) {
             None => Ok(()),
-            Some((port, by)) => Err(Reason::PortInUse {
+            Some((port, by)) => Err(Reason::new(reason::PortInUse {
                 port: port.clone(),
                 address: ip,
                 by: by.clone(),
-            }),
+            })),
         }
     }
 

@@ -22,7 +22,7 @@ pub mod sources;
 
 use self::error::Diagnostic;
 use self::settings::Settings;
-use crate::reason::MAX_NAMES;
+use crate::text::MAX_NAMES;
 use crate::view::Labels;
 
 /// A validated configuration except for [`Config::invalid_peers`], shaped like the custom resources of MetalLB 0.13. Lists keep the order of the ConfigMap.

@@ -19,7 +19,7 @@ use ipnet::IpNet;
 use crate::allocator::{Allocator, PoolUsage};
 use crate::config::Config;
 use crate::config::live::{LiveConfig, State};
-use crate::reason::{Place, Problem, Reason};
+use crate::reason::{self, ConfigLocation, Problem, Reason};
 use crate::status::ResourceStatus;
 use crate::view::{
     Change, ConfigSource, Kind, KubernetesEvent, Labels, ObjectKey, ObjectReference, Service,
@@ -337,6 +337,13 @@ impl Controller {
         })
     }
 
+    /// Whether the newest configuration is the ConfigMap.
+    pub fn uses_config_map(&self) -> bool {
+        self.config
+            .source()
+            .is_some_and(|source| source.resources.is_none())
+    }
+
     /// The object with an error in the newest configuration, and the error.
     pub fn refused(&self) -> Option<(&ObjectReference, &str)> {
         Some((self.config.refused()?, self.config.error()?))
@@ -350,16 +357,19 @@ impl Controller {
         let newest_refused = self.config.source().and(self.config.refused());
         let misnamed = self.config.misnamed().map(|(about, _)| about);
         let has_none = !self.has_config() && self.config.error().is_some();
-        let no_configuration =
-            has_none.then(|| Reason::NoConfiguration(newest_refused.or(misnamed).cloned()));
+        let no_configuration = has_none.then(|| {
+            Reason::new(reason::NoConfiguration(
+                newest_refused.or(misnamed).cloned(),
+            ))
+        });
         let config_map = self.config.source().filter(|it| it.resources.is_none());
         let place = match (newest_refused, config_map) {
-            (Some(object), _) => Some(Place::Refused(object.clone())),
-            (None, Some(source)) => Some(Place::ConfigMap(source.config_map())),
+            (Some(object), _) => Some(ConfigLocation::Rejected(object.clone())),
+            (None, Some(source)) => Some(ConfigLocation::ConfigMap(source.config_map())),
             (None, None) => self.namespace.clone().map(|name| {
                 let config = self.config();
                 let idle = config.map(|config| config.idle_advertisements.clone());
-                Place::Namespace(name, idle.unwrap_or_default())
+                ConfigLocation::Namespace(name, idle.unwrap_or_default())
             }),
         };
         let mut problems = self.refusals();

@@ -15,6 +15,7 @@ pub mod reason;
 pub mod rebalance;
 pub mod speaker;
 pub mod status;
+pub mod text;
 pub mod view;
 pub mod vip;
 

@@ -17,7 +17,7 @@ use ferrolb_protocols::memberlist::{Metadata, Networks, Reach};
 use ipnet::IpNet;
 
 use crate::ip::bits;
-use crate::reason::{Problem, Reason};
+use crate::reason::{self, Problem, Reason};
 use crate::view::ObjectReference;
 
 #[cfg(test)]
@@ -323,13 +323,13 @@ impl Reachability {
         let reported = self.failed().filter(|(_, it)| !it.needs_second());
         reported.map(|(ip, address)| Problem {
             about: address.target.service.clone(),
-            reason: Reason::NoAnswer {
+            reason: Reason::new(reason::NoAnswer {
                 address: *ip,
                 port: address.target.port,
                 node: address.target.node.clone(),
                 why: address.why,
                 never: (!address.has_answered()).then(|| self.node.clone()),
-            },
+            }),
         })
     }
 

@@ -220,13 +220,17 @@ impl Speaker {
 
     /// The addresses that this node announces, ordered by Service.
     pub fn announcements(&self) -> impl Iterator<Item = Announcement> + '_ {
-        self.load_balancers().flat_map(|(key, service)| {
+        self.load_balancers().flat_map(move |(key, service)| {
             let announced = service.announced.iter().flatten();
             announced.flat_map(move |announced| {
                 announced.addresses.iter().map(move |&ip| Announcement {
                     service: key.clone(),
                     ip,
                     protocol: announced.how.protocol(),
+                    is_effective: match &announced.how {
+                        How::Layer2(_) => true,
+                        How::Bgp(advertisements, _) => self.is_route_carried(advertisements, ip),
+                    },
                 })
             })
         })
@@ -259,7 +263,7 @@ impl Speaker {
         let Some(configuration) = self.config.status() else {
             return Some(Vec::new());
         };
-        let services = self.load_balancers().flat_map(|(key, service)| {
+        let services = self.load_balancers().flat_map(move |(key, service)| {
             let announced = service.announced.iter().flatten();
             announced.filter_map(|announced| match &announced.how {
                 How::Layer2(interfaces) => {

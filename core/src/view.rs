@@ -6,14 +6,27 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::config::sources::Evidence;
 use crate::ip_conflicts::Records;
 
 /// `namespace/name`, cheap to clone.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
 pub struct ObjectKey(Arc<str>);
+
+impl From<String> for ObjectKey {
+    fn from(key: String) -> Self {
+        Self(key.into())
+    }
+}
+
+impl From<ObjectKey> for String {
+    fn from(key: ObjectKey) -> Self {
+        key.as_str().to_owned()
+    }
+}
 
 impl ObjectKey {
     pub fn new(namespace: &str, name: &str) -> Self {
@@ -211,6 +224,19 @@ pub struct ConfigSource {
     pub resources: Option<Arc<Vec<Value>>>,
     /// Whether the definitions of the resources in use were deleted, and there has been no pool since. Then all resources stay.
     pub has_lost_definitions: bool,
+}
+
+/// What tells which format was in use before this program started, the strongest first.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Evidence {
+    /// Whether a program has used the custom resources, if that is known.
+    pub uses_resources: Option<bool>,
+    /// There is a ConfigurationState, which only programs that use the custom resources write.
+    pub has_state: bool,
+    /// The addresses of the Services that this load balancer handles, each with the pool in the annotation that MetalLB writes since 0.13.9.
+    pub addresses: Vec<(IpAddr, Option<String>)>,
+    /// The program was started without `--config`, as by the manifests of MetalLB 0.13 and later.
+    pub prefers_resources: bool,
 }
 
 /// What the API server has now.

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
-use ferrolb_core::reason::{MAX_NAMES, Reason};
+use ferrolb_core::reason::Description;
+use ferrolb_core::text::MAX_NAMES;
+use ferrolb_core::text::list;
 use ferrolb_core::view::Labels;
 use serde_json::Value;
 
@@ -28,7 +30,7 @@ pub(super) struct Backends {
     /// Other namespaces with pods that the selector fits.
     elsewhere: BTreeSet<String>,
     /// Annotations that belong on the Service.
-    misplaced: Vec<Reason>,
+    misplaced: Vec<Description>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -122,7 +124,7 @@ pub(crate) fn problems(
     pods: &[Value],
     policies: &[Value],
     nodes: &[IpAddr],
-) -> Vec<Reason> {
+) -> Vec<Description> {
     let workloads = workloads(&selected(service, pods));
     let pods = one_of_each(&workloads);
     let declared: BTreeSet<Port<'_>> = workloads
@@ -133,9 +135,16 @@ pub(crate) fn problems(
     let targets = targets(service, &pods);
     let undeclared = targets.difference(&declared).next();
     let undeclared = undeclared.filter(|_| !declared.is_empty());
-    let undeclared = undeclared.map(|target| Reason::UndeclaredPort {
-        target: target.to_string(),
-        declared: declared.iter().map(Port::to_string).collect(),
+    let undeclared = undeclared.map(|target| {
+        let declared: Vec<&Port<'_>> = declared.iter().collect();
+        Description::warning(
+            "undeclared-port",
+            format!(
+                "the targetPort is {target}, but the pods declare only {}",
+                list(&declared)
+            ),
+            "correct targetPort or protocol, unless the pods listen there without declaring it",
+        )
     });
     let closed = policies::closed_port(service, &pods, policies, nodes);
     let all = [undeclared, other_pods(service, &workloads), closed];
@@ -179,7 +188,7 @@ fn one_of_each<'a>(workloads: &BTreeMap<String, Workload<'a>>) -> Vec<&'a Value>
 }
 
 /// A canary release has the images and the ports of the others. With named ports, each workload can serve other ports of the Service.
-fn other_pods(service: &Value, workloads: &BTreeMap<String, Workload<'_>>) -> Option<Reason> {
+fn other_pods(service: &Value, workloads: &BTreeMap<String, Workload<'_>>) -> Option<Description> {
     items(&service["spec"]["ports"]).find_map(|port| {
         let endpoints = workloads.iter().filter_map(|(name, it)| {
             let declares = it.ports.contains(&target(port, it.pods.first()?)?);
@@ -190,8 +199,9 @@ fn other_pods(service: &Value, workloads: &BTreeMap<String, Workload<'_>>) -> Op
             *name != serving && (*declares != is_declared || own.is_disjoint(images))
         });
         let others: Vec<String> = others.map(|(_, _, name, _)| name.clone()).collect();
-        let serving = serving.clone();
-        (!others.is_empty()).then_some(Reason::OtherPods { others, serving })
+        let message = format!("besides {serving}, the selector fits the pods of {}, which have other images or ports and get some of the connections", list(&others));
+        let advice = "add a label to the selector that only the right pods have";
+        (!others.is_empty()).then(|| Description::warning("other-pods", message, advice))
     })
 }
 
@@ -235,7 +245,7 @@ pub(crate) fn near_miss(service: &Value, pods: &[Value]) -> Option<String> {
 }
 
 impl Backends {
-    pub(super) fn problems(&self, nodes: &[IpAddr]) -> Vec<Reason> {
+    pub(super) fn problems(&self, nodes: &[IpAddr]) -> Vec<Description> {
         let found = problems(&self.service, &self.pods, &self.policies, nodes);
         [found, self.misplaced.clone()].concat()
     }

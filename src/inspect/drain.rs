@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use ferrolb_core::view::ObjectKey;
 
-use super::metrics::Metrics;
-use super::{Cluster, names, text_or};
+use super::{Cluster, Component, names, text_or};
 use crate::kubernetes::Observer;
 
 /// Routes are withdrawn after 5 s.
@@ -18,8 +17,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 type Announced = BTreeSet<(String, ObjectKey)>;
 
-fn announced(metrics: &Metrics) -> Announced {
-    let all = metrics.announced.iter();
+fn announced(speaker: &Component) -> Announced {
+    let all = speaker.state.announced.iter();
     all.map(|one| (one.ip.clone(), one.service.clone()))
         .collect()
 }
@@ -30,23 +29,33 @@ fn announced(metrics: &Metrics) -> Announced {
 /// There is no such node, a speaker does not know how to drain, or the API server refuses something.
 pub async fn drain(observer: &Observer, node: &str, out: &mut dyn Write) -> anyhow::Result<bool> {
     let cluster = Cluster::read(observer, None).await?;
-    let cannot = cluster.speakers().filter(|(_, it)| it.is_drained.is_none());
-    let cannot: Vec<Arc<str>> = cannot.map(|(pod, _)| pod.node.clone()).collect();
+    let cannot = cluster
+        .speakers()
+        .filter(|speaker| speaker.state.is_drained.is_none());
+    let cannot: Vec<Arc<str>> = cannot.map(|speaker| speaker.pod.node.clone()).collect();
     anyhow::ensure!(
         cannot.is_empty(),
         "the speakers on {} cannot hand addresses over: they are of another release, or their metrics cannot be read",
         names(&cannot)
     );
-    let (pod, before) = cluster.speaker_on(node)?;
-    let before = announced(before);
+    let speaker = cluster.speaker_on(node)?;
+    let before = announced(speaker);
     observer.set_drained(node, true).await?;
     let mut left = before.clone();
     let end = tokio::time::Instant::now() + TIME;
     while !left.is_empty() && tokio::time::Instant::now() < end {
         tokio::time::sleep(INTERVAL).await;
-        left = announced(&Metrics::parse(&observer.page(pod, "metrics").await?));
+        let speaker = Component::read(observer, speaker.pod.clone()).await;
+        anyhow::ensure!(
+            speaker.is_reachable(),
+            "the speaker on {node} no longer replies"
+        );
+        left = announced(&speaker);
     }
     let cluster = Cluster::read(observer, None).await?;
+    let decisions = cluster
+        .decisions_about(observer, left.iter().map(|(_, service)| service))
+        .await;
     for (ip, service) in &before {
         let others: Vec<Arc<str>> = cluster
             .all_announcers()
@@ -55,11 +64,11 @@ pub async fn drain(observer: &Observer, node: &str, out: &mut dyn Write) -> anyh
             .filter(|other| **other != *node)
             .collect();
         if left.contains(&(ip.clone(), service.clone())) {
-            let decision = cluster.speaker.explain(service);
+            let decision = decisions.get(service);
             let why: Vec<String> = decision
                 .iter()
-                .flat_map(|it| &it.others)
-                .filter(|(other, _)| **other != *node)
+                .flat_map(|decision| &decision.passed_over)
+                .filter(|(other, _)| other != node)
                 .map(|(other, why)| format!("{other}: {why}"))
                 .collect();
             let why = text_or(why.join(", "), "there is no other node");

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use anyhow::Context as _;
 
 use ferrolb_compat::names::{ANNOTATION_LOAD_BALANCER_IPS, ANNOTATION_REACHABILITY_PROBE};
-use ferrolb_core::reason::{MANUAL, MAX_NAMES, Problem, Reason};
+use ferrolb_core::reason::{Description, MANUAL};
+use ferrolb_core::text::MAX_NAMES;
 use ferrolb_core::view::{ObjectKey, Service};
 use ferrolb_protocols::bgp::PeerKey;
 use serde_json::{Value, json};
@@ -31,7 +32,7 @@ pub struct Explanation<'a> {
 }
 
 impl Cluster {
-    /// `None`: there is no such Service of type LoadBalancer, or another load balancer handles it.
+    /// Explains the Service that [`Cluster::read`] was given. `None`: there is no such Service of type LoadBalancer, or another load balancer handles it.
     pub fn explain(&self, key: &ObjectKey) -> Option<Explanation<'_>> {
         let service = self.services.get(key)?;
         let on = |protocol| {
@@ -41,16 +42,15 @@ impl Cluster {
             nodes.collect::<BTreeSet<Arc<str>>>()
         };
         let (layer2, bgp) = (on("layer2"), on("bgp"));
-        let decision = self.explain_speakers(key);
-        let decision = decision.as_ref();
+        let decision = self.decision.as_ref();
         let uses_bgp = decision.is_some_and(|it| it.uses_bgp) || !bgp.is_empty();
         let uses_layer2 =
             decision.is_some_and(|it| !it.candidates.is_empty()) || !layer2.is_empty();
         let peers = decision.map_or(&[][..], |it| &it.peers);
         let is_other_peer = |finding: &Finding| {
-            let is_named = |peer| finding.text.contains(&format!("session with {peer} "));
-            // Older releases report no text.
-            !peers.is_empty() && !finding.fix.is_empty() && !peers.iter().any(is_named)
+            !peers.is_empty()
+                && !finding.subject.is_empty()
+                && !peers.contains(&finding.subject.as_str().into())
         };
         let pool = self.controller.pool_of(key);
         let has_problem = self.findings.iter().any(|it| it.about.key == *key);
@@ -118,20 +118,19 @@ impl Cluster {
     }
 
     /// Those of the pods and policies behind the Service that is asked about.
-    pub(super) fn problems_of_backends(&self) -> Vec<Problem> {
+    pub(super) fn problems_of_backends(&self) -> Vec<Finding> {
         let Some(service) = self.only.as_ref().and_then(|key| self.services.get(key)) else {
             return Vec::new();
         };
         let mut reasons = self.backends.problems(&self.node_ips());
         // Containers need not declare their ports.
         if self.has_only_open_port(service) {
-            reasons.retain(|it| !matches!(it, Reason::UndeclaredPort { .. }));
+            reasons.retain(|description| description.code != "undeclared-port");
         }
-        let problem = |reason| Problem {
-            about: service.reference(),
-            reason,
-        };
-        reasons.into_iter().map(problem).collect()
+        reasons
+            .into_iter()
+            .map(|description| Finding::new(service.reference(), description))
+            .collect()
     }
 
     /// Adds whether the announcing node answers a client by the way of its requests. Runs on that node.
@@ -142,10 +141,12 @@ impl Cluster {
         let address = addresses
             .find(|ip: &IpAddr| ip.is_ipv4() == client.is_ipv4())
             .context("the Service has no address of the client's family")?;
-        let peers = self.speaker.config().into_iter().flat_map(|it| &it.peers);
-        let uses_bgp = self
-            .explain_speakers(&service.key)
-            .is_some_and(|it| it.uses_bgp);
+        let peers = self
+            .controller
+            .config()
+            .into_iter()
+            .flat_map(|it| &it.peers);
+        let uses_bgp = self.decision.as_ref().is_some_and(|it| it.uses_bgp);
         let peers: Vec<(IpAddr, Option<&str>)> = peers
             .filter(|_| uses_bgp)
             .map(|peer| (peer.peer_address, peer.vrf.as_deref()))
@@ -154,17 +155,31 @@ impl Cluster {
             .with_context(|| format!("this node has no route to {client}"))?;
         self.policy_rules = Some(path.rules.clone());
         if let Some(requests) = path.requests.clone().filter(|_| !path.is_symmetric()) {
-            self.findings.push(Finding::from(Problem {
-                about: service.reference(),
-                reason: Reason::OtherWayBack {
-                    client,
-                    requests: requests.into(),
-                    vrf: path.vrf.map(Into::into),
-                    answers: path.answers.into(),
-                    gateway: path.gateway,
-                    is_dropped: path.is_strict,
-                },
-            }));
+            let vrf = path
+                .vrf
+                .map_or_else(String::new, |name| format!(" in VRF {name}"));
+            let message = format!(
+                "requests of {client} arrive on {requests}{vrf}, but the answers leave by {}",
+                path.answers
+            );
+            let via = match path.gateway {
+                // The client is in the subnet of that interface.
+                Some(gateway) if gateway == client => String::new(),
+                Some(gateway) => format!(" via {gateway}"),
+                None => " via ROUTER".to_owned(),
+            };
+            let advice = format!("run on this node: ip route replace {client}{via} dev {requests}");
+            let description = if path.is_strict {
+                Description::error(
+                    "other-way-back",
+                    format!("{message}, so the kernel drops the requests (rp_filter is 1)"),
+                    advice,
+                )
+            } else {
+                Description::warning("other-way-back", message, advice)
+            };
+            self.findings
+                .push(Finding::new(service.reference(), description));
         }
         Ok(())
     }
@@ -185,13 +200,16 @@ impl Cluster {
         let service = explanation.service.clone();
         let on = explanation.announced_by;
         let this_node = std::env::var("METALLB_NODE_NAME").unwrap_or_default();
-        let pod = self.speakers().find(|(pod, _)| on.contains(&pod.node));
+        let pod = self
+            .speakers()
+            .map(|speaker| &speaker.pod)
+            .find(|pod| on.contains(&pod.node));
         anyhow::ensure!(
             on.iter().any(|node| **node == *this_node),
             "only the announcing node knows its routes: kubectl exec{} -n {} {} -c speaker -- /speaker explain {key} --client {client}",
             self.connection,
             self.namespace,
-            pod.map_or("SPEAKER", |(pod, _)| &pod.name)
+            pod.map_or("SPEAKER", |pod| &pod.name)
         );
         self.check_client(&service, client)
     }
@@ -257,9 +275,11 @@ impl Cluster {
             let text = "only one: with PreferDualStack, that is enough if no pool has free addresses of both";
             add("families", text.to_owned());
         }
-        let decision = self.explain_speakers(&service.key);
+        let decision = self.decision.clone();
         if let Some(decision) = &decision {
-            let policy = if decision.is_local && !decision.uses_bgp && decision.endpoints.len() > 1
+            let policy = if decision.is_local
+                && !decision.uses_bgp
+                && decision.endpoint_nodes.len() > 1
             {
                 "Local: only pods on the announcing node get requests (to use all: Cluster, or BGP)"
             } else if decision.is_local {
@@ -267,7 +287,7 @@ impl Cluster {
             } else {
                 "Cluster: pods see addresses of nodes instead of clients"
             };
-            let ready = match names(&decision.endpoints) {
+            let ready = match names(&decision.endpoint_nodes) {
                 none if none.is_empty() && decision.has_endpoint => {
                     "ready, without a node".to_owned()
                 }
@@ -343,7 +363,7 @@ impl Cluster {
                 }
             }
             let mut next = decision.candidates;
-            next.retain(|node| !announcers.contains(node));
+            next.retain(|node| !announcers.contains(node.as_str()));
             if announcers.is_empty() && !next.is_empty() {
                 let elected = "is elected to announce it by ARP or NDP".to_owned();
                 add(&next.remove(0), elected);
@@ -351,8 +371,8 @@ impl Cluster {
             if !next.is_empty() {
                 add("next", format!("{}, in this order", names(&next)));
             }
-            for (node, why) in decision.others.iter().take(MAX_NODES) {
-                add(node, why.to_string());
+            for (node, why) in decision.passed_over.iter().take(MAX_NODES) {
+                add(node, why.clone());
             }
         }
         for rule in self.policy_rules.iter().flatten() {
@@ -394,8 +414,8 @@ impl Cluster {
 
     /// Whether clients ask a node for the address at all.
     fn requests(&self, node: &Arc<str>, addresses: &[String]) -> String {
-        let on_node = self.pods.iter().filter(|(pod, _)| pod.node == *node);
-        let mut requests = on_node.flat_map(|(_, it)| &it.requests);
+        let on_node = self.speakers().filter(|speaker| speaker.pod.node == *node);
+        let mut requests = on_node.flat_map(|speaker| &speaker.state.requests);
         match requests.find(|(ip, _)| addresses.contains(ip)) {
             Some((_, count)) => format!("has received {count} requests for it"),
             None => "has received no request for it yet".to_owned(),

@@ -1,9 +1,13 @@
 //! Why the pods of the load balancer do not run.
 
-use ferrolb_core::reason::{MAX_NAMES, Problem, Reason};
+use ferrolb_core::reason::Description;
+use ferrolb_core::text::MAX_NAMES;
+use ferrolb_core::text::suffix;
 
-use super::{Cluster, object};
+use super::{Cluster, Finding, object};
 use crate::kubernetes::{Observer, Pod};
+
+const SEE_POD: &str = "see the Events and the log of the pod";
 
 /// What Kubernetes answers when it refuses to create the pods of a program, or empty.
 pub(super) async fn refusal(observer: &Observer, program: &str) -> String {
@@ -20,13 +24,26 @@ pub(super) async fn refusal(observer: &Observer, program: &str) -> String {
     message.unwrap_or_default().to_owned()
 }
 
-/// From its status and its log.
-async fn why_not_ready(observer: &Observer, pod: &Pod) -> String {
+/// Why a pod is not ready, and what to do about it. Only the pod's status is used without `reads_log`.
+async fn why_not_ready(observer: &Observer, pod: &Pod, reads_log: bool) -> (String, &'static str) {
     let state = pod.why_not_ready.clone().unwrap_or_default();
-    match observer.last_error(pod).await {
-        Some(error) => format!("{state}; its log ends with: {error}"),
-        None => state,
-    }
+    let error = if reads_log {
+        observer.last_error(pod).await
+    } else {
+        None
+    };
+    let Some(error) = error else {
+        return (state, SEE_POD);
+    };
+    let advice = if error.is_about_api_server {
+        "it connects to the Service default/kubernetes: check NetworkPolicies in its namespace (egress to the API server's port), and kube-proxy, the pod network and the firewall of its node"
+    } else {
+        SEE_POD
+    };
+    (
+        format!("{state}; its log ends with: {}", error.text),
+        advice,
+    )
 }
 
 impl Cluster {
@@ -35,26 +52,41 @@ impl Cluster {
         &self,
         observer: &Observer,
         needs_speakers: bool,
-    ) -> Vec<Problem> {
+    ) -> Vec<Finding> {
         let mut problems = Vec::new();
-        let mut add = |kind, name: &str, reason| {
-            let about = object(kind, &self.namespace, name);
-            problems.push(Problem { about, reason });
+        let mut add = |kind, name: &str, description| {
+            problems.push(Finding::new(
+                object(kind, &self.namespace, name),
+                description,
+            ));
         };
-        if !self.controllers().any(|(pod, _)| pod.is_ready) {
-            let why = match self.controllers().next() {
-                Some((pod, _)) => why_not_ready(observer, pod).await,
-                None => refusal(observer, "controller").await,
+        if !self.controllers().any(|controller| controller.pod.is_ready) {
+            let (why, advice) = match self.controllers().next() {
+                Some(controller) => why_not_ready(observer, &controller.pod, true).await,
+                None => (refusal(observer, "controller").await, SEE_POD),
             };
-            add("Deployment", "controller", Reason::NoController(why));
+            let message = format!(
+                "no controller is ready, so no Service gets an address{}",
+                suffix(&why)
+            );
+            add(
+                "Deployment",
+                "controller",
+                Description::error("no-controller", message, advice),
+            );
         }
-        let waiting = self.speakers().filter(|(pod, _)| !pod.is_ready);
-        for (index, (pod, _)) in waiting.enumerate() {
-            let why = match index {
-                ..MAX_NAMES => why_not_ready(observer, pod).await,
-                _ => pod.why_not_ready.clone().unwrap_or_default(),
-            };
-            add("Pod", &pod.name, Reason::NoSpeaker(pod.node.clone(), why));
+        let waiting = self
+            .speakers()
+            .map(|speaker| &speaker.pod)
+            .filter(|pod| !pod.is_ready);
+        for (index, pod) in waiting.enumerate() {
+            let (why, advice) = why_not_ready(observer, pod, index < MAX_NAMES).await;
+            let message = format!("the speaker on {} is not ready{}", pod.node, suffix(&why));
+            add(
+                "Pod",
+                &pod.name,
+                Description::error("no-speaker", message, advice),
+            );
         }
         if needs_speakers && self.speakers().next().is_none() {
             let why = refusal(observer, "speaker").await;
@@ -71,7 +103,15 @@ impl Cluster {
             } else {
                 why
             };
-            add("DaemonSet", "speaker", Reason::NoSpeakers(why));
+            let message = format!(
+                "no speaker runs, so no address is announced{}",
+                suffix(&why)
+            );
+            add(
+                "DaemonSet",
+                "speaker",
+                Description::error("no-speaker", message, "see the Events of the DaemonSet"),
+            );
             problems.extend(refusal);
         }
         problems
@@ -81,16 +121,20 @@ impl Cluster {
     pub(super) async fn pod_security(
         &self,
         observer: &Observer,
-    ) -> anyhow::Result<Option<Problem>> {
+    ) -> anyhow::Result<Option<Finding>> {
         let level = observer.pod_security().await?;
         let level = level.filter(|level| level != "privileged");
         Ok(level.map(|level| self.refused_by(level)))
     }
 
-    fn refused_by(&self, level: String) -> Problem {
-        Problem {
-            about: object("Namespace", "", &self.namespace),
-            reason: Reason::PodSecurity(level),
-        }
+    fn refused_by(&self, level: String) -> Finding {
+        let description = Description::error(
+            "pod-security",
+            format!(
+                "pod security {level:?} refuses the speakers, which use the network of the host"
+            ),
+            "label the namespace pod-security.kubernetes.io/enforce=privileged",
+        );
+        Finding::new(object("Namespace", "", &self.namespace), description)
     }
 }

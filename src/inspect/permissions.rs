@@ -2,9 +2,9 @@
 
 use ferrolb_compat::Format;
 use ferrolb_core::config::Config;
-use ferrolb_core::reason::{Problem, Reason};
+use ferrolb_core::reason::Description;
 
-use super::{Cluster, object};
+use super::{Cluster, Finding, object};
 use crate::kubernetes::Observer;
 
 /// What the programs cannot work without: whether the speaker needs it, the verb, and resources of which one is enough.
@@ -33,8 +33,8 @@ impl Cluster {
     pub(super) async fn missing_permissions(
         &self,
         observer: &Observer,
-    ) -> anyhow::Result<Vec<Problem>> {
-        let config = self.speaker.config();
+    ) -> anyhow::Result<Vec<Finding>> {
+        let config = self.controller.config();
         // 0.12's roles do not have it.
         let needs_namespaces = config.is_some_and(Config::needs_namespaces);
         let sources: &[&'static [&'static str]] = match config.map(|config| config.format) {
@@ -49,10 +49,9 @@ impl Cluster {
             .chain(sources.iter().flat_map(of_both));
         let mut problems = Vec::new();
         for (is_speaker, verb, resources) in needed {
-            let mut pods = self.pods.iter();
-            let pod = pods.find(|(pod, _)| pod.is_speaker == is_speaker);
-            let Some((pod, _)) = pod.filter(|_| needs_namespaces || resources != ["namespaces"])
-            else {
+            let mut pods = self.components.iter().map(|component| &component.pod);
+            let pod = pods.find(|pod| pod.is_speaker == is_speaker);
+            let Some(pod) = pod.filter(|_| needs_namespaces || resources != ["namespaces"]) else {
                 continue;
             };
             let mut is_permitted = false;
@@ -63,10 +62,14 @@ impl Cluster {
             }
             if !is_permitted {
                 let resource = resources[0];
-                problems.push(Problem {
-                    about: object("ServiceAccount", &self.namespace, &pod.account),
-                    reason: Reason::NoPermission { verb, resource },
-                });
+                problems.push(Finding::new(
+                    object("ServiceAccount", &self.namespace, &pod.account),
+                    Description::error(
+                        "no-permission",
+                        format!("cannot {verb} {resource}"),
+                        "apply the roles of FerroLB's manifest",
+                    ),
+                ));
             }
         }
         Ok(problems)

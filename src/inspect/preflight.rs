@@ -1,12 +1,10 @@
 //! `ferrolb preflight`: what would change if FerroLB replaced the load balancer of a cluster.
 
-use std::collections::BTreeSet;
 use std::io::{self, Write};
-use std::sync::Arc;
 
-use ferrolb_core::reason::{NodeReason, Problem, Reason};
+use ferrolb_core::reason::{Description, REMOVE_EXCLUDE_LABEL};
 
-use super::{Cluster, Finding, object, text_or};
+use super::{Cluster, Component, Finding, object, text_or};
 use crate::kubernetes::Observer;
 
 /// The beginnings of the names of DaemonSets of other load balancers.
@@ -32,30 +30,45 @@ impl Preflight {
         let namespace = &*observer.namespace;
         let mut problems = cluster.excluded_nodes();
         problems.extend(cluster.missing_permissions(observer).await?);
-        let mut add = |about, reason| problems.push(Problem { about, reason });
+        let mut add = |about, description| problems.push(Finding::new(about, description));
         for daemon_set in observer.daemon_sets().await? {
             let name = daemon_set.key.name();
             if OTHERS.iter().any(|other| name.starts_with(other)) {
-                add(daemon_set, Reason::OtherLoadBalancer);
+                add(
+                    daemon_set,
+                    Description::warning(
+                        "other-load-balancer",
+                        "another load balancer may write the addresses of Services",
+                        "disable it, for k3s: --disable=servicelb",
+                    ),
+                );
             }
         }
-        let config = cluster.speaker.config();
+        let config = cluster.controller.config();
         if config.is_none_or(|config| config.settings.dead_nodes)
-            && let Some((pod, _)) = cluster.controllers().next()
+            && let Some(Component { pod, .. }) = cluster.controllers().next()
         {
             for (verb, resource) in TO_MARK_PODS {
                 let answer = observer.is_permitted(&pod.account, verb, resource, None);
                 if !answer.await? {
                     let about = object("ServiceAccount", namespace, &pod.account);
-                    add(about, Reason::SlowFailover { verb, resource });
+                    let message = format!(
+                        "cannot {verb} {resource}, so connections to the pods of a dead node fail for 40 s or more"
+                    );
+                    add(
+                        about,
+                        Description::warning(
+                            "slow-failover",
+                            message,
+                            "apply manifests/dead-nodes.yaml",
+                        ),
+                    );
                     break;
                 }
             }
         }
         problems.extend(cluster.pod_security(observer).await?);
-        cluster
-            .findings
-            .extend(problems.into_iter().map(Finding::from));
+        cluster.findings.extend(problems);
         Ok(Self {
             cluster,
             kubernetes: observer.version().await?,
@@ -101,20 +114,16 @@ impl Preflight {
 
 impl Cluster {
     /// The nodes that announce no Service because of their label.
-    fn excluded_nodes(&self) -> Vec<Problem> {
-        let decisions = self
-            .services
-            .keys()
-            .filter_map(|key| self.speaker.explain(key));
-        let others = decisions.flat_map(|it| it.others);
-        let excluded = others.filter(|(_, why)| *why == NodeReason::Excluded);
-        let nodes: BTreeSet<Arc<str>> = excluded.map(|(node, _)| node).collect();
-        nodes
+    fn excluded_nodes(&self) -> Vec<Finding> {
+        let description = Description::warning(
+            "excluded-node",
+            "its label excludes it from load balancers, so it announces nothing",
+            REMOVE_EXCLUDE_LABEL,
+        );
+        self.replay
             .iter()
-            .map(|node| Problem {
-                about: object("Node", "", node),
-                reason: Reason::ExcludedNode,
-            })
+            .flat_map(|replay| replay.excluded_nodes(self.services.keys()))
+            .map(|node| Finding::new(object("Node", "", &node), description.clone()))
             .collect()
     }
 }

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use ferrolb_core::config::settings::Layer2Settings;
 use ferrolb_core::view::Service;
 
-use super::Cluster;
+use super::{Cluster, Component};
 
 impl Cluster {
     /// Whether all speakers do something that MetalLB's do not, and that a setting can switch off.
     fn all_speakers(&self, setting: fn(&Layer2Settings) -> bool) -> bool {
-        let config = self.speaker.config();
+        let config = self.controller.config();
         config.is_some_and(|config| setting(&config.settings.layer2))
-            && self.speakers().all(|(_, it)| it.version.is_some())
+            && self
+                .speakers()
+                .all(|speaker| speaker.state.version.is_some())
     }
 
     pub(super) fn answers_ping(&self) -> bool {
@@ -26,7 +28,9 @@ impl Cluster {
 
     /// Whether the Service has one port, and that accepts the connections of the speakers.
     pub(super) fn has_only_open_port(&self, service: &Service) -> bool {
-        let mut answers = self.speakers().flat_map(|(_, it)| &it.answers);
+        let mut answers = self
+            .speakers()
+            .flat_map(|speaker| &speaker.state.probe_replies);
         service.ports.len() == 1
             && service.open_port().is_some()
             && answers.any(|(ip, time)| *time > 0 && service.ingress.contains(ip))
@@ -35,8 +39,8 @@ impl Cluster {
 
     /// When an address answered a speaker last.
     pub(super) fn last_answer(&self, service: &Service, ip: &str) -> String {
-        let answers = self.speakers().flat_map(|(pod, metrics)| {
-            let answers = metrics.answers.iter();
+        let answers = self.speakers().flat_map(|Component { pod, state, .. }| {
+            let answers = state.probe_replies.iter();
             answers.map(move |(ip, time)| (time, &pod.node, ip))
         });
         match answers.filter(|(.., tested)| *tested == ip).max() {
@@ -67,7 +71,9 @@ impl Cluster {
         if !self.tests_addresses() || self.speakers().count() < 2 {
             return 0;
         }
-        let answers = self.speakers().flat_map(|(_, it)| &it.answers);
+        let answers = self
+            .speakers()
+            .flat_map(|speaker| &speaker.state.probe_replies);
         let tried: BTreeSet<&String> = answers.map(|(ip, _)| ip).collect();
         let announced = self.announcers("layer2").into_iter();
         let announced: BTreeSet<String> = announced.map(|(_, ip, _)| ip).collect();
@@ -80,8 +86,10 @@ impl Cluster {
         node: &Arc<str>,
         addresses: &'a [String],
     ) -> Vec<&'a String> {
-        let here = self.speakers().filter(|(pod, _)| pod.node == *node);
-        let outside: BTreeSet<&String> = here.flat_map(|(_, it)| &it.outside_networks).collect();
+        let here = self.speakers().filter(|speaker| speaker.pod.node == *node);
+        let outside: BTreeSet<&String> = here
+            .flat_map(|speaker| &speaker.state.outside_subnets)
+            .collect();
         addresses.iter().filter(|ip| outside.contains(ip)).collect()
     }
 }

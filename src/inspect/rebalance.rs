@@ -8,9 +8,11 @@ use std::time::Duration;
 use ferrolb_core::rebalance::{Move, Placement, plan};
 use ferrolb_core::view::ObjectKey;
 
-use super::Cluster;
-use super::metrics::Metrics;
+use super::{Cluster, Component};
 use crate::kubernetes::Observer;
+use crate::state::{ComponentState, ServiceDecision};
+
+type Decisions = BTreeMap<ObjectKey, ServiceDecision>;
 
 /// A speaker takes an address as soon as it sees the annotation.
 const TIME: Duration = Duration::from_secs(10);
@@ -28,10 +30,16 @@ pub async fn rebalance(
 ) -> anyhow::Result<bool> {
     let cluster = Cluster::read(observer, None).await?;
     anyhow::ensure!(
-        cluster.speaker.held().is_some(),
+        cluster
+            .controller
+            .config()
+            .is_some_and(|config| config.settings.layer2.is_sticky),
         "the hash decides which node announces an address: set `layer2: {{ownership: sticky}}` in `data.ferrolb` first"
     );
-    let placements = cluster.placements();
+    let decisions = cluster
+        .decisions_about(observer, cluster.services.keys())
+        .await;
+    let placements = cluster.placements(&decisions);
     let moves = plan(&placements);
     if moves.is_empty() {
         writeln!(out, "no node announces many more addresses than others")?;
@@ -39,7 +47,7 @@ pub async fn rebalance(
     }
     for step in &moves {
         if !dry_run {
-            cluster.apply(observer, step).await?;
+            cluster.apply(observer, step, &decisions).await?;
         }
         let services: Vec<&str> = step.services.iter().map(ObjectKey::as_str).collect();
         writeln!(out, "{}  {} -> {}", services.join(", "), step.from, step.to)?;
@@ -54,7 +62,7 @@ pub async fn rebalance(
 
 impl Cluster {
     /// Each address that one node announces by layer 2. The first address of a Service decides for all.
-    fn placements(&self) -> Vec<Placement> {
+    fn placements(&self, decisions: &Decisions) -> Vec<Placement> {
         let mut holders: BTreeMap<&String, Vec<ObjectKey>> = BTreeMap::new();
         for (key, service) in &self.services {
             for ip in &service.ingress {
@@ -70,18 +78,21 @@ impl Cluster {
                 continue;
             };
             let owner = owners.get(&(key.clone(), ip.clone()));
-            let (Some([owner]), Some(decision)) =
-                (owner.map(Vec::as_slice), self.speaker.explain(key))
+            let (Some([owner]), Some(decision)) = (owner.map(Vec::as_slice), decisions.get(key))
             else {
                 continue;
             };
             let placement = placements.entry(ip).or_insert_with(|| Placement {
                 services: Vec::new(),
                 owner: owner.clone(),
-                candidates: decision.candidates.clone(),
+                candidates: decision
+                    .candidates
+                    .iter()
+                    .map(|node| node.as_str().into())
+                    .collect(),
             });
             placement.services.push(key.clone());
-            let can_announce = |node: &Arc<str>| decision.candidates.contains(node);
+            let can_announce = |node: &Arc<str>| decision.candidates.contains(&node.to_string());
             placement.candidates.retain(can_announce);
         }
         // An address moves only if all Services that have it ask for it, also those that are not announced now.
@@ -98,13 +109,18 @@ impl Cluster {
     }
 
     /// Asks a node to take an address, and waits until it does.
-    async fn apply(&self, observer: &Observer, step: &Move) -> anyhow::Result<()> {
-        let (pod, _) = self.speaker_on(&step.to)?;
+    async fn apply(
+        &self,
+        observer: &Observer,
+        step: &Move,
+        decisions: &Decisions,
+    ) -> anyhow::Result<()> {
+        let pod = &self.speaker_on(&step.to)?.pod;
         for service in &step.services {
             observer.move_to(service, Some(&step.to)).await?;
         }
         let is_announceable = |key: &&ObjectKey| {
-            let decision = self.speaker.explain(key);
+            let decision = decisions.get(*key);
             decision.is_some_and(|it| !it.candidates.is_empty())
         };
         let services: Vec<&ObjectKey> = step.services.iter().filter(is_announceable).collect();
@@ -112,9 +128,10 @@ impl Cluster {
         let mut is_taken = false;
         while !is_taken && tokio::time::Instant::now() < end {
             tokio::time::sleep(INTERVAL).await;
-            // An error must not leave the annotations behind.
-            let metrics = observer.page(pod, "metrics").await.unwrap_or_default();
-            is_taken = has_taken(&metrics, &services);
+            is_taken = has_taken(
+                &Component::read(observer, pod.clone()).await.state,
+                &services,
+            );
         }
         // The node keeps it without the annotation.
         for service in &step.services {
@@ -130,42 +147,32 @@ impl Cluster {
     }
 }
 
-/// Whether the speaker with these metrics answers for the Services. It may have announced them by BGP before.
-fn has_taken(metrics: &str, services: &[&ObjectKey]) -> bool {
-    let announced = Metrics::parse(metrics).announced;
-    let answers = |service: &ObjectKey| {
-        let mut announced = announced.iter();
-        announced.any(|it| it.protocol == "layer2" && it.service == *service)
-    };
-    services.iter().copied().all(answers)
+/// Whether a speaker replies to ARP or NDP for the Services. It may have announced them by BGP before.
+fn has_taken(state: &ComponentState, services: &[&ObjectKey]) -> bool {
+    services.iter().all(|service| {
+        state
+            .announced
+            .iter()
+            .any(|announced| announced.protocol == "layer2" && announced.service == **service)
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use ferrolb_core::config::Protocol;
-    use ferrolb_core::speaker::{Announcement, Stats};
-
     use super::*;
-    use crate::metrics::{Exposition, Speaker};
+    use crate::state::Announced;
 
     #[test]
     fn address_has_moved_when_the_node_answers_for_it() {
         let service = ObjectKey::new("shop", "web");
-        let speaker = Speaker::new("node-1".into());
-        for (protocols, expected) in [
-            (&[Protocol::Bgp][..], false),
-            (&[Protocol::Bgp, Protocol::Layer2], true),
-        ] {
-            let announced = protocols.iter().map(|protocol| Announcement {
+        let mut state = ComponentState::default();
+        for (protocol, expected) in [("bgp", false), ("layer2", true)] {
+            state.announced.push(Announced {
                 service: service.clone(),
-                ip: [192, 0, 2, 1].into(),
-                protocol: *protocol,
+                protocol: protocol.to_owned(),
+                ..Announced::default()
             });
-            speaker.publish(Stats::default(), announced.collect(), None);
-            let mut page = Exposition::default();
-            speaker.collect(&mut page);
-            let services = [&service];
-            assert_eq!(has_taken(&page.into_text(), &services), expected);
+            assert_eq!(has_taken(&state, &[&service]), expected);
         }
     }
 }

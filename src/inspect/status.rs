@@ -6,8 +6,8 @@ use std::io::{self, Write};
 use ferrolb_core::view::{ObjectKey, ObjectReference};
 use serde_json::{Value, json};
 
-use super::{Cluster, Finding, names, text_or};
-use crate::kubernetes::Pod;
+use super::{Cluster, Component, Finding, names, text_or};
+use crate::state::Session;
 
 /// At most this many objects with the same problem are named.
 const MAX_OBJECTS: usize = 10;
@@ -43,11 +43,17 @@ struct Summary {
 impl Cluster {
     /// The name and version of the load balancer.
     pub(super) fn program(&self) -> String {
-        let mut versions = self.pods.iter().filter_map(|(_, it)| it.version.as_ref());
+        let mut versions = self
+            .components
+            .iter()
+            .filter_map(|component| component.state.version.as_ref());
         if let Some(version) = versions.next() {
             return format!("FerroLB {version}");
         }
-        let image = self.pods.first().map_or("", |(pod, _)| &pod.image);
+        let image = self
+            .components
+            .first()
+            .map_or("", |component| &component.pod.image);
         match image.rsplit_once(':') {
             Some((name, version)) if name.contains("metallb") => {
                 format!("MetalLB {}", version.trim_start_matches('v'))
@@ -57,7 +63,7 @@ impl Cluster {
     }
 
     fn summary(&self) -> Summary {
-        let sessions = self.pods.iter().flat_map(|(_, it)| &it.sessions);
+        let sessions = self.speakers().flat_map(|speaker| &speaker.state.sessions);
         let services = self.services.values();
         let assigned = services.filter(|it| !it.ingress.is_empty()).count();
         let announced = self.all_announcers().map(|(service, ..)| service);
@@ -72,7 +78,8 @@ impl Cluster {
             (0, silent)
         };
         let down = self.nodes_down();
-        let is_running = |(pod, _): &(Pod, _)| pod.is_ready && !down.contains(&*pod.node);
+        let is_running =
+            |Component { pod, .. }: &Component| pod.is_ready && !down.contains(&*pod.node);
         Summary {
             program: self.program(),
             controllers: share(self.controllers().map(is_running)),
@@ -84,7 +91,7 @@ impl Cluster {
                 None => "none".to_owned(),
             },
             pools: self.pools(),
-            sessions: share(sessions.map(|(_, is_up)| *is_up)),
+            sessions: share(sessions.map(|session| session.is_up)),
             announced: announced.len(),
             pending: self.services.len() - assigned,
             not_announced,
@@ -115,12 +122,12 @@ impl Cluster {
             return pools.collect();
         }
         // A controller that waits for another one to fail has assigned nothing.
-        let pools = self.controllers().map(|(_, it)| &it.pools);
-        let pools = pools.max_by_key(|pools| pools.values().map(|(used, _)| used).sum::<i64>());
+        let pools = self.controllers().map(|controller| &controller.state.pools);
+        let pools = pools.max_by_key(|pools| pools.values().map(|usage| usage.used).sum::<i64>());
         pools
             .into_iter()
             .flatten()
-            .map(|(name, (used, total))| (name.clone(), *used, *total))
+            .map(|(name, usage)| (name.clone(), usage.used, usage.total))
             .collect()
     }
 
@@ -190,8 +197,8 @@ impl Cluster {
             self.write_services(out)?;
         }
         let drained = self.speakers();
-        let drained = drained.filter(|(_, it)| it.is_drained == Some(true));
-        let drained: Vec<_> = drained.map(|(pod, _)| pod.node.clone()).collect();
+        let drained = drained.filter(|speaker| speaker.state.is_drained == Some(true));
+        let drained: Vec<_> = drained.map(|speaker| speaker.pod.node.clone()).collect();
         if !drained.is_empty() {
             writeln!(out, "drained         {}", names(&drained))?;
         }
@@ -232,8 +239,8 @@ impl Cluster {
             let (key, on) = (key.as_str(), on.join(","));
             writeln!(out, "  {key:<30} {address:<16} {pool:<12} {on}")?;
         }
-        for (pod, metrics) in &self.pods {
-            for (peer, is_up) in &metrics.sessions {
+        for Component { pod, state, .. } in self.speakers() {
+            for Session { peer, is_up } in &state.sessions {
                 let state = if *is_up { "up" } else { "down" };
                 writeln!(out, "  BGP {} {peer} {state}", pod.node)?;
             }
@@ -267,16 +274,5 @@ pub(super) fn write_verdict(out: &mut dyn Write, warnings: usize) -> io::Result<
         0 => writeln!(out, "OK"),
         1 => writeln!(out, "No errors, 1 warning"),
         _ => writeln!(out, "No errors, {warnings} warnings"),
-    }
-}
-
-impl Finding {
-    pub(super) fn write(&self, out: &mut dyn Write, objects: &str) -> io::Result<()> {
-        let severity = self.severity.name();
-        writeln!(out, "{severity}[{}] {objects}: {}", self.code, self.text)?;
-        if !self.fix.is_empty() {
-            writeln!(out, "  fix: {}", self.fix)?;
-        }
-        Ok(())
     }
 }

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use ferrolb_core::reason::{Problem, Reason, VipReason};
+use ferrolb_core::reason::Description;
+use ferrolb_core::text::suffix;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use super::metrics::{Metrics, VipMetrics};
-use super::{Finding, names, object, text_or};
-use crate::kubernetes::{Observer, Pod};
+use super::{Component, Finding, names, object, text_or};
+use crate::kubernetes::Observer;
+use crate::state::VipState;
 
 /// One VIP, and the control plane nodes that should be able to serve it.
 struct Vip {
@@ -34,19 +35,16 @@ impl Vips {
         if pods.is_empty() {
             return Self::default();
         }
-        let metrics = join_all(pods.iter().map(|pod| async {
-            let page = observer.page(pod, "metrics").await;
-            page.map(|page| Metrics::parse(&page)).unwrap_or_default()
-        }));
-        let (metrics, control_plane) = tokio::join!(metrics, observer.control_plane_nodes());
-        let mut by_vip: BTreeMap<&str, BTreeMap<&Arc<str>, (&Pod, &Metrics)>> = BTreeMap::new();
-        for (pod, metrics) in pods.iter().zip(&metrics) {
-            let address = metrics.vip.as_ref().map(|vip| &*vip.address);
-            if let Some(address) = address.or(pod.flag("address")) {
+        let components = join_all(pods.into_iter().map(|pod| Component::read(observer, pod)));
+        let (components, control_plane) = tokio::join!(components, observer.control_plane_nodes());
+        let mut by_vip: BTreeMap<&str, BTreeMap<&Arc<str>, &Component>> = BTreeMap::new();
+        for member in &components {
+            let address = member.state.vip.as_ref().map(|vip| &*vip.address);
+            if let Some(address) = address.or(member.pod.flag("address")) {
                 by_vip
                     .entry(address)
                     .or_default()
-                    .insert(&pod.node, (pod, metrics));
+                    .insert(&member.pod.node, member);
             }
         }
 
@@ -54,10 +52,10 @@ impl Vips {
         for (address, members) in by_vip {
             let nodes: BTreeSet<&Arc<str>> =
                 members.keys().copied().chain(&control_plane).collect();
-            let with = |is_wanted: fn(&VipMetrics) -> bool| {
+            let with = |is_wanted: fn(&VipState) -> bool| {
                 members
                     .iter()
-                    .filter(move |(_, (_, metrics))| metrics.vip.as_ref().is_some_and(is_wanted))
+                    .filter(move |(_, member)| member.state.vip.as_ref().is_some_and(is_wanted))
                     .map(|(node, _)| Arc::clone(node))
             };
             all.vips.push(Vip {
@@ -68,14 +66,11 @@ impl Vips {
             });
             let running = members
                 .values()
-                .filter(|(_, metrics)| metrics.is_known)
+                .filter(|member| member.is_reachable())
                 .count();
             all.findings.extend(nodes.into_iter().filter_map(|node| {
                 let why = why_no_standby(members.get(node).copied(), running)?;
-                Some(Finding::from(Problem {
-                    about: object("Node", "", node),
-                    reason: Reason::VipStandby(why),
-                }))
+                Some(Finding::new(object("Node", "", node), why))
             }));
         }
         all
@@ -138,21 +133,43 @@ impl Vips {
 }
 
 /// `running`: the number of nodes on which `ferrolb vip` is known to run.
-fn why_no_standby(member: Option<(&Pod, &Metrics)>, running: usize) -> Option<VipReason> {
-    let Some((pod, metrics)) = member else {
-        return Some(VipReason::NoPod);
+fn why_no_standby(member: Option<&Component>, running: usize) -> Option<Description> {
+    const READ_LOG: &str =
+        "read the cause in the log: kubectl logs -n kube-system ferrolb-vip-NODE";
+    let warn =
+        |message: &str, advice: &str| Some(Description::warning("vip-standby", message, advice));
+    let Some(Component { pod, state, .. }) = member else {
+        return warn(
+            "cannot take over the VIP: it has no pod ferrolb-vip",
+            "install vip.key and vip.yaml on the node; `kubeadm reset` deletes vip.yaml",
+        );
     };
-    match (&metrics.vip, &pod.why_not_ready) {
-        (None, Some(cause)) => Some(VipReason::PodNotReady(cause.clone())),
+    match (&state.vip, &pod.why_not_ready) {
+        (None, Some(cause)) => warn(
+            &format!(
+                "cannot take over the VIP: its pod ferrolb-vip is not ready{}",
+                suffix(cause)
+            ),
+            READ_LOG,
+        ),
         // The user has turned the metrics off.
         (None, None) if pod.flag("metrics-port") == Some("0") => None,
-        (None, None) => Some(VipReason::Unreachable),
-        (Some(_), _) if running > 1 && metrics.members.is_some_and(|members| members <= 1) => {
-            Some(VipReason::Isolated)
-        }
-        (Some(vip), _) if !vip.is_ready => Some(VipReason::ApiServerNotReady),
-        (Some(vip), _) => vip
-            .is_readiness_unknown
-            .then_some(VipReason::ReadinessUnknown),
+        (None, None) => warn(
+            "may be unable to take over the VIP: the metrics of its pod ferrolb-vip cannot be read",
+            "check that the node is running, and open the metrics port (TCP 7474) to the other control plane nodes",
+        ),
+        (Some(_), _) if running > 1 && state.members.is_some_and(|members| members <= 1) => warn(
+            "cannot take over the VIP: its pod ferrolb-vip sees none of the other control plane nodes",
+            "give all nodes the same vip.key and restart their pods, and open the gossip port (7947, TCP and UDP) between them",
+        ),
+        (Some(vip), _) if !vip.is_ready => warn(
+            "cannot take over the VIP: its API server fails the health check, or another host has the VIP",
+            READ_LOG,
+        ),
+        (Some(vip), _) if vip.is_readiness_unknown => warn(
+            "cannot tell whether its API server is ready, so it ranks below other nodes, and may keep the VIP while its API server does not work",
+            "write vip.yaml again with `ferrolb vip --client-cert`, because the API server rejects anonymous health checks",
+        ),
+        (Some(_), _) => None,
     }
 }

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use ferrolb_core::reason::NO_API_SERVER;
 use http::header::{AUTHORIZATION, RETRY_AFTER, USER_AGENT};
 use http::response::Parts;
 use http::{HeaderValue, Request, Response, Uri};
@@ -331,7 +330,7 @@ impl Link {
             Some(error) => tracing::error!(
                 op = "apiRequest",
                 error = chain(&**error),
-                "{NO_API_SERVER}, keeping current state and retrying"
+                "cannot reach the API server, keeping current state and retrying"
             ),
             None => tracing::info!(event = "connected", "API server reachable again"),
         }

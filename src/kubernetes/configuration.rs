@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_compat::names::{ANNOTATION_ALLOCATED_FROM_POOL, STORED_CONFIGURATION};
-use ferrolb_core::config::sources::Evidence;
+use ferrolb_core::view::Evidence;
 use ferrolb_core::view::{ConfigSnapshot, ConfigSource, ObjectKey, ObjectReference};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Service};
 use kube::api::ListParams;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ferrolb_compat::names;
 use ferrolb_core::dead_nodes;
-use ferrolb_core::reason::MAX_NAMES;
+use ferrolb_core::text::MAX_NAMES;
 use ferrolb_core::view::{self, ObjectKey};
 use k8s_openapi::api::core::v1::{
     ConfigMap, EndpointSubset, Node, Pod, PodCondition, Service, ServicePort,

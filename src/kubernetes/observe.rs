@@ -159,7 +159,7 @@ impl Observer {
     }
 
     /// The error that the log of a pod ends with, if the account may read it.
-    pub async fn last_error(&self, pod: &Pod) -> Option<String> {
+    pub async fn last_error(&self, pod: &Pod) -> Option<LoggedError> {
         let (namespace, name, container) = (&pod.namespace, &pod.name, &pod.container);
         let path = format!("/api/v1/namespaces/{namespace}/pods/{name}/log");
         let path = format!("{path}?container={container}&tailLines=10");
@@ -168,7 +168,10 @@ impl Observer {
         let mut lines = lines.rev().take_while(|it| it["event"] != "connected");
         let line = lines.find(|it| it["level"] == "error")?;
         let (what, why) = (line["msg"].as_str()?, line["error"].as_str()?);
-        Some(format!("{what}: {why}"))
+        Some(LoggedError {
+            text: format!("{what}: {why}"),
+            is_about_api_server: line["op"] == "apiRequest",
+        })
     }
 
     /// # Errors
@@ -392,7 +395,7 @@ impl Observer {
         names
     }
 
-    /// `metrics` or `problems` of a pod, through the API server, or directly from within the cluster.
+    /// A route of a pod, such as `metrics`, through the API server, or directly from within the cluster.
     ///
     /// # Errors
     /// It does not answer, or does not have this page.
@@ -410,6 +413,13 @@ impl Observer {
         };
         timeout(PAGE_TIMEOUT, read).await?
     }
+}
+
+/// A line of a pod's log.
+pub struct LoggedError {
+    pub text: String,
+    /// Whether the pod cannot reach the API server.
+    pub is_about_api_server: bool,
 }
 
 fn reference(kind: &'static str, object: &Value) -> ObjectReference {

@@ -107,8 +107,8 @@ async fn lists_pages_and_watches_from_there() {
         .expect(&["a@1", "web@2", "c@3", "Synced(Services)", "web@12", "-web"])
         .await;
     let requests = running.requests();
-    assert_eq!(requests[0], "GET /api/v1/services limit=500");
-    assert_eq!(requests[1], "GET /api/v1/services limit=500 continue=more");
+    assert_eq!(requests[0], "GET /api/v1/services limit=250");
+    assert_eq!(requests[1], "GET /api/v1/services limit=250 continue=more");
     assert_eq!(requests[2], format!("{WATCH}9"));
 }
 
@@ -226,7 +226,7 @@ async fn speakers_watch_only_load_balancers_where_supported() {
         requests[0].contains("fieldSelector=spec.type%3DLoadBalancer"),
         "{requests:?}"
     );
-    assert_eq!(requests[1], "GET /api/v1/services limit=500");
+    assert_eq!(requests[1], "GET /api/v1/services limit=250");
     assert!(running.log().is_empty());
 }
 

@@ -10,6 +10,7 @@ use ferrolb_protocols::memberlist::DecodeError;
 
 use super::{Exposition, Type, float, samples};
 use crate::net;
+use crate::state::{ComponentState, Session};
 
 pub fn layer2(addresses: &[(IpAddr, layer2::Counters)], out: &mut Exposition) {
     for (ip, it) in addresses {
@@ -50,6 +51,28 @@ pub fn layer2_problems(layer2: &net::layer2::Layer2, out: &mut Exposition) {
         /// Always 0: no problem that layer 2 finds is dropped.
         Counter "ferrolb_layer2_reports_dropped_total" => 0_u64;
     }
+}
+
+pub fn layer2_state(layer2: &net::layer2::Layer2, state: &mut ComponentState) {
+    for (ip, counters) in layer2.counters() {
+        if counters.requests_received > 0 {
+            state
+                .requests
+                .insert(ip.to_string(), counters.requests_received);
+        }
+    }
+    for ip in layer2.outside_networks() {
+        state.outside_subnets.push(ip.to_string());
+    }
+}
+
+pub fn bgp_state(peers: &BTreeMap<bgp::PeerKey, bgp::session::Stats>, state: &mut ComponentState) {
+    state
+        .sessions
+        .extend(peers.iter().map(|(peer, session)| Session {
+            peer: peer.clone(),
+            is_up: session.up,
+        }));
 }
 
 /// The label `vrf` exists only for a peer in a VRF.

@@ -84,6 +84,7 @@ fn speaker_metrics_match_0_12() {
             ..speaker::Stats::default()
         },
         vec![speaker::Announcement {
+            is_effective: true,
             service: ObjectKey::new("default", "b"),
             ip: "2001:db8::1".parse().unwrap(),
             protocol: Protocol::Layer2,

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::Arc;
 
 use ferrolb_compat::go::float::format_float;
-use ferrolb_core::reason::Problem;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Type {
@@ -16,8 +14,6 @@ pub enum Type {
 #[derive(Debug, Default)]
 pub struct Exposition {
     families: BTreeMap<String, Family>,
-    /// Those that the metric `ferrolb_problem` counts.
-    pub problems: Vec<Arc<Vec<Problem>>>,
 }
 
 /// All samples of one metric.

@@ -280,11 +280,14 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
         stop,
     };
     let mut registry = Registry::of_process("controller");
-    let (metrics, health) = (context.metrics.clone(), context.health.clone());
-    registry.add(move |out| metrics.collect(out));
+    context.metrics.register(&mut registry);
     registry.add(super::kubernetes_metrics);
     let ports = [common.port, common.https_port, common.health_port];
-    super::serve_http(&ports.map(|port| ("", port)), registry, health)?;
+    super::serve_http(
+        &ports.map(|port| ("", port)),
+        registry,
+        context.health.clone(),
+    )?;
 
     let connect = Kubernetes::start(common, "metallb-controller", None);
     let (cluster, changes) = tokio::select! {

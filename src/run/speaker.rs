@@ -74,6 +74,13 @@ impl Protocols {
     pub fn register(&self, registry: &mut Registry) {
         let bgp = self.bgp.metrics();
         registry.add(move |out: &mut Exposition| metrics::bgp(&bgp.peers(), out));
+        let (bgp, layer2) = (self.bgp.metrics(), Arc::downgrade(&self.layer2));
+        registry.add_state(move |state| {
+            metrics::bgp_state(&bgp.peers(), state);
+            if let Some(layer2) = layer2.upgrade() {
+                metrics::layer2_state(&layer2, state);
+            }
+        });
         let (layer2, bfd) = (Arc::downgrade(&self.layer2), Arc::downgrade(&self.bfd));
         registry.add(move |out: &mut Exposition| {
             if let Some(layer2) = layer2.upgrade() {
@@ -156,8 +163,7 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
         stop,
     };
     let mut registry = Registry::of_process("speaker");
-    let (metrics, health) = (context.metrics.clone(), context.health.clone());
-    registry.add(move |out| metrics.collect(out));
+    context.metrics.register(&mut registry);
     protocols.register(&mut registry);
     let members = options.memberlist.as_ref();
     let members = members.map(|options| start_memberlist(&node, options));
@@ -165,6 +171,8 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
     if let Some(members) = &members {
         let counters = members.counters();
         registry.add(move |out: &mut Exposition| metrics::memberlist(&counters.borrow(), out));
+        let counters = members.counters();
+        registry.add_state(move |state| state.members = Some(counters.borrow().memberlist.members));
     }
     registry.add(super::kubernetes_metrics);
     let host = &*options.host;
@@ -173,7 +181,7 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
         (host, common.https_port),
         ("127.0.0.1", common.health_port),
     ];
-    super::serve_http(&ports, registry, health)?;
+    super::serve_http(&ports, registry, context.health.clone())?;
 
     let gossip = members.as_ref().map(|members| members.status());
     let params = SpeakerParams {

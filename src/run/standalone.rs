@@ -87,10 +87,8 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
         Network::Interfaces(names) => {
             let protocols = start(names)?;
             let mut registry = Registry::of_process("standalone");
-            let metrics = speaker_context.metrics.clone();
-            registry.add(move |out| metrics.collect(out));
-            let metrics = controller_context.metrics.clone();
-            registry.add(move |out| metrics.collect(out));
+            speaker_context.metrics.register(&mut registry);
+            controller_context.metrics.register(&mut registry);
             protocols.register(&mut registry);
             let address = ("127.0.0.1", DEFAULT_METRICS_PORT);
             super::serve_http(&[address], registry, speaker_context.health.clone())?;

@@ -80,7 +80,8 @@ fn pods_of_a_dead_node_leave_within_a_second() {
             cluster.wait(10).await;
             let left = cluster.programs.left_after(node, since);
             println!("node {node}, with the leader: {is_leader}: {left:?}");
-            assert!(left.is_some_and(|left| left <= LIMIT));
+            let is_fast = left.is_some_and(|left| left <= LIMIT);
+            assert!(is_fast, "{}", cluster.programs.api.take_log().join("\n"));
             cluster.wait(60).await;
             cluster.programs.power_on(node);
             cluster.recover().await.unwrap();

@@ -489,8 +489,7 @@ fn start(api: &Api, lan: &Lan, manifest: Manifest, pod: &Pod) -> Process {
         };
         let (metrics, health) = (context.metrics.clone(), context.health.clone());
         let mut registry = Registry::of_program("controller");
-        let source = metrics.clone();
-        registry.add(move |out| source.collect(out));
+        metrics.register(&mut registry);
         let task = async move {
             let start = fake::start(fake::http(api), &options.common, "metallb-controller", None);
             let (cluster, changes) = start.await;
@@ -511,7 +510,9 @@ fn start(api: &Api, lan: &Lan, manifest: Manifest, pod: &Pod) -> Process {
     };
     let (metrics, health) = (context.metrics.clone(), context.health.clone());
     let mut registry = Registry::of_program("speaker");
-    registry.add(move |out| metrics.collect(out));
+    metrics.register(&mut registry);
+    let sessions = lan.clone();
+    registry.add_state(move |state| metrics::bgp_state(&sessions.sessions(node), state));
     let sessions = lan.clone();
     registry.add(move |out| metrics::bgp(&sessions.sessions(node), out));
     let (connection, has_just_booted) = (lan.connect(node), lan.has_just_booted(node));

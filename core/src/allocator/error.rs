@@ -5,7 +5,7 @@ use std::fmt;
 use thiserror::Error;
 
 use crate::config::pool_index::PoolError;
-use crate::reason::MAX_NAMES;
+use crate::text::MAX_NAMES;
 use crate::view::ObjectKey;
 
 /// Assigned addresses that are not in the new pools.

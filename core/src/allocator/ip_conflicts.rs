@@ -10,7 +10,7 @@ use super::{Allocator, Sharing};
 use crate::config::Pool;
 use crate::ip::IpFamily;
 use crate::ip_conflicts::{IpOwner, Reply};
-use crate::reason::MAX_NAMES;
+use crate::text::MAX_NAMES;
 use crate::view::ObjectKey;
 
 impl Allocator {

@@ -161,7 +161,7 @@ fn dual_stack_addresses_come_from_one_pool() {
         &ips(&["10.0.0.0", "fd00::"]),
         &Sharing::default(),
     );
-    assert!(matches!(apart, Err(Reason::AddressNotAllowed { .. })));
+    assert!(apart.unwrap_err().is::<reason::AddressNotAllowed>());
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn avoids_buggy_addresses_if_configured() {
     assert_eq!(allocate(&mut allocator, "s1", V4), Some(ips(&["10.0.1.1"])));
     assert_eq!(allocate(&mut allocator, "s2", V4), None);
     let buggy = allocator.assign_to(&key("s2"), &ips(&["10.0.1.0"]), &Sharing::default());
-    assert!(matches!(buggy, Err(Reason::AddressNotAllowed { .. })));
+    assert!(buggy.unwrap_err().is::<reason::AddressNotAllowed>());
 }
 
 #[test]
@@ -360,10 +360,13 @@ fn conflict_between_services_with_many_ports_is_found_fast() {
     allocator.assign_to(&key("holder"), &ip, &holder).unwrap();
     for _ in 0..64 {
         let error = allocator.assign_to(&key("new"), &ip, &sharing("k", "", &odd));
-        let Err(Reason::AddressInUse { has_same_port, .. }) = error else {
-            panic!("{error:?}");
-        };
-        assert!(!has_same_port);
+        assert!(
+            !error
+                .unwrap_err()
+                .get::<reason::AddressInUse>()
+                .unwrap()
+                .has_same_port
+        );
     }
 }
 

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::error::{ConfigError, Diagnostic};
 use super::{BgpType, Config};
-use crate::reason::excerpt;
+use crate::text::excerpt;
 use crate::view::{ConfigSource, SETTINGS_KEY};
 
 mod addresses;

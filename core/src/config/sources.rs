@@ -14,26 +14,13 @@ use serde_json::Value;
 
 use super::Config;
 use super::parse::{parse, parse_resources};
-use crate::view::{ConfigSnapshot, ConfigSource, RESOURCE_KINDS};
+use crate::view::{ConfigSnapshot, ConfigSource, Evidence, RESOURCE_KINDS};
 
 /// How long deleted objects still count. MetalLB's tests expect that Services lose the addresses of deleted pools within a minute.
 pub const DELETION_DELAY: Duration = Duration::from_secs(45);
 
 /// How long the objects must be unchanged before Services lose addresses that are no longer in any pool of the custom resources.
 pub const SETTLE_TIME: Duration = Duration::from_secs(10);
-
-/// What tells which format was in use before this program started, the strongest first.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Evidence {
-    /// Whether a program has used the custom resources, if that is known.
-    pub uses_resources: Option<bool>,
-    /// There is a ConfigurationState, which only programs that use the custom resources write.
-    pub has_state: bool,
-    /// The addresses of the Services that this load balancer handles, each with the pool in the annotation that MetalLB writes since 0.13.9.
-    pub addresses: Vec<(IpAddr, Option<String>)>,
-    /// The program was started without `--config`, as by the manifests of MetalLB 0.13 and later.
-    pub prefers_resources: bool,
-}
 
 impl Evidence {
     /// Whether an address is from the pool that its Service names. The annotation alone proves nothing: users copy it between clusters.

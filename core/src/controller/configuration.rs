@@ -4,7 +4,7 @@ use super::Controller;
 use crate::allocator::Allocator;
 use crate::config::Config;
 use crate::config::live::Refusal;
-use crate::reason::{Problem, Reason};
+use crate::reason::{self, Problem, Reason};
 use crate::view::ObjectKey;
 
 impl Controller {
@@ -52,8 +52,8 @@ impl Controller {
         if let Some((about, error)) = self.refused() {
             let (error, result) = (error.to_owned(), self.without_new_config());
             let reason = match source {
-                None => Reason::ConfigMissing(result),
-                Some(_) => Reason::ConfigRefused { error, result },
+                None => Reason::new(reason::ConfigMissing(result)),
+                Some(_) => Reason::new(reason::ConfigRefused { error, result }),
             };
             add(about.clone(), reason);
         }
@@ -62,19 +62,25 @@ impl Controller {
                 let error = peer.error.to_string();
                 let result = "but only for this peer, whose last valid settings stay in use";
                 let about = source.object(&format!("BGPPeer {}", peer.name));
-                add(about, Reason::ConfigRefused { error, result });
+                add(about, Reason::new(reason::ConfigRefused { error, result }));
             }
             let unknown = &config.settings.unknown;
             if !unknown.is_empty() {
-                add(source.config_map(), Reason::SettingIgnored(unknown.clone()));
+                add(
+                    source.config_map(),
+                    Reason::new(reason::SettingIgnored(unknown.clone())),
+                );
             }
         }
         if let Some(about) = self.config.ignored() {
             let by_config_map = about.kind != "ConfigMap";
-            add(about, Reason::ConfigIgnored { by_config_map });
+            add(about, Reason::new(reason::ConfigIgnored { by_config_map }));
         }
         if let Some((about, name)) = self.config.misnamed() {
-            add(about.clone(), Reason::ConfigMisnamed(name.to_owned()));
+            add(
+                about.clone(),
+                Reason::new(reason::ConfigMisnamed(name.to_owned())),
+            );
         }
         found
     }

@@ -11,7 +11,8 @@ use crate::allocator::{Allocator, Sharing};
 use crate::config::{Pool, ServiceAllocation};
 use crate::ip::{IpFamily, Quoted};
 use crate::ip_conflicts::IpOwner;
-use crate::reason::{MAX_NAMES, Offer, PoolReason, Reason, Taken, excerpt};
+use crate::reason::{self, Offer, PoolReason, Reason, Taken};
+use crate::text::{MAX_NAMES, excerpt};
 use crate::view::{KubernetesEvent, Labels, Service};
 
 #[derive(Debug, Default)]
@@ -60,7 +61,7 @@ fn assign_again(
 ) -> Result<bool, Reason> {
     let sharing = request::sharing(service);
     match allocator.assign(addresses, &sharing) {
-        Err(Reason::AddressNotAllowed { .. }) if is_changing => {
+        Err(reason) if is_changing && reason.is::<reason::AddressNotAllowed>() => {
             allocator.keep(addresses, &sharing).map(|()| false)
         }
         assigned => assigned.map(|()| true),
@@ -127,7 +128,9 @@ impl Decider<'_> {
                 if !self.is_changing && pools.all(|pool| pool.is_none()) {
                     return self.replace("notAllowedByConfig", Some(error.to_string()));
                 }
-                self.decision.problems.push(Reason::UnclearStatus(error));
+                self.decision
+                    .problems
+                    .push(Reason::new(reason::UnclearStatus(error)));
                 return None;
             }
         };
@@ -135,10 +138,12 @@ impl Decider<'_> {
             Ok(families) if families.contains(&family) => families,
             Ok(_) => return self.replace("differentIPFamily", None),
             Err(why) => {
-                self.decision.problems.push(Reason::InvalidClusterIps {
-                    why,
-                    keeps_address: true,
-                });
+                self.decision
+                    .problems
+                    .push(Reason::new(reason::InvalidClusterIps {
+                        why,
+                        keeps_address: true,
+                    }));
                 return None;
             }
         };
@@ -165,11 +170,11 @@ impl Decider<'_> {
             .iter()
             .find_map(|ip| match self.allocator.owners.get(ip)? {
                 IpOwner::Probed(owner) if owner.exclusive_owner().is_some() => {
-                    Some(Reason::AddressTaken {
+                    Some(Reason::new(reason::AddressTaken {
                         address: *ip,
                         owner: *owner,
                         result,
-                    })
+                    }))
                 }
                 _ => None,
             })
@@ -205,10 +210,12 @@ impl Decider<'_> {
             return Some("differentPoolRequested");
         }
         let wanted = requested.unwrap_or_else(|why| {
-            self.decision.problems.push(Reason::InvalidRequest {
-                why,
-                keeps_address: true,
-            });
+            self.decision
+                .problems
+                .push(Reason::new(reason::InvalidRequest {
+                    why,
+                    keeps_address: true,
+                }));
             None
         });
         let is_other = |it: Vec<IpAddr>| BTreeSet::from_iter(&it) != BTreeSet::from_iter(addresses);
@@ -224,12 +231,9 @@ impl Decider<'_> {
                 addresses
             }
             Err(mut reason) => {
-                if let Reason::AddressNotAllowed { offer, .. }
-                | Reason::OtherPool { offer, .. }
-                | Reason::PoolReserved { offer, .. } = &mut reason
-                {
-                    *offer = self.offer();
-                }
+                reason.modify::<reason::AddressNotAllowed>(|details| details.offer = self.offer());
+                reason.modify::<reason::OtherPool>(|details| details.offer = self.offer());
+                reason.modify::<reason::PoolReserved>(|details| details.offer = self.offer());
                 self.decision.waits_for = self.waits_for(&reason);
                 self.decision.problems.push(reason);
                 Vec::new()
@@ -238,7 +242,7 @@ impl Decider<'_> {
     }
 
     /// The requested pool, or the first other one, that has an address for the Service.
-    fn offer(&self) -> Option<Box<Offer>> {
+    fn offer(&self) -> Option<Offer> {
         let sharing = request::sharing(self.service);
         let family = request::family(self.service).ok()?;
         let requested = request::pool(self.service).and_then(|name| self.find_pool(name).ok());
@@ -255,18 +259,22 @@ impl Decider<'_> {
             let is_usable = !pool.is_deleted && self.check_reservation(Some(pool)).is_ok();
             let addresses = is_usable.then(|| self.allocator.find(&[pool], family, &sharing))??;
             let pool = pool.name.clone();
-            Some(Box::new(Offer { pool, addresses }))
+            Some(Offer { pool, addresses })
         })
     }
 
     fn try_allocate(&mut self) -> Result<Vec<IpAddr>, Reason> {
-        let family = request::family(self.service).map_err(|why| Reason::InvalidClusterIps {
-            why,
-            keeps_address: false,
+        let family = request::family(self.service).map_err(|why| {
+            Reason::new(reason::InvalidClusterIps {
+                why,
+                keeps_address: false,
+            })
         })?;
-        let requested = request::addresses(self.service).map_err(|why| Reason::InvalidRequest {
-            why,
-            keeps_address: false,
+        let requested = request::addresses(self.service).map_err(|why| {
+            Reason::new(reason::InvalidRequest {
+                why,
+                keeps_address: false,
+            })
         })?;
         let sharing = request::sharing(self.service);
         let addresses = match requested {
@@ -282,30 +290,25 @@ impl Decider<'_> {
 
     fn check_request(&self, addresses: &[IpAddr], family: IpFamily) -> Result<(), Reason> {
         if IpFamily::of_all(addresses) != Ok(family) {
-            return Err(Reason::WrongFamily {
+            return Err(Reason::new(reason::WrongFamily {
                 addresses: addresses.to_vec(),
                 family,
-            });
+            }));
         }
         let pool = addresses.first().and_then(|ip| self.allocator.pool_of(*ip));
         self.check_reservation(pool).map_err(|mut reason| {
-            if let Reason::PoolReserved {
-                addresses: shown, ..
-            } = &mut reason
-            {
-                *shown = addresses.to_vec();
-            }
+            reason.modify::<reason::PoolReserved>(|details| details.addresses = addresses.to_vec());
             reason
         })?;
         let requested = request::pool(self.service).filter(|_| self.format.match_requested_pool());
         match (pool, requested) {
             (Some(pool), Some(requested)) if pool.name != requested => {
                 self.find_pool(requested)?;
-                Err(Reason::OtherPool {
+                Err(Reason::new(reason::OtherPool {
                     addresses: addresses.to_vec(),
                     pool: excerpt(requested),
                     offer: None,
-                })
+                }))
             }
             _ => self.taken(addresses, Taken::Refused).map_or(Ok(()), Err),
         }
@@ -315,12 +318,14 @@ impl Decider<'_> {
         let all = || self.allocator.pools().filter(|pool| !pool.is_deleted);
         let known = all().filter(|pool| self.check_reservation(Some(pool)).is_ok());
         let found = all().find(|pool| pool.name == name);
-        found.ok_or_else(|| Reason::UnknownPool {
-            pool: excerpt(name),
-            known: known
-                .take(MAX_NAMES + 1)
-                .map(|pool| pool.name.clone())
-                .collect(),
+        found.ok_or_else(|| {
+            Reason::new(reason::UnknownPool {
+                pool: excerpt(name),
+                known: known
+                    .take(MAX_NAMES + 1)
+                    .map(|pool| pool.name.clone())
+                    .collect(),
+            })
         })
     }
 
@@ -368,20 +373,21 @@ impl Decider<'_> {
             .take(MAX_NAMES + 1);
         let why = |pool: &Pool| {
             if requested.is_none()
-                && let Err(Reason::PoolReserved { users, .. }) = self.check_reservation(Some(pool))
+                && let Some(allocation) = &pool.allocation
+                && !self.may_use(allocation)
             {
-                PoolReason::Reserved(users)
+                PoolReason::Reserved(allocation.to_string())
             } else if requested.is_none() && !pool.auto_assign {
                 PoolReason::NoAutoAssign
             } else {
                 self.allocator.why_not(pool, family, sharing)
             }
         };
-        Reason::NoFreeAddress {
+        Reason::new(reason::NoFreeAddress {
             family,
             requested: requested.map(str::to_owned),
             pools: pools.map(|pool| (pool.name.clone(), why(pool))).collect(),
-        }
+        })
     }
 
     fn may_use(&self, allocation: &ServiceAllocation) -> bool {
@@ -393,12 +399,12 @@ impl Decider<'_> {
     fn check_reservation(&self, pool: Option<&Pool>) -> Result<(), Reason> {
         let allocation = pool.and_then(|pool| pool.allocation.as_ref());
         match allocation.zip(pool).filter(|(it, _)| !self.may_use(it)) {
-            Some((allocation, pool)) => Err(Reason::PoolReserved {
+            Some((allocation, pool)) => Err(Reason::new(reason::PoolReserved {
                 pool: pool.name.clone(),
                 users: allocation.to_string(),
                 addresses: Vec::new(),
                 offer: None,
-            }),
+            })),
             None => Ok(()),
         }
     }
@@ -427,20 +433,25 @@ impl Decider<'_> {
     }
 
     fn waits_for(&self, reason: &Reason) -> Option<WaitsFor> {
-        match reason {
-            Reason::AddressInUse { address, .. }
-            | Reason::PortInUse { address, .. }
-            | Reason::AddressTaken { address, .. } => Some(WaitsFor::Address {
-                ip: *address,
-                is_ours: self.is_ours,
-            }),
-            Reason::NoFreeAddress { requested, .. } => Some(match requested {
-                Some(pool) => WaitsFor::Pool(pool.clone()),
-                None => WaitsFor::AnyPool,
-            }),
-            // All Services are processed again after a change of the configuration.
-            _ => None,
+        if let Some(full) = reason.get::<reason::NoFreeAddress>() {
+            return Some(
+                full.requested
+                    .clone()
+                    .map_or(WaitsFor::AnyPool, WaitsFor::Pool),
+            );
         }
+        // For all other reasons, a change of the configuration is needed, after which all Services are processed again.
+        let ip = (reason.get().map(|used: &reason::AddressInUse| used.address))
+            .or_else(|| reason.get().map(|used: &reason::PortInUse| used.address))
+            .or_else(|| {
+                reason
+                    .get()
+                    .map(|taken: &reason::AddressTaken| taken.address)
+            })?;
+        Some(WaitsFor::Address {
+            ip,
+            is_ours: self.is_ours,
+        })
     }
 
     fn replace(&mut self, reason: &'static str, error: Option<String>) -> Option<Vec<IpAddr>> {

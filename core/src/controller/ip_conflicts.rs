@@ -11,7 +11,7 @@ use std::time::Instant;
 use super::probes::Probe;
 use super::{Controller, Effect, decision, request};
 use crate::ip_conflicts::{IpOwner, Records, Update};
-use crate::reason::{Problem, Reason, Taken};
+use crate::reason::{self, Problem, Reason, Taken};
 use crate::view::{Node, ObjectKey};
 
 /// The IPs that the cluster depends on, as far as the API server tells.
@@ -150,11 +150,11 @@ impl Controller {
         {
             let problem = Problem {
                 about: tracked.service.reference(),
-                reason: Reason::AddressTaken {
+                reason: Reason::new(reason::AddressTaken {
                     address,
                     owner: *owner,
                     result: Taken::Replaced,
-                },
+                }),
             };
             self.effects.push_back(Effect::Event(problem.event()));
         }

@@ -6,7 +6,7 @@ use super::decision::{Decider, Decision};
 use super::{Controller, Effect, request, warnings};
 use crate::ip::Quoted;
 use crate::log::format_list;
-use crate::reason::Reason;
+use crate::reason::{self, Reason};
 use crate::view::{KubernetesEvent, Labels, ObjectKey};
 
 impl Controller {
@@ -60,7 +60,7 @@ impl Controller {
             // The Service is processed when the labels of its namespace are known.
             None if config.needs_namespaces() => {
                 let is_pending = needs_ip && tracked.service.ingress.is_empty();
-                let problem = is_pending.then_some(Reason::UnknownNamespace);
+                let problem = is_pending.then_some(Reason::new(reason::UnknownNamespace));
                 tracked.problems = problem.into_iter().collect();
                 return None;
             }
@@ -119,14 +119,16 @@ impl Controller {
             let mut node_ips = self.infrastructure.nodes.values().flatten();
             let node = node.clone();
             (!node_ips.any(|ip| network.contains(ip)))
-                .then_some(Reason::PodNetwork { address, node })
+                .then_some(Reason::new(reason::PodNetwork { address, node }))
         }));
         found.extend(addresses.iter().find_map(|ip| {
             let owner = self.allocator.owners.get(ip)?;
             let is_hidden = self.allocator.has_ipvs_on_several_nodes && owner.is_infrastructure();
-            is_hidden.then(|| Reason::HiddenByIpvs {
-                address: *ip,
-                owner: owner.clone(),
+            is_hidden.then(|| {
+                Reason::new(reason::HiddenByIpvs {
+                    address: *ip,
+                    owner: owner.clone(),
+                })
             })
         }));
         found

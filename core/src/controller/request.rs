@@ -9,7 +9,8 @@ use ferrolb_compat::go::ip::parse_ip;
 use crate::allocator::Sharing;
 
 use crate::ip::{FamilyError, IpFamily};
-use crate::reason::{RequestError, excerpt};
+use crate::reason::RequestError;
+use crate::text::excerpt;
 use crate::view::Service;
 
 /// `spec.clusterIPs` without the empty entries that servers before 1.20 send.

@@ -2,7 +2,7 @@ use std::net::IpAddr;
 
 use ferrolb_compat::go::ip::parse_ip;
 
-use crate::reason::Reason;
+use crate::reason::{self, Reason};
 use crate::view::{KubernetesEvent, Service, StatusWrite};
 
 #[derive(Debug, Default)]
@@ -95,13 +95,17 @@ impl TrackedService {
     /// All problems; `ours` are the addresses that the Service should have, or `None` if another load balancer handles it.
     pub(super) fn problems(&self, ours: Option<&[IpAddr]>) -> impl Iterator<Item = Reason> {
         let (count, theirs) = &self.replaced;
-        let other_writer =
-            ours.filter(|_| *count > MAX_REPLACEMENTS)
-                .map(|ours| Reason::OtherWriter {
-                    ours: ours.to_vec(),
-                    theirs: theirs.clone(),
-                });
-        let refused = self.refused.clone().map(Reason::StatusRefused);
+        let other_writer = ours.filter(|_| *count > MAX_REPLACEMENTS).map(|ours| {
+            Reason::new(reason::OtherWriter {
+                ours: ours.to_vec(),
+                theirs: theirs.clone(),
+            })
+        });
+        let refused = self
+            .refused
+            .clone()
+            .map(reason::StatusRefused)
+            .map(Reason::new);
         self.problems
             .iter()
             .cloned()

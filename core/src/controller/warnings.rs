@@ -10,7 +10,8 @@ use ferrolb_compat::names::{
 use super::request;
 use crate::config::{Config, Selector};
 use crate::ip::IpFamily;
-use crate::reason::{MAX_NAMES, Reason, excerpt};
+use crate::reason::{self, Reason};
+use crate::text::{MAX_NAMES, excerpt};
 use crate::view::{Labels, REQUESTS, Service};
 
 /// Why a Service with an address of this pool is not announced by any node, whatever their state.
@@ -25,9 +26,9 @@ pub(super) fn why_not_announced(config: &Config, pool: &str, service: &Labels) -
         None
     } else if bgp.any(|it| selects(&it.service_selectors)) {
         let has_peers = !config.peers.is_empty() || !config.invalid_peers.is_empty();
-        (!has_peers).then_some(Reason::NoBgpPeer(pool))
+        (!has_peers).then_some(Reason::new(reason::NoBgpPeer(pool)))
     } else {
-        Some(Reason::NoAdvertisement { pool, selects_pool })
+        Some(Reason::new(reason::NoAdvertisement { pool, selects_pool }))
     }
 }
 
@@ -60,7 +61,7 @@ pub(super) fn ignored_annotations(
         .take(MAX_NAMES + 1)
         .collect();
     if !ignored.is_empty() {
-        return Some(Reason::AnnotationIgnored(ignored));
+        return Some(Reason::new(reason::AnnotationIgnored(ignored)));
     }
     let mut labels = service.labels.keys();
     let label = labels.find(|name| {
@@ -69,7 +70,7 @@ pub(super) fn ignored_annotations(
             .and_then(|name| name.split_once('/'));
         name.is_some_and(|(_, name)| REQUESTS.contains(&name) && !has_old(name))
     });
-    label.map(|name| Reason::LabelIgnored(excerpt(name)))
+    label.map(|name| Reason::new(reason::LabelIgnored(excerpt(name))))
 }
 
 /// A request of a Service that is not of type LoadBalancer.
@@ -82,7 +83,7 @@ pub(super) fn request_without_effect(service: &Service, format: Format) -> Optio
     } else {
         return None;
     };
-    Some(Reason::OtherType(name.to_owned()))
+    Some(Reason::new(reason::OtherType(name.to_owned())))
 }
 
 /// An address of a pool in `spec.externalIPs`, which no node announces.
@@ -92,7 +93,8 @@ pub(super) fn external_ip(config: &Config, service: &Service) -> Option<Reason> 
         config.pools.iter().any(|pool| pool.contains(**ip))
             && !service.ingress.iter().any(|it| it.parse() == Ok(**ip))
     };
-    ips.find(is_lost).map(|ip| Reason::ExternalIp(*ip))
+    ips.find(is_lost)
+        .map(|ip| Reason::new(reason::ExternalIp(*ip)))
 }
 
 /// The family that a Service prefers to have, too. Without such addresses in any pool, the network has none.
@@ -112,9 +114,11 @@ pub(super) fn one_family(
     });
     let (other, missing) = others.clone().next()?;
     let is_intended = request::has_addresses(service) || { others }.any(|(name, _)| name == pool);
-    (!is_intended).then(|| Reason::OneFamily {
-        missing,
-        pool: pool.to_owned(),
-        other: other.clone(),
+    (!is_intended).then(|| {
+        Reason::new(reason::OneFamily {
+            missing,
+            pool: pool.to_owned(),
+            other: other.clone(),
+        })
     })
 }

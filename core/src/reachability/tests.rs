@@ -109,9 +109,9 @@ impl Cluster {
     /// The addresses that have never answered, once for each speaker that warns of it.
     fn warnings(&self) -> Vec<IpAddr> {
         let problems = self.speakers.values().flat_map(Reachability::problems);
-        let never = |problem: Problem| match problem.reason {
-            Reason::NoAnswer { address, never, .. } => never.map(|_| address),
-            _ => None,
+        let never = |problem: Problem| {
+            let failure: &reason::NoAnswer = problem.reason.get()?;
+            failure.never.is_some().then_some(failure.address)
         };
         problems.filter_map(never).collect()
     }
@@ -120,10 +120,9 @@ impl Cluster {
     fn problems(&self) -> BTreeMap<IpAddr, usize> {
         let mut found = BTreeMap::new();
         for problem in self.speakers.values().flat_map(Reachability::problems) {
-            match problem.reason {
-                Reason::NoAnswer { never: Some(_), .. } => {}
-                Reason::NoAnswer { address, .. } => *found.entry(address).or_default() += 1,
-                other => panic!("{other:?}"),
+            let failure: &reason::NoAnswer = problem.reason.get().unwrap();
+            if failure.never.is_none() {
+                *found.entry(failure.address).or_default() += 1;
             }
         }
         found

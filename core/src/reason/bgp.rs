@@ -1,10 +1,203 @@
-//! The advice for each cause of a BGP session's failure. It names the fields of a BGPPeer, and in brackets those of the ConfigMap.
+//! Why a BGP session is down, or no router has a route.
 
-use ferrolb_protocols::bgp::{Cause, SessionError};
+use std::fmt::{self, Display};
+use std::net::IpAddr;
+use std::time::Duration;
 
-use super::MANUAL;
+use ferrolb_compat::go::quote::quote;
+use ferrolb_protocols::bgp::{Cause, PeerKey, SessionError};
+use ferrolb_protocols::layer2::Protocol;
+use ipnet::IpNet;
 
-pub(super) fn advice(error: &SessionError) -> String {
+use super::{ANNOUNCE_FAILED, APPLY_TIME, Class, Describe, MANUAL, ROLLOUT_TIME, Reason, Remedy};
+use crate::ip::IpFamily;
+use crate::text::{list, reasons_of_each};
+
+/// How long a new session may take to come up. Operators often configure the router after the cluster.
+const SETUP_TIME: Duration = Duration::from_secs(60);
+
+/// This pool uses BGP, but the configuration has no peer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoBgpPeer(pub String);
+
+impl Describe for NoBgpPeer {
+    fn class(&self) -> Class {
+        Class::error("no-bgp-peer", ANNOUNCE_FAILED)
+            .event_after(APPLY_TIME)
+            .remedy(Remedy::AddToConfig)
+    }
+
+    fn message(&self) -> String {
+        format!(
+            "the address from pool {} is not announced: it uses BGP, but no BGP peer is configured",
+            quote(&self.0)
+        )
+    }
+
+    fn advice(&self) -> String {
+        "add a peer".to_owned()
+    }
+}
+
+/// No BGP peer has the route to an IP.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoRoute {
+    pub address: IpAddr,
+    /// Whether a node announces the IP by layer 2.
+    pub has_layer2: bool,
+    /// By name or address.
+    pub peers: Vec<(String, PeerReason)>,
+}
+
+impl Describe for NoRoute {
+    fn class(&self) -> Class {
+        Class::error("no-route", ANNOUNCE_FAILED)
+            .event_after(ROLLOUT_TIME)
+            .remedy(Remedy::EditConfig)
+    }
+
+    fn message(&self) -> String {
+        let how = if self.has_layer2 {
+            "announced by layer 2, but not by BGP"
+        } else {
+            "not announced"
+        };
+        format!(
+            "{} is {how}: no router has its route{}",
+            self.address,
+            reasons_of_each(&self.peers)
+        )
+    }
+
+    fn advice(&self) -> String {
+        let Some((peer, why)) = self.peers.first() else {
+            return String::new();
+        };
+        match why {
+            PeerReason::Down(error) => session_advice(error),
+            PeerReason::NoFamily(family) => format!(
+                "activate {family} for the nodes on the router, and set dualStackAddressFamily: true in a BGPPeer"
+            ),
+            PeerReason::Refused(_) => format!("see the Events of BGPPeer {peer}"),
+            PeerReason::NoNode(_) => "correct the node selectors of the peer".to_owned(),
+            PeerReason::Disabled => "enable it in the key ferrolb".to_owned(),
+            PeerReason::NotNamed => {
+                let names: Vec<&String> = self.peers.iter().map(|(name, _)| name).collect();
+                format!("spec.peers has names of BGPPeers: {}", list(&names))
+            }
+        }
+    }
+
+    /// The error of a session can change every few seconds.
+    fn without_details(&self) -> Option<Reason> {
+        let mut copy = self.clone();
+        for (_, why) in &mut copy.peers {
+            if let PeerReason::Down(error) = why {
+                *error = SessionError::default();
+            }
+        }
+        Some(Reason::new(copy))
+    }
+}
+
+/// Why a BGP peer does not have a route. What is closest to a route comes first.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PeerReason {
+    /// The sessions are down, with the reason if it is known.
+    Down(SessionError),
+    /// The sessions do not carry this family.
+    NoFamily(IpFamily),
+    /// The peer has an error.
+    Refused(String),
+    /// None of the nodes that advertise the address connects to it. It selects nodes with these labels.
+    NoNode(String),
+    /// By `data.ferrolb`.
+    Disabled,
+    /// No advertisement for the address names it.
+    NotNamed,
+}
+
+impl Display for PeerReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Down(error) if error.text.is_empty() => f.write_str("session down"),
+            Self::Down(error) => write!(f, "session down, {error}"),
+            Self::NoFamily(family) => write!(f, "no {family} routes in this session"),
+            Self::Refused(error) => write!(f, "refused, {error}"),
+            Self::NoNode(selected) => {
+                f.write_str("no node that advertises the address connects to it")?;
+                match selected.as_str() {
+                    "" => Ok(()),
+                    labels => write!(f, ", it selects nodes with {labels}"),
+                }
+            }
+            Self::Disabled => f.write_str("disabled"),
+            Self::NotNamed => f.write_str("not named by an advertisement"),
+        }
+    }
+}
+
+/// Only BGP announces an IP in a subnet of the nodes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RoutedInNetwork {
+    pub address: IpAddr,
+    pub network: IpNet,
+}
+
+impl Describe for RoutedInNetwork {
+    fn class(&self) -> Class {
+        // Tools create one advertisement after the other.
+        Class::warning("routed-in-network", ANNOUNCE_FAILED).confirmed_after(ROLLOUT_TIME)
+    }
+
+    fn message(&self) -> String {
+        let Self { address, network } = self;
+        format!(
+            "{address} is only announced by BGP, but hosts in {network}, a network of the nodes, ask for it by {} and get no reply",
+            Protocol::of(*address).as_str()
+        )
+    }
+
+    fn advice(&self) -> String {
+        "use another network for the pool, or announce it by layer 2, too".to_owned()
+    }
+}
+
+/// A BGP session of this node is not established.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BgpSessionDown {
+    pub peer: PeerKey,
+    pub was_up: bool,
+    pub why: SessionError,
+}
+
+impl Describe for BgpSessionDown {
+    fn class(&self) -> Class {
+        let delay = if self.was_up {
+            Duration::ZERO
+        } else {
+            SETUP_TIME
+        };
+        Class::error("bgp-session-down", "BGPSessionDown")
+            .confirmed_after(delay)
+            .may_flap()
+    }
+
+    fn message(&self) -> String {
+        format!("BGP session with {} is down: {}", self.peer, self.why)
+    }
+
+    fn advice(&self) -> String {
+        session_advice(&self.why)
+    }
+
+    fn subject(&self) -> String {
+        self.peer.to_string()
+    }
+}
+
+/// Names the fields of a BGPPeer, and in brackets those of the ConfigMap.
+fn session_advice(error: &SessionError) -> String {
     let node = error
         .source
         .map_or_else(|| "the node's IP".to_owned(), |ip| ip.to_string());
@@ -26,5 +219,30 @@ pub(super) fn advice(error: &SessionError) -> String {
         Cause::MaximumPrefixes => format!("raise the prefix limit of the neighbor {node} on the router, or aggregate the routes"),
         Cause::PathFailed => "check that the router is running, and the link and the firewalls between it and the node".to_owned(),
         Cause::Other => format!("read the router's log, and {MANUAL}/bgp.md#the-session-does-not-come-up"),
+    }
+}
+
+/// BFD is down, although the BGP session with this peer is established.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BfdSessionDown(pub PeerKey);
+
+impl Describe for BfdSessionDown {
+    fn class(&self) -> Class {
+        Class::warning("bfd-session-down", "BFDSessionDown").confirmed_after(SETUP_TIME)
+    }
+
+    fn message(&self) -> String {
+        format!(
+            "the BGP session with {} is established, but BFD is down, so a failure is only detected after the hold time",
+            self.0
+        )
+    }
+
+    fn advice(&self) -> String {
+        "enable BFD for this node on the router and open UDP ports 3784 and 4784, or remove the BFD profile from the peer".to_owned()
+    }
+
+    fn subject(&self) -> String {
+        self.0.to_string()
     }
 }

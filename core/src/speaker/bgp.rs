@@ -14,7 +14,7 @@ use ferrolb_protocols::{bfd, bgp};
 
 use super::{Effect, Phase, Speaker};
 use crate::config::Config;
-use crate::reason::Reason;
+use crate::reason::{self, Reason};
 use crate::view::Labels;
 
 pub(super) mod peers;
@@ -109,11 +109,11 @@ impl Speaker {
     /// The sessions that are down.
     pub(super) fn failed_sessions(&self) -> impl Iterator<Item = Reason> + '_ {
         self.bgp.peers.current.iter().filter_map(|it| {
-            Some(Reason::BgpSessionDown {
+            Some(Reason::new(reason::BgpSessionDown {
                 peer: it.desired.params.key(),
                 was_up: it.was_up,
-                why: it.session.as_ref().err()?.clone().into(),
-            })
+                why: it.session.as_ref().err()?.clone(),
+            }))
         })
     }
 

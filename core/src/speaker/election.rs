@@ -45,7 +45,8 @@ use super::ownership::Ownership;
 use super::situation::Situation;
 use crate::config::{L2Advertisement, Selector};
 use crate::ip::bits;
-use crate::reason::{MAX_NAMES, NodeReason};
+use crate::reason::NodeReason;
+use crate::text::MAX_NAMES;
 use crate::view::{Labels, NetworkCondition, Node};
 
 type Nodes = BTreeSet<Arc<str>>;

@@ -86,6 +86,8 @@ pub struct Announcement {
     pub service: ObjectKey,
     pub ip: IpAddr,
     pub protocol: Protocol,
+    /// False for BGP while no established session of this node carries the route.
+    pub is_effective: bool,
 }
 
 /// How far this node has handed over its addresses before maintenance.

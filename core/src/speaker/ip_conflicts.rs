@@ -13,7 +13,7 @@ use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use super::{Effect, Phase, ProbeResult, Speaker};
 use crate::config::Protocol;
 use crate::ip_conflicts::Reply;
-use crate::reason::{Reason, Taken};
+use crate::reason::{self, Reason, Taken};
 
 /// Unanswered probes, one per [`Event::ProbeAgain`](super::Event::ProbeAgain), after which a conflicting IP counts as free. A router that
 /// reboots is away for minutes.
@@ -230,15 +230,17 @@ impl Speaker {
         }
         addresses.iter().copied().find_map(|address| {
             if let Some(owner) = self.new_ips.owner(address) {
-                return Some(Reason::AddressTaken {
+                return Some(Reason::new(reason::AddressTaken {
                     address,
                     owner,
                     result: Taken::NotAnnounced,
-                });
+                }));
             }
-            (is_elected && self.local.gateways.contains(&address)).then(|| Reason::DefaultGateway {
-                address,
-                node: self.params.node_name.clone(),
+            (is_elected && self.local.gateways.contains(&address)).then(|| {
+                Reason::new(reason::DefaultGateway {
+                    address,
+                    node: self.params.node_name.clone(),
+                })
             })
         })
     }

@@ -12,7 +12,8 @@ use super::bgp::routers::Known;
 use super::service::{Announced, Entry, How, LoadBalancer};
 use super::{Phase, Speaker};
 use crate::config::{Protocol, Selector};
-use crate::reason::{EndpointReason, MAX_NAMES, NodeReason, Place, Problem, Reason};
+use crate::reason::{self, ConfigLocation, EndpointReason, NodeReason, Problem, Reason};
+use crate::text::MAX_NAMES;
 use crate::view::{ObjectKey, ObjectReference};
 
 /// Services can share an address. At most this many get an Event about it.
@@ -21,7 +22,6 @@ const MAX_EVENTS: usize = 20;
 /// What decides where a Service is announced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
-    pub pool: Arc<str>,
     pub uses_bgp: bool,
     /// The BGP peers that have a route, and the nodes that they have it from.
     pub routers: Vec<(String, Vec<Arc<str>>)>,
@@ -42,7 +42,7 @@ impl Speaker {
     /// What users need to correct now.
     pub fn problems(&self) -> impl Iterator<Item = Problem> + '_ {
         let is_running = self.phase == Phase::Running && self.config.loaded();
-        let refused = self.config.refused().cloned().map(Place::Refused);
+        let refused = self.config.refused().cloned().map(ConfigLocation::Rejected);
         // Everything else of a configuration with an invalid peer is in use.
         let is_only_peer = self
             .config
@@ -53,7 +53,7 @@ impl Speaker {
         let services = services.flat_map(move |(key, entry)| {
             let problem = |reason: Option<Reason>| {
                 let reason = reason?;
-                let may_be_cause = !is_only_peer || matches!(reason, Reason::NoRoute { .. });
+                let may_be_cause = !is_only_peer || reason.is::<reason::NoRoute>();
                 Some(Problem {
                     about: entry.service.as_ref()?.reference(key),
                     reason: reason.in_configuration(refused.as_ref().filter(|_| may_be_cause)),
@@ -68,7 +68,13 @@ impl Speaker {
         });
         let sessions = self
             .failed_sessions()
-            .chain(self.bgp.peers.without_bfd().map(Reason::BfdSessionDown))
+            .chain(
+                self.bgp
+                    .peers
+                    .without_bfd()
+                    .map(reason::BfdSessionDown)
+                    .map(Reason::new),
+            )
             .map(|reason| self.of_this_node(reason));
         services.chain(sessions).chain(self.detected())
     }
@@ -85,12 +91,13 @@ impl Speaker {
                 self.missing_interface(it)
                     .or_else(|| self.network_address(it))
             });
-            let found = found.or(missing.cloned().map(Reason::NoPort));
+            let found = found.or(missing.cloned().map(reason::NoPort).map(Reason::new));
             return found.or_else(|| self.outside_networks(service));
         }
         let situation = match self.pools.situation(entry) {
             Ok(situation) => situation,
-            Err((_, reason)) => return reason,
+            // Like MetalLB 0.12, a speaker with the ConfigMap announces any class, but another load balancer's IPs are no problem.
+            Err((_, reason)) => return reason.filter(|_| !service.has_other_class),
         };
         let (pool, endpoints) = (situation.pool, situation.endpoints);
         let addresses = &service.addresses;
@@ -111,19 +118,19 @@ impl Speaker {
             return None;
         }
         if !has_endpoint {
-            return Some(Reason::NoEndpoint {
+            return Some(Reason::new(reason::NoEndpoint {
                 addresses: addresses.to_vec(),
                 why: match (entry.endpoints.exist, service.has_selector) {
                     (true, _) => EndpointReason::NotReady,
                     (false, true) => EndpointReason::NoPod,
                     (false, false) => EndpointReason::NoSelector,
                 },
-            });
+            }));
         }
         let advertisements = pool.layer2_for(&service.labels);
         let selected = advertisements.map(|it| Selector::describe(&it.node_selectors));
         let nodes = self.election.why_none(situation);
-        Some(Reason::no_node(address, nodes, selected))
+        Some(Reason::new(reason::NoNode::new(address, nodes, selected)))
     }
 
     /// Why no router has the route of a Service, if this speaker is to report it.
@@ -143,7 +150,6 @@ impl Speaker {
         let (pool, endpoints) = (situation.pool, situation.endpoints);
         let uses_layer2 = pool.uses(Protocol::Layer2);
         Some(Explanation {
-            pool: pool.name.clone(),
             uses_bgp: pool.uses(Protocol::Bgp),
             routers: self
                 .routers(situation)
@@ -177,11 +183,11 @@ impl Speaker {
         };
         let mut limits = [&**interfaces, settings.unwrap_or_default()].into_iter();
         let interfaces = limits.find(are_missing)?;
-        Some(Reason::InterfaceMissing {
+        Some(Reason::new(reason::InterfaceMissing {
             address: announced.addresses[0],
             interfaces: interfaces.into(),
             node: self.params.node_name.clone(),
-        })
+        }))
     }
 
     /// Many hosts do not connect to the first and the last address of their network.
@@ -194,10 +200,10 @@ impl Speaker {
             let address = *ips.find(is_edge)?;
             // RFC 3021: point-to-point links use both.
             let has_edges = address.is_ipv4() && network.prefix_len() < 31;
-            has_edges.then_some(Reason::NetworkAddress {
+            has_edges.then_some(Reason::new(reason::NetworkAddress {
                 address,
                 network: *network,
-            })
+            }))
         })
     }
 
@@ -213,11 +219,11 @@ impl Speaker {
         let is_of_pods = |it: &IpNet| node.is_some_and(|node| node.pod_networks.contains(it));
         let networks =
             networks.filter(|it| it.addr().is_ipv4() == address.is_ipv4() && !is_of_pods(it));
-        Some(Reason::OutsideNetworks {
+        Some(Reason::new(reason::OutsideNetworks {
             address,
             node: self.params.node_name.clone(),
             networks: networks.take(MAX_NAMES + 1).copied().collect(),
-        })
+        }))
     }
 
     /// Hosts do not ask a router for addresses of their own network.
@@ -234,7 +240,7 @@ impl Speaker {
         let is_only_routed =
             pool.layer2_for(&service.labels).next().is_none() && self.routers(situation).is_some();
         (is_only_routed && self.election.is_reporter(address))
-            .then_some(Reason::RoutedInNetwork { address, network })
+            .then_some(Reason::new(reason::RoutedInNetwork { address, network }))
     }
 
     /// What layer 2 has found on this host and its network.
@@ -248,7 +254,7 @@ impl Speaker {
             _ => true,
         };
         self.detected.iter().filter(is_problem).flat_map(|found| {
-            let reason = Reason::Layer2(found.clone(), self.params.node_name.clone());
+            let reason = Reason::of_layer2(found.clone(), self.params.node_name.clone());
             let address = found.address().into_iter();
             let services = address.flat_map(|ip| self.announced_for(ip));
             let problem = |about| Problem {

@@ -10,7 +10,8 @@ use super::bgp::routes::Advertisement;
 use super::service::{Entry, LoadBalancer, Readiness};
 use crate::config::pool_index::{PoolError, PoolIndex};
 use crate::config::{BgpType, Config, L2Advertisement, Protocol, Selector};
-use crate::reason::{Reason, excerpt};
+use crate::reason::{self, Reason};
+use crate::text::excerpt;
 use crate::view::Labels;
 
 #[derive(Debug, Clone, Default)]
@@ -100,14 +101,17 @@ impl Pools {
             return Err(("otherLoadBalancerClass", None));
         }
         if let Some(text) = &service.invalid_address {
-            return Err(("invalidIP", Some(Reason::InvalidStatus(excerpt(text)))));
+            return Err((
+                "invalidIP",
+                Some(Reason::new(reason::InvalidStatus(excerpt(text)))),
+            ));
         }
         if service.addresses.is_empty() {
             return Err(no_address);
         }
         let pool = self.find(&service.addresses).map_err(|why| {
             let addresses = service.addresses.to_vec();
-            let reason = Reason::OutsidePools { addresses, why };
+            let reason = Reason::new(reason::OutsidePools { addresses, why });
             ("ipNotAllowed", Some(reason))
         })?;
         Ok(Situation {

@@ -544,6 +544,7 @@ fn reports_an_announcement_once() {
             service: key("web"),
             ip: ip(&address),
             protocol: Protocol::Layer2,
+            is_effective: true,
         }]
     );
     host.clear();

@@ -10,7 +10,10 @@ const VRF_SEPARATOR: char = '%';
 /// Identifies a peer on every node. Two peers in different VRFs may have the same endpoint.
 ///
 /// Its text is `192.0.2.1:179` or `eth0`, followed by `%red` for a peer in the VRF `red`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
+)]
+#[serde(from = "String", into = "String")]
 pub struct PeerKey {
     pub endpoint: Endpoint,
     pub vrf: Option<Arc<str>>,
@@ -63,6 +66,18 @@ impl From<&str> for Endpoint {
     fn from(text: &str) -> Self {
         text.parse()
             .map_or_else(|_| Self::Interface(text.into()), Self::Address)
+    }
+}
+
+impl From<PeerKey> for String {
+    fn from(key: PeerKey) -> Self {
+        key.to_string()
+    }
+}
+
+impl From<String> for PeerKey {
+    fn from(text: String) -> Self {
+        text.as_str().into()
     }
 }
 

@@ -9,7 +9,7 @@ use ferrolb_compat::names::{
 };
 use ferrolb_compat::yaml::NodeRef;
 use ferrolb_core::controller::Controller;
-use ferrolb_core::reason::{Problem, Reason, closest_annotations};
+use ferrolb_core::reason::{self, Problem, Reason, closest_annotations};
 use ferrolb_core::view::{
     Change, ConfigSource, FOREIGN_ANNOTATIONS, Kind, ObjectKey, Service, is_for_us,
 };
@@ -110,17 +110,14 @@ pub(super) fn check<'i>(
         });
     }
     let found = common.iter().filter_map(|Problem { about, reason }| {
-        let is_known = match reason {
-            // These have checks of their own, or other files may solve them.
-            Reason::AnnotationIgnored(_)
-            | Reason::NoAdvertisement {
-                selects_pool: false,
-                ..
-            }
-            | Reason::NoBgpPeer(_)
-            | Reason::UnknownNamespace => false,
-            _ => has_config || reason.code() == "invalid-request",
-        };
+        // These have checks of their own, or other files may solve them.
+        let is_elsewhere = reason.is::<reason::AnnotationIgnored>()
+            || reason.is::<reason::NoBgpPeer>()
+            || reason.is::<reason::UnknownNamespace>()
+            || reason
+                .get::<reason::NoAdvertisement>()
+                .is_some_and(|missing| !missing.selects_pool);
+        let is_known = !is_elsewhere && (has_config || reason.is::<reason::InvalidRequest>());
         let (index, _) = views.get(&about.key).filter(|_| is_known)?;
         Some((*index, services.get(*index)?.of_reason(reason)))
     });

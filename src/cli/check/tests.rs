@@ -116,7 +116,7 @@ fn names_cannot_control_the_terminal() {
     let service = r#"{apiVersion: v1, kind: Service, metadata: {name: "a\e[2K\rall is valid\n\u202e\x9b"},
         spec: {type: LoadBalancer, loadBalancerIP: x}}"#;
     let map =
-        r#"{kind: ConfigMap, metadata: {name: "b\n\e[2K"}, data: {"x\e;$(x)": "address-pools:"}}"#;
+        r#"{kind: ConfigMap, metadata: {name: "b\n\e[2K"}, data: {"x\e;`x`": "address-pools:"}}"#;
     for (text, lines) in [(service, 3), (map, 2)] {
         let (code, output) = check(text, &[]);
         assert_eq!(code, INVALID);

@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use ferrolb_core::reason::{Admits, Reason};
+use ferrolb_core::reason::Description;
+use ferrolb_core::text::list;
 use ipnet::IpNet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::core::{Selector, SelectorExt as _};
@@ -91,29 +92,31 @@ pub(super) fn closed_port(
     pods: &[&Value],
     policies: &[Value],
     nodes: &[IpAddr],
-) -> Option<Reason> {
+) -> Option<Description> {
     let is_local = service["spec"]["externalTrafficPolicy"] == "Local";
     let pod_ips: Vec<IpAddr> = pods
         .iter()
         .filter_map(|pod| text(&pod["status"]["podIP"]).parse().ok())
         .collect();
     limits(service, pods, policies).find_map(|limit| {
-        let admits = if limit.blocks.is_empty() {
-            Admits::Nothing
+        let target = limit.target;
+        let admit_nodes = "set externalTrafficPolicy: Local, or admit the subnets of the nodes and the pod network";
+        let (admits, advice) = if limit.blocks.is_empty() {
+            (
+                format!("no client from outside the cluster to {target} of the pods"),
+                "add an ingress rule for the port without `from`; to admit only some clients by ipBlock, also set externalTrafficPolicy: Local",
+            )
         } else if is_local || nodes.is_empty() || limit.admits_any(&pod_ips) {
             return None;
         } else if !limit.admits_any(nodes) {
-            Admits::OnlyClients
+            (format!("only some subnets to {target}, but with externalTrafficPolicy Cluster the pods see IPs of nodes instead of clients"), admit_nodes)
         } else if !pod_ips.is_empty() && nodes.len() > 1 {
-            Admits::OnlyNodes
+            (format!("the nodes' IPs to {target}, but not the pod network. With an overlay such as VXLAN, connections that another node forwards come from its tunnel IP, and fail"), admit_nodes)
         } else {
             return None;
         };
-        Some(Reason::NetworkPolicy {
-            policies: limit.policies,
-            target: limit.target.to_string(),
-            admits,
-        })
+        let message = format!("NetworkPolicy {} admits {admits}, if the CNI plugin enforces policies", list(&limit.policies));
+        Some(Description::warning("network-policy", message, advice))
     })
 }
 

@@ -1,6 +1,6 @@
 //! Reads what is behind a Service, as far as the user may.
 
-use ferrolb_core::reason::Reason;
+use ferrolb_core::reason::Description;
 use ferrolb_core::view::{ObjectKey, REQUESTS};
 use futures::future::join_all;
 use serde_json::Value;
@@ -88,7 +88,7 @@ fn is_related(service: &Value, kind: &str, object: &Value) -> bool {
     }
 }
 
-fn misplaced(service: &Value, kind: &str, object: &Value) -> Option<Reason> {
+fn misplaced(service: &Value, kind: &str, object: &Value) -> Option<Description> {
     let requests = |object: &Value| {
         let names = labels(&object["metadata"]["annotations"]).into_keys();
         names
@@ -101,5 +101,9 @@ fn misplaced(service: &Value, kind: &str, object: &Value) -> Option<Reason> {
     let ours: Vec<&str> = requests(service).map(|(request, _)| request).collect();
     let (_, name) = requests(object).find(|(request, _)| !ours.contains(request))?;
     let object = format!("{kind} {}", text(&object["metadata"]["name"]));
-    Some(Reason::AnnotationElsewhere { name, object })
+    Some(Description::warning(
+        "annotation-ignored",
+        format!("the annotation {name:?} is on {object}, but not on the Service"),
+        "set it on the Service: in the values of its chart, or in spec.infrastructure.annotations of a Gateway",
+    ))
 }

@@ -18,6 +18,7 @@ use crate::cluster::Change;
 use crate::options::Common;
 
 pub(crate) enum Answer {
+    Awaited(futures::future::BoxFuture<'static, Answer>),
     Json(u16, Value),
     /// A page of a pod.
     Text(String),
@@ -100,6 +101,9 @@ pub(crate) async fn respond(
         tokio::time::sleep(delay).await;
         answer = *late;
     }
+    if let Answer::Awaited(future) = answer {
+        answer = future.await;
+    }
     let response = Response::builder();
     Ok(match answer {
         Answer::Json(code, value) => response
@@ -120,7 +124,7 @@ pub(crate) async fn respond(
                 "Too many requests, please try again later.",
             )))?,
         Answer::ConnectionRefused => return Err("connection refused".into()),
-        Answer::Silence | Answer::Late(..) => std::future::pending().await,
+        Answer::Silence | Answer::Late(..) | Answer::Awaited(_) => std::future::pending().await,
     })
 }
 

@@ -201,8 +201,7 @@ impl Driven {
 
     fn registry(&self) -> Registry {
         let mut registry = Registry::default();
-        let metrics = self.context.metrics.clone();
-        registry.add(move |out| metrics.collect(out));
+        self.context.metrics.register(&mut registry);
         registry
     }
 

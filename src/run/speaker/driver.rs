@@ -246,6 +246,11 @@ pub async fn drive<C: Cluster, M: Membership>(
                 continue;
             }
             _ = probe_again.tick() => driver.handle(Event::ProbeAgain),
+            // Last, because anyone in the cluster can send queries.
+            Some(query) = driver.context.metrics.next_query() => {
+                let _ = query.reply.send(driver.speaker.explain(&query.service));
+                continue;
+            }
         }
         for _ in 0..BATCH {
             match changes.try_recv() {
@@ -465,7 +470,8 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         // Then that host has a route to it on this link.
         let is_requested = &self.connections.is_requested;
         let problems = problems.filter(|problem| {
-            !matches!(problem.reason, Reason::OutsideNetworks { address, .. } if is_requested(address))
+            let outside = problem.reason.get::<reason::OutsideNetworks>();
+            outside.is_none_or(|outside| !is_requested(outside.address))
         });
         let mut problems: Vec<_> = problems.collect();
         // Without fast detection, the user has chosen slow failover.
@@ -480,7 +486,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
                     .iter()
                     .map(|node| reason::Problem {
                         about: ObjectReference::new("Node", &ObjectKey::new("", node), node),
-                        reason: Reason::NoPing,
+                        reason: Reason::new(reason::NoPing),
                     }),
             );
         }

@@ -162,11 +162,19 @@ impl State {
                 return Answer::Json(200, version);
             }
             ["apis", group, version] => return self.discover(group, version),
-            ["api", _, _, _, _, pod, "proxy", page] => {
+            ["api", _, _, _, _, pod, "proxy", ref page @ ..] => {
                 let name = pod.split(':').next().unwrap_or_default();
                 let registry = self.pages.get(name).and_then(Weak::upgrade);
                 return match (registry, page) {
-                    (Some(registry), "problems") => Answer::Text(registry.problems()),
+                    (Some(registry), ["problems"]) => Answer::Text(registry.problems()),
+                    (Some(registry), ["state"]) => Answer::Text(registry.state()),
+                    (Some(registry), ["state", "services", namespace, name]) => {
+                        let service = ferrolb_core::view::ObjectKey::new(namespace, name);
+                        Answer::Awaited(Box::pin(async move {
+                            let page = registry.decision(service).await;
+                            page.map_or_else(|| status(404, "no speaker"), Answer::Text)
+                        }))
+                    }
                     (Some(registry), _) => Answer::Text(registry.render()),
                     (None, _) => status(503, "the pod does not answer"),
                 };

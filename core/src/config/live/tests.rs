@@ -6,7 +6,7 @@ use ferrolb_compat::Format::{ConfigMap, Resources};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::config::sources::Evidence;
+use crate::view::Evidence;
 
 const CONFIG: &str = "address-pools: [{name: a, protocol: layer2, addresses: [10.0.0.0/24]}]";
 const NEWER: &str = "address-pools: [{name: b, protocol: layer2, addresses: [10.0.0.0/24]}]";

@@ -19,7 +19,7 @@ use crate::config::settings::{
     PeerSettings, Settings,
 };
 use crate::config::{Config, Peer, Pool};
-use crate::reason::excerpt;
+use crate::text::excerpt;
 
 #[cfg(test)]
 mod tests;

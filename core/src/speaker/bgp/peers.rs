@@ -22,7 +22,7 @@ const RESTART_TIME: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DesiredPeer {
-    names: Vec<String>,
+    pub(crate) names: Vec<String>,
     /// Not in `params`: a change must not close the session.
     prepend: u8,
     pub(crate) params: Arc<Params>,

@@ -11,9 +11,10 @@ use ferrolb_protocols::bgp::{Families, PeerKey, Sessions};
 use super::routes::Advertisement;
 use crate::config::{Config, Peer, Selector};
 use crate::ip::IpFamily;
-use crate::reason::{MAX_NAMES, NodeReason, PeerReason, Reason};
+use crate::reason::{self, NodeReason, PeerReason, Reason};
 use crate::speaker::Speaker;
 use crate::speaker::situation::{Pool, Situation};
+use crate::text::MAX_NAMES;
 use crate::view::{Labels, ObjectKey};
 
 /// What decides which routers get the routes of a Service.
@@ -56,6 +57,25 @@ impl Speaker {
         let situation = entry.and_then(|entry| self.pools.situation(entry).ok());
         let routers = situation.and_then(|it| self.routers(it));
         routers.is_none_or(|it| it.has_route(node, ip))
+    }
+
+    /// Whether an established session of this node carries the route that these advertisements make for an IP.
+    pub(in crate::speaker) fn is_route_carried(
+        &self,
+        advertisements: &[Arc<Advertisement>],
+        ip: IpAddr,
+    ) -> bool {
+        let is_named = |name| {
+            advertisements
+                .iter()
+                .any(|advertisement| advertisement.names(name))
+        };
+        self.bgp.peers.current.iter().any(|peer| {
+            peer.session
+                .as_ref()
+                .is_ok_and(|families| families.contains(ip))
+                && peer.desired.names.iter().any(is_named)
+        })
     }
 
     /// The established and failed sessions of a node. `None`: it has no peers, or does not report its sessions.
@@ -191,9 +211,8 @@ impl<'a> Routers<'a> {
             let reason = known.entry(conditions);
             let reason = reason.or_insert_with(|| self.why_no_route(*ip, has_layer2));
             let mut reason = reason.clone()?;
-            if let Reason::NoRoute { address, .. } | Reason::NoNode { address, .. } = &mut reason {
-                *address = *ip;
-            }
+            reason.modify::<reason::NoRoute>(|details| details.address = *ip);
+            reason.modify::<reason::NoNode>(|details| details.address = *ip);
             Some(reason)
         })
     }
@@ -208,11 +227,11 @@ impl<'a> Routers<'a> {
             let selected = self
                 .advertisements()
                 .map(|it| Selector::describe(&it.configured.node_selectors));
-            return Some(Reason::no_node(
+            return Some(Reason::new(reason::NoNode::new(
                 address,
                 nodes().filter_map(why).take(MAX_NAMES + 1).collect(),
                 selected,
-            ));
+            )));
         }
         let peers = self.config.peers.iter();
         let mut peers: Vec<(String, PeerReason)> = peers
@@ -230,11 +249,11 @@ impl<'a> Routers<'a> {
             peers.retain(|(_, why)| *why != PeerReason::NotNamed);
         }
         peers.truncate(MAX_NAMES + 1);
-        Some(Reason::NoRoute {
+        Some(Reason::new(reason::NoRoute {
             address,
             has_layer2,
             peers,
-        })
+        }))
     }
 
     fn why_not(&self, peer: &Peer, ip: IpAddr) -> PeerReason {
@@ -255,9 +274,9 @@ impl<'a> Routers<'a> {
             // An observer has no sessions of its own.
             let is_node = !self.speaker.params.node_name.is_empty();
             let mut failed = self.speaker.failed_sessions().filter(|_| is_node);
-            let error = failed.find_map(|it| match it {
-                Reason::BgpSessionDown { peer, why, .. } if peer == key => Some(*why),
-                _ => None,
+            let error = failed.find_map(|reason| {
+                let session: &reason::BgpSessionDown = reason.get()?;
+                (session.peer == key).then(|| session.why.clone())
             });
             PeerReason::Down(
                 error.unwrap_or_else(|| format!("see the Events of Node {node}").as_str().into()),

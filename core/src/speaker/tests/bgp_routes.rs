@@ -82,6 +82,7 @@ fn cluster_service_is_advertised_from_every_node() {
             service: key("web"),
             ip: ip("10.0.9.1"),
             protocol: Protocol::Bgp,
+            is_effective: false,
         }]
     );
     host.clear();

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::ip_conflicts::Records;
-use crate::reason::Reason;
+use crate::reason::{self};
 
 const ROUTER: MacAddr = MacAddr(2, 0, 0, 0, 0, 1);
 
@@ -48,16 +48,15 @@ fn ip_of_a_device_is_announced_when_the_device_is_gone() {
             .problems()
             .map(|problem| problem.reason)
             .collect();
-        assert!(
-            matches!(
-                problems[..],
-                [Reason::AddressTaken {
-                    owner: Reply::Device(ROUTER),
-                    ..
-                }]
-            ),
-            "{problems:?}"
-        );
+        let owners: Vec<_> = problems
+            .iter()
+            .map(|reason| {
+                reason
+                    .get::<reason::AddressTaken>()
+                    .map(|taken| taken.owner)
+            })
+            .collect();
+        assert_eq!(owners, [Some(Reply::Device(ROUTER))]);
         host.hosts.clear();
         for _ in 0..unanswered {
             assert_eq!(host.addresses, [].into());

@@ -5,7 +5,7 @@ use std::time::Instant;
 use ferrolb_protocols::memberlist::{EVERYWHERE, Networks, PodNetwork, Reach};
 
 use super::*;
-use crate::reason::{NodeReason, Reason};
+use crate::reason::{self, NodeReason, Reason};
 
 /// What a speaker reports about its node.
 type Said = Option<&'static [(&'static str, Reach)]>;
@@ -217,10 +217,10 @@ fn names_the_networks_of_the_node_without_those_of_its_pods() {
     host.handle(endpoints("web", &["a"]));
     host.handle(local("web", &["10.0.1.1"]));
     let reasons: Vec<Reason> = host.speaker.problems().map(|it| it.reason).collect();
-    let expected = Reason::OutsideNetworks {
+    let expected = Reason::new(reason::OutsideNetworks {
         address: ip("10.0.1.1"),
         node: "a".into(),
         networks: vec![lan],
-    };
+    });
     assert_eq!(reasons, [expected]);
 }

@@ -4,7 +4,7 @@ use ferrolb_protocols::bgp::{Families, Sessions};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::reason::{NodeReason, PeerReason, Place, Reason};
+use crate::reason::{self, ConfigLocation, NodeReason, PeerReason, Reason};
 
 const ADDRESS: &str = "10.0.9.1";
 
@@ -90,10 +90,16 @@ fn problem(host: &Host) -> Option<Reason> {
 /// Why each peer does not have the route.
 #[track_caller]
 fn reasons(host: &Host) -> Vec<(String, PeerReason)> {
-    match problem(host) {
-        Some(Reason::NoRoute { peers, .. }) => peers,
-        other => panic!("{other:?}"),
-    }
+    no_route(host).peers
+}
+
+#[track_caller]
+fn no_route(host: &Host) -> reason::NoRoute {
+    let reason = problem(host).unwrap();
+    reason
+        .get()
+        .cloned()
+        .unwrap_or_else(|| panic!("{reason:?}"))
 }
 
 fn named(name: &str, why: PeerReason) -> (String, PeerReason) {
@@ -150,13 +156,12 @@ fn refused_peer_is_a_problem_with_its_error() {
     let advertisement = object("BGPAdvertisement", "all", json!({}));
     let peers = vec![peer("left", "192.0.2.1", secret), advertisement];
     let host = serving(resources(peers), &["a"], &[ADDRESS]);
-    let Some(Reason::Configuration(reason, Place::Refused(object))) = problem(&host) else {
-        panic!("{:?}", problem(&host));
-    };
-    assert_eq!(object.key.name(), "left");
-    let Reason::NoRoute { peers, .. } = *reason else {
+    let reason = problem(&host).unwrap();
+    let Some(ConfigLocation::Rejected(object)) = reason.location() else {
         panic!("{reason:?}");
     };
+    assert_eq!(object.key.name(), "left");
+    let peers = reasons(&host);
     let [(name, PeerReason::Refused(error))] = &peers[..] else {
         panic!("{peers:?}");
     };
@@ -170,9 +175,7 @@ fn session_must_be_up_and_carry_the_family() {
     let mut host = serving(resources(both(json!({}))), &["a"], addresses);
     assert!(matches!(reasons(&host)[..], [(_, PeerReason::Down(_)), _]));
     session_up(&mut host, LEFT, IPV4);
-    let Some(Reason::NoRoute { address, peers, .. }) = problem(&host) else {
-        panic!("{:?}", problem(&host));
-    };
+    let reason::NoRoute { address, peers, .. } = no_route(&host);
     assert_eq!(address, ip("fd00:9::1"));
     let ipv6 = crate::ip::IpFamily::V6;
     assert!(peers.contains(&named("left", PeerReason::NoFamily(ipv6))));
@@ -249,7 +252,7 @@ fn local_service_needs_a_session_of_a_node_with_an_endpoint() {
     host.handle(local("web", &["10.0.9.0"]));
     host.handle(endpoints("web", &["a"]));
     host.handle(others(&[("a", None), ("b", Some(IPV4))]));
-    assert!(matches!(problem(&host), Some(Reason::NoRoute { .. })));
+    assert!(problem(&host).unwrap().is::<reason::NoRoute>());
     host.handle(endpoints("web", &["a", "b"]));
     assert_eq!(problem(&host), None);
 }
@@ -260,14 +263,12 @@ fn service_with_layer_2_still_needs_a_route() {
     objects.push(object("L2Advertisement", "all", json!({})));
     let host = serving(resources(objects), &["a"], &[ADDRESS]);
     assert_eq!(host.addresses.len(), 1);
-    let has_layer2 = |reason| {
-        matches!(
-            reason,
-            Some(Reason::NoRoute {
-                has_layer2: true,
-                ..
-            })
-        )
+    let has_layer2 = |reason: Option<Reason>| {
+        reason.is_some_and(|reason| {
+            reason
+                .get::<reason::NoRoute>()
+                .is_some_and(|route| route.has_layer2)
+        })
     };
     assert!(has_layer2(problem(&host)), "{:?}", problem(&host));
 }
@@ -279,11 +280,11 @@ fn advertisement_that_selects_no_node_is_a_problem() {
     let nodes = vec![("a".into(), NodeReason::NotSelected)];
     let address = ip(ADDRESS);
     let selected = "rack=one".to_owned();
-    let expected = Reason::NoNode {
+    let expected = Reason::new(reason::NoNode {
         address,
         nodes,
         selected,
-    };
+    });
     assert_eq!(problem(&host), Some(expected));
 }
 
@@ -341,9 +342,9 @@ fn each_service_has_its_own_reason() {
     }
     let problems = host.speaker.problems();
     let problems = problems.filter(|it| it.about.kind == "Service");
-    let found = problems.map(|it| match it.reason {
-        Reason::NoRoute { address, .. } => format!("{} {address}", it.about.key.name()),
-        other => format!("{} {}", it.about.key.name(), other.code()),
+    let found = problems.map(|it| match it.reason.get() {
+        Some(reason::NoRoute { address, .. }) => format!("{} {address}", it.about.key.name()),
+        None => format!("{} {}", it.about.key.name(), it.reason.code()),
     });
     let mut found: Vec<String> = found.collect();
     found.sort();

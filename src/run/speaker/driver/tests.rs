@@ -252,8 +252,7 @@ impl Driven {
 
     fn page(&self) -> String {
         let mut registry = Registry::default();
-        let metrics = self.context.metrics.clone();
-        registry.add(move |out| metrics.collect(out));
+        self.context.metrics.register(&mut registry);
         registry.render()
     }
 
@@ -366,8 +365,7 @@ async fn stop_withdraws_everything() {
         [Command::Announce(address()), Command::Withdraw(address())]
     );
     let mut registry = Registry::default();
-    let metrics = driven.context.metrics.clone();
-    registry.add(move |out| metrics.collect(out));
+    driven.context.metrics.register(&mut registry);
     assert!(!registry.render().contains("metallb_speaker_announced"));
 }
 

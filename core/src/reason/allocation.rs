@@ -1,0 +1,522 @@
+//! Why a Service gets no IP from the pools, or not the one that it requests.
+
+use std::fmt::{self, Display};
+use std::net::IpAddr;
+
+use ferrolb_compat::go::ip::parse_ip;
+use ferrolb_compat::go::quote::quote;
+use ferrolb_compat::names::{ANNOTATION_ADDRESS_POOL, ANNOTATION_LOAD_BALANCER_IPS};
+
+use super::{
+    ALLOCATION_FAILED, APPLY_TIME, AddressInUse, Class, Describe, PortInUse, Reason, Remedy,
+    SharingConflict,
+};
+use crate::config::parse::request_help;
+use crate::config::pool_index::PoolError;
+use crate::ip::{FamilyError, IpFamily, Quoted};
+use crate::ip_conflicts::IpOwner;
+use crate::text::{list, reasons_of_each};
+
+const ONE_POOL_FOR_BOTH: &str =
+    "put addresses of both families into one pool, or set ipFamilyPolicy: SingleStack";
+
+/// No pool has a free IP for the Service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoFreeAddress {
+    pub family: IpFamily,
+    /// The pool that the Service requests.
+    pub requested: Option<String>,
+    pub pools: Vec<(String, PoolReason)>,
+}
+
+impl Describe for NoFreeAddress {
+    fn class(&self) -> Class {
+        let needs_pool = self
+            .pools
+            .iter()
+            .all(|(_, why)| matches!(why, PoolReason::Reserved(_)));
+        let remedy = if needs_pool {
+            Remedy::AddToConfig
+        } else {
+            Remedy::ExtendPool
+        };
+        Class::error("no-free-address", ALLOCATION_FAILED).remedy(remedy)
+    }
+
+    fn message(&self) -> String {
+        let family = self.family;
+        match (&self.requested, &self.pools[..]) {
+            (_, []) => "no available IPs: no address pool is configured".to_owned(),
+            (Some(name), [(_, why)]) => format!(
+                "no available IPs in pool {} for {family} IPFamily: {why}",
+                quote(name)
+            ),
+            (_, pools) => format!(
+                "no available IPs for {family} IPFamily{}",
+                reasons_of_each(pools)
+            ),
+        }
+    }
+
+    fn advice(&self) -> String {
+        let reasons = || self.pools.iter().map(|(_, why)| why);
+        if self.pools.is_empty() {
+            return "add an address pool".to_owned();
+        }
+        let conflict = reasons().find_map(|why| match why {
+            PoolReason::InUse(conflict) => Some(conflict),
+            _ => None,
+        });
+        // The sharing keys are the same, so the user wants to share.
+        let wants_sharing = conflict
+            .and_then(Reason::get::<AddressInUse>)
+            .is_some_and(|conflict| conflict.why == SharingConflict::Backend);
+        let is_full = conflict.is_some_and(Reason::is::<PortInUse>)
+            || reasons().any(|why| matches!(why, PoolReason::Full | PoolReason::FullWithHosts(_)));
+        let manual_pool = self
+            .pools
+            .iter()
+            .find(|(_, why)| *why == PoolReason::NoAutoAssign);
+        if is_full && !wants_sharing {
+            "add addresses to a pool".to_owned()
+        } else if let Some(conflict) = conflict {
+            conflict.fix()
+        } else if reasons().any(|why| *why == PoolReason::NoFamily(IpFamily::Dual)) {
+            ONE_POOL_FOR_BOTH.to_owned()
+        } else if reasons().any(|why| matches!(why, PoolReason::NoFamily(_))) {
+            "put addresses of the Service's family into a pool".to_owned()
+        } else if let Some((pool, _)) = manual_pool {
+            format!("set the annotation {ANNOTATION_ADDRESS_POOL}: {pool}")
+        } else {
+            "correct the namespace or the labels of the Service, or add a pool for it".to_owned()
+        }
+    }
+
+    fn without_details(&self) -> Option<Reason> {
+        self.map_conflicts(Reason::without_details)
+    }
+
+    fn without_secrets(&self) -> Option<Reason> {
+        self.map_conflicts(Reason::without_secrets)
+    }
+}
+
+impl NoFreeAddress {
+    /// Replaces the sharing conflicts of all pools. `None`: there are none.
+    fn map_conflicts(&self, replace: fn(&Reason) -> Reason) -> Option<Reason> {
+        if !self
+            .pools
+            .iter()
+            .any(|(_, why)| matches!(why, PoolReason::InUse(_)))
+        {
+            return None;
+        }
+        let mut copy = self.clone();
+        for (_, why) in &mut copy.pools {
+            if let PoolReason::InUse(conflict) = why {
+                *conflict = replace(conflict);
+            }
+        }
+        Some(Reason::new(copy))
+    }
+}
+
+/// Why a pool has no address for a Service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PoolReason {
+    Full,
+    /// Other devices or nodes have some of the addresses.
+    FullWithHosts(Vec<(IpAddr, IpOwner)>),
+    /// The Service cannot share an address that has its sharing key, or the only address: [`AddressInUse`] or
+    /// [`PortInUse`].
+    InUse(Reason),
+    NoAutoAssign,
+    /// For others, such as `Services with exposure=internal`.
+    Reserved(String),
+    NoFamily(IpFamily),
+}
+
+impl Display for PoolReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Full => f.write_str("all addresses are in use"),
+            Self::FullWithHosts(owners) => {
+                let owners: Vec<String> = owners
+                    .iter()
+                    .map(|(ip, owner)| format!(" {ip} by {owner}"))
+                    .collect();
+                write!(f, "all addresses are in use,{}", list(&owners))
+            }
+            Self::InUse(conflict) => match conflict.get() {
+                Some(AddressInUse {
+                    address,
+                    holders,
+                    why,
+                    ..
+                }) => {
+                    write!(f, "{address} belongs to {}, ", list(holders))?;
+                    match why {
+                        SharingConflict::Existing => f.write_str("which does not share it"),
+                        why => write!(f, "but {why}"),
+                    }
+                }
+                None => conflict.fmt(f),
+            },
+            Self::NoAutoAssign => f.write_str("auto-assign is false"),
+            Self::Reserved(users) => write!(f, "only for {users}"),
+            Self::NoFamily(IpFamily::Dual) => f.write_str("not both IPv4 and IPv6 addresses"),
+            Self::NoFamily(family) => write!(f, "no {family} addresses"),
+        }
+    }
+}
+
+/// The Service requests a pool that does not exist.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnknownPool {
+    pub pool: String,
+    /// The pools that the Service can use.
+    pub known: Vec<String>,
+}
+
+impl Describe for UnknownPool {
+    fn class(&self) -> Class {
+        Class::error("unknown-pool", ALLOCATION_FAILED).remedy(Remedy::AddToConfig)
+    }
+
+    fn message(&self) -> String {
+        let pool = quote(&self.pool);
+        if self.known.is_empty() {
+            return format!("unknown pool {pool}");
+        }
+        let known: Vec<String> = self.known.iter().map(|name| visible(name)).collect();
+        format!("unknown pool {pool}: this Service can use {}", list(&known))
+    }
+
+    fn advice(&self) -> String {
+        match parse_ip(&self.pool) {
+            Some(ip) => format!(
+                "to request an address, use the annotation {ANNOTATION_LOAD_BALANCER_IPS}: {ip}"
+            ),
+            None => "correct the annotation, or add the pool".to_owned(),
+        }
+    }
+}
+
+/// A name, in quotes if it has something that nobody sees otherwise.
+fn visible(name: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:".contains(c);
+    if name.chars().all(is_plain) {
+        name.to_owned()
+    } else {
+        quote(name)
+    }
+}
+
+/// A pool that has a free address for the Service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Offer {
+    pub pool: String,
+    pub addresses: Vec<IpAddr>,
+}
+
+impl Display for Offer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, such as {}", self.pool, list(&self.addresses))
+    }
+}
+
+/// No pool has the requested IPs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AddressNotAllowed {
+    pub addresses: Vec<IpAddr>,
+    pub why: PoolError,
+    pub offer: Option<Offer>,
+}
+
+impl Describe for AddressNotAllowed {
+    fn class(&self) -> Class {
+        Class::error("address-not-allowed", ALLOCATION_FAILED).remedy(Remedy::AddToConfig)
+    }
+
+    fn message(&self) -> String {
+        format!(
+            "{} is not allowed in config: {}",
+            Quoted(&self.addresses),
+            self.why
+        )
+    }
+
+    fn advice(&self) -> String {
+        match (&self.why, &self.offer) {
+            (PoolError::Buggy(_), _) => {
+                "request another one, or remove avoidBuggyIPs (avoid-buggy-ips) from the pool"
+                    .to_owned()
+            }
+            (PoolError::OtherPool(_), _) => "put both addresses into one pool".to_owned(),
+            (_, Some(offer)) => format!("request an address of {offer}, or add this one to a pool"),
+            (_, None) => "add it to a pool".to_owned(),
+        }
+    }
+
+    fn without_details(&self) -> Option<Reason> {
+        Some(Reason::new(Self {
+            offer: None,
+            ..self.clone()
+        }))
+    }
+}
+
+/// The requested IPs are not in the requested pool.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OtherPool {
+    pub addresses: Vec<IpAddr>,
+    pub pool: String,
+    pub offer: Option<Offer>,
+}
+
+impl Describe for OtherPool {
+    fn class(&self) -> Class {
+        Class::error("address-not-allowed", ALLOCATION_FAILED).remedy(Remedy::EditConfig)
+    }
+
+    fn message(&self) -> String {
+        format!(
+            "requested loadBalancer IP(s) {} is not compatible with requested address pool {}",
+            Quoted(&self.addresses),
+            self.pool
+        )
+    }
+
+    fn advice(&self) -> String {
+        match &self.offer {
+            Some(offer) => format!("request an address of {offer}, or no pool"),
+            None => "request no pool, or add addresses to that pool".to_owned(),
+        }
+    }
+
+    fn without_details(&self) -> Option<Reason> {
+        Some(Reason::new(Self {
+            offer: None,
+            ..self.clone()
+        }))
+    }
+}
+
+/// The requested pool, or that of the requested IPs, is reserved for other Services.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PoolReserved {
+    pub pool: String,
+    /// Who may use the pool, such as `Services with exposure=internal`.
+    pub users: String,
+    /// Empty if the Service requests no IP.
+    pub addresses: Vec<IpAddr>,
+    pub offer: Option<Offer>,
+}
+
+impl Describe for PoolReserved {
+    fn class(&self) -> Class {
+        Class::error("pool-reserved", ALLOCATION_FAILED).remedy(Remedy::EditConfig)
+    }
+
+    fn message(&self) -> String {
+        let Self { pool, users, .. } = self;
+        let has = match &self.addresses[..] {
+            [] => String::new(),
+            addresses => format!("has {}, and ", list(addresses)),
+        };
+        format!("pool {pool} not compatible for ip assignment: it {has}is only for {users}")
+    }
+
+    fn advice(&self) -> String {
+        match (&self.offer, &self.addresses[..]) {
+            (Some(offer), []) => format!(
+                "request pool {}, or change its serviceAllocation",
+                offer.pool
+            ),
+            (Some(offer), _) => {
+                format!("request an address of {offer}, or change its serviceAllocation")
+            }
+            (None, _) => "change its serviceAllocation, or add a pool".to_owned(),
+        }
+    }
+
+    fn without_details(&self) -> Option<Reason> {
+        Some(Reason::new(Self {
+            offer: None,
+            ..self.clone()
+        }))
+    }
+}
+
+/// The Service's request for IPs cannot be parsed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InvalidRequest {
+    pub why: RequestError,
+    pub keeps_address: bool,
+}
+
+impl Describe for InvalidRequest {
+    fn class(&self) -> Class {
+        let event = if self.keeps_address {
+            "LoadBalancerFailed"
+        } else {
+            ALLOCATION_FAILED
+        };
+        Class::error("invalid-request", event)
+    }
+
+    fn message(&self) -> String {
+        self.why.to_string()
+    }
+
+    fn advice(&self) -> String {
+        match &self.why {
+            RequestError::Both => "remove one of them".to_owned(),
+            RequestError::Spec(text) => request_help(text, false),
+            RequestError::Annotation(text) => request_help(text, true),
+            RequestError::Family(_) => "request one address, or one of each family".to_owned(),
+        }
+    }
+
+    fn event_message(&self) -> Option<String> {
+        self.keeps_address
+            .then(|| format!("invalid requested loadbalancer IPs: {}", self.why))
+    }
+}
+
+/// An invalid request for addresses.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RequestError {
+    Both,
+    Spec(String),
+    Annotation(String),
+    Family(FamilyError),
+}
+
+impl Display for RequestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Both => write!(
+                f,
+                "service can not have both {ANNOTATION_LOAD_BALANCER_IPS} and svc.Spec.LoadBalancerIP"
+            ),
+            Self::Spec(text) => write!(f, "invalid spec.loadBalancerIP {}", quote(text)),
+            Self::Annotation(text) => {
+                write!(f, "invalid {ANNOTATION_LOAD_BALANCER_IPS}: {}", quote(text))
+            }
+            Self::Family(error) => error.fmt(f),
+        }
+    }
+}
+
+/// The requested IPs are not of the Service's IP family.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WrongFamily {
+    pub addresses: Vec<IpAddr>,
+    pub family: IpFamily,
+}
+
+impl Describe for WrongFamily {
+    fn class(&self) -> Class {
+        Class::error("wrong-family", ALLOCATION_FAILED)
+    }
+
+    fn message(&self) -> String {
+        format!(
+            "requested loadBalancer IP(s) {} does not match the ipFamily of the service, which is {}",
+            Quoted(&self.addresses),
+            self.family
+        )
+    }
+
+    fn advice(&self) -> String {
+        let Self { addresses, family } = self;
+        if *family == IpFamily::Dual {
+            "request one IPv4 and one IPv6 address, or set ipFamilyPolicy SingleStack".to_owned()
+        } else if addresses.len() > 1 {
+            "request one address of that family, or set ipFamilyPolicy: RequireDualStack if the cluster has both".to_owned()
+        } else {
+            let other = if addresses.iter().all(IpAddr::is_ipv6) {
+                "IPv6"
+            } else {
+                "IPv4"
+            };
+            format!(
+                "request an {family} address, or create the Service with ipFamilies: [{other}] if the cluster has both"
+            )
+        }
+    }
+}
+
+/// A Service that prefers both IP families lacks one, which only another pool than its own has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OneFamily {
+    pub missing: IpFamily,
+    pub pool: String,
+    pub other: String,
+}
+
+impl Describe for OneFamily {
+    fn class(&self) -> Class {
+        Class::warning("one-family", "LoadBalancerFailed")
+    }
+
+    fn message(&self) -> String {
+        let Self {
+            missing,
+            pool,
+            other,
+        } = self;
+        format!(
+            "no {missing} address with ipFamilyPolicy PreferDualStack: a Service uses only one pool, and {pool} has none, only {other}"
+        )
+    }
+
+    fn advice(&self) -> String {
+        ONE_POOL_FOR_BOTH.to_owned()
+    }
+}
+
+/// The IP family of the Service cannot be derived from its cluster IPs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InvalidClusterIps {
+    pub why: FamilyError,
+    pub keeps_address: bool,
+}
+
+impl Describe for InvalidClusterIps {
+    fn class(&self) -> Class {
+        let event = if self.keeps_address {
+            "noclusterIPsIPFamily"
+        } else {
+            ALLOCATION_FAILED
+        };
+        Class::error("invalid-cluster-ips", event)
+    }
+
+    fn message(&self) -> String {
+        format!("Failed to retrieve clusterIPs family: {}", self.why)
+    }
+
+    fn advice(&self) -> String {
+        String::new()
+    }
+}
+
+/// A pool selects namespaces by their labels, and the controller does not know the Service's Namespace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnknownNamespace;
+
+impl Describe for UnknownNamespace {
+    fn class(&self) -> Class {
+        Class::error("unknown-namespace", ALLOCATION_FAILED).event_after(APPLY_TIME)
+    }
+
+    fn message(&self) -> String {
+        "an IPAddressPool selects namespaces by their labels, but the controller cannot read the Namespace".to_owned()
+    }
+
+    fn advice(&self) -> String {
+        "apply the roles of FerroLB's manifest".to_owned()
+    }
+}

@@ -1,0 +1,250 @@
+//! Why no node announces the IP of a Service, by any protocol, and why failover would be slow.
+
+use std::collections::BTreeSet;
+use std::fmt::{self, Display};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ferrolb_compat::go::quote::quote;
+
+use super::{ANNOUNCE_FAILED, APPLY_TIME, Class, Describe, ROLLOUT_TIME, Reason, Remedy};
+use crate::text::{MAX_NAMES, list, reasons_of_each};
+
+/// The advice for a node whose label excludes it from load balancers.
+pub const REMOVE_EXCLUDE_LABEL: &str = "remove the label node.kubernetes.io/exclude-from-external-load-balancers, or set --ignore-exclude-lb";
+
+/// No advertisement selects the pool, or none of those that do selects the Service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoAdvertisement {
+    pub pool: String,
+    pub selects_pool: bool,
+}
+
+impl Describe for NoAdvertisement {
+    fn class(&self) -> Class {
+        Class::error("no-advertisement", ANNOUNCE_FAILED)
+            .event_after(APPLY_TIME)
+            .remedy(Remedy::AddToConfig)
+    }
+
+    fn message(&self) -> String {
+        let what = if self.selects_pool {
+            "this Service"
+        } else {
+            "the pool"
+        };
+        format!(
+            "the address from pool {} is not announced: no L2Advertisement or BGPAdvertisement selects {what}",
+            quote(&self.pool)
+        )
+    }
+
+    fn advice(&self) -> String {
+        "correct its selectors, or create one".to_owned()
+    }
+}
+
+/// The Service has no ready endpoint.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoEndpoint {
+    pub addresses: Vec<IpAddr>,
+    pub why: EndpointReason,
+}
+
+impl Describe for NoEndpoint {
+    fn class(&self) -> Class {
+        Class::error("no-endpoint", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
+    }
+
+    fn message(&self) -> String {
+        let why = match self.why {
+            EndpointReason::NotReady => "the pods are not ready",
+            EndpointReason::NoPod => "no pod has the labels of the selector",
+            EndpointReason::NoSelector => "the Service has no selector",
+        };
+        format!(
+            "{} is not announced: no endpoint is ready, because {why}",
+            list(&self.addresses)
+        )
+    }
+
+    fn advice(&self) -> String {
+        match self.why {
+            EndpointReason::NotReady => {
+                "see the Events of the pods, and whether their nodes are ready"
+            }
+            EndpointReason::NoPod => {
+                "compare the selector with the labels of the pods in this namespace"
+            }
+            EndpointReason::NoSelector => {
+                "add a selector to the Service, or create an EndpointSlice for it"
+            }
+        }
+        .to_owned()
+    }
+}
+
+/// Why a Service has no ready endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EndpointReason {
+    NotReady,
+    NoPod,
+    NoSelector,
+}
+
+/// The endpoints have no port with this name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoPort(pub String);
+
+impl Describe for NoPort {
+    fn class(&self) -> Class {
+        Class::error("no-port", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
+    }
+
+    fn message(&self) -> String {
+        match self.0.as_str() {
+            "" => {
+                "a port of the Service has no name, but the ports of its endpoints have".to_owned()
+            }
+            name => format!("no pod has the port {} of the Service", quote(name)),
+        }
+    }
+
+    fn advice(&self) -> String {
+        "compare targetPort with the names of the containers' ports, or without a selector the names of the ports".to_owned()
+    }
+}
+
+/// No node can announce the IP.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoNode {
+    pub address: IpAddr,
+    pub nodes: Vec<(Arc<str>, NodeReason)>,
+    /// The labels of the nodes that the advertisements select, such as `rack=west`, or empty.
+    pub selected: String,
+}
+
+impl Describe for NoNode {
+    fn class(&self) -> Class {
+        Class::error("no-node", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
+    }
+
+    fn message(&self) -> String {
+        let selected = match self.selected.as_str() {
+            "" => String::new(),
+            labels => format!("; the advertisements select nodes with {labels}"),
+        };
+        format!(
+            "{} is not announced: no node can announce it{}{selected}",
+            self.address,
+            reasons_of_each(&self.nodes)
+        )
+    }
+
+    fn advice(&self) -> String {
+        let has = |wanted| self.nodes.iter().any(|(_, why)| *why == wanted);
+        let advice = if has(NodeReason::NoSpeaker) {
+            "start the speaker there; if it has no pod, compare the node with the tolerations and the nodeSelector of the DaemonSet"
+        } else if has(NodeReason::Excluded) {
+            REMOVE_EXCLUDE_LABEL
+        } else if has(NodeReason::NotSelected) && has(NodeReason::NoEndpoint) {
+            "run a pod on a selected node, use externalTrafficPolicy Cluster instead of Local, or correct the node selectors of the advertisements"
+        } else if has(NodeReason::NotSelected) {
+            "correct the node selectors of the advertisements"
+        } else if has(NodeReason::NoEndpoint) {
+            "use externalTrafficPolicy Cluster"
+        } else if has(NodeReason::NoNetwork) {
+            "repair the CNI plugin on that node"
+        } else {
+            ""
+        };
+        advice.to_owned()
+    }
+
+    fn without_details(&self) -> Option<Reason> {
+        let mut nodes: Vec<_> = self
+            .nodes
+            .iter()
+            .map(|(_, why)| (Arc::default(), *why))
+            .collect();
+        nodes.sort_unstable();
+        nodes.dedup();
+        Some(Reason::new(Self {
+            nodes,
+            ..self.clone()
+        }))
+    }
+}
+
+impl NoNode {
+    /// `selectors`: the labels of the nodes that each advertisement selects.
+    pub(crate) fn new(
+        address: IpAddr,
+        nodes: Vec<(Arc<str>, NodeReason)>,
+        selectors: impl Iterator<Item = String>,
+    ) -> Self {
+        let are_cause = nodes.iter().any(|(_, why)| *why == NodeReason::NotSelected);
+        let selectors: BTreeSet<String> = selectors
+            .filter(|labels| are_cause && !labels.is_empty())
+            .collect();
+        let selected: Vec<String> = selectors.into_iter().take(MAX_NAMES).collect();
+        Self {
+            address,
+            nodes,
+            selected: selected.join(" or "),
+        }
+    }
+}
+
+/// Why a node does not announce an address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NodeReason {
+    NoSpeaker,
+    NoEndpoint,
+    NotSelected,
+    Excluded,
+    NoNetwork,
+    Drained,
+    /// The address is that of another node.
+    OtherHost,
+    /// Clients do not reach it in the network of the address.
+    NoLink,
+    /// Its interface in the network of the address has only just come back.
+    NewLink,
+}
+
+impl Display for NodeReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoSpeaker => "speaker not ready",
+            Self::NoEndpoint => "no ready endpoint",
+            Self::NotSelected => "not selected by an advertisement",
+            Self::Excluded => "excluded by label",
+            Self::NoNetwork => "network unavailable",
+            Self::Drained => "drained",
+            Self::OtherHost => "another node has the address",
+            Self::NoLink => "comes last: no working interface in the network of the address",
+            Self::NewLink => "comes last: its interface was down less than a minute ago, or it cannot forward yet after a reboot",
+        })
+    }
+}
+
+/// The node does not reply to ping, so its failure cannot be told from that of its speaker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoPing;
+
+impl Describe for NoPing {
+    fn class(&self) -> Class {
+        // After a stall of the speaker, the next ping is up to 20 s away.
+        Class::warning("no-ping", "SlowFailover").confirmed_after(Duration::from_secs(30))
+    }
+
+    fn message(&self) -> String {
+        "does not reply to ping from other nodes, so after its failure its pods would stay Ready for 40 s or more".to_owned()
+    }
+
+    fn advice(&self) -> String {
+        "allow ICMP echo between the nodes, or set `failover.dead-nodes: false` in FerroLB's settings".to_owned()
+    }
+}

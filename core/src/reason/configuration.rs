@@ -1,0 +1,159 @@
+//! Why the configuration, or a part of it, is not active.
+
+use ferrolb_compat::go::quote::quote;
+
+use super::{ALLOCATION_FAILED, APPLY_TIME, Class, Describe, Remedy};
+use crate::text::list;
+use crate::view::ObjectReference;
+
+/// No configuration has been valid since the start, because of this object. `None`: there is no configuration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoConfiguration(pub Option<ObjectReference>);
+
+impl Describe for NoConfiguration {
+    fn class(&self) -> Class {
+        let remedy = match self.0 {
+            Some(_) => Remedy::Elsewhere,
+            None => Remedy::AddToConfig,
+        };
+        Class::error("no-configuration", ALLOCATION_FAILED)
+            .event_after(APPLY_TIME)
+            .remedy(remedy)
+    }
+
+    fn message(&self) -> String {
+        match &self.0 {
+            Some(object) => format!("no valid configuration: see the Events of {object}"),
+            None => "no valid configuration: found neither the ConfigMap with the key \"config\" nor an IPAddressPool".to_owned(),
+        }
+    }
+
+    fn advice(&self) -> String {
+        match &self.0 {
+            Some(object) => format!("correct the error in {object}"),
+            None => "create one of them".to_owned(),
+        }
+    }
+}
+
+/// The newest configuration has an error, or would take IPs from Services.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConfigRefused {
+    pub error: String,
+    /// What the controller does instead.
+    pub result: &'static str,
+}
+
+impl Describe for ConfigRefused {
+    fn class(&self) -> Class {
+        Class::error("config-refused", "ConfigRefused")
+    }
+
+    fn message(&self) -> String {
+        format!("Configuration refused, {}: {}", self.result, self.error)
+    }
+
+    fn advice(&self) -> String {
+        // The error has its own advice.
+        String::new()
+    }
+
+    fn subject(&self) -> String {
+        self.error.clone()
+    }
+}
+
+/// The configuration was deleted. The text says what the controller does without it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConfigMissing(pub &'static str);
+
+impl Describe for ConfigMissing {
+    fn class(&self) -> Class {
+        Class::error("config-missing", "ConfigMissing").event_after(APPLY_TIME)
+    }
+
+    fn message(&self) -> String {
+        format!("the configuration was deleted, {}", self.0)
+    }
+
+    fn advice(&self) -> String {
+        "create it again".to_owned()
+    }
+}
+
+/// There is no configuration but a ConfigMap that lacks this required name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConfigMisnamed(pub String);
+
+impl Describe for ConfigMisnamed {
+    fn class(&self) -> Class {
+        Class::error("no-configuration", "ConfigRefused")
+    }
+
+    fn message(&self) -> String {
+        format!(
+            "has no effect, because the name of the ConfigMap must be {}",
+            quote(&self.0)
+        )
+    }
+
+    fn advice(&self) -> String {
+        "create it with that name".to_owned()
+    }
+}
+
+/// The object has no effect, because the configuration is in the other format.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConfigIgnored {
+    pub by_config_map: bool,
+}
+
+impl Describe for ConfigIgnored {
+    fn class(&self) -> Class {
+        let event = if self.by_config_map {
+            "ResourcesIgnored"
+        } else {
+            "ConfigMapIgnored"
+        };
+        Class::warning("config-ignored", event)
+    }
+
+    fn message(&self) -> String {
+        let other = if self.by_config_map {
+            "the ConfigMap is"
+        } else {
+            "the custom resources are"
+        };
+        format!("has no effect, because {other} the configuration")
+    }
+
+    fn advice(&self) -> String {
+        if self.by_config_map {
+            "remove the key `config` of the ConfigMap to use the custom resources, or delete them"
+                .to_owned()
+        } else {
+            "remove its key `config`, or delete the custom resources to use it".to_owned()
+        }
+    }
+}
+
+/// Fields of `data.ferrolb` that this release does not know.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SettingIgnored(pub Vec<String>);
+
+impl Describe for SettingIgnored {
+    fn class(&self) -> Class {
+        Class::warning("setting-ignored", "SettingIgnored")
+    }
+
+    fn message(&self) -> String {
+        format!(
+            "unknown fields in the key `ferrolb` have no effect: {}",
+            list(&self.0)
+        )
+    }
+
+    fn advice(&self) -> String {
+        "update FerroLB, or remove them".to_owned()
+    }
+}

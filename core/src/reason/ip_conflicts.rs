@@ -1,0 +1,204 @@
+//! The IP of a Service also belongs to something else: another device, a node, or the pod network.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ferrolb_protocols::layer2::MacAddr;
+
+use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, Class, Describe};
+use crate::ip_conflicts::{IpOwner, Reply};
+
+const CONFLICT: &str = "AddressConflict";
+
+const ON_HOST: Class = Class::error("address-on-host", "AddressOnHost");
+
+const REQUEST_ANOTHER_IP: &str = "request another IP for the Service with spec.loadBalancerIP, and exclude this one from the address pools";
+
+/// A probe has found that an external device or `ferrolb vip` has the IP.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AddressTaken {
+    pub address: IpAddr,
+    pub owner: Reply,
+    pub result: Taken,
+}
+
+impl Describe for AddressTaken {
+    fn class(&self) -> Class {
+        let event = match self.result {
+            Taken::Refused => ALLOCATION_FAILED,
+            Taken::Replaced | Taken::Kept | Taken::NotAnnounced => CONFLICT,
+        };
+        Class::error("address-taken", event)
+    }
+
+    fn message(&self) -> String {
+        let result = match self.result {
+            Taken::Refused => "",
+            Taken::Replaced => ", so this Service gets another address",
+            Taken::Kept => ", too. The Service keeps the IP, and clients may reach either of them",
+            Taken::NotAnnounced => ", so it is not announced",
+        };
+        format!(
+            "{} has {}{result}",
+            IpOwner::Probed(self.owner),
+            self.address
+        )
+    }
+
+    fn advice(&self) -> String {
+        match (self.result, self.owner) {
+            (Taken::Replaced, _) => "exclude it from the address pools",
+            (_, Reply::Vip(_)) => REQUEST_ANOTHER_IP,
+            _ => "remove the IP from that host, or request another IP for the Service with spec.loadBalancerIP",
+        }.to_owned()
+    }
+}
+
+/// What happens with a Service whose IP another device has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Taken {
+    /// It does not get the address that it requests.
+    Refused,
+    /// It gets another IP than the first free one.
+    Replaced,
+    /// It had the IP before the conflict was found.
+    Kept,
+    NotAnnounced,
+}
+
+/// The IP is the default gateway of the node that would announce it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DefaultGateway {
+    pub address: IpAddr,
+    pub node: Arc<str>,
+}
+
+impl Describe for DefaultGateway {
+    fn class(&self) -> Class {
+        Class::error("address-taken", CONFLICT)
+    }
+
+    fn message(&self) -> String {
+        let Self { address, node } = self;
+        format!("{address} is the default gateway of node {node}, so it is not announced")
+    }
+
+    fn advice(&self) -> String {
+        REQUEST_ANOTHER_IP.to_owned()
+    }
+}
+
+/// IPVS makes the IP local on every node, although the cluster depends on its owner.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HiddenByIpvs {
+    pub address: IpAddr,
+    pub owner: IpOwner,
+}
+
+impl Describe for HiddenByIpvs {
+    fn class(&self) -> Class {
+        ON_HOST
+    }
+
+    fn message(&self) -> String {
+        let Self { address, owner } = self;
+        format!(
+            "{address} is the IP of {owner}. kube-proxy in IPVS mode makes it a local IP on every node, so that nodes no longer reach {owner}"
+        )
+    }
+
+    fn advice(&self) -> String {
+        REQUEST_ANOTHER_IP.to_owned()
+    }
+}
+
+/// Another device sends ARP or NDP packets for an IP that this node announces.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AddressConflict {
+    pub address: IpAddr,
+    pub mac: MacAddr,
+    pub interface: String,
+}
+
+impl Describe for AddressConflict {
+    fn class(&self) -> Class {
+        // Two devices can take turns.
+        Class::error("address-conflict", CONFLICT).may_flap()
+    }
+
+    fn message(&self) -> String {
+        let Self {
+            address,
+            mac,
+            interface,
+        } = self;
+        format!(
+            "address {address} is also used by the host with MAC address {mac} on interface {interface}"
+        )
+    }
+
+    fn advice(&self) -> String {
+        "remove the IP from that device, and keep the address pools outside of the DHCP range; if the device is another node, open port 7946 (TCP and UDP) between the nodes".to_owned()
+    }
+
+    fn subject(&self) -> String {
+        self.address.to_string()
+    }
+}
+
+/// The IP is configured on an interface of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AddressOnHost {
+    pub address: IpAddr,
+    pub interface: String,
+    pub node: Arc<str>,
+}
+
+impl Describe for AddressOnHost {
+    fn class(&self) -> Class {
+        ON_HOST
+    }
+
+    fn message(&self) -> String {
+        let Self {
+            address,
+            interface,
+            node,
+        } = self;
+        format!(
+            "{address} is configured on interface {interface} of node {node}, so its kernel answers for it even when another node announces it"
+        )
+    }
+
+    fn advice(&self) -> String {
+        "remove it there, or exclude it from the address pools".to_owned()
+    }
+
+    fn subject(&self) -> String {
+        self.address.to_string()
+    }
+}
+
+/// The IP is in the pod network of this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PodNetwork {
+    pub address: IpAddr,
+    pub node: Arc<str>,
+}
+
+impl Describe for PodNetwork {
+    fn class(&self) -> Class {
+        Class::warning("pod-network", ANNOUNCE_FAILED)
+    }
+
+    fn message(&self) -> String {
+        let Self { address, node } = self;
+        format!(
+            "{address} is in the network of the pods on node {node}, so connections to it do not leave the cluster"
+        )
+    }
+
+    fn advice(&self) -> String {
+        "use free addresses of the network of the nodes in the address pools".to_owned()
+    }
+}

@@ -1,0 +1,320 @@
+//! Why clients do not reach an IP that a node announces by ARP or NDP.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ferrolb_protocols::layer2::client::Outcome;
+use ferrolb_protocols::layer2::{Problem as Detected, Protocol};
+use ipnet::IpNet;
+
+use super::{ANNOUNCE_FAILED, AddressConflict, AddressOnHost, Class, Describe, Reason, Remedy};
+use crate::text::{list, suffix};
+
+impl Reason {
+    /// The reason for what the ARP and NDP responder of a node has detected.
+    pub(crate) fn of_layer2(detected: Detected, node: Arc<str>) -> Self {
+        match detected {
+            Detected::AddressConflict {
+                address,
+                mac,
+                interface,
+            } => Self::new(AddressConflict {
+                address,
+                mac,
+                interface,
+            }),
+            Detected::AddressOnHost { address, interface } => Self::new(AddressOnHost {
+                address,
+                interface,
+                node,
+            }),
+            Detected::StrictArpOff {
+                addresses,
+                interfaces,
+            } => Self::new(StrictArpOff {
+                addresses,
+                interfaces,
+            }),
+            Detected::NoCarrier {
+                interface,
+                networks,
+            } => Self::new(NoCarrier {
+                interface,
+                networks: networks.into_iter().collect(),
+            }),
+            Detected::RequestsDropped {
+                address,
+                client,
+                interface,
+                has_address,
+                answers,
+            } => Self::new(RequestsDropped {
+                address,
+                client,
+                interface,
+                node,
+                has_address,
+                reply_interface: answers,
+            }),
+        }
+    }
+}
+
+/// The announcing node has none of the interfaces that the configuration names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InterfaceMissing {
+    pub address: IpAddr,
+    pub interfaces: Arc<[String]>,
+    pub node: Arc<str>,
+}
+
+impl Describe for InterfaceMissing {
+    fn class(&self) -> Class {
+        Class::error("interface-missing", ANNOUNCE_FAILED).remedy(Remedy::EditConfig)
+    }
+
+    fn message(&self) -> String {
+        let Self { address, node, .. } = self;
+        format!(
+            "the interfaces specified by LB IP \"{address}\" doesn't exist in assigned node \"{node}\": {}",
+            list(&self.interfaces)
+        )
+    }
+
+    fn advice(&self) -> String {
+        "select other nodes or interfaces in the L2Advertisement, or other interfaces in the key `ferrolb`".to_owned()
+    }
+}
+
+/// kube-proxy in IPVS mode lets the node's kernel reply to ARP for every load balancer IP.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StrictArpOff {
+    pub addresses: Vec<IpAddr>,
+    pub interfaces: Vec<String>,
+}
+
+impl Describe for StrictArpOff {
+    fn class(&self) -> Class {
+        Class::error("strict-arp-off", "StrictARPOff")
+    }
+
+    fn message(&self) -> String {
+        format!(
+            "kube-proxy runs in IPVS mode without strict ARP, so every node answers for {} on {}",
+            list(&self.addresses),
+            list(&self.interfaces)
+        )
+    }
+
+    fn advice(&self) -> String {
+        "set strictARP to true in the section ipvs of kube-proxy's configuration, and restart kube-proxy".to_owned()
+    }
+
+    fn without_details(&self) -> Option<Reason> {
+        Some(Reason::new(Self {
+            addresses: Vec::new(),
+            interfaces: Vec::new(),
+        }))
+    }
+}
+
+/// An interface in the subnet of a pool has no link.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoCarrier {
+    pub interface: String,
+    pub networks: Vec<IpNet>,
+}
+
+impl Describe for NoCarrier {
+    fn class(&self) -> Class {
+        Class::warning("no-carrier", "NoCarrier")
+    }
+
+    fn message(&self) -> String {
+        format!(
+            "interface {} has no link, so clients in {} do not reach this node there",
+            self.interface,
+            list(&self.networks)
+        )
+    }
+
+    fn advice(&self) -> String {
+        "check the cable, and the port of the switch".to_owned()
+    }
+
+    fn subject(&self) -> String {
+        self.interface.clone()
+    }
+}
+
+/// A client resolves an IP on an interface where the reverse path filter drops its packets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RequestsDropped {
+    pub address: IpAddr,
+    pub client: IpAddr,
+    pub interface: String,
+    pub node: Arc<str>,
+    /// Whether the interface has an IPv4 address.
+    pub has_address: bool,
+    /// The interface of the route to the client, if there is a route.
+    pub reply_interface: Option<String>,
+}
+
+impl Describe for RequestsDropped {
+    fn class(&self) -> Class {
+        Class::warning("requests-dropped", "NoAnswer")
+    }
+
+    fn message(&self) -> String {
+        let Self {
+            address,
+            client,
+            interface,
+            node,
+            ..
+        } = self;
+        let no_address = if self.has_address {
+            ""
+        } else {
+            "the interface has no IPv4 address, and "
+        };
+        let route = match &self.reply_interface {
+            Some(other) => format!("the route to it uses {other}"),
+            None => "there is no route to it".to_owned(),
+        };
+        format!(
+            "{client} asks for {address} on interface {interface} of node {node}, where rp_filter drops its packets: {no_address}{route}"
+        )
+    }
+
+    fn advice(&self) -> String {
+        if self.has_address {
+            "set rp_filter to 2, add a route by that interface, or name only other interfaces in the L2Advertisement or the key `ferrolb`".to_owned()
+        } else {
+            "if another interface is in that network, name only that one in the L2Advertisement or the key `ferrolb`; otherwise give this one an address there".to_owned()
+        }
+    }
+
+    fn subject(&self) -> String {
+        self.address.to_string()
+    }
+
+    /// Clients take turns.
+    fn without_details(&self) -> Option<Reason> {
+        Some(Reason::new(Self {
+            client: self.address,
+            ..self.clone()
+        }))
+    }
+}
+
+/// The reachability probes of a speaker on another node fail.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoAnswer {
+    pub address: IpAddr,
+    /// The TCP port that was probed.
+    pub port: Option<u16>,
+    /// The node that announces the IP.
+    pub node: Arc<str>,
+    pub why: Outcome,
+    /// The probing node, if the IP has never replied to it. A firewall may then block only the probes.
+    pub never: Option<Arc<str>>,
+}
+
+impl Describe for NoAnswer {
+    fn class(&self) -> Class {
+        match self.never {
+            None => Class::error("no-answer", "NoAnswer"),
+            Some(_) => Class::warning("never-answered", "NoAnswer"),
+        }
+    }
+
+    fn message(&self) -> String {
+        let Self { address, node, .. } = self;
+        let failure = match (self.why, self.port) {
+            (Outcome::NoConnection, Some(port)) => {
+                format!("does not answer connections to TCP port {port}")
+            }
+            (Outcome::Refused, Some(port)) => format!("refuses connections to TCP port {port}"),
+            _ => format!(
+                "does not answer {} requests",
+                Protocol::of(*address).as_str()
+            ),
+        };
+        let never = match &self.never {
+            Some(prober) => format!(" from node {prober}, and has never answered it"),
+            None => String::new(),
+        };
+        format!("{address}, which node {node} announces, {failure}{never}")
+    }
+
+    fn advice(&self) -> String {
+        match self.why {
+            Outcome::Refused => "check that all pods listen on the targetPort, and not only on localhost; `ferrolb explain` shows their ports",
+            Outcome::NoConnection => "check network policies, the pod network, and kube-proxy, the firewall and IP forwarding of that node; `ferrolb explain` shows the policies",
+            _ => "check the interfaces of the L2Advertisement, and whether the switch or hypervisor lets that node use other addresses",
+        }.to_owned()
+    }
+
+    fn subject(&self) -> String {
+        self.address.to_string()
+    }
+}
+
+/// The IP is outside the subnets of the node that announces it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OutsideNetworks {
+    pub address: IpAddr,
+    pub node: Arc<str>,
+    /// The node's subnets.
+    pub networks: Vec<IpNet>,
+}
+
+impl Describe for OutsideNetworks {
+    fn class(&self) -> Class {
+        // A client with an on-link route needs a moment to send its first request.
+        Class::warning("outside-networks", ANNOUNCE_FAILED).confirmed_after(Duration::from_secs(30))
+    }
+
+    fn message(&self) -> String {
+        let Self { address, node, .. } = self;
+        format!(
+            "no host has asked for {address}, which is outside the networks of node {node} that announces it{}",
+            suffix(&list(&self.networks))
+        )
+    }
+
+    fn advice(&self) -> String {
+        "use free addresses of the nodes' network in the pool, or route the pool to this link, or use BGP".to_owned()
+    }
+}
+
+/// The IP is the first or the last one of its subnet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NetworkAddress {
+    pub address: IpAddr,
+    pub network: IpNet,
+}
+
+impl Describe for NetworkAddress {
+    fn class(&self) -> Class {
+        Class::warning("network-address", "AddressOnHost")
+    }
+
+    fn message(&self) -> String {
+        let Self { address, network } = self;
+        let role = if *address == network.network() {
+            "first address"
+        } else {
+            "broadcast address"
+        };
+        format!(
+            "{address} is the {role} of the network {network}, and many clients do not connect to it"
+        )
+    }
+
+    fn advice(&self) -> String {
+        "exclude it from the address pools".to_owned()
+    }
+}

@@ -1,0 +1,139 @@
+//! Why a Service cannot share an IP with the Services that have it.
+
+use std::fmt::{self, Display};
+use std::net::IpAddr;
+
+use ferrolb_compat::go::quote::quote;
+use ferrolb_compat::names::ANNOTATION_ALLOW_SHARED_IP;
+
+use super::{ALLOCATION_FAILED, Class, Describe, Reason};
+use crate::text::list;
+use crate::view::{ObjectKey, Port};
+
+/// Other Services have the IP, and the rules for sharing are not met.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AddressInUse {
+    pub service: ObjectKey,
+    pub address: IpAddr,
+    pub holders: Vec<ObjectKey>,
+    pub why: SharingConflict,
+    /// Whether a common port would prevent sharing anyway.
+    pub has_same_port: bool,
+}
+
+impl Describe for AddressInUse {
+    fn class(&self) -> Class {
+        Class::error("address-in-use", ALLOCATION_FAILED)
+    }
+
+    fn message(&self) -> String {
+        let Self {
+            service,
+            address,
+            why,
+            ..
+        } = self;
+        let holders = list(&self.holders);
+        format!(
+            "can't change sharing key for \"{service}\", address also in use by {holders}: {why} ({address})"
+        )
+    }
+
+    fn advice(&self) -> String {
+        if self.has_same_port {
+            "use another address, because both Services have the same port".to_owned()
+        } else if self.why == SharingConflict::Backend {
+            "set externalTrafficPolicy Cluster on both, or Local with the same selector".to_owned()
+        } else {
+            format!("set the same {ANNOTATION_ALLOW_SHARED_IP} on both Services")
+        }
+    }
+
+    fn without_details(&self) -> Option<Reason> {
+        Some(Reason::new(Self {
+            holders: Vec::new(),
+            ..self.clone()
+        }))
+    }
+
+    fn without_secrets(&self) -> Option<Reason> {
+        let SharingConflict::Key { is_similar, .. } = self.why else {
+            return None;
+        };
+        let why = SharingConflict::Key {
+            ours: String::new(),
+            is_similar,
+        };
+        Some(Reason::new(Self {
+            why,
+            ..self.clone()
+        }))
+    }
+}
+
+/// Why two Services cannot share an address.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SharingConflict {
+    Existing,
+    New,
+    /// The sharing keys differ. That of the other Service stays secret: each Service with it can share the address.
+    Key {
+        /// Empty where others can read it.
+        ours: String,
+        is_similar: bool,
+    },
+    Backend,
+}
+
+impl Display for SharingConflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Existing => f.write_str("existing service does not allow sharing"),
+            Self::New => f.write_str("new service does not allow sharing"),
+            Self::Key { ours, is_similar } => {
+                f.write_str("the sharing keys differ")?;
+                if *is_similar {
+                    f.write_str(" only in blanks or capitals")?;
+                }
+                if !ours.is_empty() {
+                    write!(f, ", this one is {}", quote(ours))?;
+                }
+                Ok(())
+            }
+            Self::Backend => f.write_str("externalTrafficPolicy or selector differ"),
+        }
+    }
+}
+
+/// Another Service uses the same port on the shared IP.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PortInUse {
+    pub port: Port,
+    pub address: IpAddr,
+    pub by: ObjectKey,
+}
+
+impl Describe for PortInUse {
+    fn class(&self) -> Class {
+        Class::error("port-in-use", ALLOCATION_FAILED)
+    }
+
+    fn message(&self) -> String {
+        let Self { port, address, by } = self;
+        format!(
+            "port {}/{} is already in use on \"{address}\", by {by}",
+            port.protocol, port.port
+        )
+    }
+
+    fn advice(&self) -> String {
+        "use another port or address".to_owned()
+    }
+
+    fn without_details(&self) -> Option<Reason> {
+        Some(Reason::new(Self {
+            by: ObjectKey::default(),
+            ..self.clone()
+        }))
+    }
+}

@@ -1,0 +1,121 @@
+//! What is wrong with the status of a Service.
+
+use std::net::IpAddr;
+
+use ferrolb_compat::go::quote::quote;
+
+use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, Class, Describe, ROLLOUT_TIME, Remedy};
+use crate::config::pool_index::PoolError;
+use crate::ip::{FamilyError, Quoted};
+use crate::text::list;
+
+const FOREIGN_STATUS: &str = "if it stays, another program writes the status, or the speaker does not receive the configuration";
+
+/// The status has several IPs of one family, some of them from our pools.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnclearStatus(pub FamilyError);
+
+impl Describe for UnclearStatus {
+    fn class(&self) -> Class {
+        Class::error("unclear-status", "nolbIPsIPFamily")
+    }
+
+    fn message(&self) -> String {
+        format!("Failed to retrieve lbIPs family: {}", self.0)
+    }
+
+    fn advice(&self) -> String {
+        "use one address, or one IPv4 and one IPv6 address".to_owned()
+    }
+}
+
+/// The API server rejects the status with this error.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StatusRefused(pub String);
+
+impl Describe for StatusRefused {
+    fn class(&self) -> Class {
+        Class::error("status-refused", "InternalError")
+    }
+
+    fn message(&self) -> String {
+        format!("Failed to write the status: {}", self.0)
+    }
+
+    fn advice(&self) -> String {
+        "correct the role or the admission policy".to_owned()
+    }
+}
+
+/// Another load balancer keeps replacing our IPs in the status.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OtherWriter {
+    pub ours: Vec<IpAddr>,
+    pub theirs: Vec<String>,
+}
+
+impl Describe for OtherWriter {
+    fn class(&self) -> Class {
+        Class::error("other-writer", ALLOCATION_FAILED)
+    }
+
+    fn message(&self) -> String {
+        let theirs = list(&self.theirs);
+        match &self.ours[..] {
+            [] => format!("another program keeps writing [{theirs}] into the status"),
+            ours => format!(
+                "another program replaces {} in the status by [{theirs}]",
+                Quoted(ours)
+            ),
+        }
+    }
+
+    fn advice(&self) -> String {
+        "disable the other load balancer, for k3s: --disable=servicelb, or create the Service with its loadBalancerClass".to_owned()
+    }
+}
+
+/// The speaker has another configuration than the controller, or another load balancer has written the status.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OutsidePools {
+    pub addresses: Vec<IpAddr>,
+    pub why: PoolError,
+}
+
+impl Describe for OutsidePools {
+    fn class(&self) -> Class {
+        Class::error("address-outside-pools", ANNOUNCE_FAILED)
+            .event_after(ROLLOUT_TIME)
+            .remedy(Remedy::EditConfig)
+    }
+
+    fn message(&self) -> String {
+        format!(
+            "{} is not announced: assigned IP not allowed by config: {}",
+            Quoted(&self.addresses),
+            self.why
+        )
+    }
+
+    fn advice(&self) -> String {
+        FOREIGN_STATUS.to_owned()
+    }
+}
+
+/// The status has this text instead of an IP.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InvalidStatus(pub String);
+
+impl Describe for InvalidStatus {
+    fn class(&self) -> Class {
+        Class::error("address-outside-pools", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
+    }
+
+    fn message(&self) -> String {
+        format!("invalid load balancer IP {} in the status", quote(&self.0))
+    }
+
+    fn advice(&self) -> String {
+        FOREIGN_STATUS.to_owned()
+    }
+}

@@ -1,0 +1,67 @@
+//! Reads the state of a running controller, speaker or `ferrolb vip`.
+
+use ferrolb_core::view::ObjectKey;
+use tokio::time::error::Elapsed;
+
+use super::legacy::{self, ElectionInputs};
+use crate::kubernetes::{Observer, Pod};
+use crate::state::{ComponentState, ServiceDecision};
+
+pub(super) struct Component {
+    pub(super) pod: Pod,
+    /// Empty if the pod is unreachable.
+    pub(super) state: ComponentState,
+    pub(super) source: Source,
+}
+
+/// Where the state comes from.
+pub(super) enum Source {
+    /// The route `/state`.
+    State,
+    Metrics(ElectionInputs),
+    Unreachable,
+}
+
+impl Component {
+    pub(super) async fn read(observer: &Observer, pod: Pod) -> Self {
+        let (state, source) = read_state(observer, &pod)
+            .await
+            .unwrap_or((ComponentState::default(), Source::Unreachable));
+        Self { pod, state, source }
+    }
+
+    pub(super) fn is_reachable(&self) -> bool {
+        !matches!(self.source, Source::Unreachable)
+    }
+
+    pub(super) fn serves_state(&self) -> bool {
+        matches!(self.source, Source::State)
+    }
+
+    /// Asks this speaker about a Service. `None`: the Service has no IP that the configuration allows.
+    pub(super) async fn decision(
+        &self,
+        observer: &Observer,
+        service: &ObjectKey,
+    ) -> anyhow::Result<Option<ServiceDecision>> {
+        let page = observer
+            .page(&self.pod, &format!("state/services/{service}"))
+            .await?;
+        Ok(serde_json::from_str(&page)?)
+    }
+}
+
+async fn read_state(observer: &Observer, pod: &Pod) -> Option<(ComponentState, Source)> {
+    match observer.page(pod, "state").await {
+        // Another server may reply to every path.
+        Ok(page) => match serde_json::from_str::<ComponentState>(&page) {
+            Ok(state) if state.version.is_some() => return Some((state, Source::State)),
+            _ => {}
+        },
+        // The metrics are on the same port.
+        Err(error) if error.is::<Elapsed>() => return None,
+        Err(_) => {}
+    }
+    let (state, inputs) = legacy::read(observer, pod).await?;
+    Some((state, Source::Metrics(inputs)))
+}

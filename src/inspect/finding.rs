@@ -1,0 +1,128 @@
+//! A problem as the commands show it, whether a component has reported it or a command has found it.
+
+use std::io::{self, Write};
+
+use ferrolb_core::reason::{Description, Problem, Severity};
+use ferrolb_core::view::{ObjectReference, RESOURCE_KINDS};
+use serde_json::{Value, json};
+
+use super::object;
+use crate::state::ProblemReport;
+
+/// Problems that often follow from another one.
+const CONSEQUENCES: [&str; 2] = ["address-conflict", "address-outside-pools"];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Finding {
+    pub(super) about: ObjectReference,
+    /// Not a static string, because a component of a later release can report unknown codes.
+    pub(super) code: String,
+    pub(super) severity: Severity,
+    pub(super) text: String,
+    pub(super) fix: String,
+    /// See [`ProblemReport::subject`].
+    pub(super) subject: String,
+}
+
+impl From<Problem> for Finding {
+    fn from(Problem { about, reason }: Problem) -> Self {
+        Self {
+            subject: reason.subject(),
+            ..Self::new(about, reason.describe())
+        }
+    }
+}
+
+impl Finding {
+    pub(super) fn new(about: ObjectReference, description: Description) -> Self {
+        Self {
+            about,
+            code: description.code.to_owned(),
+            severity: description.severity,
+            text: description.message,
+            fix: description.advice,
+            subject: String::new(),
+        }
+    }
+
+    /// `None`: no component of this release reports problems of such an object.
+    pub(super) fn reported(report: &ProblemReport) -> Option<Self> {
+        let kind = ["Service", "Node", "ConfigMap"]
+            .into_iter()
+            .chain(RESOURCE_KINDS)
+            .find(|kind| *kind == report.object.kind)?;
+        Some(Self {
+            about: object(kind, &report.object.namespace, &report.object.name),
+            code: report.code.clone(),
+            severity: report.severity,
+            text: report.message.clone(),
+            fix: report.fix.clone(),
+            subject: report.subject.clone(),
+        })
+    }
+
+    pub(super) fn is_error(&self) -> bool {
+        self.severity == Severity::Error
+    }
+
+    /// The lowest comes first: errors before warnings, causes before consequences.
+    pub(super) fn weight(&self) -> (Severity, bool) {
+        (self.severity, CONSEQUENCES.contains(&&*self.code))
+    }
+
+    pub(super) fn write(&self, out: &mut dyn Write, objects: &str) -> io::Result<()> {
+        let severity = self.severity.name();
+        writeln!(out, "{severity}[{}] {objects}: {}", self.code, self.text)?;
+        if !self.fix.is_empty() {
+            writeln!(out, "  fix: {}", self.fix)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn to_json(&self, objects: &[&ObjectReference]) -> Value {
+        json!({
+            "code": self.code,
+            "severity": self.severity.name(),
+            "objects": objects.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "message": self.text,
+            "fix": self.fix,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::fs;
+    use std::path::Path;
+
+    use regex::Regex;
+
+    fn sources(folder: &Path) -> String {
+        let read = |entry: std::io::Result<fs::DirEntry>| match entry.unwrap().path() {
+            path if path.is_dir() => sources(&path),
+            path => fs::read_to_string(path).unwrap_or_default(),
+        };
+        fs::read_dir(folder).unwrap().map(read).collect()
+    }
+
+    #[test]
+    fn manual_explains_each_code() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let sources = sources(&root.join("core/src/reason")) + &sources(&root.join("src/inspect"));
+        let definition =
+            Regex::new(r#"(?:Class|Description)::(?:error|warning)\(\s*"([a-z-]+)""#).unwrap();
+        let codes: BTreeSet<&str> = definition
+            .captures_iter(&sources)
+            .map(|found| found.extract::<1>().1[0])
+            .collect();
+        assert!(
+            codes.contains("no-endpoint") && codes.contains("no-speaker"),
+            "{codes:?}"
+        );
+        let manual = include_str!("../../docs/problems.md");
+        for code in codes {
+            assert!(manual.contains(&format!("| `{code}` |")), "{code}");
+        }
+    }
+}

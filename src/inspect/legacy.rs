@@ -1,0 +1,157 @@
+//! Support for components without the route `/state`: MetalLB, and FerroLB releases that precede the route.
+//!
+//! Their state is derived from their metrics. Their speakers cannot be asked about a Service, so a [`Replay`] repeats the election from the
+//! same objects. It approximates memberlist with the Ready pods, and assumes that the node that announces an IP has won. The replay is also
+//! the fallback while a speaker cannot be reached, and it tells `ferrolb preflight` what FerroLB would do.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ferrolb_core::reason::{NodeReason, Problem};
+use ferrolb_core::speaker::{Event, Params, Speaker};
+use ferrolb_core::view::{Change, ObjectKey};
+use ferrolb_protocols::bgp::Families;
+use ferrolb_protocols::memberlist::{Metadata, Networks, PodNetwork, Reach};
+
+use super::component::{Component, Source};
+use crate::kubernetes::{Observer, Pod};
+use crate::state::{ComponentState, ProblemList, ServiceDecision};
+
+mod metrics;
+
+pub(super) use metrics::ElectionInputs;
+
+/// `None`: the metrics cannot be read.
+pub(super) async fn read(
+    observer: &Observer,
+    pod: &Pod,
+) -> Option<(ComponentState, ElectionInputs)> {
+    let (mut state, inputs) = metrics::parse(&observer.page(pod, "metrics").await.ok()?);
+    // The metric has only the codes, and the first release has only the metric.
+    if !state.problems.is_empty()
+        && let Ok(page) = observer.page(pod, "problems").await
+        && let Ok(ProblemList { problems }) = serde_json::from_str(&page)
+    {
+        state.problems = problems;
+        for problem in &mut state.problems {
+            // The messages of those releases no longer change.
+            if let Some((_, rest)) = problem.message.split_once("BGP session with ") {
+                problem.subject = rest.split(' ').next().unwrap_or_default().to_owned();
+            }
+        }
+    }
+    Some((state, inputs))
+}
+
+/// A speaker that belongs to no node, and only observes.
+pub(super) struct Replay(Speaker);
+
+impl Replay {
+    pub(super) fn new(components: &[Component], class: Option<String>, changes: &[Change]) -> Self {
+        let speakers = || {
+            components
+                .iter()
+                .filter(|component| component.pod.is_speaker)
+        };
+        let mut speaker = Speaker::new(Params {
+            load_balancer_class: class,
+            ignore_exclude_label: components
+                .iter()
+                .any(|component| component.pod.flag("ignore-exclude-lb").is_some()),
+            ..Params::default()
+        });
+        let ready = speakers()
+            .filter(|speaker| speaker.pod.is_ready)
+            .map(|speaker| speaker.pod.node.clone())
+            .collect();
+        speaker.handle(Event::Change(Change::Speakers(Some(ready))));
+        for change in changes {
+            speaker.handle(Event::Change(change.clone()));
+        }
+        let gossip: BTreeMap<_, _> = speakers()
+            .map(|speaker| (speaker.pod.node.clone(), metadata(speaker)))
+            .collect();
+        speaker.handle(Event::Observed(gossip));
+        speaker.handle(Event::Start);
+        Self(speaker)
+    }
+
+    pub(super) fn decision(&self, service: &ObjectKey) -> Option<ServiceDecision> {
+        self.0.explain(service).map(ServiceDecision::from)
+    }
+
+    /// The problems of Services. The observer has no node and no BGP sessions that could have any.
+    pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
+        self.0
+            .problems()
+            .filter(|problem| problem.about.kind == "Service")
+    }
+
+    /// Marks the BGP announcements that no established session carries. The metrics list them like the others.
+    pub(super) fn mark_ineffective(&self, components: &mut [Component]) {
+        for component in components
+            .iter_mut()
+            .filter(|component| !component.serves_state())
+        {
+            for announced in &mut component.state.announced {
+                if announced.protocol == "bgp"
+                    && let Ok(ip) = announced.ip.parse()
+                {
+                    announced.is_effective =
+                        self.0
+                            .has_route(&component.pod.node, &announced.service, ip);
+                }
+            }
+        }
+    }
+
+    /// The nodes that cannot announce one of these Services because of their label.
+    pub(super) fn excluded_nodes<'a>(
+        &self,
+        services: impl Iterator<Item = &'a ObjectKey>,
+    ) -> BTreeSet<Arc<str>> {
+        services
+            .filter_map(|service| self.0.explain(service))
+            .flat_map(|explanation| explanation.others)
+            .filter(|(_, why)| *why == NodeReason::Excluded)
+            .map(|(node, _)| node)
+            .collect()
+    }
+}
+
+/// What a speaker probably gossips to the others.
+fn metadata(Component { state, source, .. }: &Component) -> Metadata {
+    let inputs = match source {
+        Source::Metrics(inputs) => Some(inputs),
+        Source::State | Source::Unreachable => None,
+    };
+    let held = state
+        .announced
+        .iter()
+        .filter(|announced| announced.protocol == "layer2")
+        .filter_map(|announced| Some((announced.ip.parse().ok()?, 1)));
+    let sessions = state.sessions.iter().map(|session| {
+        let families = match inputs.and_then(|inputs| inputs.families.get(&session.peer)) {
+            _ if !session.is_up => Families::default(),
+            Some(families) => *families,
+            None => Families::ALL,
+        };
+        (session.peer.clone(), families)
+    });
+    Metadata {
+        // A speaker that still announces something has not given up on its node.
+        pod_network: Some(if state.announced.is_empty() {
+            PodNetwork::Down
+        } else {
+            PodNetwork::Up
+        }),
+        held: Some(Arc::new(held.collect())),
+        networks: Some(inputs.map_or_else(
+            || Networks::everywhere(Reach::Yes),
+            |inputs| inputs.networks.clone(),
+        )),
+        // MetalLB has other names for some peers.
+        sessions: state.version.is_some().then(|| sessions.collect()),
+        ..Metadata::default()
+    }
+}

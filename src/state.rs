@@ -1,0 +1,172 @@
+//! What a running component serves as JSON for `ferrolb status` and `explain`: the routes `/state`, `/state/services/NAMESPACE/NAME` and
+//! `/problems`.
+//!
+//! The reader may be of another release, so every field has a default and unknown ones are ignored. Everyone in the cluster can read these
+//! routes: they must not contain sharing keys, passwords or other parts of the configuration that metrics do not show.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ferrolb_core::reason::{Problem, Severity};
+use ferrolb_core::speaker::Explanation;
+use ferrolb_core::view::ObjectKey;
+use ferrolb_protocols::bgp::PeerKey;
+use serde::{Deserialize, Serialize};
+
+/// The current decisions and problems of a controller, a speaker or `ferrolb vip`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ComponentState {
+    /// FerroLB's version. `None`: the component is MetalLB's.
+    pub version: Option<String>,
+    /// Whether a configuration is active, perhaps not the newest.
+    pub has_config: bool,
+    /// Whether the newest configuration is rejected or deleted.
+    pub is_config_stale: bool,
+    pub problems: Vec<ProblemReport>,
+    /// The controller's pools, by name.
+    pub pools: BTreeMap<String, PoolUsage>,
+    pub announced: Vec<Announced>,
+    pub sessions: Vec<Session>,
+    /// How many ARP requests and neighbor solicitations were received for each announced IP.
+    pub requests: BTreeMap<String, u64>,
+    /// When the IPs of other nodes last replied to a reachability probe, in seconds since 1970. 0: never.
+    pub probe_replies: BTreeMap<String, u64>,
+    /// The announced IPs that are in no subnet of the node.
+    pub outside_subnets: Vec<String>,
+    /// Whether the speaker's node is drained. `None`: the component cannot drain a node.
+    pub is_drained: Option<bool>,
+    /// The members of memberlist, including this component.
+    pub members: Option<u64>,
+    pub vip: Option<VipState>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PoolUsage {
+    pub used: i64,
+    pub total: i64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Announced {
+    pub service: ObjectKey,
+    pub ip: String,
+    /// `layer2` or `bgp`.
+    pub protocol: String,
+    /// False for BGP while no established session of the node carries the route.
+    pub is_effective: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Session {
+    pub peer: PeerKey,
+    pub is_up: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct VipState {
+    pub address: String,
+    pub is_owner: bool,
+    /// Whether the node's API server is ready, or runs with unknown readiness.
+    pub is_ready: bool,
+    pub is_readiness_unknown: bool,
+}
+
+/// The route `/problems`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ProblemList {
+    pub problems: Vec<ProblemReport>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ProblemReport {
+    pub object: ReportedObject,
+    pub code: String,
+    pub severity: Severity,
+    pub message: String,
+    pub fix: String,
+    /// The peer, IP or interface, if an object can have several problems with this code.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub subject: String,
+    /// Whether the problem is too new for an Event, a metric and `/problems`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReportedObject {
+    pub kind: String,
+    pub namespace: String,
+    pub name: String,
+    pub uid: String,
+}
+
+impl ProblemReport {
+    pub fn new(Problem { about, reason }: &Problem, is_new: bool) -> Self {
+        Self {
+            object: ReportedObject {
+                kind: about.kind.to_owned(),
+                namespace: about.key.namespace().to_owned(),
+                name: about.key.name().to_owned(),
+                uid: about.uid.to_string(),
+            },
+            code: reason.code().to_owned(),
+            severity: reason.severity(),
+            message: reason.to_string(),
+            fix: reason.fix(),
+            subject: reason.subject(),
+            is_new,
+        }
+    }
+}
+
+/// What decides where one Service is announced. All speakers have the same view.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ServiceDecision {
+    pub uses_bgp: bool,
+    /// Whether externalTrafficPolicy is Local.
+    pub is_local: bool,
+    /// Whether an endpoint is ready, perhaps outside the cluster.
+    pub has_endpoint: bool,
+    /// The nodes with a ready endpoint.
+    pub endpoint_nodes: Vec<String>,
+    /// The nodes that can announce the Service by layer 2, in the order of the election.
+    pub candidates: Vec<String>,
+    /// Some nodes that cannot, or that rank last, each with the reason.
+    pub passed_over: Vec<(String, String)>,
+    /// The BGP peers that the Service's advertisements name.
+    pub peers: Vec<PeerKey>,
+    /// The BGP peers that have the route, each with the nodes from which it has it.
+    pub routers: BTreeMap<String, Vec<String>>,
+}
+
+impl From<Explanation> for ServiceDecision {
+    fn from(explanation: Explanation) -> Self {
+        let names = |nodes: &[Arc<str>]| nodes.iter().map(ToString::to_string).collect();
+        Self {
+            uses_bgp: explanation.uses_bgp,
+            is_local: explanation.is_local,
+            has_endpoint: explanation.has_endpoint,
+            endpoint_nodes: names(&explanation.endpoints),
+            candidates: names(&explanation.candidates),
+            passed_over: explanation
+                .others
+                .iter()
+                .map(|(node, why)| (node.to_string(), why.to_string()))
+                .collect(),
+            routers: explanation
+                .routers
+                .iter()
+                .map(|(peer, nodes)| (peer.clone(), names(nodes)))
+                .collect(),
+            peers: explanation.peers,
+        }
+    }
+}
