@@ -40,6 +40,7 @@ mod claims;
 mod configuration;
 mod election;
 mod event;
+mod health;
 mod ip_conflicts;
 mod members;
 mod network_condition;
@@ -400,7 +401,7 @@ impl Speaker {
             event = "stateSynced",
             "speaker synced, can announce IPs now"
         );
-        if self.election.live().is_none() {
+        if self.election.health.live().is_none() {
             self.log_speakers(&CandidateChange::All);
         }
         self.probe_withheld_ips();

@@ -52,7 +52,7 @@ impl Speaker {
         let changed = now.zip(commands(&before)).filter(|(it, old)| it != old);
         self.commands
             .extend(changed.map(|(it, _)| Effect::Layer2(it)));
-        self.election.selects_nodes = pools.format.select_nodes();
+        self.election.health.selects_nodes = pools.format.select_nodes();
         self.election.ignores_node_ips = !config.settings.detects_conflicts;
         self.pools = pools;
         self.bgp.must_update_peers = true;

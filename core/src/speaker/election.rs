@@ -36,20 +36,18 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_compat::names::{LABEL_EXCLUDED_NODE, LABELS_CONTROL_PLANE};
-use ferrolb_protocols::memberlist::{Metadata, Networks, PodNetwork, Reach};
-use ipnet::IpNet;
+use ferrolb_protocols::memberlist::Reach;
 use ring::digest::{SHA256, digest};
 
 use super::claims::Interfaces;
+use super::health::{Handicaps, HealthSignals, Nodes};
 use super::ownership::Ownership;
 use super::situation::Situation;
 use crate::config::{L2Advertisement, Selector};
 use crate::ip::bits;
 use crate::reason::NodeReason;
 use crate::text::MAX_NAMES;
-use crate::view::{Labels, NetworkCondition, Node};
-
-type Nodes = BTreeSet<Arc<str>>;
+use crate::view::{Labels, Node};
 
 /// Whether a node lacks interfaces, and its weight.
 type Rank = (bool, Reverse<u32>);
@@ -57,9 +55,7 @@ type Rank = (bool, Reverse<u32>);
 /// What decides between the nodes that can announce a Service, the most important first. The lowest one announces.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Standing {
-    reach: Reach,
-    is_not_ready: bool,
-    is_drained: bool,
+    handicaps: Handicaps,
     rank: Rank,
     claim: u32,
     hash: Option<[u8; 32]>,
@@ -68,29 +64,13 @@ struct Standing {
 #[derive(Debug, Default)]
 pub(super) struct Election {
     pub(super) this_node: Arc<str>,
-    /// The members of memberlist, or `None` if it is disabled or no other speaker has responded.
-    members: Option<Nodes>,
-    /// The nodes with a Ready speaker pod, if known.
-    ready_pods: Option<Nodes>,
-    /// What the speakers report about themselves.
-    pub(super) speakers: BTreeMap<Arc<str>, Metadata>,
-    /// Whether all speakers report how clients reach them.
-    knows_networks: bool,
-    /// Whether all speakers apply a hold-down to the condition `NetworkUnavailable`.
-    has_hold_down: bool,
-    /// The nodes that shall announce nothing that another one can announce.
-    pub(super) drained: Nodes,
-    /// `None`: it was deleted. With memberlist and the ConfigMap, only this node is known.
-    objects: BTreeMap<Arc<str>, Option<Node>>,
+    pub(super) health: HealthSignals,
     /// The nodes with these addresses, by the Nodes and by memberlist.
     hosts: [BTreeMap<IpAddr, Arc<str>>; 2],
     /// Whether conflict detection is off, so that any node may announce the IP of another one.
     pub(super) ignores_node_ips: bool,
     pub(super) ownership: Ownership,
-    has_memberlist: bool,
     ignore_exclude_label: bool,
-    /// See [`Format::select_nodes`](ferrolb_compat::Format::select_nodes).
-    pub(super) selects_nodes: bool,
     /// Whether control plane nodes ignore the label, because all nodes with a live speaker have it.
     needs_control_plane: bool,
 }
@@ -111,6 +91,7 @@ pub(super) enum CandidateChange {
 impl Election {
     pub(super) fn new(this_node: Arc<str>, ignore_exclude_label: bool) -> Self {
         Self {
+            health: HealthSignals::new(this_node.clone()),
             this_node,
             ignore_exclude_label,
             ..Self::default()
@@ -118,95 +99,30 @@ impl Election {
     }
 
     pub(super) fn set_members(&mut self, members: Option<Nodes>) -> CandidateChange {
-        let members = members.map(|nodes| self.with_this_node(nodes));
-        let before = std::mem::replace(&mut self.members, members);
-        self.update_cut_off();
-        if std::mem::replace(&mut self.has_memberlist, true) {
-            CandidateChange::between(before.as_ref(), self.members.as_ref())
-        } else {
+        let (is_first, before) = self.health.set_members(members);
+        self.ownership.set_cut_off(self.health.is_in_minority());
+        if is_first {
             CandidateChange::All
+        } else {
+            CandidateChange::between(before.as_ref(), self.health.members())
         }
     }
 
-    /// Sets what the speakers report about themselves. Returns whether their interfaces or networks have changed.
-    pub(super) fn set_speakers(&mut self, speakers: BTreeMap<Arc<str>, Metadata>) -> bool {
-        let before = std::mem::replace(&mut self.speakers, speakers);
-        self.knows_networks = self.speakers.values().all(|it| it.networks.is_some());
-        self.has_hold_down = self
-            .speakers
-            .values()
-            .all(|speaker| speaker.pod_network.is_some());
-        let deciding = |(node, it): (_, &Metadata)| {
-            let (interfaces, networks) = (it.missing_interfaces.clone(), it.networks.clone());
-            (Arc::clone(node), interfaces, networks, it.pod_network)
-        };
-        !before
-            .iter()
-            .map(deciding)
-            .eq(self.speakers.iter().map(deciding))
-    }
-
-    pub(super) fn networks_of(&self, node: &str) -> Option<&Networks> {
-        let speaker = self.speakers.get(node).filter(|_| self.knows_networks);
-        speaker?.networks.as_ref()
-    }
-
-    /// Whether clients reach another node in a network.
-    pub(super) fn has_other_in(&self, network: &IpNet) -> bool {
-        let mut others = self.speakers.keys().filter(|it| **it != self.this_node);
-        others.any(|node| {
-            let networks = self.networks_of(node);
-            networks.is_some_and(|it| it.reach(network.addr()) < Reach::No)
-        })
-    }
-
-    fn reach(&self, node: &str, ip: IpAddr) -> Reach {
-        self.networks_of(node)
-            .map_or(Reach::Yes, |networks| networks.reach(ip))
-    }
-
-    /// Whether a node's condition `NetworkUnavailable` is set, and is not held down.
-    pub(super) fn has_no_network(&self, node: &str) -> bool {
-        let is_held_down = || {
-            let verdict = self
-                .speakers
-                .get(node)
-                .and_then(|speaker| speaker.pod_network);
-            self.has_hold_down && verdict == Some(PodNetwork::Up)
-        };
-        match self.object(node).map(|node| node.network) {
-            None | Some(NetworkCondition::Available) => false,
-            // With custom resources, MetalLB withdraws at once. Only Calico's restart is known to leave the node forwarding.
-            Some(NetworkCondition::Unavailable) if self.selects_nodes => true,
-            Some(NetworkCondition::Unavailable | NetworkCondition::CalicoIsDown) => !is_held_down(),
-        }
-    }
-
-    /// An empty list is ignored: no pod is Ready yet, or the configured labels match no pod.
     pub(super) fn set_ready_pods(&mut self, nodes: Option<Nodes>) -> CandidateChange {
-        let nodes = nodes.filter(|nodes| !nodes.is_empty());
-        let nodes = nodes.map(|nodes| self.with_this_node(nodes));
-        let before = std::mem::replace(&mut self.ready_pods, nodes);
-        self.update_cut_off();
-        if self.members.is_some() {
+        let before = self.health.set_ready_pods(nodes);
+        self.ownership.set_cut_off(self.health.is_in_minority());
+        if self.health.has_members() {
             CandidateChange::None
         } else {
-            CandidateChange::between(before.as_ref(), self.ready_pods.as_ref())
+            CandidateChange::between(before.as_ref(), self.health.live())
         }
-    }
-
-    fn update_cut_off(&mut self) {
-        let all = self.ready_pods.as_ref().map_or(0, Nodes::len);
-        let members = self.members.as_ref();
-        let is_cut_off = members.is_none_or(|members| 2 * members.len() < all);
-        self.ownership.set_cut_off(is_cut_off);
     }
 
     /// Replaces a Node. `None`: it was deleted.
     pub(super) fn set_node(&mut self, name: &Arc<str>, node: Option<Node>) -> CandidateChange {
-        let was_ready = self.is_ready(name);
-        let before = self.objects.insert(name.clone(), node).flatten();
-        let (is_ready, now) = (self.is_ready(name), self.object(name));
+        let was_ready = self.health.is_ready(name);
+        let before = self.health.objects.insert(name.clone(), node).flatten();
+        let (is_ready, now) = (self.health.is_ready(name), self.health.object(name));
         let others = |node: &Node| Node {
             ready: true,
             ..node.clone()
@@ -221,10 +137,10 @@ impl Election {
             nodes.retain(|_, node| node != name);
             nodes.extend(addresses.into_iter().map(|ip| (ip, name.clone())));
         }
-        if has_moved || has_changed && self.selects_nodes {
+        if has_moved || has_changed && self.health.selects_nodes {
             return CandidateChange::All;
         }
-        if was_ready == is_ready || self.members.is_some() {
+        if was_ready == is_ready || self.health.has_members() {
             return CandidateChange::None;
         }
         let (one, none) = (Nodes::from([name.clone()]), Nodes::new());
@@ -278,9 +194,9 @@ impl Election {
 
     /// Why the node must not announce anything.
     pub(super) fn exclusion(&self, node: &Arc<str>) -> Option<NodeReason> {
-        if !self.selects_nodes {
+        if !self.health.selects_nodes {
             None
-        } else if self.has_no_network(node) {
+        } else if self.health.has_no_network(node) {
             Some(NodeReason::NoNetwork)
         } else if self.has_exclude_label(node) && !self.ignores_exclude_label(node) {
             Some(NodeReason::Excluded)
@@ -305,12 +221,11 @@ impl Election {
 
     /// Decides whether control plane nodes ignore the label. Returns whether that has changed.
     pub(super) fn update_control_plane(&mut self) -> bool {
-        let needs_control_plane = self.selects_nodes
-            && match self.live() {
+        let needs_control_plane = self.health.selects_nodes
+            && match self.health.live() {
                 Some(live) => live.iter().all(|node| self.has_exclude_label(node)),
-                None => {
-                    (self.objects.values().flatten()).all(|it| self.has_exclude_label(&it.name))
-                }
+                None => (self.health.objects.values().flatten())
+                    .all(|it| self.has_exclude_label(&it.name)),
             };
         std::mem::replace(&mut self.needs_control_plane, needs_control_plane) != needs_control_plane
     }
@@ -338,7 +253,7 @@ impl Election {
                 .map(|(weight, _)| weight)
                 .sum()
         };
-        let speaker = self.speakers.get(node);
+        let speaker = self.health.speakers.get(node);
         let lacks_interfaces = |it: &L2Advertisement| {
             let is_missing = |name| speaker.is_some_and(|it| it.missing_interfaces.contains(name));
             !it.interfaces.is_empty() && it.interfaces.iter().all(is_missing)
@@ -355,19 +270,20 @@ impl Election {
 
     /// Where a node stands in the election for a Service, or why it cannot announce it.
     fn standing(&self, node: &Arc<str>, situation: Situation<'_>) -> Result<Standing, NodeReason> {
-        let (live, addresses) = (self.live(), &situation.service.addresses);
-        if live.is_some_and(|live| !live.contains(node)) {
+        let addresses = &situation.service.addresses;
+        let ip = addresses[0];
+        let health = self.health.of(node, ip);
+        if health.has_speaker == Some(false) {
             return Err(NodeReason::NoSpeaker);
         }
         // Without a list of speakers, those with an endpoint count.
-        let needs_endpoint = situation.service.is_local || live.is_none();
+        let needs_endpoint = situation.service.is_local || health.has_speaker.is_none();
         if needs_endpoint && !situation.endpoints.is_on(node) {
             return Err(NodeReason::NoEndpoint);
         }
         if self.is_of_other(node, addresses) {
             return Err(NodeReason::OtherHost);
         }
-        let ip = addresses[0];
         let rank = self.rank(node, situation)?;
         let claim = if *node == self.this_node {
             self.ownership.own_claim(ip, addresses)
@@ -377,9 +293,7 @@ impl Election {
         // Go and Rust both format addresses as in RFC 5952.
         let hash = digest(&SHA256, format!("{node}#{ip}").as_bytes());
         Ok(Standing {
-            reach: self.reach(node, ip),
-            is_not_ready: self.members.is_none() && !self.is_ready(node),
-            is_drained: self.drained.contains(node),
+            handicaps: health.handicaps,
             rank,
             claim,
             hash: hash.as_ref().first_chunk::<32>().copied(),
@@ -398,7 +312,7 @@ impl Election {
 
     /// The nodes that may be able to announce a Service.
     fn nodes_for<'a>(&'a self, situation: Situation<'a>) -> impl Iterator<Item = &'a Arc<str>> {
-        let live = self.live().filter(|_| !situation.service.is_local);
+        let live = self.health.live().filter(|_| !situation.service.is_local);
         let ready = situation.endpoints.nodes.iter();
         let ready = ready.filter(move |_| live.is_none());
         live.into_iter().flatten().chain(ready)
@@ -440,17 +354,23 @@ impl Election {
     /// Why nodes cannot announce a Service, or come last. Those with an endpoint come first.
     pub(super) fn why_none(&self, situation: Situation<'_>) -> Vec<(Arc<str>, NodeReason)> {
         let ready = &situation.endpoints.nodes;
-        let others = self.live().into_iter().flatten();
+        let others = self.health.live().into_iter().flatten();
         let others = others.filter(|node| !ready.contains(node));
         let able = self.able(self.nodes_for(situation), situation);
-        let best = able.map(|(standing, _)| standing.reach).min();
+        let best = able.map(|(standing, _)| standing.handicaps.reach).min();
         let why = |node: &Arc<str>| match self.standing(node, situation) {
             Err(reason) => Some(reason),
-            Ok(standing) if standing.is_drained => Some(NodeReason::Drained),
-            Ok(standing) if Some(standing.reach) <= best => None,
-            Ok(standing) => Some(match standing.reach {
+            Ok(standing) if standing.handicaps.is_drained => Some(NodeReason::Drained),
+            Ok(standing) if Some(standing.handicaps.reach) <= best => None,
+            Ok(standing) => Some(match standing.handicaps.reach {
                 Reach::Yes | Reach::Recently => NodeReason::NewLink,
-                _ if self.has_no_network(node) => NodeReason::NoNetwork,
+                _ if self
+                    .health
+                    .of(node, situation.service.addresses[0])
+                    .has_no_network =>
+                {
+                    NodeReason::NoNetwork
+                }
                 Reach::No | Reach::NoNetwork => NodeReason::NoLink,
             }),
         };
@@ -464,7 +384,7 @@ impl Election {
 
     /// Whether this speaker reports a problem of all nodes with an address.
     pub(super) fn is_reporter(&self, ip: IpAddr) -> bool {
-        let Some(live) = self.live().filter(|_| !self.this_node.is_empty()) else {
+        let Some(live) = self.health.live().filter(|_| !self.this_node.is_empty()) else {
             return true;
         };
         let count = u128::try_from(live.len()).unwrap_or(1).max(1);
@@ -474,47 +394,24 @@ impl Election {
 
     /// Picks one speaker for a job that any of them can do.
     pub(super) fn is_first_live_node(&self) -> bool {
-        self.live().and_then(Nodes::first) == Some(&self.this_node)
+        self.health.live().and_then(Nodes::first) == Some(&self.this_node)
     }
 
     /// Whether no other node has a live speaker.
     pub(super) fn is_alone(&self) -> bool {
-        let live = self.live();
+        let live = self.health.live();
         live.is_some_and(|live| live.iter().all(|node| *node == self.this_node))
     }
 
     /// The nodes with a live speaker, or all if that is not known.
     pub(super) fn nodes(&self) -> impl Iterator<Item = &Arc<str>> {
-        let live = self.live();
-        let all = self.objects.keys().filter(move |_| live.is_none());
+        let live = self.health.live();
+        let all = self.health.objects.keys().filter(move |_| live.is_none());
         live.into_iter().flatten().chain(all)
     }
 
     pub(super) fn labels(&self, node: &str) -> Option<&Labels> {
-        self.object(node).map(|node| &node.labels)
-    }
-
-    pub(super) fn object(&self, name: &str) -> Option<&Node> {
-        self.objects.get(name)?.as_ref()
-    }
-
-    /// The nodes with a live speaker, if known.
-    pub(super) fn live(&self) -> Option<&Nodes> {
-        self.members.as_ref().or(self.ready_pods.as_ref())
-    }
-
-    fn is_ready(&self, node: &str) -> bool {
-        match self.objects.get(node) {
-            Some(node) => node.as_ref().is_some_and(|node| node.ready),
-            None => self.has_memberlist || self.ready_pods.is_some() || *node == *self.this_node,
-        }
-    }
-
-    fn with_this_node(&self, mut nodes: Nodes) -> Nodes {
-        if !self.this_node.is_empty() {
-            nodes.insert(self.this_node.clone());
-        }
-        nodes
+        self.health.object(node).map(|node| &node.labels)
     }
 }
 

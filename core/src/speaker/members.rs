@@ -25,7 +25,7 @@ impl Speaker {
         let held = held.collect::<Option<_>>();
         let held = held.filter(|_| self.keeps_addresses() && nodes.is_some());
         let affected = self.election.ownership.set_others(held);
-        let has_new_interfaces = self.election.set_speakers(members);
+        let has_new_interfaces = self.election.health.set_speakers(members);
         let change = self.election.set_members(nodes);
         self.log_speakers(&change);
         match affected {
@@ -60,7 +60,7 @@ impl Speaker {
         let held = speakers.iter();
         let held = held.filter_map(|(node, it)| Some((node.clone(), it.held.clone()?)));
         self.election.ownership.set_others(Some(held.collect()));
-        self.election.set_speakers(speakers);
+        self.election.health.set_speakers(speakers);
     }
 
     pub(super) fn update_drained(&mut self) {
@@ -69,8 +69,8 @@ impl Speaker {
         let drained = drained.filter(|_| self.can_drain).cloned().collect();
         let is_last_choice = self.drain != Drain::No || self.is_held_down_after_reboot();
         self.bgp.routes.set_leaving(is_last_choice);
-        let has_changed = self.election.drained != drained;
-        self.election.drained = drained;
+        let has_changed = self.election.health.drained != drained;
+        self.election.health.drained = drained;
         if has_changed || self.drain == Drain::Done {
             self.elect_all(&CandidateChange::All);
         }
@@ -84,7 +84,7 @@ impl Speaker {
         };
         let joined = (joined.len() > 0).then(|| format_list(joined));
         let left = (left.len() > 0).then(|| format_list(left));
-        match self.election.live() {
+        match self.election.health.live() {
             Some(live) => tracing::info!(
                 event = "speakersChanged",
                 speakers = live.len(),

@@ -27,7 +27,7 @@ impl Speaker {
         };
         let returned = |network: &IpNet| {
             // After a failure of the whole network, all nodes count as soon as they are back.
-            let settling = if self.election.has_other_in(network) {
+            let settling = if self.election.health.has_other_in(network) {
                 SETTLED
             } else {
                 DEBOUNCE
@@ -45,7 +45,7 @@ impl Speaker {
         if !config.settings.layer2.prefers_reachable {
             return None;
         }
-        if self.election.has_no_network(&self.params.node_name) {
+        if self.election.health.has_no_network(&self.params.node_name) {
             return Some(Networks::everywhere(Reach::NoNetwork));
         }
         let reach = |returned: &Return| match returned {
@@ -75,6 +75,6 @@ impl Speaker {
 
     /// What all speakers know about the networks of this node. `None`: they do not care.
     pub fn known_networks(&self) -> Option<&Networks> {
-        self.election.networks_of(&self.params.node_name)
+        self.election.health.networks_of(&self.params.node_name)
     }
 }

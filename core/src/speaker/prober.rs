@@ -131,6 +131,7 @@ impl Speaker {
         let may_take_over = self.prober.no_takeover_until.is_none_or(|end| end <= now);
         let is_dead = |node: &Arc<str>| {
             self.election
+                .health
                 .live()
                 .is_some_and(|live| !live.contains(node))
         };
@@ -170,7 +171,7 @@ impl Speaker {
 
     /// The subnets of this node in which other devices can be.
     fn subnets_to_probe(&self) -> impl Iterator<Item = IpNet> {
-        let node = self.election.object(&self.params.node_name);
+        let node = self.election.health.object(&self.params.node_name);
         let pod_networks = node.map_or(&[][..], |node| &node.pod_networks);
         self.own_networks
             .keys()
@@ -271,7 +272,7 @@ impl Speaker {
 
     /// The MAC addresses that the speakers have gossiped.
     pub fn node_macs(&self) -> BTreeSet<MacAddr> {
-        let speakers = self.election.speakers.values();
+        let speakers = self.election.health.speakers.values();
         speakers
             .flat_map(|speaker| &speaker.macs)
             .copied()

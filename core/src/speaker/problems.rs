@@ -215,7 +215,7 @@ impl Speaker {
         let networks = self.own_networks.keys();
         let is_outside = |ip: &&IpAddr| !is_routed && !networks.clone().any(|it| it.contains(*ip));
         let address = *announced.addresses.iter().find(is_outside)?;
-        let node = self.election.object(&self.params.node_name);
+        let node = self.election.health.object(&self.params.node_name);
         let is_of_pods = |it: &IpNet| node.is_some_and(|node| node.pod_networks.contains(it));
         let networks =
             networks.filter(|it| it.addr().is_ipv4() == address.is_ipv4() && !is_of_pods(it));

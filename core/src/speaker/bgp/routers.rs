@@ -83,7 +83,7 @@ impl Speaker {
         if *node == self.params.node_name {
             self.bgp.sessions.as_ref()
         } else {
-            self.election.speakers.get(node)?.sessions.as_ref()
+            self.election.health.speakers.get(node)?.sessions.as_ref()
         }
     }
 
@@ -156,9 +156,9 @@ impl<'a> Routers<'a> {
     /// Whether a router has a route from another node that is not drained.
     pub(crate) fn has_other(&self) -> bool {
         let Speaker { election, .. } = self.speaker;
-        let others = election.live().into_iter().flatten();
-        let mut others =
-            others.filter(|it| **it != election.this_node && !election.drained.contains(*it));
+        let others = election.health.live().into_iter().flatten();
+        let mut others = others
+            .filter(|it| **it != election.this_node && !election.health.drained.contains(*it));
         let addresses = &self.situation.service.addresses;
         others.any(|node| addresses.iter().any(|ip| self.has_route(node, *ip)))
     }
