@@ -29,3 +29,17 @@ pub(crate) async fn sleep_until(deadline: Option<Instant>) {
         None => std::future::pending().await,
     }
 }
+
+/// Encodes a netlink attribute for which the bindings have no method.
+pub(crate) fn netlink_attribute(number: u16, value: &[u8]) -> Vec<u8> {
+    use netlink_bindings::utils::{align, push_header};
+    let mut attribute = Vec::new();
+    push_header(
+        &mut attribute,
+        number,
+        u16::try_from(value.len()).unwrap_or_default(),
+    );
+    attribute.extend(value);
+    align(&mut attribute);
+    attribute
+}

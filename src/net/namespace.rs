@@ -15,16 +15,22 @@ use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
 use anyhow::Context as _;
+use netlink_bindings::rt_addr::{self, Ifaddrmsg};
+use netlink_bindings::rt_link::{self, Ifinfomsg};
+use netlink_bindings::rt_route::{self, Rtmsg};
+use netlink_bindings::traits::Pusher as _;
+use netlink_socket2::NetlinkSocket;
 use nix::errno::Errno;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::{getegid, geteuid};
-use rtnetlink::packet_route::address::AddressHeaderFlags;
-use rtnetlink::packet_route::link::{
-    AfSpecInet, AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InetDevConf, InfoData, InfoVeth,
-    LinkAttribute, LinkMessage,
-};
-use rtnetlink::packet_route::route::{RouteScope, RouteType};
-use rtnetlink::{Handle, LinkUnspec, LinkVeth, RouteMessageBuilder};
+
+use super::{family, netlink_attribute};
+
+/// Attributes from linux/veth.h, linux/if_link.h and linux/ip.h.
+const VETH_INFO_PEER: u16 = 1;
+const IPV4_DEVCONF_ARP_IGNORE: u16 = 19;
+const IN6_ADDR_GEN_MODE_NONE: u8 = 1;
+const IFA_F_NODAD: u8 = 2;
 
 /// Index of the loopback interface in every namespace.
 const LO: u32 = 1;
@@ -59,17 +65,10 @@ impl Client {
 pub fn create() -> anyhow::Result<Client> {
     let user_namespace = create_client_side()?;
     let namespace = File::open("/proc/self/ns/net")?;
-    // Runs on this thread, so that each socket belongs to the namespace that it is opened in.
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    runtime.block_on(async {
-        let client = netlink()?;
-        unshare(CloneFlags::CLONE_NEWNET)?;
-        connect(&netlink()?, &client, &namespace)
-            .await
-            .context("cannot connect the network namespaces")
-    })?;
+    bring_up(LO)?;
+    unshare(CloneFlags::CLONE_NEWNET)?;
+    bring_up(LO)?;
+    connect(&namespace).context("cannot connect the network namespaces")?;
     Ok(Client {
         namespace,
         user_namespace,
@@ -95,77 +94,162 @@ fn has_ipv6() -> bool {
     Path::new("/proc/net/if_inet6").exists()
 }
 
-/// Not with sysctls, because `/proc/sys` is read-only in containers.
-fn eth0_options() -> LinkMessage {
-    // The speaker alone answers ARP for Services' addresses.
-    let mut ipv4 = InetDevConf::default();
-    ipv4.arp_ignore = 1;
-    let mut options = vec![AfSpecUnspec::Inet(vec![AfSpecInet::DevConfRequest(ipv4)])];
-    if has_ipv6() {
-        // The kernel's own link-local address would be unusable for a second (duplicate address detection).
-        let mode = AfSpecInet6::AddrGenMode(In6AddrGenMode::None);
-        options.push(AfSpecUnspec::Inet6(vec![mode]));
-    }
-    LinkUnspec::new_with_index(ETH0)
-        .append_extra_attribute(LinkAttribute::AfSpecUnspec(options))
-        .build()
+/// Creates the veth pair and configures both ends. The thread starts and ends on the node's side.
+fn connect(client: &File) -> anyhow::Result<()> {
+    let node = File::open("/proc/self/ns/net")?;
+    create_veth(client)?;
+    setns(client, CloneFlags::CLONE_NEWNET)?;
+    configure_client()?;
+    setns(node, CloneFlags::CLONE_NEWNET)?;
+    configure_node()
 }
 
-fn netlink() -> io::Result<Handle> {
-    let (connection, handle, _) = rtnetlink::new_connection()?;
-    tokio::spawn(connection);
-    Ok(handle)
+/// The addresses of one IP family.
+struct Subnet {
+    any: IpAddr,
+    node: IpAddr,
+    client: IpAddr,
+    /// The prefix length of a single IP.
+    host_length: u8,
 }
 
-async fn connect(node: &Handle, client: &Handle, namespace: &File) -> anyhow::Result<()> {
-    let other_end = LinkUnspec::new_with_name("eth0")
-        .index(ETH0)
-        .setns_by_fd(namespace.as_raw_fd())
-        .build();
-    let veth = LinkVeth::new("eth0", "eth0")
-        .index(ETH0)
-        .set_info_data(InfoData::Veth(InfoVeth::Peer(other_end)));
-    node.link().add(veth.build()).execute().await?;
-    for side in [node, client] {
-        side.link().set(eth0_options()).execute().await?;
-        for index in [LO, ETH0] {
-            let up = LinkUnspec::new_with_index(index).up();
-            side.link().set(up.build()).execute().await?;
-        }
-    }
-    let ipv4 = (["0.0.0.0", "169.254.1.1", "169.254.1.2"], 32);
-    let ipv6 = (["::", "fd00::1", "fd00::2"], 128);
-    let add_address = async |side: &Handle, ip, length| {
-        let mut request = side.address().add(ETH0, ip, length);
-        request.message_mut().header.flags = AddressHeaderFlags::Nodad;
-        request.execute().await
+fn subnets() -> impl Iterator<Item = Subnet> {
+    let ipv4 = Subnet {
+        any: [0_u8; 4].into(),
+        node: [169, 254, 1, 1].into(),
+        client: [169, 254, 1, 2].into(),
+        host_length: 32,
     };
-    if has_ipv6() {
-        // The speaker answers neighbour solicitations only on interfaces with a link-local address.
-        let link_local = IpAddr::from([0xfe80, 0, 0, 0, 0, 0, 0, 1]);
-        add_address(node, link_local, 64).await?;
-    }
-    for (addresses, length) in [ipv4].into_iter().chain(has_ipv6().then_some(ipv6)) {
-        let addresses = addresses.map(|ip| ip.parse::<IpAddr>().expect("it is an address"));
-        let [all, node_ip, client_ip] = addresses;
-        add_address(node, node_ip, length - 2).await?;
-        add_address(client, client_ip, length - 2).await?;
-        let route = |destination, length, interface| {
-            RouteMessageBuilder::<IpAddr>::new()
-                .destination_prefix(destination, length)
-                .map(|route| route.output_interface(interface))
-        };
-        let default = route(all, 0, ETH0)?;
-        client.route().add(default.build()).execute().await?;
-        // The kernel reads this table first: the node accepts packets to every address except the client's.
-        let local = u32::from(libc::RT_TABLE_LOCAL);
-        let to_client = route(client_ip, length, ETH0)?.table_id(local);
-        node.route().add(to_client.build()).execute().await?;
-        let to_itself = route(all, 0, LO)?
-            .table_id(local)
-            .kind(RouteType::Local)
-            .scope(RouteScope::Host);
-        node.route().add(to_itself.build()).execute().await?;
+    let ipv6 = Subnet {
+        any: [0_u16; 8].into(),
+        node: [0xfd00, 0, 0, 0, 0, 0, 0, 1].into(),
+        client: [0xfd00, 0, 0, 0, 0, 0, 0, 2].into(),
+        host_length: 128,
+    };
+    [ipv4].into_iter().chain(has_ipv6().then_some(ipv6))
+}
+
+fn configure_client() -> anyhow::Result<()> {
+    prepare_eth0()?;
+    for subnet in subnets() {
+        add_address(subnet.client, subnet.host_length - 2)?;
+        add_route(subnet.any, 0, libc::RT_TABLE_MAIN, ETH0)?;
     }
     Ok(())
+}
+
+fn configure_node() -> anyhow::Result<()> {
+    prepare_eth0()?;
+    if has_ipv6() {
+        // The speaker answers neighbour solicitations only on interfaces with a link-local address.
+        add_address([0xfe80, 0, 0, 0, 0, 0, 0, 1].into(), 64)?;
+    }
+    for subnet in subnets() {
+        add_address(subnet.node, subnet.host_length - 2)?;
+        // The kernel reads this table first: the node accepts packets to every address except the client's.
+        add_route(
+            subnet.client,
+            subnet.host_length,
+            libc::RT_TABLE_LOCAL,
+            ETH0,
+        )?;
+        add_route(subnet.any, 0, libc::RT_TABLE_LOCAL, LO)?;
+    }
+    Ok(())
+}
+
+fn link(index: u32) -> Ifinfomsg {
+    let mut header = Ifinfomsg::new();
+    header.ifi_index = index.cast_signed();
+    header
+}
+
+fn create_veth(client: &File) -> anyhow::Result<()> {
+    // The bindings have no type for the other end, which is a link message of its own.
+    let header = link(ETH0);
+    let peer = [
+        header.as_slice(),
+        &netlink_attribute(libc::IFLA_IFNAME, b"eth0\0"),
+        &netlink_attribute(libc::IFLA_NET_NS_FD, &client.as_raw_fd().to_ne_bytes()),
+    ];
+    let data = netlink_attribute(
+        libc::IFLA_INFO_DATA,
+        &netlink_attribute(VETH_INFO_PEER, &peer.concat()),
+    );
+    let mut request = rt_link::Request::new()
+        .set_create()
+        .op_newlink_do(&header);
+    request
+        .encode()
+        .push_ifname(c"eth0")
+        .nested_linkinfo()
+        .push_kind(c"veth")
+        .as_vec_mut()
+        .extend(data);
+    Ok(NetlinkSocket::new().request(&request)?.recv_ack()?)
+}
+
+/// Sets the options of `eth0` and brings it up. Not with sysctls, because `/proc/sys` is read-only in containers.
+fn prepare_eth0() -> anyhow::Result<()> {
+    let mut request = rt_link::Request::new().op_setlink_do(&link(ETH0));
+    // The speaker alone answers ARP for Services' addresses.
+    let arp_ignore = netlink_attribute(IPV4_DEVCONF_ARP_IGNORE, &1_u32.to_ne_bytes());
+    let options = request
+        .encode()
+        .nested_af_spec()
+        .nested_inet()
+        .push_conf(&arp_ignore)
+        .end_nested();
+    if has_ipv6() {
+        // The kernel's own link-local address would be unusable for a second (duplicate address detection).
+        options
+            .nested_inet6()
+            .push_addr_gen_mode(IN6_ADDR_GEN_MODE_NONE);
+    } else {
+        options.end_nested();
+    }
+    NetlinkSocket::new().request(&request)?.recv_ack()?;
+    bring_up(ETH0)
+}
+
+fn bring_up(index: u32) -> anyhow::Result<()> {
+    let mut header = link(index);
+    header.ifi_flags = libc::IFF_UP.cast_unsigned();
+    header.ifi_change = header.ifi_flags;
+    let request = rt_link::Request::new().op_setlink_do(&header);
+    Ok(NetlinkSocket::new().request(&request)?.recv_ack()?)
+}
+
+fn add_address(ip: IpAddr, prefix_length: u8) -> anyhow::Result<()> {
+    let mut header = Ifaddrmsg::new();
+    header.ifa_family = family(ip);
+    header.ifa_prefixlen = prefix_length;
+    header.ifa_flags = IFA_F_NODAD;
+    header.ifa_index = ETH0;
+    let mut request = rt_addr::Request::new().set_create().op_newaddr_do(&header);
+    request.encode().push_local(ip).push_address(ip);
+    Ok(NetlinkSocket::new().request(&request)?.recv_ack()?)
+}
+
+/// A route through the loopback interface makes its destinations local.
+fn add_route(
+    destination: IpAddr,
+    prefix_length: u8,
+    table: u8,
+    interface: u32,
+) -> anyhow::Result<()> {
+    let mut header = Rtmsg::new();
+    header.rtm_family = family(destination);
+    header.rtm_dst_len = prefix_length;
+    header.rtm_table = table;
+    header.rtm_protocol = libc::RTPROT_STATIC;
+    (header.rtm_type, header.rtm_scope) = match interface {
+        LO => (libc::RTN_LOCAL, libc::RT_SCOPE_HOST),
+        _ => (libc::RTN_UNICAST, libc::RT_SCOPE_UNIVERSE),
+    };
+    let mut request = rt_route::Request::new()
+        .set_create()
+        .op_newroute_do(&header);
+    request.encode().push_dst(destination).push_oif(interface);
+    Ok(NetlinkSocket::new().request(&request)?.recv_ack()?)
 }

@@ -4,9 +4,8 @@ use std::ffi::CStr;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use netlink_bindings::utils::{align, push_header};
 
-use crate::net::family;
+use crate::net::{family, netlink_attribute};
 
 /// One or more encoded expressions.
 pub(super) type Expressions = Vec<u8>;
@@ -138,9 +137,7 @@ pub(super) fn octets(ip: IpAddr) -> Vec<u8> {
 
 /// Appends a netlink attribute.
 pub(super) fn push(to: &mut Vec<u8>, number: u16, value: &[u8]) {
-    push_header(to, number, u16::try_from(value.len()).unwrap_or_default());
-    to.extend(value);
-    align(to);
+    to.extend(netlink_attribute(number, value));
 }
 
 /// linux/netfilter/nf_tables.h numbers the attributes of each expression from 1 on. Empty ones are left out.

@@ -9,10 +9,11 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ferrolb_core::config::Protocol;
 use ferrolb_protocols::layer2::MacAddr;
+use futures::FutureExt as _;
 use futures::future::ready;
-use futures::{FutureExt as _, TryStreamExt as _};
 use hyper::StatusCode;
-use rtnetlink::packet_route::neighbour::{NeighbourAddress, NeighbourAttribute};
+use netlink_bindings::rt_neigh::{self, Ndmsg};
+use netlink_socket2::NetlinkSocket;
 use tokio::net::UdpSocket;
 use tokio::runtime::{self, Handle};
 use tokio::time::{sleep, timeout};
@@ -65,8 +66,6 @@ pub(super) fn start(
 }
 
 async fn run(folder: &Folder, speaker: &metrics::Speaker, node: &Handle) -> anyhow::Result<()> {
-    let (connection, netlink, _) = rtnetlink::new_connection()?;
-    tokio::spawn(connection);
     let mut shown = BTreeSet::new();
     let mut ports = BTreeSet::new();
     loop {
@@ -82,7 +81,7 @@ async fn run(folder: &Folder, speaker: &metrics::Speaker, node: &Handle) -> anyh
                 println!("  announced with BGP, but this network has no router");
                 continue;
             }
-            match timeout(TIMEOUT, mac_of(&netlink, *ip)).await {
+            match timeout(TIMEOUT, mac_of(*ip)).await {
                 Ok(Ok(mac)) => println!("  {ip} is at {mac}"),
                 Ok(Err(error)) => println!("  cannot resolve {ip}: {error}"),
                 Err(_) => println!("  no host answers ARP or NDP for {ip}"),
@@ -138,29 +137,38 @@ fn instructions(user_namespace: bool) -> io::Result<String> {
 }
 
 /// The MAC address that ARP or NDP returns for `ip`.
-async fn mac_of(netlink: &rtnetlink::Handle, ip: IpAddr) -> anyhow::Result<MacAddr> {
-    let (any, destination): (IpAddr, _) = match ip {
-        IpAddr::V4(ip) => (Ipv4Addr::UNSPECIFIED.into(), NeighbourAddress::Inet(ip)),
-        IpAddr::V6(ip) => (Ipv6Addr::UNSPECIFIED.into(), NeighbourAddress::Inet6(ip)),
+async fn mac_of(ip: IpAddr) -> anyhow::Result<MacAddr> {
+    let any: IpAddr = match ip {
+        IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
     // Any packet triggers address resolution.
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.send_to(&[], (ip, 9)).await?;
-    let destination = NeighbourAttribute::Destination(destination);
     loop {
-        let neighbours: Vec<_> = netlink.neighbours().get().execute().try_collect().await?;
-        let entry = neighbours
-            .into_iter()
-            .find(|neighbour| neighbour.attributes.contains(&destination));
-        for attribute in entry.into_iter().flat_map(|entry| entry.attributes) {
-            if let NeighbourAttribute::LinkLayerAddress(mac) = attribute
-                && let Ok(mac) = <[u8; 6]>::try_from(mac)
-            {
-                return Ok(MacAddr::from(mac));
-            }
+        if let Some(mac) = cached_mac(ip)? {
+            return Ok(mac);
         }
         sleep(Duration::from_millis(20)).await;
     }
+}
+
+/// Looks an IP up in the kernel's neighbor table.
+fn cached_mac(ip: IpAddr) -> anyhow::Result<Option<MacAddr>> {
+    let mut netlink = NetlinkSocket::new();
+    let request = rt_neigh::Request::new().op_getneigh_dump(&Ndmsg::new());
+    let mut neighbors = netlink.request(&request)?;
+    while let Some(neighbor) = neighbors.recv() {
+        let (_, attributes) = neighbor?;
+        if attributes
+            .get_dst()
+            .is_ok_and(|destination| destination == ip)
+            && let Ok(mac) = attributes.get_lladdr()
+        {
+            return Ok(<[u8; 6]>::try_from(mac).ok().map(MacAddr::from));
+        }
+    }
+    Ok(None)
 }
 
 /// Serves a page on a port of all addresses, as a pod behind the Service would.
