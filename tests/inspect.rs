@@ -1193,7 +1193,8 @@ fn explain_prints_what_the_speakers_serve() {
         .routes
         .insert("speaker/state/services/default/web".to_owned(), decision);
     assert_eq!(codes(&cluster.read(&["explain", "web"])), ["new-code"]);
-    let output = text(&cluster.run(&["explain", "web"]).stdout);
+    let output = cluster.run(&["explain", "web"]);
+    let output = text(&output.stdout);
     for expected in [
         "is announced by node-1",
         "node-7, in this order",

@@ -123,17 +123,22 @@ impl File {
     /// Replaces an error with a warning if its line has a variable, which Flux, Ansible, Argo CD or envsubst fill in later.
     pub fn as_placeholder(&self, error: &Diagnostic) -> Option<Diagnostic> {
         static PLACEHOLDER: LazyLock<Regex> =
-            LazyLock::new(|| regex(r"^[^#]*(\$\{|\$\(|\$[A-Za-z_]|\{\{|#\{|<path:|ENC\[|^sops:)"));
+            LazyLock::new(|| regex(r"^[^#]*(\$\{|\$\(|\$[A-Za-z_]|\{\{|#\{|<path:)"));
 
         let line = self.text.lines().nth(error.position.line.checked_sub(1)?)?;
-        PLACEHOLDER.is_match(line).then(|| Diagnostic {
+        // SOPS encrypts values, and adds its metadata to the object.
+        let is_sops_key = error.field.as_deref() == Some("sops") && self.text.contains("ENC[");
+        let (what, advice) = if is_sops_key || line.contains("ENC[") {
+            ("this file is encrypted", "decrypt it first: sops -d FILE | ferrolb check")
+        } else if PLACEHOLDER.is_match(line) {
+            ("this line has a variable", "substitute it first, for example: envsubst < FILE | ferrolb check")
+        } else {
+            return None;
+        };
+        Some(Diagnostic {
             path: error.path.clone(),
             field: error.field.clone(),
-            ..not_checked(
-                error.position,
-                "this line has a variable or an encrypted value",
-                "substitute it first, for example: envsubst < FILE | ferrolb check",
-            )
+            ..not_checked(error.position, what, advice)
         })
     }
 
