@@ -206,7 +206,7 @@ impl Input {
             return Err(errors);
         }
         let objects = self.objects();
-        let objects = objects.filter(|(_, it)| [kind, ""].contains(&it.text(&["kind"])));
+        let objects = objects.filter(|(_, object)| [kind, ""].contains(&object.text(&["kind"])));
         Ok(objects.map(|(_, object)| to_value(object)).collect())
     }
 
@@ -272,7 +272,7 @@ impl Input {
             let outside = object.pairs();
             let outside = outside.filter(|(key, _)| *key == CONFIG_KEY || SECTIONS.contains(key));
             let inside = data().filter(|(key, value)| is_pools(key) || !is_text(*value));
-            let errors = outside.chain(inside).map(|it| misplaced(object, it));
+            let errors = outside.chain(inside).map(|field| misplaced(object, field));
             let errors: Vec<_> = errors.collect();
             if !errors.is_empty() {
                 return Err(errors);
@@ -404,9 +404,9 @@ fn check_object(object: NodeRef<'_>) -> Option<Diagnostic> {
 /// The namespace of custom resources; `None` if there are only Secrets.
 fn namespace_of<'i>(objects: &[(&File, NodeRef<'i>)]) -> Option<&'i str> {
     let objects = objects.iter().map(|(_, object)| object);
-    let resources = objects.filter(|it| it.text(&["kind"]) != "Secret");
+    let resources = objects.filter(|object| object.text(&["kind"]) != "Secret");
     resources
-        .map(|it| it.text(&["metadata", "namespace"]))
+        .map(|resource| resource.text(&["metadata", "namespace"]))
         .max()
 }
 

@@ -124,8 +124,12 @@ impl Kubernetes {
     ) -> (Self, mpsc::Receiver<Change>) {
         let (sender, changes) = mpsc::channel(CHANGES);
         let tasks = Tasks { server, sender };
-        let node = speaker.as_ref().map(|it| it.options.node_name.clone());
-        let has_gossip = speaker.as_ref().is_some_and(|it| it.gossip.is_some());
+        let node = speaker
+            .as_ref()
+            .map(|speaker| speaker.options.node_name.clone());
+        let has_gossip = speaker
+            .as_ref()
+            .is_some_and(|speaker| speaker.gossip.is_some());
         let nodes = Arc::new(AllNodes::new(!has_gossip));
         let source = EventSource {
             component: Some(component.to_owned()),

@@ -255,7 +255,10 @@ impl Controller {
 
     pub fn collect(&self, out: &mut Exposition) {
         let stats = self.stats.load();
-        let writes = self.writes.each_ref().map(|it| it.load(Ordering::Relaxed));
+        let writes = self
+            .writes
+            .each_ref()
+            .map(|counter| counter.load(Ordering::Relaxed));
         let [_, rejected, unavailable, _] = writes;
         client(
             out,

@@ -142,7 +142,10 @@ fn warn_ignored(arguments: &[String]) {
             "ignoring arguments without effect in FerroLB"
         );
     }
-    if arguments.iter().any(|it| it == "-ml-wan-config") {
+    if arguments
+        .iter()
+        .any(|argument| argument == "-ml-wan-config")
+    {
         tracing::warn!(
             event = "wanTimeoutsIgnored",
             "memberlist uses its LAN timeouts, a dead node is detected in at most 8 s instead of 30 s or more"

@@ -19,8 +19,8 @@ static SCHEMAS: LazyLock<BTreeMap<(String, String), Value>> = LazyLock::new(|| {
     let mut schemas: BTreeMap<_, _> = built_in.collect();
     let manifest = include_str!("../manifests/metallb-native.yaml");
     let documents = serde_yaml::Deserializer::from_str(manifest);
-    let objects = documents.filter_map(|it| Value::deserialize(it).ok());
-    for object in objects.filter(|it| it["kind"] == "CustomResourceDefinition") {
+    let objects = documents.filter_map(|document| Value::deserialize(document).ok());
+    for object in objects.filter(|object| object["kind"] == "CustomResourceDefinition") {
         let spec = &object["spec"];
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         for version in spec["versions"].as_array().into_iter().flatten() {
@@ -57,7 +57,10 @@ pub(crate) fn admit(object: &mut Value) -> Option<Vec<Violation>> {
     let schema = SCHEMAS.get(&key)?;
     let mut found = Vec::new();
     check(schema, object, &[], &mut found);
-    for violation in found.iter_mut().filter(|it| it.code == UNKNOWN_FIELD) {
+    for violation in found
+        .iter_mut()
+        .filter(|violation| violation.code == UNKNOWN_FIELD)
+    {
         let name = violation.path.last().map_or("", String::as_str);
         let has = |parent: &&str| {
             schema["properties"][parent]["properties"]
@@ -122,7 +125,7 @@ fn check(schema: &Value, value: &mut Value, path: &[String], found: &mut Vec<Vio
                     let is_known = known.contains_key(name);
                     if !is_known {
                         let similar = similar(name, &mut known.keys().map(String::as_str));
-                        let advice = similar.map(|it| format!(", did you mean `{it}`?"));
+                        let advice = similar.map(|field| format!(", did you mean `{field}`?"));
                         let advice = advice.unwrap_or_default();
                         let message = format!("unknown field {name:?}{advice}");
                         add(UNKNOWN_FIELD, below(name), message);
@@ -162,7 +165,7 @@ fn check(schema: &Value, value: &mut Value, path: &[String], found: &mut Vec<Vio
                 add("invalid-value", path.to_vec(), message);
             }
             let allowed = schema["enum"].as_array();
-            if let Some(allowed) = allowed.filter(|it| !it.contains(&json!(text))) {
+            if let Some(allowed) = allowed.filter(|allowed| !allowed.contains(&json!(text))) {
                 let allowed: Vec<&str> = allowed.iter().filter_map(Value::as_str).collect();
                 let message = format!("invalid value {text:?}: must be {}", allowed.join(" or "));
                 add("invalid-value", path.to_vec(), message);

@@ -178,7 +178,11 @@ fn missing_permissions(objects: &Objects, prefix: &str) -> Vec<String> {
         };
         let ours = permissions(&objects[&format!("{kind} {name}")]);
         let lacking = &permissions(&role) - &ours;
-        missing.extend(lacking.iter().map(|it| format!("{kind} {name}: {it:?}")));
+        missing.extend(
+            lacking
+                .iter()
+                .map(|rule| format!("{kind} {name}: {rule:?}")),
+        );
     }
     missing
 }
@@ -367,7 +371,9 @@ fn only_the_speaker_has_a_token() {
     ] {
         let containers = &speakers["spec"]["template"]["spec"]["containers"];
         let containers = containers.as_array().unwrap().iter();
-        let with_token = containers.filter(|it| has_token(it)).map(|it| &it["name"]);
+        let with_token = containers
+            .filter(|container| has_token(container))
+            .map(|container| &container["name"]);
         assert_eq!(with_token.collect::<Vec<_>>(), ["speaker"]);
     }
 }

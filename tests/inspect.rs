@@ -72,11 +72,11 @@ impl Cluster {
     }
 
     fn remove(&mut self, object: &Value) {
-        let id = |it: &Value| {
-            let metadata = &it["metadata"];
-            [&it["kind"], &metadata["namespace"], &metadata["name"]].map(Value::clone)
+        let id = |object: &Value| {
+            let metadata = &object["metadata"];
+            [&object["kind"], &metadata["namespace"], &metadata["name"]].map(Value::clone)
         };
-        self.objects.retain(|it| id(it) != id(object));
+        self.objects.retain(|other| id(other) != id(object));
     }
 
     /// Adds a line to the metrics of a pod.
@@ -186,7 +186,7 @@ impl Cluster {
         }
         if path.ends_with("/subjectaccessreviews") {
             let asked = &body["spec"]["resourceAttributes"];
-            let [resource, part] = ["resource", "subresource"].map(|it| asked[it].as_str());
+            let [resource, part] = ["resource", "subresource"].map(|field| asked[field].as_str());
             let resource = format!("{}/{}", resource.unwrap(), part.unwrap());
             let allowed = resource != self.not_permitted;
             return (201, json!({"status": {"allowed": allowed}}).to_string());
@@ -236,7 +236,7 @@ impl Cluster {
         let query = query.replace("%3D", "=");
         let selector = query
             .split('&')
-            .find_map(|it| it.strip_prefix("fieldSelector="));
+            .find_map(|parameter| parameter.strip_prefix("fieldSelector="));
         let is_selected = |object: &Value| {
             let mut terms = selector.unwrap_or_default().replace("%2C", ",");
             terms.retain(|character| character != ' ');
@@ -250,7 +250,7 @@ impl Cluster {
         };
         let mut objects = self.objects.iter().filter(|object| {
             let metadata = &object["metadata"];
-            object["kind"] == kind && namespace.is_none_or(|it| metadata["namespace"] == it)
+            object["kind"] == kind && namespace.is_none_or(|wanted| metadata["namespace"] == wanted)
         });
         if let Some(name) = parts.next() {
             return match objects.find(|object| object["metadata"]["name"] == name) {
@@ -328,7 +328,7 @@ fn codes(output: &Value) -> Vec<&str> {
     let problems = output["problems"].as_array().unwrap();
     problems
         .iter()
-        .map(|it| it["code"].as_str().unwrap())
+        .map(|problem| problem["code"].as_str().unwrap())
         .collect()
 }
 
@@ -544,8 +544,8 @@ fn names_a_config_map_with_another_name() {
         let output = cluster.read(args);
         let problems = output["problems"].as_array().unwrap().iter();
         let about: BTreeSet<&str> = problems
-            .filter(|it| it["code"] == "no-configuration")
-            .map(|it| it["objects"][0].as_str().unwrap())
+            .filter(|problem| problem["code"] == "no-configuration")
+            .map(|problem| problem["objects"][0].as_str().unwrap())
             .collect();
         let expected = [
             "ConfigMap metallb-system/metallb-config",
@@ -697,8 +697,8 @@ fn node_without_the_interface_announces_nothing() {
 fn details<'a>(explanation: &'a Value, about: &str) -> Vec<&'a str> {
     let details = explanation["details"].as_array().unwrap().iter();
     details
-        .filter(|it| it["about"] == about)
-        .map(|it| it["text"].as_str().unwrap())
+        .filter(|detail| detail["about"] == about)
+        .map(|detail| detail["text"].as_str().unwrap())
         .collect()
 }
 
@@ -831,7 +831,9 @@ fn address_without_a_route_is_not_announced() {
         };
         assert_eq!(explanation["announcedBy"], nodes);
         let details = explanation["details"].as_array().unwrap();
-        let names_peer = details.iter().any(|it| it["about"] == "10.0.0.9:179");
+        let names_peer = details
+            .iter()
+            .any(|detail| detail["about"] == "10.0.0.9:179");
         assert_eq!(names_peer, has_route);
         let status = cluster.read(&["status"]);
         assert_eq!(status["healthy"], has_route);
@@ -857,7 +859,7 @@ fn names_a_namespace_that_refuses_the_speakers() {
 /// The message of the only problem with a code.
 fn message<'a>(output: &'a Value, code: &str) -> &'a str {
     let mut problems = output["problems"].as_array().unwrap().iter();
-    let problem = problems.find(|it| it["code"] == code);
+    let problem = problems.find(|problem| problem["code"] == code);
     problem.unwrap()["message"].as_str().unwrap()
 }
 

@@ -67,7 +67,7 @@ fn alert_names_the_problem_when_it_lasts() {
 fn reports_only_the_full_pool(alerts: &Value, excluded: Option<&str>) {
     let mut series = Vec::new();
     let pools = [("full", "4x5"), ("free", "1x5")];
-    for (pool, used) in pools.into_iter().chain(excluded.map(|it| (it, "4x5"))) {
+    for (pool, used) in pools.into_iter().chain(excluded.map(|pool| (pool, "4x5"))) {
         for (pod, used) in [("leader", used), ("follower", "0x5")] {
             for (metric, values) in [("total", "4x5"), ("in_use_total", used)] {
                 let metric = format!("metallb_allocator_addresses_{metric}");
@@ -130,7 +130,9 @@ fn dashboard_asks_valid_questions_about_metrics_that_exist() {
     let dashboard: Value = serde_json::from_str(&file("grafana-dashboard.json")).unwrap();
     let panels = dashboard["panels"].as_array().unwrap().iter();
     let targets = panels.flat_map(|panel| panel["targets"].as_array().unwrap());
-    let questions: Vec<&str> = targets.map(|it| it["expr"].as_str().unwrap()).collect();
+    let questions: Vec<&str> = targets
+        .map(|target| target["expr"].as_str().unwrap())
+        .collect();
     assert!(questions.len() >= 6, "{questions:?}");
     let rules = questions
         .iter()
@@ -147,7 +149,8 @@ fn dashboard_asks_valid_questions_about_metrics_that_exist() {
         .map(|name| fs::read_to_string(format!("{}/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap())
         .concat();
     for question in questions {
-        let words = question.split(|it: char| !it.is_alphanumeric() && it != '_');
+        let words =
+            question.split(|character: char| !character.is_alphanumeric() && character != '_');
         for name in
             words.filter(|word| word.starts_with("ferrolb_") || word.starts_with("metallb_"))
         {

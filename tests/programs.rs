@@ -540,7 +540,7 @@ fn can_open_as_many_files_as_the_hard_limit_permits() {
     let limits = std::fs::read_to_string(limits).unwrap();
     let files = limits
         .lines()
-        .find_map(|it| it.strip_prefix("Max open files"));
+        .find_map(|line| line.strip_prefix("Max open files"));
     let [soft, hard, _] = files.unwrap().split_whitespace().collect::<Vec<_>>()[..] else {
         panic!("{limits}");
     };

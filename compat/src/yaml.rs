@@ -158,7 +158,10 @@ impl Document {
         let nodes: Vec<NodeId> = nodes.collect();
         let mut path = String::new();
         for id in nodes.into_iter().rev() {
-            let index = self.node(id).and_then(|it| it.index).unwrap_or_default();
+            let index = self
+                .node(id)
+                .and_then(|entry| entry.index)
+                .unwrap_or_default();
             match parent(&id).and_then(|parent| self.content(parent)) {
                 Some(Content::Sequence(_)) => {
                     // Writing to a String cannot fail.

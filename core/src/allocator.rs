@@ -87,7 +87,7 @@ impl Group {
     fn open(&self, ports: &[Port]) -> BTreeSet<IpAddr> {
         let users = ports.iter().filter_map(|port| self.ports.get(port));
         let users: Vec<_> = users.collect();
-        if users.iter().any(|it| it.len() == self.addresses.len()) {
+        if users.iter().any(|ips| ips.len() == self.addresses.len()) {
             return BTreeSet::new();
         }
         let mut open = self.addresses.clone();
@@ -209,7 +209,7 @@ impl Allocator {
         let sharing = &sharing.in_pool(Some(pool));
         let cidrs = |family: IpFamily| -> Vec<&IpNet> {
             let all = pool.addresses.iter();
-            all.filter(|it| IpFamily::of(it.network()) == family)
+            all.filter(|cidr| IpFamily::of(cidr.network()) == family)
                 .collect()
         };
         if family.each().iter().any(|one| cidrs(*one).is_empty()) {
@@ -225,7 +225,7 @@ impl Allocator {
             .range((sharing.key.clone(), String::new())..)
             .take_while(|((key, _), _)| *key == sharing.key);
         let mut shared = same_key.flat_map(|(_, group)| {
-            let ranges = cidrs.iter().map(|it| it.network()..=it.broadcast());
+            let ranges = cidrs.iter().map(|cidr| cidr.network()..=cidr.broadcast());
             ranges.filter_map(move |range| group.addresses.range(range).next())
         });
         let full = || match self.owners_of(pool, family) {

@@ -149,7 +149,10 @@ impl ServiceAllocation {
         let (name, labels) = namespace;
         (is_any
             || self.namespaces.iter().any(|other| other == name)
-            || self.namespace_selectors.iter().any(|it| it.matches(labels)))
+            || self
+                .namespace_selectors
+                .iter()
+                .any(|selector| selector.matches(labels)))
             && Selector::any(&self.service_selectors, service)
     }
 }
@@ -312,7 +315,9 @@ impl Selector {
     }
 
     pub(crate) fn matches(&self, labels: &Labels) -> bool {
-        self.requirements.iter().all(|it| it.matches(labels))
+        self.requirements
+            .iter()
+            .all(|requirement| requirement.matches(labels))
     }
 }
 

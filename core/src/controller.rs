@@ -214,7 +214,7 @@ impl Controller {
             };
             self.process(&key);
             let tracked = self.services.get(&key);
-            ports += tracked.map_or(0, |it| it.service.ports.len());
+            ports += tracked.map_or(0, |tracked| tracked.service.ports.len());
             if ports >= RETRIED_PORTS {
                 break;
             }
@@ -245,7 +245,10 @@ impl Controller {
         if let ResourceStatus::Configuration(error @ None) = &mut configuration
             && let Some(config) = &self.config.current
         {
-            *error = config.invalid_peers.first().map(|it| it.error.to_string());
+            *error = config
+                .invalid_peers
+                .first()
+                .map(|peer| peer.error.to_string());
         }
         let usage = self.allocator.usage().filter(|_| self.is_running);
         std::iter::once(configuration)
@@ -362,7 +365,10 @@ impl Controller {
                 newest_refused.or(misnamed).cloned(),
             ))
         });
-        let config_map = self.config.source().filter(|it| it.resources.is_none());
+        let config_map = self
+            .config
+            .source()
+            .filter(|source| source.resources.is_none());
         let place = match (newest_refused, config_map) {
             (Some(object), _) => Some(ConfigLocation::Rejected(object.clone())),
             (None, Some(source)) => Some(ConfigLocation::ConfigMap(source.config_map())),

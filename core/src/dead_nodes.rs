@@ -66,7 +66,7 @@ impl Ring {
 
     fn neighbours(&self, node: &str, step: usize) -> impl Iterator<Item = &Arc<str>> {
         let nodes = &self.0;
-        let own = nodes.iter().position(|it| **it == *node);
+        let own = nodes.iter().position(|other| **other == *node);
         let count = own.map_or(0, |_| MONITORS.min(nodes.len() - 1));
         (1..=count).map(move |number| &nodes[(own.unwrap_or(0) + number * step) % nodes.len()])
     }
@@ -194,7 +194,7 @@ impl DeadNodes {
         }
         let (speakers, confirmed) = (&self.speakers.0, &self.confirmed);
         self.pauses.retain(|node, _| {
-            let exists = speakers.iter().any(|it| **it == **node);
+            let exists = speakers.iter().any(|speaker| **speaker == **node);
             exists && !confirmed.contains(&**node)
         });
     }
@@ -238,10 +238,10 @@ impl DeadNodes {
             if let (Some(_), Some((node, pause))) = (&found, unfinished) {
                 // Another controller has marked pods. Those of one node must be back before others leave.
                 self.current = Some(failover(node.as_str().into(), Some(*pause)));
-            } else if self.suspect.as_ref().map(|it| &it.node) != found.as_ref() {
+            } else if self.suspect.as_ref().map(|suspect| &suspect.node) != found.as_ref() {
                 self.suspect = found.map(|node| failover(node, None));
             }
-            let has_settled = |it: &mut Failover| now >= it.since + SETTLE;
+            let has_settled = |suspect: &mut Failover| now >= suspect.since + SETTLE;
             self.current = self
                 .current
                 .take()

@@ -164,7 +164,7 @@ impl Reachability {
         let mut wanted: BTreeMap<IpAddr, Target> = BTreeMap::new();
         for (ip, target) in targets {
             let known = wanted.get(&ip);
-            if known.is_none_or(|it| it.port.is_none() && target.port.is_some()) {
+            if known.is_none_or(|known| known.port.is_none() && target.port.is_some()) {
                 wanted.insert(ip, target);
             }
         }
@@ -196,33 +196,35 @@ impl Reachability {
     /// The addresses that other nodes announce.
     pub fn elsewhere(&self) -> BTreeSet<IpAddr> {
         let addresses = self.addresses.iter();
-        let others = addresses.filter(|(_, it)| it.target.node != self.node);
+        let others = addresses.filter(|(_, address)| address.target.node != self.node);
         others.map(|(ip, _)| *ip).collect()
     }
 
     /// Decides which addresses this speaker tests.
     fn assign(&mut self, now: Instant) {
         let others = self.speakers.iter().filter(|(node, _)| **node != self.node);
-        let listed = others.flat_map(|(_, it)| it.silent.iter().flatten());
+        let listed = others.flat_map(|(_, metadata)| metadata.silent.iter().flatten());
         let listed: BTreeSet<&IpAddr> = listed.collect();
-        let testers = self.speakers.iter().filter(|(node, it)| {
+        let testers = self.speakers.iter().filter(|(node, metadata)| {
             if **node == self.node {
                 self.is_enabled
             } else {
-                it.silent.is_some()
+                metadata.silent.is_some()
             }
         });
-        let networks = testers.clone().filter_map(|(_, it)| it.networks.as_ref());
-        let networks: BTreeSet<&IpNet> = networks.flat_map(|it| it.0.keys()).collect();
+        let networks = testers
+            .clone()
+            .filter_map(|(_, metadata)| metadata.networks.as_ref());
+        let networks: BTreeSet<&IpNet> = networks.flat_map(|networks| networks.0.keys()).collect();
         // Addresses in the same networks have the same testers.
         let mut known = BTreeMap::new();
         for (ip, address) in &mut self.addresses {
-            let around = networks.iter().filter(|it| it.contains(ip));
+            let around = networks.iter().filter(|subnet| subnet.contains(ip));
             let testers = known.entry(around.collect::<Vec<_>>()).or_insert_with(|| {
-                let reaches = |it: &Networks| it.reach(*ip) == Reach::Yes;
+                let reaches = |networks: &Networks| networks.reach(*ip) == Reach::Yes;
                 let testers = testers.clone();
                 testers
-                    .filter(|(_, it)| it.networks.as_ref().is_none_or(reaches))
+                    .filter(|(_, metadata)| metadata.networks.as_ref().is_none_or(reaches))
                     .map(|(node, _)| node)
                     .collect::<Vec<_>>()
             });
@@ -236,7 +238,7 @@ impl Reachability {
             }
             address.is_listed = is_listed;
         }
-        let tested_here = (self.addresses.values()).filter(|it| it.is_tested_here());
+        let tested_here = (self.addresses.values()).filter(|address| address.is_tested_here());
         self.tested_here = tested_here.map(|_| 1).sum();
         self.next_at = self.next_at.min(now + self.interval());
     }
@@ -253,7 +255,7 @@ impl Reachability {
         {
             self.extra.pop_first();
             let address = self.addresses.get(&ip);
-            if let Some(address) = address.filter(|it| it.is_tested_here()) {
+            if let Some(address) = address.filter(|address| address.is_tested_here()) {
                 return Some(address.test(ip));
             }
         }
@@ -263,7 +265,7 @@ impl Reachability {
         let after = self.last.map_or(Unbounded, Excluded);
         let following = self.addresses.range((after, Unbounded));
         let mut following = following.chain(&self.addresses);
-        let (ip, address) = following.find(|(_, it)| it.is_tested_here())?;
+        let (ip, address) = following.find(|(_, address)| address.is_tested_here())?;
         let test = address.test(*ip);
         self.last = Some(*ip);
         self.next_at += self.interval();
@@ -307,7 +309,7 @@ impl Reachability {
 
     /// The addresses that a second speaker shall test now. `None`: this one tests none.
     pub fn listed(&self, now: Instant) -> Option<BTreeSet<IpAddr>> {
-        let failed = self.failed().filter(|(_, it)| it.needs_second());
+        let failed = self.failed().filter(|(_, address)| address.needs_second());
         let count = failed.clone().count();
         let turn = now.saturating_duration_since(self.started).as_secs() / LISTED.as_secs();
         let begin = usize::try_from(turn).unwrap_or_default() * MAX_LISTED % count.max(1);
@@ -316,11 +318,13 @@ impl Reachability {
     }
 
     fn failed(&self) -> impl Iterator<Item = (&IpAddr, &Address)> + Clone {
-        self.addresses.iter().filter(|(_, it)| it.has_failed())
+        self.addresses
+            .iter()
+            .filter(|(_, address)| address.has_failed())
     }
 
     pub fn problems(&self) -> impl Iterator<Item = Problem> + '_ {
-        let reported = self.failed().filter(|(_, it)| !it.needs_second());
+        let reported = self.failed().filter(|(_, address)| !address.needs_second());
         reported.map(|(ip, address)| Problem {
             about: address.target.service.clone(),
             reason: Reason::new(reason::NoAnswer {

@@ -82,13 +82,13 @@ mod tests {
             };
             let mut placements: Vec<_> = owners.iter().enumerate().map(placement).collect();
             for step in plan(&placements) {
-                let moved = placements.iter_mut().find(|it| it.services == step.services);
+                let moved = placements.iter_mut().find(|placement| placement.services == step.services);
                 let moved = moved.unwrap();
                 prop_assert_eq!(&moved.owner, &step.from);
                 moved.owner = step.to;
             }
             for index in 0..nodes {
-                let count = placements.iter().filter(|it| it.owner == node(index)).count();
+                let count = placements.iter().filter(|placement| placement.owner == node(index)).count();
                 prop_assert!(count <= (5 * owners.len()).div_ceil(4 * nodes), "{}", count);
             }
             prop_assert!(plan(&placements).is_empty());

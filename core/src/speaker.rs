@@ -413,7 +413,10 @@ impl Speaker {
         // The BFD sessions stay until the program exits, so that they outlast the BGP sessions.
         self.close_bgp();
         self.phase = Phase::Stopped;
-        let services = self.services.values_mut().flat_map(|it| &mut it.service);
+        let services = self
+            .services
+            .values_mut()
+            .flat_map(|entry| &mut entry.service);
         let announced = services.flat_map(|service| std::mem::take(&mut service.announced));
         let withdrawn: Vec<Announced> = announced.flatten().collect();
         for announced in &withdrawn {
@@ -432,7 +435,7 @@ impl Speaker {
             && let Some(entry) = self.services.get_mut(key)
         {
             let situation = self.pools.situation(entry).ok();
-            let owner = situation.and_then(|it| self.election.owner(it));
+            let owner = situation.and_then(|state| self.election.owner(state));
             if let Some(service) = &mut entry.service {
                 service.set_owner(owner, &mut self.election);
             }
@@ -453,8 +456,11 @@ impl Speaker {
             return Vec::new();
         }
         let addresses: BTreeSet<&IpAddr> = addresses.iter().collect();
-        let has_one = |it: &LoadBalancer| it.addresses.iter().any(|ip| addresses.contains(ip));
-        let services = self.load_balancers().filter(|(_, it)| has_one(it));
+        let has_one =
+            |service: &LoadBalancer| service.addresses.iter().any(|ip| addresses.contains(ip));
+        let services = self
+            .load_balancers()
+            .filter(|(_, service)| has_one(service));
         services.map(|(key, _)| key.clone()).collect()
     }
 
@@ -484,9 +490,9 @@ impl Speaker {
         let mut affected = Vec::new();
         for (key, entry) in &mut self.services {
             let situation = self.pools.situation(entry).ok();
-            let owner = situation.and_then(|it| {
-                let before = it.service.owner.clone();
-                self.election.next_owner(it, before, change)
+            let owner = situation.and_then(|state| {
+                let before = state.service.owner.clone();
+                self.election.next_owner(state, before, change)
             });
             let Some(service) = &mut entry.service else {
                 continue;

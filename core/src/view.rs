@@ -73,7 +73,9 @@ pub const REQUESTS: [&str; 3] = ["address-pool", "loadBalancerIPs", "allow-share
 /// Whether an annotation was probably written for this load balancer, perhaps with a mistake in its prefix.
 pub fn is_for_us(key: &str) -> bool {
     let name = key.rsplit('/').next().unwrap_or_default();
-    let is_foreign = FOREIGN_ANNOTATIONS.iter().any(|(it, _)| *it == key);
+    let is_foreign = FOREIGN_ANNOTATIONS
+        .iter()
+        .any(|(foreign, _)| *foreign == key);
     key.starts_with("metallb.") || REQUESTS.contains(&name) && !is_foreign
 }
 
@@ -324,7 +326,9 @@ impl Service {
             .ports
             .iter()
             .filter(|_| !self.has_source_ranges && !self.declines_probes);
-        ports.find(|it| &*it.protocol == "TCP").map(|it| it.port)
+        ports
+            .find(|port| &*port.protocol == "TCP")
+            .map(|port| port.port)
     }
 }
 
@@ -348,15 +352,21 @@ impl ConfigSource {
 
     /// The object to report an error about: a resource such as `BGPPeer router-1`, or the ConfigMap.
     pub fn object(&self, path: &str) -> ObjectReference {
-        let mut objects = self.resources().iter().filter_map(|it| self.reference(it));
-        let found = objects.find(|it| format!("{} {}", it.kind, it.key.name()) == path);
+        let mut objects = self
+            .resources()
+            .iter()
+            .filter_map(|resource| self.reference(resource));
+        let found = objects.find(|object| format!("{} {}", object.kind, object.key.name()) == path);
         found.unwrap_or_else(|| self.config_map())
     }
 
     /// The custom resource that stands for all: a pool, if there is one.
     pub(crate) fn first_resource(&self) -> Option<ObjectReference> {
-        let objects = self.resources().iter().filter_map(|it| self.reference(it));
-        objects.min_by_key(|it| RESOURCE_KINDS.iter().position(|kind| *kind == it.kind))
+        let objects = self
+            .resources()
+            .iter()
+            .filter_map(|resource| self.reference(resource));
+        objects.min_by_key(|object| RESOURCE_KINDS.iter().position(|kind| *kind == object.kind))
     }
 
     /// `None` for a Secret.

@@ -184,7 +184,7 @@ impl Cluster {
         }
         let announcements = speaker.announcements();
         self.announced[node] = announcements
-            .map(|it| it.service.name().parse().unwrap())
+            .map(|announcement| announcement.service.name().parse().unwrap())
             .collect();
         self.set_metadata(node);
     }
@@ -236,7 +236,7 @@ impl Cluster {
         for node in &running {
             let reached = running
                 .iter()
-                .filter(|it| self.network.reaches(*node, **it));
+                .filter(|other| self.network.reaches(*node, **other));
             let reached = reached.count();
             if reached < running.len() {
                 self.disturbed.insert(*node);
@@ -289,7 +289,7 @@ impl Cluster {
             .map(|address| {
                 let mut owners = self
                     .nodes()
-                    .filter(|it| self.announced[*it].contains(&address));
+                    .filter(|other| self.announced[*other].contains(&address));
                 let owner = owners.next()?;
                 owners.next().is_none().then_some((address, owner))
             })
@@ -346,7 +346,11 @@ impl Cluster {
         }
         self.moves += owners
             .iter()
-            .filter(|(address, owner)| self.settled.get(address).is_some_and(|it| it != *owner))
+            .filter(|(address, owner)| {
+                self.settled
+                    .get(address)
+                    .is_some_and(|settled| settled != *owner)
+            })
             .count();
         self.settled = owners;
         self.disturbed.clear();
@@ -386,7 +390,10 @@ impl Cluster {
                     };
                     self.handle(node, Event::Change(Change::Service(Box::new(service))));
                     self.step();
-                    let owners = self.announced.iter().filter(|it| it.contains(&number));
+                    let owners = self
+                        .announced
+                        .iter()
+                        .filter(|announced| announced.contains(&number));
                     assert!(owners.count() > 0, "{number} has no owner for a moment");
                 }
                 self.run_for(millis(500));

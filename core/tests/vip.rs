@@ -97,7 +97,7 @@ impl Cluster {
         let reached = self.running();
         let reached = reached
             .into_iter()
-            .filter(|it| self.network.reaches(node, *it));
+            .filter(|other| self.network.reaches(node, *other));
         2 * reached.count() > self.elections.len()
     }
 
@@ -208,13 +208,14 @@ impl Cluster {
 fn address_works_again_soon_after_one_fault() {
     for seed in 0..5 {
         let mut cluster = Cluster::new(3, seed);
-        let lost = cluster.outage_after(|it, owner| it.network.kill(owner));
+        let lost = cluster.outage_after(|cluster, owner| cluster.network.kill(owner));
         assert!(lost <= millis(700), "power: {lost:?}");
-        let cut = cluster.outage_after(|it, owner| it.network.partition[owner] = 1);
+        let cut = cluster.outage_after(|cluster, owner| cluster.network.partition[owner] = 1);
         assert!(cut <= millis(700), "cable: {cut:?}");
-        let stopped = cluster.outage_after(|it, owner| it.servers[owner] = Server::Stopped);
+        let stopped =
+            cluster.outage_after(|cluster, owner| cluster.servers[owner] = Server::Stopped);
         assert!(stopped <= millis(400), "API server stops: {stopped:?}");
-        let hangs = cluster.outage_after(|it, owner| it.servers[owner] = Server::Hangs);
+        let hangs = cluster.outage_after(|cluster, owner| cluster.servers[owner] = Server::Hangs);
         assert!(hangs <= millis(700), "API server hangs: {hangs:?}");
         println!(
             "seed {seed}: power {lost:?}, cable {cut:?}, stopped {stopped:?}, hangs {hangs:?}"
@@ -227,10 +228,10 @@ fn address_stays_when_others_fail() {
     for seed in 0..5 {
         let mut cluster = Cluster::new(3, seed);
         let faults: [fn(&mut Cluster, usize); 4] = [
-            |it, node| it.network.kill(node),
-            |it, node| it.network.partition[node] = 1,
-            |it, node| it.servers[node] = Server::Stopped,
-            |it, node| it.servers[node] = Server::Hangs,
+            |cluster, node| cluster.network.kill(node),
+            |cluster, node| cluster.network.partition[node] = 1,
+            |cluster, node| cluster.servers[node] = Server::Stopped,
+            |cluster, node| cluster.servers[node] = Server::Hangs,
         ];
         for (number, fault) in faults.into_iter().enumerate() {
             let owner = cluster.settle();

@@ -65,7 +65,7 @@ impl Interface {
 
     /// The addresses in networks that can have other hosts.
     fn shared(&self) -> impl Iterator<Item = IpNet> {
-        let nets = self.addresses.iter().map(|it| it.net);
+        let nets = self.addresses.iter().map(|address| address.net);
         nets.filter(|net| net.prefix_len() < net.max_prefix_len())
     }
 }

@@ -145,8 +145,13 @@ fn learn(
                 received.communities = communities.clone().into_boxed_slice();
             }
             other::PathAttribute::LargeCommunities(communities) => {
-                let value =
-                    |it: &other::LargeCommunity| [it.global_admin, it.local_data1, it.local_data2];
+                let value = |community: &other::LargeCommunity| {
+                    [
+                        community.global_admin,
+                        community.local_data1,
+                        community.local_data2,
+                    ]
+                };
                 received.large_communities = communities.iter().map(value).collect();
             }
             other::PathAttribute::ExtendedCommunities(communities) => {

@@ -167,7 +167,9 @@ impl Source {
     ) -> Result<Self, Errors> {
         let input = read_input(path, stdin)?;
         let Some(source) = input.source(is_resources).map_err(Errors)? else {
-            let has_other = input.source(!is_resources).is_ok_and(|it| it.is_some());
+            let has_other = input
+                .source(!is_resources)
+                .is_ok_and(|source| source.is_some());
             let error: &str = match (has_other, is_resources) {
                 (false, _) => &not_found().to_string(),
                 (_, true) => {
@@ -213,7 +215,10 @@ impl Source {
         let resources = Cluster::connect(args)?.resources()?;
         let config = parse::parse_resources(&resources, None).map_err(anyhow::Error::from)?;
         if !config.invalid_peers.is_empty() {
-            let errors = config.invalid_peers.iter().map(|it| it.error.to_string());
+            let errors = config
+                .invalid_peers
+                .iter()
+                .map(|peer| peer.error.to_string());
             return Err(Errors(errors.collect()));
         }
         let namespace = args.namespace().to_owned();

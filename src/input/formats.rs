@@ -129,9 +129,15 @@ impl File {
         // SOPS encrypts values, and adds its metadata to the object.
         let is_sops_key = error.field.as_deref() == Some("sops") && self.text.contains("ENC[");
         let (what, advice) = if is_sops_key || line.contains("ENC[") {
-            ("this file is encrypted", "decrypt it first: sops -d FILE | ferrolb check")
+            (
+                "this file is encrypted",
+                "decrypt it first: sops -d FILE | ferrolb check",
+            )
         } else if PLACEHOLDER.is_match(line) {
-            ("this line has a variable", "substitute it first, for example: envsubst < FILE | ferrolb check")
+            (
+                "this line has a variable",
+                "substitute it first, for example: envsubst < FILE | ferrolb check",
+            )
         } else {
             return None;
         };

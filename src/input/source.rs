@@ -96,7 +96,7 @@ impl<'i> Source<'i> {
                 let text = settings.map(|(_, node)| node.text(&[]));
                 let mut found = validate_resources(&objects, text).with_peer_errors();
                 let diagnostics = found.errors.iter_mut().chain(&mut found.warnings);
-                for diagnostic in diagnostics.filter(|it| it.key == SETTINGS_KEY) {
+                for diagnostic in diagnostics.filter(|diagnostic| diagnostic.key == SETTINGS_KEY) {
                     settings.map(|(file, node)| file.locate(diagnostic, node));
                 }
                 found

@@ -83,7 +83,7 @@ fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn container_ports(pod: &Value) -> impl Iterator<Item = &Value> {
-    containers(pod).flat_map(|it| items(&it["ports"]))
+    containers(pod).flat_map(|container| items(&container["ports"]))
 }
 
 /// Where a port of a Service leads on a pod. `None`: the pod lacks the port with that name.
@@ -91,7 +91,7 @@ fn target<'a>(port: &'a Value, pod: &Value) -> Option<Port<'a>> {
     let own = Port::read(port, "port")?;
     let number = match &port["targetPort"] {
         name @ Value::String(_) => {
-            container_ports(pod).find(|it| it["name"] == *name)?["containerPort"].as_u64()?
+            container_ports(pod).find(|port| port["name"] == *name)?["containerPort"].as_u64()?
         }
         number => number.as_u64().unwrap_or(own.number),
     };
@@ -129,7 +129,7 @@ pub(crate) fn problems(
     let pods = one_of_each(&workloads);
     let declared: BTreeSet<Port<'_>> = workloads
         .values()
-        .flat_map(|it| &it.ports)
+        .flat_map(|workload| &workload.ports)
         .copied()
         .collect();
     let targets = targets(service, &pods);
@@ -153,8 +153,8 @@ pub(crate) fn problems(
 
 fn fits(selector: &Value, pod: &Value) -> bool {
     let labels = &pod["metadata"]["labels"];
-    let selector = selector.as_object().filter(|it| !it.is_empty());
-    selector.is_some_and(|it| it.iter().all(|(key, value)| labels[key] == *value))
+    let selector = selector.as_object().filter(|terms| !terms.is_empty());
+    selector.is_some_and(|terms| terms.iter().all(|(key, value)| labels[key] == *value))
 }
 
 /// The pods that are endpoints of a Service, ready or not.
@@ -170,10 +170,10 @@ fn workloads<'a>(pods: &[&'a Value]) -> BTreeMap<String, Workload<'a>> {
     for pod in pods {
         let workload = all.entry(owner(pod)).or_default();
         workload.pods.push(pod);
-        let ports = container_ports(pod).filter_map(|it| Port::read(it, "containerPort"));
+        let ports = container_ports(pod).filter_map(|port| Port::read(port, "containerPort"));
         workload.ports.extend(ports);
-        let images = items(&pod["spec"]["containers"]).filter_map(|it| {
-            let name = text(&it["image"]).rsplit('/').next()?;
+        let images = items(&pod["spec"]["containers"]).filter_map(|container| {
+            let name = text(&container["image"]).rsplit('/').next()?;
             name.split([':', '@']).next()
         });
         workload.images.extend(images);
@@ -183,16 +183,18 @@ fn workloads<'a>(pods: &[&'a Value]) -> BTreeMap<String, Workload<'a>> {
 
 /// The replicas of a workload have the same labels and ports.
 fn one_of_each<'a>(workloads: &BTreeMap<String, Workload<'a>>) -> Vec<&'a Value> {
-    let first = workloads.values().filter_map(|it| it.pods.first());
+    let first = workloads
+        .values()
+        .filter_map(|workload| workload.pods.first());
     first.copied().collect()
 }
 
 /// A canary release has the images and the ports of the others. With named ports, each workload can serve other ports of the Service.
 fn other_pods(service: &Value, workloads: &BTreeMap<String, Workload<'_>>) -> Option<Description> {
     items(&service["spec"]["ports"]).find_map(|port| {
-        let endpoints = workloads.iter().filter_map(|(name, it)| {
-            let declares = it.ports.contains(&target(port, it.pods.first()?)?);
-            Some((declares, it.pods.len(), name, &it.images))
+        let endpoints = workloads.iter().filter_map(|(name, workload)| {
+            let declares = workload.ports.contains(&target(port, workload.pods.first()?)?);
+            Some((declares, workload.pods.len(), name, &workload.images))
         });
         let (is_declared, _, serving, images) = endpoints.clone().max()?;
         let others = endpoints.filter(|(declares, _, name, own)| {
@@ -212,11 +214,11 @@ fn closest_pods(service: &Value, pods: &[Value], elsewhere: Option<&String>) -> 
         Some(value) => format!("{key}={value}"),
         None => format!("no label {key}"),
     };
-    let wanted: Vec<String> = selector.keys().map(|it| show(&selector, it)).collect();
+    let wanted: Vec<String> = selector.keys().map(|key| show(&selector, key)).collect();
     let pods = pods.iter();
     let pods = pods.map(|pod| (pod, labels(&pod["metadata"]["labels"])));
     let closest = pods.max_by_key(|(_, labels)| {
-        let is_value = |value: &&String| labels.values().any(|it| it == *value);
+        let is_value = |value: &&String| labels.values().any(|label| label == *value);
         let keys = selector.keys().filter(|key| labels.contains_key(*key));
         (selector.values().filter(is_value).count(), keys.count())
     });
@@ -286,8 +288,8 @@ impl Backends {
         let pods = selected(&self.service, &self.pods);
         let workloads = workloads(&pods);
         let counts = workloads.iter();
-        let counts = counts.map(|(name, it)| format!("{} of {name}", it.pods.len()));
-        let counts = Some(names(&counts.collect::<Vec<_>>())).filter(|it| !it.is_empty());
+        let counts = counts.map(|(name, workload)| format!("{} of {name}", workload.pods.len()));
+        let counts = Some(names(&counts.collect::<Vec<_>>())).filter(|text| !text.is_empty());
         let counts =
             counts.or_else(|| closest_pods(&self.service, &self.pods, self.elsewhere.first()));
         let not_ready = pods.iter().filter_map(|pod| {
@@ -301,8 +303,8 @@ impl Backends {
         let admitted = policies::describe(&self.service, &pods, &self.policies);
         lines.extend(admitted.map(|line| ("policy", line)));
         let annotations = labels(&self.service["metadata"]["annotations"]).into_keys();
-        let of_cloud = annotations.filter(|it| it.starts_with("service.beta.kubernetes.io/"));
-        let of_cloud = of_cloud.filter(|it| !it.ends_with("/load-balancer-source-ranges"));
+        let of_cloud = annotations.filter(|name| name.starts_with("service.beta.kubernetes.io/"));
+        let of_cloud = of_cloud.filter(|name| !name.ends_with("/load-balancer-source-ranges"));
         lines.extend(of_cloud.take(MAX_NAMES).map(|name| {
             let text = "has no effect: connections reach the pods unchanged, without TLS termination or a PROXY header";
             ("cloud", format!("{name} {text}"))
@@ -326,8 +328,8 @@ impl Backends {
         });
         let targets = targets(&self.service, pods);
         let declared = pods.iter().flat_map(|pod| container_ports(pod));
-        let declared = declared.filter_map(|it| Port::read(it, "containerPort"));
-        let unused: BTreeSet<Port<'_>> = declared.filter(|it| !targets.contains(it)).collect();
+        let declared = declared.filter_map(|port| Port::read(port, "containerPort"));
+        let unused: BTreeSet<Port<'_>> = declared.filter(|port| !targets.contains(port)).collect();
         let unused: Vec<String> = unused.iter().map(Port::to_string).collect();
         let unused = (!unused.is_empty())
             .then(|| format!("none leads to {}, which the pods declare", names(&unused)));

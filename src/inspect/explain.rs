@@ -37,23 +37,26 @@ impl Cluster {
         let service = self.services.get(key)?;
         let on = |protocol| {
             let announcers = self.announcers(protocol).into_iter();
-            let announcers = announcers.filter(|(it, ..)| it == key);
+            let announcers = announcers.filter(|(service, ..)| service == key);
             let nodes = announcers.flat_map(|(_, _, nodes)| nodes);
             nodes.collect::<BTreeSet<Arc<str>>>()
         };
         let (layer2, bgp) = (on("layer2"), on("bgp"));
         let decision = self.decision.as_ref();
-        let uses_bgp = decision.is_some_and(|it| it.uses_bgp) || !bgp.is_empty();
+        let uses_bgp = decision.is_some_and(|decision| decision.uses_bgp) || !bgp.is_empty();
         let uses_layer2 =
-            decision.is_some_and(|it| !it.candidates.is_empty()) || !layer2.is_empty();
-        let peers = decision.map_or(&[][..], |it| &it.peers);
+            decision.is_some_and(|decision| !decision.candidates.is_empty()) || !layer2.is_empty();
+        let peers = decision.map_or(&[][..], |decision| &decision.peers);
         let is_other_peer = |finding: &Finding| {
             !peers.is_empty()
                 && !finding.subject.is_empty()
                 && !peers.contains(&finding.subject.as_str().into())
         };
         let pool = self.controller.pool_of(key);
-        let has_problem = self.findings.iter().any(|it| it.about.key == *key);
+        let has_problem = self
+            .findings
+            .iter()
+            .any(|finding| finding.about.key == *key);
         let concerns_it = |finding: &&Finding| match (finding.about.kind, &*finding.code) {
             ("Service", _) => finding.about.key == *key,
             ("Node", "bgp-session-down" | "bfd-session-down") => {
@@ -69,7 +72,7 @@ impl Cluster {
             _ => true,
         };
         let mut findings: Vec<&Finding> = self.findings.iter().filter(concerns_it).collect();
-        findings.sort_by_key(|it| (it.weight(), it.about.key != *key));
+        findings.sort_by_key(|finding| (finding.weight(), finding.about.key != *key));
         let mut explanation = Explanation {
             service,
             findings,
@@ -104,7 +107,7 @@ impl Cluster {
                     "Service {key} is of type {other}, so it gets no address: set `type: LoadBalancer`"
                 )
             }
-            (None, None) => match all.find(|it| it.name() == key.name()) {
+            (None, None) => match all.find(|other| other.name() == key.name()) {
                 Some(other) => {
                     format!("there is no Service {key} of type LoadBalancer, but {other}")
                 }
@@ -145,8 +148,11 @@ impl Cluster {
             .controller
             .config()
             .into_iter()
-            .flat_map(|it| &it.peers);
-        let uses_bgp = self.decision.as_ref().is_some_and(|it| it.uses_bgp);
+            .flat_map(|config| &config.peers);
+        let uses_bgp = self
+            .decision
+            .as_ref()
+            .is_some_and(|decision| decision.uses_bgp);
         let peers: Vec<(IpAddr, Option<&str>)> = peers
             .filter(|_| uses_bgp)
             .map(|peer| (peer.peer_address, peer.vrf.as_deref()))
@@ -220,7 +226,7 @@ impl Cluster {
         let mut add = |what: &str, text: String| explanation.lines.push((what.to_owned(), text));
         let pool = self.controller.pool_of(&service.key);
         let is_ours =
-            !self.changes.iter().any(|it| it.key == service.key) && !self.has_earlier_config;
+            !self.changes.iter().any(|write| write.key == service.key) && !self.has_earlier_config;
         if let Some(pool) = pool.filter(|_| !service.ingress.is_empty() && is_ours) {
             let service = self.controller.interpret(service);
             let why = if !service.load_balancer_ip.is_empty() {
@@ -238,8 +244,9 @@ impl Cluster {
             };
             add("address", format!("from pool {pool}, {why}"));
             let config = self.controller.config();
-            let found = config.and_then(|it| it.pools.iter().find(|it| it.name == pool));
-            if let Some(allocation) = found.and_then(|it| it.allocation.as_ref()) {
+            let found = config
+                .and_then(|config| config.pools.iter().find(|candidate| candidate.name == pool));
+            if let Some(allocation) = found.and_then(|pool| pool.allocation.as_ref()) {
                 let text = format!(
                     "reserved for {allocation}, priority {}: the lowest comes first, except for 0",
                     allocation.priority
@@ -249,15 +256,15 @@ impl Cluster {
             if service.load_balancer_ip.is_empty() && service.annotation_ips.is_none() {
                 let addresses = service.ingress.join(",");
                 let writer = self.backends.writer();
-                let place = writer.map_or_else(String::new, |it| format!(" through {it}"));
+                let place = writer.map_or_else(String::new, |writer| format!(" through {writer}"));
                 let text = format!(
                     "to keep this one or to request another, set {ANNOTATION_LOAD_BALANCER_IPS}: {addresses}{place}"
                 );
                 add("", text);
                 for other in self.same_sharing_key(&service).take(MAX_NAMES) {
                     let (key, addresses) = (&other.key, other.ingress.join(","));
-                    let is_local = [&*service, other].map(|it| it.local_traffic_policy);
-                    let fix = if other.ports.iter().any(|it| service.ports.contains(it)) {
+                    let is_local = [&*service, other].map(|service| service.local_traffic_policy);
+                    let fix = if other.ports.iter().any(|port| service.ports.contains(port)) {
                         "they cannot share it, because both have the same port"
                     } else if is_local == [false; 2]
                         || is_local == [true; 2] && service.selector == other.selector
@@ -438,7 +445,7 @@ impl Explanation<'_> {
         for finding in &self.findings {
             finding.write(out, &finding.about.to_string())?;
         }
-        let is_explained = |it: &&Finding| it.is_error() && it.about.key == *key;
+        let is_explained = |finding: &&Finding| finding.is_error() && finding.about.key == *key;
         if !self.findings.iter().any(is_explained) || !self.announced_by.is_empty() {
             let address = match self.service.ingress.join(" and ") {
                 none if none.is_empty() => "has no address yet".to_owned(),
@@ -461,7 +468,7 @@ impl Explanation<'_> {
             "service": self.service.key.to_string(),
             "addresses": self.service.ingress,
             "announcedBy": self.announced_by.iter().map(|node| &**node).collect::<Vec<_>>(),
-            "problems": self.findings.iter().map(|it| it.to_json(&[&it.about])).collect::<Vec<_>>(),
+            "problems": self.findings.iter().map(|finding| finding.to_json(&[&finding.about])).collect::<Vec<_>>(),
             "details": self.lines.iter().map(|(what, text)| json!({"about": what, "text": text})).collect::<Vec<_>>(),
         })
     }

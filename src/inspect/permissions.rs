@@ -42,8 +42,9 @@ impl Cluster {
             Some(Format::ConfigMap) => &[&["configmaps"]],
             None => &[],
         };
-        let of_both =
-            |source: &&'static [&'static str]| [false, true].map(|it| (it, "watch", *source));
+        let of_both = |source: &&'static [&'static str]| {
+            [false, true].map(|is_speaker| (is_speaker, "watch", *source))
+        };
         let needed = PERMISSIONS
             .into_iter()
             .chain(sources.iter().flat_map(of_both));

@@ -34,7 +34,10 @@ impl Cluster {
         service.ports.len() == 1
             && service.open_port().is_some()
             && answers.any(|(ip, time)| *time > 0 && service.ingress.contains(ip))
-            && !self.findings.iter().any(|it| it.code == "no-answer")
+            && !self
+                .findings
+                .iter()
+                .any(|finding| finding.code == "no-answer")
     }
 
     /// When an address answered a speaker last.

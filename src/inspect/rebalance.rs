@@ -121,7 +121,7 @@ impl Cluster {
         }
         let is_announceable = |key: &&ObjectKey| {
             let decision = decisions.get(*key);
-            decision.is_some_and(|it| !it.candidates.is_empty())
+            decision.is_some_and(|decision| !decision.candidates.is_empty())
         };
         let services: Vec<&ObjectKey> = step.services.iter().filter(is_announceable).collect();
         let end = tokio::time::Instant::now() + TIME;

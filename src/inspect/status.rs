@@ -65,7 +65,9 @@ impl Cluster {
     fn summary(&self) -> Summary {
         let sessions = self.speakers().flat_map(|speaker| &speaker.state.sessions);
         let services = self.services.values();
-        let assigned = services.filter(|it| !it.ingress.is_empty()).count();
+        let assigned = services
+            .filter(|service| !service.ingress.is_empty())
+            .count();
         let announced = self.all_announcers().map(|(service, ..)| service);
         let announced: BTreeSet<ObjectKey> = announced
             .filter(|key| self.services.contains_key(key))

@@ -116,7 +116,7 @@ async fn configuration(credentials: Credentials<'_>) -> anyhow::Result<kube::Con
 
 /// The URL without its user and password.
 fn without_password(url: &Uri) -> String {
-    let authority = url.authority().map_or("", |it| it.as_str());
+    let authority = url.authority().map_or("", |authority| authority.as_str());
     match authority.rsplit_once('@') {
         Some((_, host)) => url.to_string().replacen(authority, host, 1),
         None => url.to_string(),

@@ -121,9 +121,9 @@ impl Reader<'_> {
                 }
                 HashSet::new()
             });
-            let is_complete = RESOURCES.iter().all(|it| found.contains(it.2));
+            let is_complete = RESOURCES.iter().all(|resource| found.contains(resource.2));
             self.known
-                .send_modify(|it| it.definitions.get_or_insert_default().extend(found));
+                .send_modify(|known| known.definitions.get_or_insert_default().extend(found));
             if is_complete {
                 return;
             }
@@ -156,17 +156,19 @@ impl Reader<'_> {
 
     async fn until_defined(self, plural: &str) {
         let mut known = self.known.subscribe();
-        let _ = known.wait_for(|it| it.defines(plural) == Some(true)).await;
+        let _ = known
+            .wait_for(|known| known.defines(plural) == Some(true))
+            .await;
     }
 
     /// Waits until other definitions are back that were deleted together with this one. Without end if it exists.
     async fn until_found(self, plural: &str) {
         let mut known = self.known.subscribe();
-        let is_missing = |it: &Known| it.missing.contains(plural);
+        let is_missing = |known: &Known| known.missing.contains(plural);
         if !is_missing(&known.borrow()) {
             std::future::pending().await
         }
-        let _ = known.wait_for(|it| !is_missing(it)).await;
+        let _ = known.wait_for(|known| !is_missing(known)).await;
     }
 
     async fn watch(self, resource: ApiResource, config: Config) {
@@ -191,7 +193,8 @@ impl Reader<'_> {
             }
             let objects = event.map(|_| {
                 let objects = stored.state().into_iter();
-                let manifest = |it: Arc<_>| (objects::key(&*it), manifest(&resource, &it));
+                let manifest =
+                    |object: Arc<_>| (objects::key(&*object), manifest(&resource, &object));
                 objects.map(manifest).collect()
             });
             self.known
@@ -224,14 +227,14 @@ impl Reader<'_> {
         if let Some(source) = secrets::read(self.server, self.place).await {
             let uses_resources = Some(source.resources.is_some());
             self.known
-                .send_modify(|it| it.evidence.uses_resources = uses_resources);
+                .send_modify(|known| known.evidence.uses_resources = uses_resources);
             self.send(source.into()).await;
         }
         let mut sent = self.read(&mut known).await;
         let has_both = sent.source.config.is_some() && sent.source.has_resources();
         if has_both && sent.evidence.uses_resources.is_none() {
             let evidence = self.read_evidence().await;
-            self.known.send_modify(|it| it.evidence = evidence);
+            self.known.send_modify(|known| known.evidence = evidence);
             sent = self.read(&mut known).await;
         }
         self.send(sent.clone()).await;

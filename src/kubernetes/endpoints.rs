@@ -319,7 +319,7 @@ mod tests {
             Change::Endpoints(it) => it
                 .endpoints
                 .iter()
-                .any(|it| it.node.as_deref() == Some("a")),
+                .any(|endpoint| endpoint.node.as_deref() == Some("a")),
             _ => false,
         };
         assert!(changes.iter().any(has_node));

@@ -191,7 +191,7 @@ fn has_older_pods(deployment: &Deployment, identity: &str) -> bool {
 /// An update that never becomes available keeps a pod of the older revision, which is replaced if it ends.
 fn newest_replica_set(status: &DeploymentStatus) -> Option<&str> {
     let mut conditions = status.conditions.iter().flatten();
-    let progressing = conditions.find(|it| it.type_ == "Progressing")?;
+    let progressing = conditions.find(|condition| condition.type_ == "Progressing")?;
     // `ReplicaSet "controller-5d8f9c7b6d" is progressing.`
     progressing.message.as_deref()?.split('"').nth(1)
 }

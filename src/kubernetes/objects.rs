@@ -168,14 +168,19 @@ pub(crate) fn node(node: Node) -> view::Node {
         .and_then(|spec| spec.pod_cidrs)
         .unwrap_or_default();
     view::Node {
-        pod_networks: networks.iter().filter_map(|it| it.parse().ok()).collect(),
+        pod_networks: networks
+            .iter()
+            .filter_map(|cidr| cidr.parse().ok())
+            .collect(),
         is_drained,
         name: node.metadata.name.unwrap_or_default().into(),
         labels: node.metadata.labels.unwrap_or_default(),
         ready: condition("Ready").is_none_or(|ready| ready.status == "True"),
         network,
         // One can be a name.
-        addresses: addresses.filter_map(|it| it.address.parse().ok()).collect(),
+        addresses: addresses
+            .filter_map(|address| address.address.parse().ok())
+            .collect(),
     }
 }
 
@@ -194,7 +199,10 @@ pub(crate) fn config_source(map: ConfigMap) -> view::ConfigSource {
 /// The node where a program of ours should run, if this is its pod.
 pub(crate) fn node_of(pod: &Pod, program: &str) -> Option<Arc<str>> {
     let spec = pod.spec.as_ref()?;
-    let is_ours = spec.containers.iter().any(|it| it.name == program);
+    let is_ours = spec
+        .containers
+        .iter()
+        .any(|container| container.name == program);
     spec.node_name.as_deref().filter(|_| is_ours).map(Arc::from)
 }
 
@@ -206,8 +214,8 @@ pub(super) fn ready(pod: &Pod) -> Option<&PodCondition> {
 /// `mark` is the reason with which a controller marks pods as not ready.
 pub(crate) fn pod(pod: &Pod, mark: &str) -> dead_nodes::Pod {
     let ready = ready(pod);
-    let is_ready = ready.is_some_and(|it| it.status == "True");
-    let reason = ready.and_then(|it| it.reason.as_deref());
+    let is_ready = ready.is_some_and(|condition| condition.status == "True");
+    let reason = ready.and_then(|condition| condition.reason.as_deref());
     let failover = pod.labels().get(names::LABEL_DEAD_NODE_FAILOVER);
     dead_nodes::Pod {
         key: key(pod),
@@ -228,7 +236,7 @@ pub(crate) fn speakers(
         if pod.metadata.deletion_timestamp.is_some() {
             continue;
         }
-        if ready(&pod).is_some_and(|it| it.status == "True") {
+        if ready(&pod).is_some_and(|condition| condition.status == "True") {
             let node = pod.spec.and_then(|spec| spec.node_name);
             ready_nodes.extend(node.map(Arc::from));
         }
@@ -300,7 +308,7 @@ struct SliceEndpoint {
 impl From<AllEndpoints> for Endpoints {
     fn from(object: AllEndpoints) -> Self {
         let subsets = object.subsets.iter().flatten();
-        let ports = subsets.flat_map(|it| it.ports.iter().flatten());
+        let ports = subsets.flat_map(|subset| subset.ports.iter().flatten());
         let ports = ports.map(|port| port.name.clone());
         let slice_ports = object.ports.into_iter().flatten().map(|port| port.name);
         let names = ports.chain(slice_ports).map(Option::unwrap_or_default);

@@ -98,10 +98,10 @@ impl Observer {
         let has_speaker = |daemon_set: &&Value| {
             let containers = &daemon_set["spec"]["template"]["spec"]["containers"];
             let mut containers = containers.as_array().into_iter().flatten();
-            containers.any(|it| pod::is_program(it, "speaker"))
+            containers.any(|container| pod::is_program(container, "speaker"))
         };
         let speakers = all.iter().flatten().filter(has_speaker);
-        let found = speakers.filter_map(|it| it["metadata"]["namespace"].as_str());
+        let found = speakers.filter_map(|pod| pod["metadata"]["namespace"].as_str());
         let found: BTreeSet<&str> = found.collect();
         let is_here = match &all {
             Ok(_) => found.contains(&*self.namespace),
@@ -165,8 +165,8 @@ impl Observer {
         let path = format!("{path}?container={container}&tailLines=10");
         let log = timeout(PAGE_TIMEOUT, self.text(&path)).await.ok()?.ok()?;
         let lines = log.lines().flat_map(serde_json::from_str::<Value>);
-        let mut lines = lines.rev().take_while(|it| it["event"] != "connected");
-        let line = lines.find(|it| it["level"] == "error")?;
+        let mut lines = lines.rev().take_while(|line| line["event"] != "connected");
+        let line = lines.find(|line| line["level"] == "error")?;
         let (what, why) = (line["msg"].as_str()?, line["error"].as_str()?);
         Some(LoggedError {
             text: format!("{what}: {why}"),
@@ -179,7 +179,10 @@ impl Observer {
     pub async fn daemon_sets(&self) -> anyhow::Result<Vec<ObjectReference>> {
         let all = self.list("/apis/apps/v1/daemonsets").await;
         let all = all.context("cannot list the DaemonSets")?;
-        Ok(all.iter().map(|it| reference("DaemonSet", it)).collect())
+        Ok(all
+            .iter()
+            .map(|daemon_set| reference("DaemonSet", daemon_set))
+            .collect())
     }
 
     /// Whether a service account of the load balancer may do something with objects in this namespace; `None`: in all.
@@ -322,13 +325,13 @@ impl Observer {
         let mut found = Vec::new();
         for (kind, path) in resources.into_iter().chain([("ConfigMap", config_maps)]) {
             let all = self.list(&path).await.unwrap_or_default();
-            let is_other = |it: &&Value| {
-                let config = it["data"]["config"].as_str().unwrap_or_default();
-                it["metadata"]["namespace"] != *self.namespace
+            let is_other = |object: &&Value| {
+                let config = object["data"]["config"].as_str().unwrap_or_default();
+                object["metadata"]["namespace"] != *self.namespace
                     && (kind != "ConfigMap" || config.contains("address-pools"))
             };
             let others = all.iter().filter(is_other);
-            found.extend(others.map(|it| reference(kind, it)));
+            found.extend(others.map(|object| reference(kind, object)));
         }
         found
     }

@@ -125,6 +125,6 @@ impl Kubernetes {
 fn ingress(service: &Service) -> &[LoadBalancerIngress] {
     let status = service.status.as_ref();
     let load_balancer = status.and_then(|status| status.load_balancer.as_ref());
-    let ingress = load_balancer.and_then(|it| it.ingress.as_deref());
+    let ingress = load_balancer.and_then(|status| status.ingress.as_deref());
     ingress.unwrap_or_default()
 }

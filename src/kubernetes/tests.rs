@@ -365,7 +365,9 @@ async fn uses_resources_where_config_maps_are_forbidden() {
     running.requests.lock().unwrap().clear();
     tokio::time::sleep(Duration::from_secs(3600)).await;
     let requests = running.requests();
-    let refused = requests.iter().filter(|it| it.contains("configmaps"));
+    let refused = requests
+        .iter()
+        .filter(|request| request.contains("configmaps"));
     let refused = refused.count();
     assert!((100..250).contains(&refused), "{refused}");
 }
@@ -610,7 +612,7 @@ async fn reads_only_secrets_of_peers() {
     let objects = source(&mut running).await.resources.unwrap();
     let secrets = objects.iter().filter(|object| object["kind"] == "Secret");
     let secrets: Vec<_> = secrets
-        .map(|it| (&it["apiVersion"], &it["metadata"]["name"]))
+        .map(|secret| (&secret["apiVersion"], &secret["metadata"]["name"]))
         .collect();
     assert_eq!(secrets, [(&json!("v1"), &json!("router"))]);
 }
@@ -1170,7 +1172,7 @@ fn counts_the_ready_pods_of_each_node() {
     let merged = objects::reduce(slices.iter().flatten());
     let pods = merged
         .iter()
-        .map(|it| (it.node.as_deref().unwrap(), it.pods));
+        .map(|endpoint| (endpoint.node.as_deref().unwrap(), endpoint.pods));
     assert!(pods.eq([(a, 3), (b, 1)]), "{merged:?}");
 }
 

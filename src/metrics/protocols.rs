@@ -41,7 +41,7 @@ pub fn layer2_problems(layer2: &net::layer2::Layer2, out: &mut Exposition) {
             Gauge metric::LAYER2_OUTSIDE_NETWORKS => true;
         }
     }
-    let is_strict_arp_off = |it: &Problem| matches!(it, Problem::StrictArpOff { .. });
+    let is_strict_arp_off = |problem: &Problem| matches!(problem, Problem::StrictArpOff { .. });
     let strict_arp_off = layer2.problems().borrow().iter().any(is_strict_arp_off);
     samples! { out, &[],
         /// 1 if the kernel answers ARP for announced addresses (kube-proxy in IPVS mode without strict ARP).

@@ -27,7 +27,7 @@ pub(crate) fn list() -> io::Result<Vec<Interface>> {
     let mut reply = netlink.request(&request)?;
     while let Some(message) = reply.recv() {
         let (header, attributes) = message?;
-        addresses.extend(address(&header, &attributes).map(|it| (header.ifa_index, it)));
+        addresses.extend(address(&header, &attributes).map(|address| (header.ifa_index, address)));
     }
     let mut interfaces = BTreeMap::new();
     let request = rt_link::Request::new().op_getlink_dump(&Ifinfomsg::new());
@@ -49,7 +49,9 @@ pub(crate) fn list() -> io::Result<Vec<Interface>> {
         add_on_link_prefix(&mut netlink, interface);
     }
     // ip-sysctl: the greater of `all` and the interface's own value counts. It matters only with kube-proxy in IPVS mode.
-    let has_ipvs = interfaces.values().any(|it| it.name == KUBE_IPVS);
+    let has_ipvs = interfaces
+        .values()
+        .any(|interface| interface.name == KUBE_IPVS);
     if has_ipvs && answers_for_host("all") {
         for interface in interfaces.values_mut() {
             interface.answers_for_host = answers_for_host(&interface.name);
@@ -113,8 +115,8 @@ fn interface(header: &Ifinfomsg, link: &IterableLinkAttrs<'_>) -> Interface {
     let mac = link.get_address().ok();
     let mac = mac.filter(|_| header.ifi_type == libc::ARPHRD_ETHER);
     let info = link.get_linkinfo().ok();
-    let kind = info.as_ref().and_then(|it| it.get_kind().ok());
-    let port_kind = info.as_ref().and_then(|it| it.get_slave_kind().ok());
+    let kind = info.as_ref().and_then(|info| info.get_kind().ok());
+    let port_kind = info.as_ref().and_then(|info| info.get_slave_kind().ok());
     let is_cable = kind == Some(c"veth") || kind == Some(c"netkit");
     Interface {
         index: header.ifi_index.cast_unsigned(),

@@ -113,9 +113,12 @@ impl Shared {
         let addresses = &mut self.state().addresses;
         let address = addresses.get_mut(&ip).filter(|address| {
             let names = address.interfaces.as_ref();
-            names.is_some_and(|names| names.is_empty() || names.iter().any(|it| it == interface))
+            names
+                .is_some_and(|names| names.is_empty() || names.iter().any(|name| name == interface))
         });
-        address.map(|it| update(&mut it.counters)).is_some()
+        address
+            .map(|address| update(&mut address.counters))
+            .is_some()
     }
 
     fn responder(&self, id: ResponderId) -> Option<Arc<Responder>> {
@@ -212,7 +215,7 @@ impl Layer2 {
         let addresses = &self.shared.state().addresses;
         addresses
             .iter()
-            .map(|(ip, it)| (*ip, it.counters))
+            .map(|(ip, address)| (*ip, address.counters))
             .collect()
     }
 
@@ -221,7 +224,7 @@ impl Layer2 {
         let addresses = &self.shared.state().addresses;
         addresses
             .get(&ip)
-            .is_some_and(|it| it.counters.requests_received > 0)
+            .is_some_and(|address| address.counters.requests_received > 0)
     }
 
     /// The announced addresses for which no interface of this host has a network, sorted.
@@ -229,9 +232,15 @@ impl Layer2 {
         let Ok(interfaces) = with_clients() else {
             return Vec::new();
         };
-        let is_outside = |ip| interfaces.iter().all(|it| it.address_near(ip).is_none());
+        let is_outside = |ip| {
+            interfaces
+                .iter()
+                .all(|interface| interface.address_near(ip).is_none())
+        };
         let addresses = &self.shared.state().addresses;
-        let announced = addresses.iter().filter(|(_, it)| it.interfaces.is_some());
+        let announced = addresses
+            .iter()
+            .filter(|(_, address)| address.interfaces.is_some());
         let announced = announced.map(|(ip, _)| *ip);
         announced.filter(|ip| is_outside(*ip)).collect()
     }
@@ -277,6 +286,6 @@ impl Drop for Layer2 {
 /// The interfaces in whose networks clients can be.
 fn with_clients() -> io::Result<Vec<Interface>> {
     let mut interfaces = interfaces::list()?;
-    interfaces.retain(|it| !it.is_loopback && !it.no_arp);
+    interfaces.retain(|interface| !interface.is_loopback && !interface.no_arp);
     Ok(interfaces)
 }

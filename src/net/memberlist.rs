@@ -58,7 +58,8 @@ pub type Hosts = BTreeMap<Name, (IpAddr, State)>;
 
 /// The hosts of all members.
 pub fn hosts(list: &Memberlist) -> Hosts {
-    let host = |it: &memberlist::Member| (it.node.name.clone(), (it.node.ip, it.state));
+    let host =
+        |member: &memberlist::Member| (member.node.name.clone(), (member.node.ip, member.state));
     list.members().map(host).collect()
 }
 
@@ -83,8 +84,8 @@ impl Handle {
             };
             anyhow::anyhow!("cannot bind {bind}/{protocol}: {error}{help}")
         };
-        let listener = TcpListener::bind(bind).map_err(|it| cannot_bind("TCP", &it))?;
-        let socket = UdpSocket::bind(bind).map_err(|it| cannot_bind("UDP", &it))?;
+        let listener = TcpListener::bind(bind).map_err(|error| cannot_bind("TCP", &error))?;
+        let socket = UdpSocket::bind(bind).map_err(|error| cannot_bind("UDP", &error))?;
         listener.set_nonblocking(true)?;
         socket.set_nonblocking(true)?;
         // The kernel may allow less.
@@ -245,7 +246,8 @@ impl Node {
         let mut buffer = vec![0; MAX_DATAGRAM];
         while !self.send_outputs() {
             let counters = self.list.counters();
-            self.counters.send_modify(|it| it.memberlist = counters);
+            self.counters
+                .send_modify(|published| published.memberlist = counters);
             let deadline = self.list.next_deadline();
             tokio::select! {
                 input = inputs.recv() => match input {
@@ -349,7 +351,7 @@ impl Node {
 
     fn drop_invalid(&mut self, from: SocketAddr, error: DecodeError) {
         self.counters
-            .send_modify(|it| it.dropped[error as usize] += 1);
+            .send_modify(|published| published.dropped[error as usize] += 1);
         if self.warnings.is_due("memberlistReceive", Instant::now()) {
             tracing::warn!(
                 op = "memberlistReceive",

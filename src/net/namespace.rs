@@ -176,9 +176,7 @@ fn create_veth(client: &File) -> anyhow::Result<()> {
         libc::IFLA_INFO_DATA,
         &netlink_attribute(VETH_INFO_PEER, &peer.concat()),
     );
-    let mut request = rt_link::Request::new()
-        .set_create()
-        .op_newlink_do(&header);
+    let mut request = rt_link::Request::new().set_create().op_newlink_do(&header);
     request
         .encode()
         .push_ifname(c"eth0")

@@ -42,7 +42,11 @@ impl ReturnPath {
     ) -> io::Result<Self> {
         let mut netlink = NetlinkSocket::new();
         let interfaces = interfaces::list()?;
-        let near = |ip: IpAddr| interfaces.iter().find(|it| it.address_near(ip).is_some());
+        let near = |ip: IpAddr| {
+            interfaces
+                .iter()
+                .find(|interface| interface.address_near(ip).is_some())
+        };
         let answers = route_to(client)?.interface;
         let rules = policy_rules(&mut netlink, client)?;
         let vrf_of = |interface: &Interface| {
@@ -70,7 +74,7 @@ impl ReturnPath {
         let is_on_link = requests.is_some_and(|interface| interface.address_near(client).is_some());
         let gateway = if is_on_link { Some(client) } else { gateway };
         let vrf = requests.and_then(vrf_of).map(str::to_owned);
-        let requests = requests.map(|it| it.name.clone());
+        let requests = requests.map(|interface| interface.name.clone());
         let filter = requests.as_deref().map(reverse_path_filter);
         Ok(Self {
             requests,

@@ -44,7 +44,10 @@ impl<C: Send + 'static> Thread<C> {
     /// Never blocks.
     pub fn send(&self, command: C) {
         // The thread runs until this value is dropped.
-        let _ = self.commands.as_ref().map(|it| it.send(command));
+        let _ = self
+            .commands
+            .as_ref()
+            .map(|commands| commands.send(command));
         let _ = self.waker.write(1);
     }
 }
@@ -72,7 +75,9 @@ impl<C> Commands<C> {
         timeout: Option<Duration>,
     ) -> bool {
         let files = files.chain([self.waker.as_fd()]);
-        let mut files: Vec<_> = files.map(|it| PollFd::new(it, PollFlags::POLLIN)).collect();
+        let mut files: Vec<_> = files
+            .map(|file| PollFd::new(file, PollFlags::POLLIN))
+            .collect();
         let ready = ppoll(&mut files, timeout.map(TimeSpec::from), None);
         let _ = self.waker.read();
         ready.is_ok_and(|count| count > 0)

@@ -80,9 +80,13 @@ fn filter(text: &str) -> String {
 /// The address on which a program in this network namespace listens.
 fn listen_address(port: u16) -> IpAddr {
     let sockets = [procfs::net::tcp(), procfs::net::tcp6()].into_iter();
-    let listening = { sockets.flatten().flatten() }.filter(|it| it.state == TcpState::Listen);
-    let mut addresses = listening.map(|it| it.local_address);
-    match addresses.find(|it| it.port() == port).map(|it| it.ip()) {
+    let listening =
+        { sockets.flatten().flatten() }.filter(|socket| socket.state == TcpState::Listen);
+    let mut addresses = listening.map(|socket| socket.local_address);
+    match addresses
+        .find(|address| address.port() == port)
+        .map(|address| address.ip())
+    {
         Some(IpAddr::V6(address)) if address.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
         Some(address) if !address.is_unspecified() => address,
         _ => Ipv4Addr::LOCALHOST.into(),

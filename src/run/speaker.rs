@@ -234,7 +234,7 @@ fn excluded_interfaces(path: &str) -> anyhow::Result<RegexSet> {
     let file = file.with_context(|| format!("invalid {path}"))?;
     let expressions = file["announcedInterfacesToExclude"].as_array();
     let expressions = expressions.into_iter().flatten();
-    RegexSet::new(expressions.map(|it| it.as_str().unwrap_or_default()))
+    RegexSet::new(expressions.map(|expression| expression.as_str().unwrap_or_default()))
         .with_context(|| format!("invalid {path}"))
 }
 

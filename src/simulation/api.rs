@@ -247,10 +247,10 @@ impl Api {
         let (api, client, account) = (self.clone(), client.to_owned(), Arc::new(account));
         let program = ["controller", "speaker"]
             .into_iter()
-            .find(|it| client.starts_with(it));
+            .find(|name| client.starts_with(name));
         self.lock()
             .accounts
-            .extend(program.map(|it| (it, account.clone())));
+            .extend(program.map(|name| (name, account.clone())));
         tower::service_fn(move |request: Request<Body>| {
             let (api, client, account) = (api.clone(), client.clone(), account.clone());
             async move {

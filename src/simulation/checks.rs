@@ -113,7 +113,10 @@ impl Model {
     /// Compares what all programs do with what they should do.
     pub(super) fn check(&self, programs: &Programs) -> Result<(), String> {
         let number = self.in_force.and_then(|(_, number)| number);
-        let mark: BTreeSet<String> = number.map(|it| format!("mark-{it}")).into_iter().collect();
+        let mark: BTreeSet<String> = number
+            .map(|number| format!("mark-{number}"))
+            .into_iter()
+            .collect();
         // With the roles of 0.12, programs that start do not know the last valid configuration, and leave everything to the others.
         let is_valid = matches!(self.config_map, Source::Valid(_));
         let takes_part =
@@ -125,7 +128,7 @@ impl Model {
         for node in &nodes {
             let peers: BTreeSet<String> =
                 lan.peers(*node).iter().map(ToString::to_string).collect();
-            let expected: Option<String> = number.map(|it| format!("10.9.0.{it}"));
+            let expected: Option<String> = number.map(|number| format!("10.9.0.{number}"));
             if number.is_some() && !peers.iter().eq(&expected) {
                 return Err(format!("speaker-{node} uses {peers:?}, not {expected:?}"));
             }

@@ -34,7 +34,7 @@ fn speakers_start_although_a_service_has_a_foreign_address() {
                 let deny = "/services/foreign/status";
                 programs
                     .api
-                    .change_faults(&controller.client, |it| it.denied = Some(deny));
+                    .change_faults(&controller.client, |faults| faults.denied = Some(deny));
             }
             let service = json!({
                 "spec": {"type": "LoadBalancer", "clusterIP": "10.96.0.99"},
@@ -68,7 +68,7 @@ fn services_leave_a_pool_that_was_deleted_before_a_slow_start() {
             let slow = ("/api/v1/services", Duration::from_secs(15));
             programs
                 .api
-                .change_faults(&client, |it| it.slow = Some(slow));
+                .change_faults(&client, |faults| faults.slow = Some(slow));
         }
         let api = programs.api.clone();
         api.delete("ipaddresspools", NAMESPACE, "lan");

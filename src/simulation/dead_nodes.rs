@@ -63,8 +63,8 @@ fn leader(cluster: &Cluster) -> usize {
 /// The nodes whose pods became not ready.
 fn interrupted(cluster: &Cluster) -> Vec<String> {
     let transitions = cluster.programs.api.transitions().into_iter();
-    let marked = transitions.filter(|it| it.is_marked);
-    let mut nodes: Vec<String> = marked.map(|it| it.node).collect();
+    let marked = transitions.filter(|transition| transition.is_marked);
+    let mut nodes: Vec<String> = marked.map(|transition| transition.node).collect();
     nodes.dedup();
     nodes
 }
@@ -130,7 +130,7 @@ fn reports_end_with_their_speakers() {
             let reports = leases.filter(|(name, _)| name.starts_with("ferrolb-speaker-"));
             reports.map(|(name, _)| name).collect::<Vec<_>>()
         };
-        let [first, second] = [1, 2].map(|it| (node + it) % nodes);
+        let [first, second] = [1, 2].map(|offset| (node + offset) % nodes);
         cluster.programs.power_off(node).await;
         cluster.wait(5).await;
         assert_eq!(reports(cluster).len(), nodes - 1);
@@ -210,7 +210,9 @@ fn false_alarm_happens_once() {
         }
         assert_eq!(interrupted(cluster), [super::node_name(node)]);
         let transitions = cluster.programs.api.transitions().into_iter();
-        let marked = transitions.filter(|it| it.is_marked).count();
+        let marked = transitions
+            .filter(|transition| transition.is_marked)
+            .count();
         assert!(marked <= 4, "{marked}");
         cluster.recover().await.unwrap();
     });
@@ -235,7 +237,9 @@ fn next_leader_knows_of_false_alarms() {
             assert_ne!(leader(cluster), old);
         }
         let transitions = cluster.programs.api.transitions().into_iter();
-        let marked = transitions.filter(|it| it.is_marked).count();
+        let marked = transitions
+            .filter(|transition| transition.is_marked)
+            .count();
         assert_eq!(marked, 2, "the pods of one node, once");
     });
 }

@@ -124,7 +124,7 @@ impl History {
             written_at: Instant::now(),
         };
         let started = cluster.recover().await;
-        started.map_err(|it| format!("at the start: {it}"))?;
+        started.map_err(|error| format!("at the start: {error}"))?;
         Ok(cluster)
     }
 
@@ -172,7 +172,7 @@ impl History {
         cluster
             .recover()
             .await
-            .map_err(|it| format!("after a change: {it}"))?;
+            .map_err(|error| format!("after a change: {error}"))?;
         if let Some(failure) = api.failures().pop() {
             return Err(failure);
         }
@@ -342,24 +342,24 @@ impl Cluster {
                 let node = node % self.nodes;
                 let client = format!("speaker-{node}");
                 self.programs.lan.cut(node, true);
-                api.change_faults(&client, |it| it.is_cut = true);
+                api.change_faults(&client, |faults| faults.is_cut = true);
                 self.wait(*seconds).await;
                 self.programs.lan.cut(node, false);
-                api.change_faults(&client, |it| it.is_cut = false);
+                api.change_faults(&client, |faults| faults.is_cut = false);
             }
             Event::Unplug(node) => self.programs.lan.unplug(node % self.nodes),
             Event::CutProgram(index, seconds) => {
                 let client = client(*index);
-                api.change_faults(&client, |it| it.is_cut = true);
+                api.change_faults(&client, |faults| faults.is_cut = true);
                 self.wait(*seconds).await;
-                api.change_faults(&client, |it| it.is_cut = false);
+                api.change_faults(&client, |faults| faults.is_cut = false);
             }
             Event::RestartApi(seconds) => {
                 let clients: Vec<String> = (0..count).map(client).collect();
                 let set = |is_cut, is_forbidden| {
                     for client in &clients {
-                        api.change_faults(client, |it| {
-                            (it.is_cut, it.is_forbidden) = (is_cut, is_forbidden);
+                        api.change_faults(client, |faults| {
+                            (faults.is_cut, faults.is_forbidden) = (is_cut, is_forbidden);
                         });
                     }
                 };
@@ -371,16 +371,16 @@ impl Cluster {
                 set(false, false);
             }
             Event::Refuse(index, codes) => {
-                api.change_faults(&client(*index), |it| it.refuse.clone_from(codes));
+                api.change_faults(&client(*index), |faults| faults.refuse.clone_from(codes));
             }
             Event::Delay(index, millis) => {
                 let delay = Duration::from_millis(*millis);
-                api.change_faults(&client(*index), |it| it.delay = delay);
+                api.change_faults(&client(*index), |faults| faults.delay = delay);
             }
             Event::LosePackets => self.programs.lan.set_loss(50),
             Event::Interrupt(index) => {
                 let client = client(*index);
-                api.change_faults(&client, |it| it.interrupt_list = true);
+                api.change_faults(&client, |faults| faults.interrupt_list = true);
                 api.compact();
                 api.end_watches(Some(&client));
             }

@@ -350,7 +350,7 @@ impl Lan {
     /// What keeps the clients in the network of the nodes from an announced address, or makes its failover slow.
     pub(super) fn obstacle(&self, ip: IpAddr) -> Option<&'static str> {
         let state = self.lock();
-        let is_near = state.networks(0).iter().any(|it| it.contains(&ip));
+        let is_near = state.networks(0).iter().any(|subnet| subnet.contains(&ip));
         let is_routed = !state.routes(ip).is_empty();
         let has_bfd = state.hosts.iter().any(|host| !host.bfd.is_empty());
         if is_near && state.owners(ip).is_empty() || !is_near && !is_routed {
@@ -462,7 +462,10 @@ impl Lan {
     /// The other BGP peers of a speaker, by which the simulation recognises its configuration.
     pub(super) fn peers(&self, node: usize) -> BTreeSet<IpAddr> {
         let state = self.lock();
-        let peers = state.hosts[node].peers.values().map(|it| it.peer_address);
+        let peers = state.hosts[node]
+            .peers
+            .values()
+            .map(|peer| peer.peer_address);
         peers.filter(|peer| *peer != ROUTER).collect()
     }
 

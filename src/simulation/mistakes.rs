@@ -62,7 +62,10 @@ impl Trial {
         create_nodes(&api, NODES);
         api.put("namespaces", "", "shop", Value::default());
         api.set_definitions(true);
-        let answers = objects.iter().flat_map(|it| api.apply(it)).collect();
+        let answers = objects
+            .iter()
+            .flat_map(|object| api.apply(object))
+            .collect();
         let lan = Lan::new(NODES, 0);
         outside.apply(&api, &lan);
         let mut programs = Programs::new(api, lan, setup.manifest, NODES);
@@ -122,7 +125,7 @@ impl Trial {
             let ips = ingress
                 .into_iter()
                 .flatten()
-                .map(|it| it["ip"].as_str().unwrap());
+                .map(|ingress| ingress["ip"].as_str().unwrap());
             let text = ips
                 .map(|ip| describe(&name, ip))
                 .collect::<Vec<_>>()
@@ -183,7 +186,7 @@ impl Trial {
 fn run_check(objects: &[Value]) -> (u8, String) {
     let text: Vec<String> = objects
         .iter()
-        .map(|it| serde_yaml::to_string(it).unwrap())
+        .map(|object| serde_yaml::to_string(object).unwrap())
         .collect();
     let args = check::CheckArgs {
         file: "-".into(),
@@ -246,7 +249,7 @@ impl Trial {
         if broken.is_empty() {
             let is_related =
                 |(about, text): &&_| names(&format!("{about}: {text}"), &mistake.names);
-            let unrelated = told.iter().find(|it| !is_related(it));
+            let unrelated = told.iter().find(|problem| !is_related(problem));
             return match unrelated {
                 _ if told.is_empty() && checked.contains("error: ") => {
                     Err(format!("check: refuses what works: {checked}"))
@@ -338,9 +341,9 @@ fn working(setup: &Setup) -> State {
         trial.programs.run_for(Duration::from_secs(REPORTED)).await;
         assert_eq!(trial.programs.problems(), BTreeSet::new(), "{}", setup.name);
         let state = trial.state();
-        let is_announced = |it: &String| {
-            (it.contains(": 1 owners") || it.contains("Attributes"))
-                && !it.contains("obstacle Some")
+        let is_announced = |line: &String| {
+            (line.contains(": 1 owners") || line.contains("Attributes"))
+                && !line.contains("obstacle Some")
         };
         assert!(
             state.values().all(is_announced),
@@ -358,7 +361,7 @@ fn run(is_chosen: impl Fn(&Setup, &Mistake) -> bool + Sync) -> (usize, Vec<Strin
         let before = working(setup);
         let chosen = mistakes(setup)
             .into_iter()
-            .filter(|it| is_chosen(setup, it));
+            .filter(|mistake| is_chosen(setup, mistake));
         all.extend(chosen.map(|mistake| (setup, before.clone(), mistake)));
     }
     let judge = |(setup, before, mistake): &(&Setup, State, Mistake)| {
@@ -372,7 +375,9 @@ fn run(is_chosen: impl Fn(&Setup, &Mistake) -> bool + Sync) -> (usize, Vec<Strin
             let part = all.iter().skip(thread).step_by(2);
             scope.spawn(move || part.filter_map(judge).collect::<Vec<_>>())
         });
-        let found = threads.into_iter().flat_map(|it| it.join().unwrap());
+        let found = threads
+            .into_iter()
+            .flat_map(|thread| thread.join().unwrap());
         (all.len(), found.collect())
     })
 }

@@ -49,7 +49,9 @@ fn run_all(seeds: std::ops::Range<u64>) -> Vec<String> {
             let seeds = seeds.clone().skip(thread).step_by(2);
             scope.spawn(move || seeds.filter_map(run).collect::<Vec<_>>())
         });
-        let found = threads.into_iter().flat_map(|it| it.join().unwrap());
+        let found = threads
+            .into_iter()
+            .flat_map(|thread| thread.join().unwrap());
         found.collect()
     })
 }

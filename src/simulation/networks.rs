@@ -185,7 +185,7 @@ fn address_outside_the_networks_is_fine_if_hosts_ask_for_it() {
             cluster.wait(60).await;
             let mut problems = cluster.programs.problems();
             assert_eq!(problems.len(), expected, "{problems:?}");
-            problems.retain(|it| !it.contains("outside-networks"));
+            problems.retain(|problem| !problem.contains("outside-networks"));
             assert!(problems.is_empty(), "{problems:?}");
         }
     });

@@ -45,7 +45,7 @@ fn ready(pod: &Value) -> &Value {
     let conditions = pod["status"]["conditions"].as_array();
     let mut conditions = conditions.into_iter().flatten();
     conditions
-        .find(|it| it["type"] == "Ready")
+        .find(|condition| condition["type"] == "Ready")
         .unwrap_or(&Value::Null)
 }
 
@@ -77,7 +77,7 @@ impl Transition {
         let live: Vec<String> = live.map(|(name, _)| name).collect();
         for (name, pod) in api.all("pods") {
             let node = pod["spec"]["nodeName"].as_str().unwrap();
-            let is_other = node != self.node && live.iter().any(|it| it == node);
+            let is_other = node != self.node && live.iter().any(|other| other == node);
             if is_other && ready(&pod)["reason"].is_string() {
                 api.fail(format!("pods of {} {others}: {name}", self.node));
             }
@@ -130,7 +130,8 @@ fn conditions(pod: &Value) -> Value {
 pub(super) fn with_pod(slice: &Value, pod: &Value) -> Option<Value> {
     let mut slice = slice.clone();
     let mut endpoints = slice["endpoints"].as_array_mut()?.iter_mut();
-    let endpoint = endpoints.find(|it| it["targetRef"]["name"] == pod["metadata"]["name"])?;
+    let endpoint =
+        endpoints.find(|endpoint| endpoint["targetRef"]["name"] == pod["metadata"]["name"])?;
     endpoint["conditions"] = conditions(pod);
     Some(slice)
 }
@@ -211,7 +212,8 @@ impl Programs {
         self.lan.cut(node, is_cut);
         for index in self.programs_on(node) {
             let client = self.pods().nth(index).unwrap().client.clone();
-            self.api.change_faults(&client, |it| it.is_cut = is_cut);
+            self.api
+                .change_faults(&client, |faults| faults.is_cut = is_cut);
         }
     }
 
@@ -235,7 +237,8 @@ impl Programs {
     /// Pods that are the only ones of their Services may not leave.
     pub(super) fn check_marks(&self) -> Result<(), String> {
         let transitions = self.api.transitions().into_iter();
-        let mut marked = transitions.filter(|it| it.is_marked && !it.pod.starts_with("app-"));
+        let mut marked = transitions
+            .filter(|transition| transition.is_marked && !transition.pod.starts_with("app-"));
         match marked.next() {
             Some(marked) => Err(format!("{} was marked", marked.pod)),
             None => Ok(()),
@@ -248,12 +251,14 @@ impl Programs {
         let transitions = self.api.transitions();
         let mut left = transitions
             .iter()
-            .filter(|it| it.at >= since && it.node == name && !it.is_ready)
-            .filter(|it| it.pod.starts_with("app-"));
+            .filter(|transition| {
+                transition.at >= since && transition.node == name && !transition.is_ready
+            })
+            .filter(|transition| transition.pod.starts_with("app-"));
         let is_out = |(_, pod): &(String, Value)| ready(pod)["status"] != "True";
         let all = self.api.all("pods").into_iter();
-        let mut here =
-            all.filter(|(pod, it)| pod.starts_with("app-") && it["spec"]["nodeName"] == *name);
+        let mut here = all
+            .filter(|(pod, state)| pod.starts_with("app-") && state["spec"]["nodeName"] == *name);
         if !here.all(|pod| is_out(&pod)) {
             return None;
         }

@@ -46,9 +46,12 @@ impl Container {
     /// `dead_nodes` contains the roles for dead nodes.
     fn read(name: &str, manifest: &str, dead_nodes: &str, without: &[&str]) -> Self {
         let documents = manifest.split("\n---\n");
-        let workload = documents.filter(|it| it.contains("serviceAccountName: "));
-        let mut workloads = workload.map(|it| serde_yaml::from_str::<Value>(it).unwrap());
-        let workload = workloads.find(|it| it["metadata"]["name"] == name).unwrap();
+        let workload = documents.filter(|document| document.contains("serviceAccountName: "));
+        let mut workloads =
+            workload.map(|document| serde_yaml::from_str::<Value>(document).unwrap());
+        let workload = workloads
+            .find(|workload| workload["metadata"]["name"] == name)
+            .unwrap();
         let container = &workload["spec"]["template"]["spec"]["containers"][0];
         let text = |value: &Value| value.as_str().unwrap().to_owned();
         let env = container["env"].as_array().unwrap().iter();
@@ -62,7 +65,12 @@ impl Container {
                 .map(text)
                 .collect(),
             env: env
-                .map(|it| (text(&it["name"]), it["value"].as_str().map(str::to_owned)))
+                .map(|variable| {
+                    (
+                        text(&variable["name"]),
+                        variable["value"].as_str().map(str::to_owned),
+                    )
+                })
                 .collect(),
         }
     }
@@ -141,7 +149,7 @@ impl Pod {
     pub(super) fn is_ready(&self) -> bool {
         self.process
             .as_ref()
-            .is_some_and(|it| it.health.waiting_for().is_empty())
+            .is_some_and(|process| process.health.waiting_for().is_empty())
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -286,7 +294,9 @@ impl Programs {
             let kubelets = self.kubelets.clone();
             for pod in self.pods() {
                 assert!(
-                    pod.process.as_ref().is_none_or(|it| !it.task.is_finished()),
+                    pod.process
+                        .as_ref()
+                        .is_none_or(|process| !process.task.is_finished()),
                     "{} has ended by itself",
                     pod.name
                 );
@@ -372,7 +382,11 @@ impl Programs {
     pub(super) async fn update_controllers(&mut self, is_broken: bool) {
         self.revision += 1;
         self.controllers.retain(|pod| pod.is_running());
-        let olds: Vec<String> = self.controllers.iter().map(|it| it.name.clone()).collect();
+        let olds: Vec<String> = self
+            .controllers
+            .iter()
+            .map(|pod| pod.name.clone())
+            .collect();
         for old in olds {
             let new = self.new_pod(format!("controller-{}", self.created), None, self.revision);
             self.controllers.push(new);
@@ -404,7 +418,10 @@ impl Programs {
     pub(super) fn continue_update(&mut self) {
         let (revision, replicas) = (self.revision, self.replicas);
         let new = |pod: &Pod| pod.revision == revision;
-        let ready = self.controllers.iter().filter(|it| new(it) && it.is_ready);
+        let ready = self
+            .controllers
+            .iter()
+            .filter(|pod| new(pod) && pod.is_ready);
         let mut left = replicas.saturating_sub(ready.count());
         let api = &self.api;
         self.controllers.retain(|pod| {
@@ -451,7 +468,7 @@ impl Programs {
     pub(super) fn series(&self, name: &str) -> BTreeSet<String> {
         let pods = self.controllers.iter().chain(&self.speakers);
         let processes = pods.filter_map(|pod| pod.process.as_ref());
-        let pages: Vec<String> = processes.map(|it| it.registry.render()).collect();
+        let pages: Vec<String> = processes.map(|process| process.registry.render()).collect();
         let lines = pages.iter().flat_map(|page| page.lines());
         lines
             .filter_map(|line| line.strip_prefix(name))

@@ -45,18 +45,27 @@ impl Host {
     /// The node has no network for the address, or it has the address itself.
     pub(super) fn find(address: IpAddr, interface: Option<&str>) -> anyhow::Result<Self> {
         let mut all = interfaces::list().context("cannot list this node's interfaces")?;
-        let has_it = |it: &&Interface| it.addresses.iter().any(|own| own.net.addr() == address);
+        let has_it = |interface: &&Interface| {
+            interface
+                .addresses
+                .iter()
+                .any(|own| own.net.addr() == address)
+        };
         if let Some(same) = all.iter().find(has_it) {
             bail!(
                 "{address} is on interface {}: remove it there, or choose an address that no host has",
                 same.name
             );
         }
-        all.retain(|it| !it.is_loopback && interface.is_none_or(|name| it.name == name));
+        all.retain(|candidate| {
+            !candidate.is_loopback && interface.is_none_or(|name| candidate.name == name)
+        });
         if let Some(name) = interface {
             ensure!(!all.is_empty(), "found no interface {name:?} (--interface)");
         }
-        let near = |it: &Interface| Some((it.name.clone(), it.address_near(address)?));
+        let near = |interface: &Interface| {
+            Some((interface.name.clone(), interface.address_near(address)?))
+        };
         if let Some((interface, network)) = all.iter().find_map(near) {
             return Ok(Self {
                 interface,
@@ -64,10 +73,10 @@ impl Host {
                 network,
             });
         }
-        let networks = |it: &Interface| {
-            let networks = it.networks().into_iter();
+        let networks = |interface: &Interface| {
+            let networks = interface.networks().into_iter();
             let same_version = networks.filter(|net| net.addr().is_ipv4() == address.is_ipv4());
-            let shown = same_version.map(|net| format!("{net} ({})", it.name));
+            let shown = same_version.map(|net| format!("{net} ({})", interface.name));
             shown.collect::<Vec<String>>()
         };
         let networks: Vec<String> = all.iter().flat_map(networks).take(5).collect();

@@ -363,7 +363,7 @@ fn observe_marks(violation: &OnceLock<String>) {
     let has = |object: &Value, name: &str, field: &str, value: &str| {
         let conditions = object["status"]["conditions"].as_array();
         let mut conditions = conditions.into_iter().flatten();
-        conditions.any(|it| it["type"] == name && it[field] == value)
+        conditions.any(|condition| condition["type"] == name && condition[field] == value)
     };
     let mut marked_since: BTreeMap<String, Instant> = BTreeMap::new();
     while violation.get().is_none() {
@@ -389,17 +389,19 @@ fn observe_marks(violation: &OnceLock<String>) {
         });
         let on = |all: &[Value], pod: &Value| {
             let node = &pod["spec"]["nodeName"];
-            all.iter().any(|it| it["metadata"]["name"] == *node)
+            all.iter().any(|object| object["metadata"]["name"] == *node)
         };
         let ours = pods.iter().filter(|pod| on(&nodes, pod));
-        let ours: BTreeSet<String> = ours.map(|it| it["spec"]["nodeName"].to_string()).collect();
+        let ours: BTreeSet<String> = ours
+            .map(|pod| pod["spec"]["nodeName"].to_string())
+            .collect();
         if ours.len() > 1 {
             let _ = violation.set(format!("the pods of several nodes are marked: {ours:?}"));
         }
         pods.retain(|pod| on(&leases, pod));
         let names: Vec<String> = pods
             .iter()
-            .map(|it| it["metadata"]["name"].to_string())
+            .map(|pod| pod["metadata"]["name"].to_string())
             .collect();
         marked_since.retain(|name, _| names.contains(name));
         for name in names {
@@ -472,7 +474,7 @@ fn addresses_survive_random_faults() {
         let took = repaired.elapsed();
         for address in addresses
             .values()
-            .filter(|it| it.starts_with("198.51.100."))
+            .filter(|address| address.starts_with("198.51.100."))
         {
             router.wait_for_next_hops(address, LATER, &routers::NODES);
         }

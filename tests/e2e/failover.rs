@@ -113,7 +113,7 @@ pub(crate) fn repeat(
                 })
             });
             let attempts: Vec<_> = attempts.collect();
-            let attempts = attempts.into_iter().map(|it| it.join().unwrap());
+            let attempts = attempts.into_iter().map(|thread| thread.join().unwrap());
             attempts.collect()
         })
     })
@@ -139,12 +139,12 @@ pub(crate) fn observe(fault: &str, client: &str, address: &str, cause: impl FnOn
         cause();
         (attempts.join().unwrap(), failed_at)
     });
-    let failed = attempts.iter().filter(|it| !it.is_served);
-    let failed: Vec<Duration> = failed.map(|it| it.began).collect();
+    let failed = attempts.iter().filter(|attempt| !attempt.is_served);
+    let failed: Vec<Duration> = failed.map(|attempt| attempt.began).collect();
     let last = failed.last().copied().unwrap_or_default();
     let last = last.saturating_sub(failed_at);
-    let after = attempts.iter().filter(|it| it.began >= failed_at);
-    let shown = after.map(|it| if it.is_served { '.' } else { 'x' });
+    let after = attempts.iter().filter(|attempt| attempt.began >= failed_at);
+    let shown = after.map(|attempt| if attempt.is_served { '.' } else { 'x' });
     println!("each 50 ms: {}", shown.take(80).collect::<String>());
     println!(
         "{fault}: {} of {} connections failed, the last one began {last:.2?} after the fault",
@@ -153,7 +153,10 @@ pub(crate) fn observe(fault: &str, client: &str, address: &str, cause: impl FnOn
     );
     assert!(failed.iter().all(|began| *began + INTERVAL >= failed_at));
     let is_late = |began: &Duration| *began > failed_at + Duration::from_secs(6);
-    let all = attempts.iter().filter(|it| is_late(&it.began)).count();
+    let all = attempts
+        .iter()
+        .filter(|attempt| is_late(&attempt.began))
+        .count();
     let late = (all, failed.iter().filter(|began| is_late(began)).count());
     Outage { last, late }
 }
@@ -239,8 +242,8 @@ fn addresses(pool: &str) -> Vec<String> {
         let owner = |name: &str| {
             let of_service = events
                 .iter()
-                .filter(|it| it["involvedObject"]["name"] == name);
-            let newest = of_service.max_by_key(|it| it["lastTimestamp"].to_string())?;
+                .filter(|event| event["involvedObject"]["name"] == name);
+            let newest = of_service.max_by_key(|event| event["lastTimestamp"].to_string())?;
             newest["source"]["host"].as_str().map(str::to_owned)
         };
         let of_node = |node: usize| {
@@ -309,7 +312,7 @@ spec: {{selector: {{app: lone}}, ports: [{{port: 80}}]}}
     fn is_marked() -> bool {
         let pod = get(&["pods", "-l", "app=lone"])["items"][0].take();
         let mut conditions = pod["status"]["conditions"].as_array().unwrap().iter();
-        conditions.any(|it| it["reason"] == "NodeDead")
+        conditions.any(|condition| condition["reason"] == "NodeDead")
     }
 }
 

@@ -195,7 +195,7 @@ fn services_do_not_take_the_addresses_of_hosts() {
         is_done.store(true, Ordering::Relaxed);
         let failed = observers
             .into_iter()
-            .flat_map(|it| it.join().unwrap())
+            .flat_map(|thread| thread.join().unwrap())
             .collect();
         result.unwrap();
         failed

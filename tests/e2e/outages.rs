@@ -150,7 +150,9 @@ fn uses_definitions_that_are_installed_one_by_one() {
     delete_services();
     delete_config_map();
     let definitions = kubectl(&["get", "customresourcedefinitions", "-o", "name"]);
-    let definitions = definitions.lines().filter(|it| it.ends_with(".metallb.io"));
+    let definitions = definitions
+        .lines()
+        .filter(|name| name.ends_with(".metallb.io"));
     kubectl(&[&["delete"], &definitions.collect::<Vec<_>>()[..]].concat());
     // The new programs do not know that there were definitions.
     let restart = ["rollout", "restart", "deployment/controller"];

@@ -111,7 +111,7 @@ fn rebalance_moves_addresses_after_a_drain() {
     let names = (0..12).map(|number| super::service(&format!("r{number}")));
     apply(&names.collect::<String>());
     let addresses = wait_for("all have addresses", SOON, || {
-        Some(super::addresses()).filter(|all| all.iter().all(|it| it.len() == 1))
+        Some(super::addresses()).filter(|all| all.iter().all(|ips| ips.len() == 1))
     });
     let counts = || {
         let mut counts = [0; 3];

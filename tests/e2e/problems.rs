@@ -25,7 +25,7 @@ fn codes(output: &Value) -> Vec<&str> {
     let problems = output["problems"].as_array().unwrap();
     problems
         .iter()
-        .map(|it| it["code"].as_str().unwrap())
+        .map(|problem| problem["code"].as_str().unwrap())
         .collect()
 }
 
@@ -419,7 +419,10 @@ pub(crate) fn assert_served_during(client: &str, address: &str, drain: impl FnOn
         drain();
         let output = client.join().unwrap();
         assert_eq!(output.lines().count(), 500);
-        let failed = output.lines().enumerate().filter(|(_, it)| *it != "200");
+        let failed = output
+            .lines()
+            .enumerate()
+            .filter(|(_, line)| *line != "200");
         let failed: Vec<usize> = failed.map(|(number, _)| number).collect();
         println!("drained: of 500 connections, these failed: {failed:?}");
         // When a node dies, about 20 fail. Here it is one at most, and a few on a busy machine.

@@ -425,7 +425,10 @@ fn changed_resources_change_sessions_and_routes() {
     let change = |from: &str, to: &str| {
         assert!(RESOURCES.contains(from));
         let documents = RESOURCES.split("---\n");
-        let document = documents.into_iter().find(|it| it.contains(from)).unwrap();
+        let document = documents
+            .into_iter()
+            .find(|document| document.contains(from))
+            .unwrap();
         apply_resources(&document.replace(from, to));
     };
     create_service(|| {
@@ -546,7 +549,7 @@ impl Router {
         let paths = route["paths"].as_array().cloned().unwrap_or_default();
         let is_leaving = |path: &serde_json::Value| {
             let community = path["community"]["string"].as_str();
-            community.is_some_and(|it| it.contains("graceful-shutdown"))
+            community.is_some_and(|community| community.contains("graceful-shutdown"))
         };
         let leaving: Vec<_> = paths.into_iter().filter(is_leaving).collect();
         Handover {

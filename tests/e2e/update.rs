@@ -21,7 +21,11 @@ const POOLS: &str = "\
 fn longest_outage(attempts: &[Attempt], reference: &[Attempt]) -> Duration {
     let mut longest = Duration::ZERO;
     let mut first_failure = None;
-    for (attempt, _) in attempts.iter().zip(reference).filter(|it| it.1.is_served) {
+    for (attempt, _) in attempts
+        .iter()
+        .zip(reference)
+        .filter(|pair| pair.1.is_served)
+    {
         if attempt.is_served {
             first_failure = None;
         } else {
@@ -104,19 +108,23 @@ fn clients_connect_during_update_and_way_back() {
             assert_eq!(addresses(), before);
         }
         drop(update);
-        clients.map(|it| it.join().unwrap())
+        clients.map(|thread| thread.join().unwrap())
     });
     let [reference, clients @ ..] = &attempts;
-    let outages = clients.each_ref().map(|it| longest_outage(it, reference));
+    let outages = clients
+        .each_ref()
+        .map(|attempts| longest_outage(attempts, reference));
     let failed = attempts
         .each_ref()
-        .map(|it| it.iter().filter(|it| !it.is_served).count());
+        .map(|attempts| attempts.iter().filter(|attempt| !attempt.is_served).count());
     eprintln!(
         "of {} connections each, these failed: {failed:?}; longest outages: {outages:?}",
         reference.len()
     );
     assert!(
-        outages.iter().all(|it| *it <= Duration::from_secs(1)),
+        outages
+            .iter()
+            .all(|outage| *outage <= Duration::from_secs(1)),
         "{outages:?}"
     );
 }

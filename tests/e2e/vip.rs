@@ -195,7 +195,7 @@ fn observe(fault: &str, alive: &BTreeSet<usize>, limit: Duration, cause: impl Fn
         });
         thread::sleep(BEFORE);
         let failed_at = cause() - start;
-        let attempts = attempts.into_iter().map(|it| it.join().unwrap());
+        let attempts = attempts.into_iter().map(|thread| thread.join().unwrap());
         (
             attempts.collect::<Vec<_>>(),
             elections.join().unwrap(),
@@ -208,12 +208,12 @@ fn observe(fault: &str, alive: &BTreeSet<usize>, limit: Duration, cause: impl Fn
         elected_at - failed_at
     );
     for (name, attempts) in namespaces.iter().zip(&attempts) {
-        let shown = attempts.iter().filter(|it| it.began >= failed_at);
-        let shown = shown.map(|it| if it.is_served { '.' } else { 'x' });
+        let shown = attempts.iter().filter(|attempt| attempt.began >= failed_at);
+        let shown = shown.map(|attempt| if attempt.is_served { '.' } else { 'x' });
         println!("{name:9} {}", shown.take(80).collect::<String>());
         let last = last_failure(attempts).unwrap_or_default();
         let last = last.saturating_sub(failed_at);
-        let failed = attempts.iter().filter(|it| !it.is_served).count();
+        let failed = attempts.iter().filter(|attempt| !attempt.is_served).count();
         let all = attempts.len();
         println!(
             "{name:9} {failed} of {all} failed, the last one began {last:.2?} after the fault"
@@ -228,8 +228,10 @@ fn observe(fault: &str, alive: &BTreeSet<usize>, limit: Duration, cause: impl Fn
             );
         }
         // Other tests may run beside this one, and delay some.
-        let late = attempts.iter().filter(|it| it.began > limit + 5 * SECOND);
-        let late: Vec<bool> = late.map(|it| it.is_served).collect();
+        let late = attempts
+            .iter()
+            .filter(|attempt| attempt.began > limit + 5 * SECOND);
+        let late: Vec<bool> = late.map(|attempt| attempt.is_served).collect();
         let failed = late.iter().filter(|works| !**works).count();
         assert!(10 * failed <= late.len(), "{name}: {failed} late ones");
     }
@@ -241,8 +243,8 @@ fn observe(fault: &str, alive: &BTreeSet<usize>, limit: Duration, cause: impl Fn
 }
 
 fn last_failure(attempts: &[Attempt]) -> Option<Duration> {
-    let mut failed = attempts.iter().filter(|it| !it.is_served);
-    failed.next_back().map(|it| it.began)
+    let mut failed = attempts.iter().filter(|attempt| !attempt.is_served);
+    failed.next_back().map(|attempt| attempt.began)
 }
 
 /// Runs a command of the lab for a node, and returns when it was done. On a busy machine, bash needs longer than the fault.

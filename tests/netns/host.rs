@@ -73,7 +73,10 @@ fn reports_a_lost_link_of_the_networks_that_the_interface_had() {
     let lost = |networks: &[&str]| {
         running.has(&[Problem::NoCarrier {
             interface: "eth0".to_owned(),
-            networks: networks.iter().map(|it| it.parse().unwrap()).collect(),
+            networks: networks
+                .iter()
+                .map(|subnet| subnet.parse().unwrap())
+                .collect(),
         }]);
     };
     address("add");

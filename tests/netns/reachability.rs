@@ -27,7 +27,7 @@ impl Lan {
             for line in out.into_text().lines() {
                 let series =
                     line.strip_prefix("ferrolb_layer2_last_answer_timestamp_seconds{ip=\"");
-                if let Some((ip, time)) = series.and_then(|it| it.split_once("\"} ")) {
+                if let Some((ip, time)) = series.and_then(|series| series.split_once("\"} ")) {
                     answers.insert(ip.to_owned(), time.parse().unwrap());
                 }
             }

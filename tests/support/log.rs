@@ -57,7 +57,8 @@ impl Log {
     pub(crate) fn find(&self, name: &str, value: &str) -> Option<Line> {
         let mut lines = self.0.lock().unwrap();
         let is_wanted = |line: &Line| {
-            self::name(line) == name && (value.is_empty() || line.values().any(|it| it == value))
+            self::name(line) == name
+                && (value.is_empty() || line.values().any(|field| field == value))
         };
         let index = lines.iter().position(is_wanted)?;
         Some(lines.remove(index))

@@ -264,7 +264,7 @@ impl Decode for String {
                     (Some(item), None) if item.text(&[]).is_empty());
                 let parent = node.parent.map(|id| NodeRef { document, id });
                 let first = parent.and_then(|list| list.items().next());
-                let help = if first.is_some_and(|it| it.text(&[]).len() == 1) {
+                let help = if first.is_some_and(|item| item.text(&[]).len() == 1) {
                     SPLIT_TEXT
                 } else {
                     "the range is empty: write `- start-end`"

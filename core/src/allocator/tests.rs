@@ -100,7 +100,8 @@ impl Allocator {
         pool: Option<&str>,
         sharing: &Sharing,
     ) -> Option<Vec<IpAddr>> {
-        let may_use = |it: &Pool| pool.map_or(it.auto_assign, |name| it.name == name);
+        let may_use =
+            |candidate: &Pool| pool.map_or(candidate.auto_assign, |name| candidate.name == name);
         let pools: Vec<&Pool> = self.pools().filter(|pool| may_use(pool)).collect();
         let found = self.find(&pools, family, sharing)?;
         self.assign_to(service, &found, sharing).unwrap();

@@ -102,7 +102,11 @@ impl LiveConfig {
         if self.source().is_none() {
             // At the start, that is the stored one.
             let last = self.in_force.as_ref().or(self.source.as_ref());
-            let object = last.map(|it| it.first_resource().unwrap_or_else(|| it.config_map()));
+            let object = last.map(|source| {
+                source
+                    .first_resource()
+                    .unwrap_or_else(|| source.config_map())
+            });
             self.refuse(object, NOT_FOUND.to_owned());
         }
     }
@@ -129,7 +133,7 @@ impl LiveConfig {
         };
         self.is_decided = true;
         let current = self.current.as_ref();
-        let is_used = current.is_none_or(|it| answer.is_ok() && !Arc::ptr_eq(it, &config));
+        let is_used = current.is_none_or(|active| answer.is_ok() && !Arc::ptr_eq(active, &config));
         if is_used {
             tracing::info!(
                 event = "configLoaded",
@@ -184,7 +188,7 @@ impl LiveConfig {
     /// For logs.
     fn config_map(&self) -> Option<DisplayValue<&ObjectKey>> {
         let source = self.source.as_ref();
-        let uses_resources = source.is_some_and(|it| it.resources.is_some());
+        let uses_resources = source.is_some_and(|source| source.resources.is_some());
         (!uses_resources).then(|| display(&self.sources.newest.source.key))
     }
 
@@ -197,7 +201,8 @@ impl LiveConfig {
     }
 
     pub(crate) fn state(&self) -> State {
-        let is_empty = |it: &ConfigSource| it.config.is_none() && it.resources.is_none();
+        let is_empty =
+            |source: &ConfigSource| source.config.is_none() && source.resources.is_none();
         match (self.loaded(), self.error()) {
             (true, None) => State::Valid,
             (true, Some(_)) => State::Kept,
@@ -235,7 +240,9 @@ impl LiveConfig {
 
     /// The newest configuration, unless it was deleted.
     pub(crate) fn source(&self) -> Option<&ConfigSource> {
-        self.source.as_deref().filter(|it| !it.has_lost_definitions)
+        self.source
+            .as_deref()
+            .filter(|source| !source.has_lost_definitions)
     }
 
     /// Whether Services may lose addresses that are no longer in any pool of the custom resources. Tools such as Helm and Argo CD delete

@@ -133,7 +133,12 @@ impl Validation {
     fn read_config_map(&mut self, node: NodeRef<'_>, limits: Option<BgpType>) {
         let raw = self.decode(node, node.id, Format::ConfigMap);
         self.config = raw.map(|raw| config_map::read(node, &raw, limits, self));
-        if self.config.as_ref().is_some_and(|it| it.pools.is_empty()) && self.errors.is_empty() {
+        if self
+            .config
+            .as_ref()
+            .is_some_and(|config| config.pools.is_empty())
+            && self.errors.is_empty()
+        {
             let warning = Diagnostic::new("no-pools", "", Default::default(), "no address pools");
             self.warnings
                 .push(warning.help("add `address-pools`, or no Service gets an address"));

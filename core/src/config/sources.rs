@@ -26,7 +26,7 @@ impl Evidence {
     /// Whether an address is from the pool that its Service names. The annotation alone proves nothing: users copy it between clusters.
     fn names_pool(&self, resources: &[Value]) -> bool {
         // Others may be invalid.
-        let pools = resources.iter().filter(|it| is_pool(it));
+        let pools = resources.iter().filter(|resource| is_pool(resource));
         let pools = pools.filter_map(|pool| parse_resources(std::slice::from_ref(pool), None).ok());
         let pools: Vec<_> = pools.flat_map(|config| config.pools).collect();
         self.addresses.iter().any(|(ip, name)| {
@@ -75,7 +75,7 @@ impl Sources {
             None => is_same_config_map,
         });
         let mut kept = with_deleted(newest, &self.kept);
-        let is_valid = |it: &ConfigSource| parse_resources(it.resources(), None).is_ok();
+        let is_valid = |source: &ConfigSource| parse_resources(source.resources(), None).is_ok();
         if self.in_use == Some(Format::Resources)
             && (newest.resources.is_none() || had_lost_definitions)
             && self.kept.has_resources()
@@ -183,8 +183,13 @@ impl Sources {
     fn resources(&self) -> Vec<Value> {
         let mut resources = self.kept.resources().to_vec();
         let newest = &self.newest.source;
-        let is_deleted = |it: &Value| newest.resources().iter().all(|other| key(other) != key(it));
-        for pool in resources.iter_mut().filter(|it| is_pool(it)) {
+        let is_deleted = |resource: &Value| {
+            newest
+                .resources()
+                .iter()
+                .all(|other| key(other) != key(resource))
+        };
+        for pool in resources.iter_mut().filter(|resource| is_pool(resource)) {
             if !self.kept.has_lost_definitions && is_deleted(pool) {
                 pool["metadata"][DELETED] = true.into();
             }
@@ -227,12 +232,17 @@ fn with_deleted(newest: &ConfigSource, earlier: &ConfigSource) -> ConfigSource {
     if !newest.has_config_map() {
         (all.uid, all.settings) = (earlier.uid.clone(), earlier.settings.clone());
     }
-    let objects = [newest, earlier].map(|it| it.resources().iter().map(|it| (key(it), it)));
+    let objects = [newest, earlier].map(|source| {
+        source
+            .resources()
+            .iter()
+            .map(|resource| (key(resource), resource))
+    });
     let [found, mut deleted] = objects.map(BTreeMap::from_iter);
     let new = found.iter().filter(|(key, _)| !deleted.contains_key(*key));
-    let replaced: Vec<&str> = new.filter_map(|(_, it)| role(it)).collect();
-    deleted.retain(|key, it| {
-        !found.contains_key(key) && role(it).is_none_or(|role| !replaced.contains(&role))
+    let replaced: Vec<&str> = new.filter_map(|(_, resource)| role(resource)).collect();
+    deleted.retain(|key, resource| {
+        !found.contains_key(key) && role(resource).is_none_or(|role| !replaced.contains(&role))
     });
     if !deleted.is_empty() {
         let resources = found.into_values().chain(deleted.into_values());

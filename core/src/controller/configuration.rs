@@ -29,14 +29,16 @@ impl Controller {
         }
         let is_ours = |key: &ObjectKey| {
             let tracked = self.services.get(key);
-            tracked.is_some_and(|it| it.service.load_balancer_class == self.load_balancer_class)
+            tracked.is_some_and(|tracked| {
+                tracked.service.load_balancer_class == self.load_balancer_class
+            })
         };
         let mut leader = Allocator::default();
         let allocator = if self.is_running {
             &self.allocator
         } else {
             // Decides as the leader: the next one must not use another configuration.
-            leader.replace_pools(self.config().map_or(&[], |it| &it.pools));
+            leader.replace_pools(self.config().map_or(&[], |config| &config.pools));
             self.adopt_addresses(&mut leader);
             &leader
         };

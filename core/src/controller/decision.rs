@@ -218,7 +218,8 @@ impl Decider<'_> {
                 }));
             None
         });
-        let is_other = |it: Vec<IpAddr>| BTreeSet::from_iter(&it) != BTreeSet::from_iter(addresses);
+        let is_other =
+            |ips: Vec<IpAddr>| BTreeSet::from_iter(&ips) != BTreeSet::from_iter(addresses);
         wanted
             .is_some_and(is_other)
             .then_some("differentIPRequested")
@@ -249,7 +250,7 @@ impl Decider<'_> {
         let others = |is_auto| {
             self.allocator
                 .pools()
-                .filter(move |it| it.auto_assign == is_auto)
+                .filter(move |pool| pool.auto_assign == is_auto)
         };
         let mut pools = requested
             .into_iter()
@@ -348,7 +349,10 @@ impl Decider<'_> {
         // Also if it is in a later pool.
         if let Some((addresses, pool)) = self.allocator.remembered(sharing)
             && IpFamily::of_all(addresses).ok().as_ref() == families.first()
-            && groups.iter().flatten().any(|it| it.name == pool.name)
+            && groups
+                .iter()
+                .flatten()
+                .any(|candidate| candidate.name == pool.name)
         {
             return Ok(addresses.to_vec());
         }
@@ -398,7 +402,10 @@ impl Decider<'_> {
     /// Refuses a pool that is reserved for other Services.
     fn check_reservation(&self, pool: Option<&Pool>) -> Result<(), Reason> {
         let allocation = pool.and_then(|pool| pool.allocation.as_ref());
-        match allocation.zip(pool).filter(|(it, _)| !self.may_use(it)) {
+        match allocation
+            .zip(pool)
+            .filter(|(allocation, _)| !self.may_use(allocation))
+        {
             Some((allocation, pool)) => Err(Reason::new(reason::PoolReserved {
                 pool: pool.name.clone(),
                 users: allocation.to_string(),
@@ -413,8 +420,10 @@ impl Decider<'_> {
     fn reserved_pools(&self) -> Vec<&Pool> {
         let pools = self.allocator.pools().filter(|pool| pool.auto_assign);
         let allocations = pools.filter_map(|pool| Some((pool.allocation.as_ref()?, pool)));
-        let mut reserved: Vec<_> = allocations.filter(|(it, _)| self.may_use(it)).collect();
-        reserved.sort_by_key(|(it, _)| (it.priority == 0, it.priority));
+        let mut reserved: Vec<_> = allocations
+            .filter(|(allocation, _)| self.may_use(allocation))
+            .collect();
+        reserved.sort_by_key(|(allocation, _)| (allocation.priority == 0, allocation.priority));
         reserved.into_iter().map(|(_, pool)| pool).collect()
     }
 

@@ -58,7 +58,7 @@ impl TrackedService {
             Some(write) => write.addresses.iter().copied().map(Some).collect(),
             // An entry may have only a host name.
             None => {
-                let texts = self.service.ingress.iter().filter(|it| !it.is_empty());
+                let texts = self.service.ingress.iter().filter(|text| !text.is_empty());
                 texts.map(|text| parse_ip(text)).collect()
             }
         }

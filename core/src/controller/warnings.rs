@@ -16,15 +16,18 @@ use crate::view::{Labels, REQUESTS, Service};
 
 /// Why a Service with an address of this pool is not announced by any node, whatever their state.
 pub(super) fn why_not_announced(config: &Config, pool: &str, service: &Labels) -> Option<Reason> {
-    let pool = config.pools.iter().find(|it| it.name == pool)?;
+    let pool = config
+        .pools
+        .iter()
+        .find(|candidate| candidate.name == pool)?;
     let selects = |selectors: &[Selector]| Selector::any(selectors, service);
     let mut layer2 = config.l2_advertisements_of(pool).peekable();
     let mut bgp = config.bgp_advertisements_of(pool).peekable();
     let selects_pool = layer2.peek().is_some() || bgp.peek().is_some();
     let pool = pool.name.clone();
-    if layer2.any(|it| selects(&it.service_selectors)) {
+    if layer2.any(|advertisement| selects(&advertisement.service_selectors)) {
         None
-    } else if bgp.any(|it| selects(&it.service_selectors)) {
+    } else if bgp.any(|advertisement| selects(&advertisement.service_selectors)) {
         let has_peers = !config.peers.is_empty() || !config.invalid_peers.is_empty();
         (!has_peers).then_some(Reason::new(reason::NoBgpPeer(pool)))
     } else {
@@ -91,7 +94,10 @@ pub(super) fn external_ip(config: &Config, service: &Service) -> Option<Reason> 
     let mut ips = service.external_ips.iter();
     let is_lost = |ip: &&IpAddr| {
         config.pools.iter().any(|pool| pool.contains(**ip))
-            && !service.ingress.iter().any(|it| it.parse() == Ok(**ip))
+            && !service
+                .ingress
+                .iter()
+                .any(|assigned| assigned.parse() == Ok(**ip))
     };
     ips.find(is_lost)
         .map(|ip| Reason::new(reason::ExternalIp(*ip)))
@@ -108,9 +114,9 @@ pub(super) fn one_family(
         return None;
     };
     let is_missing = |family: &IpFamily| *family != IpFamily::of(*address);
-    let others = config.pools.iter().filter_map(|it| {
-        let mut families = it.addresses.iter().map(|cidr| IpFamily::of(cidr.addr()));
-        Some((&it.name, families.find(is_missing)?))
+    let others = config.pools.iter().filter_map(|other| {
+        let mut families = other.addresses.iter().map(|cidr| IpFamily::of(cidr.addr()));
+        Some((&other.name, families.find(is_missing)?))
     });
     let (other, missing) = others.clone().next()?;
     let is_intended = request::has_addresses(service) || { others }.any(|(name, _)| name == pool);

@@ -63,7 +63,10 @@ impl Services {
             .collect();
         let mut found = BTreeMap::new();
         for slice in slices {
-            let here = slice.endpoints.iter().filter(|it| *it.node == *node);
+            let here = slice
+                .endpoints
+                .iter()
+                .filter(|endpoint| *endpoint.node == *node);
             for endpoint in here {
                 let pod = ObjectKey::new(slice.service.namespace(), &endpoint.pod);
                 *found.entry(pod).or_insert(true) &= have_others.contains(&slice.service);

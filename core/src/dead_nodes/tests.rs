@@ -472,7 +472,10 @@ fn large_clusters_have_a_limited_number_of_monitors() {
         let monitors: BTreeSet<_> = ring.monitors_of(&node).collect();
         assert_eq!(monitors.len(), MONITORS);
         for monitor in monitors {
-            assert!(ring.monitored_by(monitor).any(|it| *it == node));
+            assert!(
+                ring.monitored_by(monitor)
+                    .any(|monitored| *monitored == node)
+            );
             *load.entry(monitor.clone()).or_default() += 1;
         }
     }

@@ -81,22 +81,36 @@ fn facts(config: &Config, mode: BgpType) -> BTreeMap<String, String> {
 
 /// The fields of a pool's advertisements that have no equivalent in the 0.12 format.
 pub(super) fn unknown_to_0_12(config: &Config, pool: &Pool) -> Vec<&'static str> {
-    let layer2 = config.l2_advertisements_of(pool).flat_map(|it| {
+    let layer2 = config.l2_advertisements_of(pool).flat_map(|advertisement| {
         [
-            ("nodeSelectors", it.node_selectors.is_empty()),
-            ("preferredNodeSelectors", it.preferred_nodes.is_empty()),
-            ("serviceSelectors", it.service_selectors.is_empty()),
-            ("interfaces", it.interfaces.is_empty()),
+            ("nodeSelectors", advertisement.node_selectors.is_empty()),
+            (
+                "preferredNodeSelectors",
+                advertisement.preferred_nodes.is_empty(),
+            ),
+            (
+                "serviceSelectors",
+                advertisement.service_selectors.is_empty(),
+            ),
+            ("interfaces", advertisement.interfaces.is_empty()),
         ]
     });
-    let bgp = config.bgp_advertisements_of(pool).flat_map(|it| {
-        [
-            ("nodeSelectors", it.node_selectors.is_empty()),
-            ("serviceSelectors", it.service_selectors.is_empty()),
-            ("peers", it.peers.is_empty()),
-            ("large communities", it.large_communities.is_empty()),
-        ]
-    });
+    let bgp = config
+        .bgp_advertisements_of(pool)
+        .flat_map(|advertisement| {
+            [
+                ("nodeSelectors", advertisement.node_selectors.is_empty()),
+                (
+                    "serviceSelectors",
+                    advertisement.service_selectors.is_empty(),
+                ),
+                ("peers", advertisement.peers.is_empty()),
+                (
+                    "large communities",
+                    advertisement.large_communities.is_empty(),
+                ),
+            ]
+        });
     let allocation = [("serviceAllocation", pool.allocation.is_none())];
     let fields = layer2.chain(bgp).chain(allocation);
     let fields = fields.filter(|(_, is_empty)| !is_empty);

@@ -75,7 +75,7 @@ pub(super) fn verify(config: &Config, resources: &[Value], mode: BgpType) -> Vec
         Ok(read) if read.invalid_peers.is_empty() => compare::differences(config, &read, mode),
         Ok(read) => {
             let peers = read.invalid_peers.iter();
-            peers.map(|it| it.error.to_string()).collect()
+            peers.map(|peer| peer.error.to_string()).collect()
         }
         Err(error) => error.diagnostics().map(ToString::to_string).collect(),
     };
@@ -116,11 +116,17 @@ impl Checks<'_> {
     /// Removes pools without addresses, which newer releases refuse. 0.12 accepts `192.0.2.1-2001:db8::1`, which contains none.
     fn empty_pools(&mut self) {
         let config = &mut self.config;
-        let empty = config.pools.extract_if(.., |it| it.addresses.is_empty());
+        let empty = config
+            .pools
+            .extract_if(.., |pool| pool.addresses.is_empty());
         for Pool { name, .. } in empty {
             let is_other = |pools: &[String]| !pools.contains(&name);
-            config.l2_advertisements.retain(|it| is_other(&it.pools));
-            config.bgp_advertisements.retain(|it| is_other(&it.pools));
+            config
+                .l2_advertisements
+                .retain(|advertisement| is_other(&advertisement.pools));
+            config
+                .bgp_advertisements
+                .retain(|advertisement| is_other(&advertisement.pools));
             let message = format!("pool {name} has no addresses and is left out");
             self.problems.push(Problem::warning("empty-pool", message));
         }
@@ -203,7 +209,11 @@ impl Checks<'_> {
                 refuse("each peer needs a different address");
             }
         }
-        let echo = self.config.bfd_profiles.iter().any(|it| it.echo_mode);
+        let echo = self
+            .config
+            .bfd_profiles
+            .iter()
+            .any(|profile| profile.echo_mode);
         let target = self.options.target;
         if echo && target >= Release::new(13, 10) && announces(&self.config, true) {
             let message =

@@ -18,8 +18,11 @@ pub fn rename(config: &Config) -> (Config, BTreeMap<String, String>) {
     }
     let layer2 = config.l2_advertisements.iter_mut();
     let bgp = config.bgp_advertisements.iter_mut();
-    let selected = layer2.map(|it| &mut it.pools);
-    for name in selected.chain(bgp.map(|it| &mut it.pools)).flatten() {
+    let selected = layer2.map(|advertisement| &mut advertisement.pools);
+    for name in selected
+        .chain(bgp.map(|advertisement| &mut advertisement.pools))
+        .flatten()
+    {
         replace(name, &pools);
     }
     for profile in &mut config.bfd_profiles {

@@ -207,7 +207,9 @@ fn write_selector(selector: &Selector) -> Value {
 /// Whether routes of an address family are advertised.
 pub(super) fn announces(config: &Config, v6: bool) -> bool {
     let advertisements = config.bgp_advertisements.iter();
-    let named: HashSet<&String> = advertisements.flat_map(|it| &it.pools).collect();
+    let named: HashSet<&String> = advertisements
+        .flat_map(|advertisement| &advertisement.pools)
+        .collect();
     let mut pools = config.pools.iter();
     pools.any(|pool| named.contains(&pool.name) && has_family(pool, v6))
 }

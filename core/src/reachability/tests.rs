@@ -27,7 +27,9 @@ impl Cluster {
     #[expect(clippy::disallowed_methods, reason = "only differences count")]
     fn new(nodes: usize) -> Self {
         let now = Instant::now();
-        let names: Vec<Arc<str>> = (0..nodes).map(|it| format!("node-{it}").into()).collect();
+        let names: Vec<Arc<str>> = (0..nodes)
+            .map(|number| format!("node-{number}").into())
+            .collect();
         let speaker = |name: &Arc<str>| {
             let mut speaker = Reachability::new(name.clone(), now);
             speaker.set_enabled(now, true);
@@ -61,7 +63,10 @@ impl Cluster {
 
     fn update_targets(&mut self) {
         for speaker in self.speakers.values_mut() {
-            let targets = self.targets.iter().map(|(ip, it)| (*ip, it.clone()));
+            let targets = self
+                .targets
+                .iter()
+                .map(|(ip, target)| (*ip, target.clone()));
             speaker.set_targets(self.now, targets);
         }
     }
@@ -92,9 +97,9 @@ impl Cluster {
 
     /// The speakers exchange what did not answer.
     fn gossip(&mut self) {
-        let metadata = |(node, it): (&Arc<str>, &Reachability)| {
+        let metadata = |(node, speaker): (&Arc<str>, &Reachability)| {
             let metadata = Metadata {
-                silent: it.listed(self.now),
+                silent: speaker.listed(self.now),
                 networks: self.networks.get(node).cloned(),
                 ..Metadata::default()
             };
@@ -143,7 +148,7 @@ fn one_speaker_tests_each_address_once_a_minute() {
             let testers = cluster.testers(*ip);
             assert_eq!(testers.len(), 1, "{ip} of {nodes} nodes");
             assert!(!testers.contains(&target.node));
-            let times = cluster.log.iter().filter(|(.., it)| it == ip);
+            let times = cluster.log.iter().filter(|(.., probed)| probed == ip);
             let times: Vec<Instant> = times.map(|(at, ..)| *at).collect();
             let gaps = times.windows(2).map(|two| two[1] - two[0]);
             assert!(gaps.max().unwrap() <= Duration::from_secs(60));
@@ -164,7 +169,7 @@ fn only_nodes_in_the_network_of_an_address_test_it() {
     let networks = |prefixes: &[(&str, Reach)]| {
         let networks = prefixes
             .iter()
-            .map(|(it, reach)| (it.parse().unwrap(), *reach));
+            .map(|(prefix, reach)| (prefix.parse().unwrap(), *reach));
         Networks(networks.collect())
     };
     let (low, high) = ("192.0.2.0/29", "192.0.2.8/29");
@@ -261,7 +266,9 @@ fn what_never_answered_is_only_a_warning() {
 #[test]
 fn new_pods_have_time_to_listen() {
     let mut cluster = Cluster::new(3);
-    cluster.broken = (0..SERVICES).map(|it| (ip(it), Outcome::Refused)).collect();
+    cluster.broken = (0..SERVICES)
+        .map(|number| (ip(number), Outcome::Refused))
+        .collect();
     cluster.run(29);
     assert!(cluster.log.len() > usize::from(SERVICES) / 2);
     assert!(cluster.warnings().is_empty());
@@ -292,7 +299,9 @@ fn moved_address_has_time_to_answer() {
         cluster.broken.insert(ip(5), Outcome::NoNeighbour);
         cluster.run(9);
         let speakers = cluster.speakers.values();
-        let listed = speakers.flat_map(|it| it.listed(cluster.now)).flatten();
+        let listed = speakers
+            .flat_map(|speaker| speaker.listed(cluster.now))
+            .flatten();
         assert_eq!(listed.count(), 0, "round {round}");
         cluster.broken.clear();
         cluster.run(4);
@@ -333,6 +342,6 @@ fn thousands_of_tests_are_sent_in_groups() {
     let wakes: BTreeSet<Instant> = cluster.log.iter().map(|(at, ..)| *at).collect();
     let largest = wakes
         .iter()
-        .map(|at| cluster.log.iter().filter(|(it, ..)| it == at).count());
+        .map(|at| cluster.log.iter().filter(|(time, ..)| time == at).count());
     assert!(largest.max().unwrap() <= 110, "evenly spread");
 }

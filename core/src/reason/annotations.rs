@@ -41,7 +41,9 @@ impl Describe for AnnotationIgnored {
 
 /// The annotations that one without an effect may stand for, without prefix.
 pub fn closest_annotations(name: &str) -> &'static [&'static str] {
-    let foreign = FOREIGN_ANNOTATIONS.iter().find(|(it, _)| *it == name);
+    let foreign = FOREIGN_ANNOTATIONS
+        .iter()
+        .find(|(foreign, _)| *foreign == name);
     let plain = name.rsplit('/').next().unwrap_or_default().to_lowercase();
     let ours = foreign.map(|(_, ours)| *ours);
     let ours = ours.or_else(|| similar(&plain, &mut REQUESTS.into_iter()));

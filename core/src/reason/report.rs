@@ -37,7 +37,7 @@ impl Reporter {
                 continue;
             };
             let record = before.remove(entry.key()).map(|(record, _)| record);
-            let is_reported = record.as_ref().is_some_and(|it| it.is_reported);
+            let is_reported = record.as_ref().is_some_and(|record| record.is_reported);
             let report_at = now + reason.delay(is_reported);
             let cause = reason.without_details();
             let mut record = record.unwrap_or_else(|| Record {

@@ -42,7 +42,7 @@ impl Speaker {
             let mut plan = self.plan(situation, protocol);
             is_planned |= plan.is_ok();
             let announced = service.announced[protocol as usize].as_ref();
-            let before = announced.map_or(&[][..], |it| &it.addresses);
+            let before = announced.map_or(&[][..], |announced| &announced.addresses);
             if plan.is_ok() && waits_for_probes && self.new_ips.are_pending(&addresses, before) {
                 return (protocol, None, None);
             }
@@ -50,7 +50,8 @@ impl Speaker {
             if plan.is_ok() && addresses.is_empty() {
                 plan = Err("addressOfHost");
             }
-            let has_moved = announced.is_some_and(|it| !is_same_set(&it.addresses, &addresses));
+            let has_moved =
+                announced.is_some_and(|announced| !is_same_set(&announced.addresses, &addresses));
             let withdraw_for = match &plan {
                 Err(reason) if !has_moved || !pool.uses(protocol) => Some(*reason),
                 _ => has_moved.then_some("loadBalancerIPChanged"),
@@ -110,7 +111,7 @@ impl Speaker {
             None if service.is_local && endpoints.local_for_bgp == 0 => Err("noLocalEndpoints"),
             None if !endpoints.any_for_bgp => Err("noEndpoints"),
             None if self.drain == Drain::Done
-                && self.routers(it).is_some_and(|it| it.has_other()) =>
+                && self.routers(it).is_some_and(|routers| routers.has_other()) =>
             {
                 Err("drained")
             }
@@ -127,7 +128,10 @@ impl Speaker {
         let before = service.announced[protocol as usize].replace(announced.clone());
         let about = service.reference(key);
         let is_new = before.is_none();
-        if before.as_ref().is_none_or(|it| it.how != announced.how) {
+        if before
+            .as_ref()
+            .is_none_or(|before| before.how != announced.how)
+        {
             self.count(&announced, 1);
             if let How::Bgp(advertisements, _) = &announced.how {
                 tracing::info!(

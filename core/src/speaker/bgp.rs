@@ -61,7 +61,8 @@ impl Speaker {
         }
         let must_update = std::mem::take(&mut self.bgp.must_update_peers);
         let config = self.config.current.clone().filter(|_| must_update);
-        let [before, after] = config.map_or_else(Default::default, |it| self.update_peers(&it));
+        let [before, after] =
+            config.map_or_else(Default::default, |config| self.update_peers(&config));
         self.commands.extend(before);
         self.commands
             .extend(self.bgp.routes.take_commands().map(Effect::Bgp));
@@ -99,7 +100,7 @@ impl Speaker {
             }
         };
         let mut peers = self.bgp.peers.current.iter_mut();
-        if let Some(peer) = peers.find(|it| it.id == id) {
+        if let Some(peer) = peers.find(|peer| peer.id == id) {
             peer.was_up |= session.is_ok();
             peer.session = session;
         }
@@ -108,11 +109,11 @@ impl Speaker {
 
     /// The sessions that are down.
     pub(super) fn failed_sessions(&self) -> impl Iterator<Item = Reason> + '_ {
-        self.bgp.peers.current.iter().filter_map(|it| {
+        self.bgp.peers.current.iter().filter_map(|peer| {
             Some(Reason::new(reason::BgpSessionDown {
-                peer: it.desired.params.key(),
-                was_up: it.was_up,
-                why: it.session.as_ref().err()?.clone(),
+                peer: peer.desired.params.key(),
+                was_up: peer.was_up,
+                why: peer.session.as_ref().err()?.clone(),
             }))
         })
     }
@@ -145,9 +146,14 @@ impl Speaker {
         let (bfd::Report::Up(peer) | bfd::Report::Down(peer, _)) = report;
         if !self.bgp.is_closed {
             let peers = self.bgp.peers.current.iter();
-            let users = peers.filter(|it| it.desired.bfd.as_ref().is_some_and(|it| it.0 == *peer));
+            let users = peers.filter(|user| {
+                user.desired
+                    .bfd
+                    .as_ref()
+                    .is_some_and(|session| session.0 == *peer)
+            });
             self.commands
-                .extend(users.map(|it| Effect::Bgp(command(it.id))));
+                .extend(users.map(|user| Effect::Bgp(command(user.id))));
         }
     }
 

@@ -15,10 +15,12 @@ use crate::config::{Config, Selector};
 impl Speaker {
     pub fn config_state(&self) -> State {
         let services = self.load_balancers();
-        let mut services = services.filter(|(_, it)| !it.has_other_class);
+        let mut services = services.filter(|(_, service)| !service.has_other_class);
         match self.config.state() {
             // There must have been one.
-            State::None if services.any(|(_, it)| !it.addresses.is_empty()) => State::Refused,
+            State::None if services.any(|(_, service)| !service.addresses.is_empty()) => {
+                State::Refused
+            }
             state => state,
         }
     }
@@ -49,9 +51,11 @@ impl Speaker {
             ]
         };
         let now = commands(&config.settings.layer2).into_iter();
-        let changed = now.zip(commands(&before)).filter(|(it, old)| it != old);
+        let changed = now
+            .zip(commands(&before))
+            .filter(|(command, old)| command != old);
         self.commands
-            .extend(changed.map(|(it, _)| Effect::Layer2(it)));
+            .extend(changed.map(|(command, _)| Effect::Layer2(command)));
         self.election.health.selects_nodes = pools.format.select_nodes();
         self.election.ignores_node_ips = !config.settings.detects_conflicts;
         self.pools = pools;
@@ -75,7 +79,7 @@ impl Speaker {
     fn may_replace(&self, config: &Config, pools: &mut Pools) -> Result<(), Refusal> {
         // Another load balancer can keep the address of its Service.
         let services = self.load_balancers();
-        for (key, service) in services.filter(|(_, it)| !it.has_other_class) {
+        for (key, service) in services.filter(|(_, service)| !service.has_other_class) {
             let ips = &service.addresses;
             let (Err(_), Ok(old)) = (pools.find(ips), self.pools.find(ips)) else {
                 continue;

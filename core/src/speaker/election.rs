@@ -128,7 +128,7 @@ impl Election {
             ..node.clone()
         };
         let addresses =
-            |node: Option<&Node>| node.map(|it| it.addresses.clone()).unwrap_or_default();
+            |node: Option<&Node>| node.map(|node| node.addresses.clone()).unwrap_or_default();
         let has_moved = addresses(before.as_ref()) != addresses(now);
         let has_changed = before.as_ref().map(others) != now.map(others);
         if has_moved {
@@ -177,8 +177,8 @@ impl Election {
     pub(super) fn interfaces(&self, advertisements: &[&L2Advertisement]) -> Interfaces {
         let selected = advertisements
             .iter()
-            .filter(|it| self.selects(it, &self.this_node))
-            .map(|it| &it.interfaces);
+            .filter(|advertisement| self.selects(advertisement, &self.this_node))
+            .map(|advertisement| &advertisement.interfaces);
         if selected.clone().any(Vec::is_empty) {
             return Interfaces::default();
         }
@@ -225,7 +225,7 @@ impl Election {
             && match self.health.live() {
                 Some(live) => live.iter().all(|node| self.has_exclude_label(node)),
                 None => (self.health.objects.values().flatten())
-                    .all(|it| self.has_exclude_label(&it.name)),
+                    .all(|node| self.has_exclude_label(&node.name)),
             };
         std::mem::replace(&mut self.needs_control_plane, needs_control_plane) != needs_control_plane
     }
@@ -254,14 +254,20 @@ impl Election {
                 .sum()
         };
         let speaker = self.health.speakers.get(node);
-        let lacks_interfaces = |it: &L2Advertisement| {
-            let is_missing = |name| speaker.is_some_and(|it| it.missing_interfaces.contains(name));
-            !it.interfaces.is_empty() && it.interfaces.iter().all(is_missing)
+        let lacks_interfaces = |advertisement: &L2Advertisement| {
+            let is_missing =
+                |name| speaker.is_some_and(|speaker| speaker.missing_interfaces.contains(name));
+            !advertisement.interfaces.is_empty() && advertisement.interfaces.iter().all(is_missing)
         };
         let advertisements = situation.pool.layer2_for(&situation.service.labels);
         advertisements
-            .filter(|it| self.selects(it, node))
-            .map(|it| (lacks_interfaces(it), Reverse(weight(it))))
+            .filter(|advertisement| self.selects(advertisement, node))
+            .map(|advertisement| {
+                (
+                    lacks_interfaces(advertisement),
+                    Reverse(weight(advertisement)),
+                )
+            })
             .reduce(|(lacks, Reverse(sum)), (also_lacks, Reverse(weight))| {
                 (lacks && also_lacks, Reverse(sum.saturating_add(weight)))
             })

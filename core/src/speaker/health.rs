@@ -109,14 +109,18 @@ impl HealthSignals {
     /// Sets what the speakers report about themselves. Returns whether their interfaces or networks have changed.
     pub(super) fn set_speakers(&mut self, speakers: BTreeMap<Arc<str>, Metadata>) -> bool {
         let before = std::mem::replace(&mut self.speakers, speakers);
-        self.knows_networks = self.speakers.values().all(|it| it.networks.is_some());
+        self.knows_networks = self
+            .speakers
+            .values()
+            .all(|speaker| speaker.networks.is_some());
         self.has_hold_down = self
             .speakers
             .values()
             .all(|speaker| speaker.pod_network.is_some());
-        let deciding = |(node, it): (_, &Metadata)| {
-            let (interfaces, networks) = (it.missing_interfaces.clone(), it.networks.clone());
-            (Arc::clone(node), interfaces, networks, it.pod_network)
+        let deciding = |(node, speaker): (_, &Metadata)| {
+            let (interfaces, networks) =
+                (speaker.missing_interfaces.clone(), speaker.networks.clone());
+            (Arc::clone(node), interfaces, networks, speaker.pod_network)
         };
         !before
             .iter()
@@ -131,10 +135,10 @@ impl HealthSignals {
 
     /// Whether clients reach another node in a network.
     pub(super) fn has_other_in(&self, network: &IpNet) -> bool {
-        let mut others = self.speakers.keys().filter(|it| **it != self.this_node);
+        let mut others = self.speakers.keys().filter(|node| **node != self.this_node);
         others.any(|node| {
             let networks = self.networks_of(node);
-            networks.is_some_and(|it| it.reach(network.addr()) < Reach::No)
+            networks.is_some_and(|networks| networks.reach(network.addr()) < Reach::No)
         })
     }
 

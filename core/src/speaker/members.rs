@@ -15,13 +15,13 @@ impl Speaker {
     pub(super) fn set_members(&mut self, members: Option<BTreeMap<Arc<str>, Metadata>>) {
         let nodes = members.as_ref().map(|all| all.keys().cloned().collect());
         let members = members.unwrap_or_default();
-        self.can_drain = members.values().all(|it| it.can_drain);
+        self.can_drain = members.values().all(|metadata| metadata.can_drain);
         let others = members
             .iter()
             .filter(|(node, _)| **node != self.params.node_name);
-        let drained = others.clone().filter(|(_, it)| it.is_drained);
+        let drained = others.clone().filter(|(_, metadata)| metadata.is_drained);
         self.drained = drained.map(|(node, _)| node.clone()).collect();
-        let held = others.map(|(node, it)| Some((node.clone(), it.held.clone()?)));
+        let held = others.map(|(node, metadata)| Some((node.clone(), metadata.held.clone()?)));
         let held = held.collect::<Option<_>>();
         let held = held.filter(|_| self.keeps_addresses() && nodes.is_some());
         let affected = self.election.ownership.set_others(held);
@@ -58,7 +58,7 @@ impl Speaker {
     /// What an observer knows from the metrics of the speakers.
     pub(super) fn set_observed(&mut self, speakers: BTreeMap<Arc<str>, Metadata>) {
         let held = speakers.iter();
-        let held = held.filter_map(|(node, it)| Some((node.clone(), it.held.clone()?)));
+        let held = held.filter_map(|(node, metadata)| Some((node.clone(), metadata.held.clone()?)));
         self.election.ownership.set_others(Some(held.collect()));
         self.election.health.set_speakers(speakers);
     }

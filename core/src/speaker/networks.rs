@@ -22,7 +22,7 @@ impl Speaker {
     pub fn set_networks(&mut self, now: Instant, networks: &BTreeSet<IpNet>) {
         let known = |network: &IpNet| {
             let known = self.own_networks.iter();
-            let known = known.filter(|(it, _)| it.contains(network));
+            let known = known.filter(|(subnet, _)| subnet.contains(network));
             known.map(|(_, returned)| *returned).min()
         };
         let returned = |network: &IpNet| {
@@ -35,7 +35,8 @@ impl Speaker {
             Some((now + DEBOUNCE, now + settling))
         };
         let networks = networks.iter();
-        let networks = networks.map(|it| (*it, known(it).unwrap_or_else(|| returned(it))));
+        let networks =
+            networks.map(|subnet| (*subnet, known(subnet).unwrap_or_else(|| returned(subnet))));
         self.own_networks = networks.collect();
     }
 

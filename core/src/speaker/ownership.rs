@@ -132,7 +132,7 @@ impl Ownership {
     fn may_move(&self, addresses: &[IpAddr]) -> bool {
         let is_requested = |ip| {
             let requests = self.requests.get(ip);
-            requests.is_some_and(|it| it.moves == it.services)
+            requests.is_some_and(|requests| requests.moves == requests.services)
         };
         !addresses.is_empty() && addresses.iter().all(is_requested)
     }

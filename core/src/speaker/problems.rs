@@ -87,9 +87,9 @@ impl Speaker {
             let names = entry.port_names.as_ref();
             let mut ports = service.port_names.iter();
             let missing = ports.find(|name| names.is_some_and(|names| !names.contains(name)));
-            let found = announced.find_map(|it| {
-                self.missing_interface(it)
-                    .or_else(|| self.network_address(it))
+            let found = announced.find_map(|announced| {
+                self.missing_interface(announced)
+                    .or_else(|| self.network_address(announced))
             });
             let found = found.or(missing.cloned().map(reason::NoPort).map(Reason::new));
             return found.or_else(|| self.outside_networks(service));
@@ -128,7 +128,8 @@ impl Speaker {
             }));
         }
         let advertisements = pool.layer2_for(&service.labels);
-        let selected = advertisements.map(|it| Selector::describe(&it.node_selectors));
+        let selected =
+            advertisements.map(|advertisement| Selector::describe(&advertisement.node_selectors));
         let nodes = self.election.why_none(situation);
         Some(Reason::new(reason::NoNode::new(address, nodes, selected)))
     }
@@ -153,10 +154,10 @@ impl Speaker {
             uses_bgp: pool.uses(Protocol::Bgp),
             routers: self
                 .routers(situation)
-                .map_or_else(Vec::new, |it| it.with_route()),
+                .map_or_else(Vec::new, |routers| routers.with_route()),
             peers: self
                 .routers(situation)
-                .map_or_else(Vec::new, |it| it.named()),
+                .map_or_else(Vec::new, |routers| routers.named()),
             has_endpoint: endpoints.any && !situation.service.needs_no_endpoint,
             is_local: situation.service.is_local,
             endpoints: endpoints.nodes.to_vec(),
@@ -213,12 +214,14 @@ impl Speaker {
         // Routers know the way.
         let is_routed = service.announced[Protocol::Bgp as usize].is_some();
         let networks = self.own_networks.keys();
-        let is_outside = |ip: &&IpAddr| !is_routed && !networks.clone().any(|it| it.contains(*ip));
+        let is_outside =
+            |ip: &&IpAddr| !is_routed && !networks.clone().any(|subnet| subnet.contains(*ip));
         let address = *announced.addresses.iter().find(is_outside)?;
         let node = self.election.health.object(&self.params.node_name);
-        let is_of_pods = |it: &IpNet| node.is_some_and(|node| node.pod_networks.contains(it));
-        let networks =
-            networks.filter(|it| it.addr().is_ipv4() == address.is_ipv4() && !is_of_pods(it));
+        let is_of_pods =
+            |subnet: &IpNet| node.is_some_and(|node| node.pod_networks.contains(subnet));
+        let networks = networks
+            .filter(|subnet| subnet.addr().is_ipv4() == address.is_ipv4() && !is_of_pods(subnet));
         Some(Reason::new(reason::OutsideNetworks {
             address,
             node: self.params.node_name.clone(),
@@ -234,8 +237,8 @@ impl Speaker {
             let mut links = self
                 .own_networks
                 .keys()
-                .filter(|it| !EVERYWHERE.contains(it));
-            Some((*ip, *links.find(|it| it.contains(ip))?))
+                .filter(|subnet| !EVERYWHERE.contains(subnet));
+            Some((*ip, *links.find(|subnet| subnet.contains(ip))?))
         })?;
         let is_only_routed =
             pool.layer2_for(&service.labels).next().is_none() && self.routers(situation).is_some();
@@ -250,7 +253,9 @@ impl Speaker {
             // The only node may use its own address for Services.
             Found::AddressOnHost { .. } => !is_alone,
             // Clients use the networks of the pools.
-            Found::NoCarrier { networks, .. } => networks.iter().any(|it| self.announces_in(it)),
+            Found::NoCarrier { networks, .. } => {
+                networks.iter().any(|subnet| self.announces_in(subnet))
+            }
             _ => true,
         };
         self.detected.iter().filter(is_problem).flat_map(|found| {

@@ -137,7 +137,9 @@ impl Endpoints {
             .map(|endpoint| &*endpoint.address)
             .collect();
         let ready = endpoints.iter().filter(|endpoint| endpoint.ready);
-        let for_bgp = ready.clone().filter(|it| !not_ready.contains(&*it.address));
+        let for_bgp = ready
+            .clone()
+            .filter(|endpoint| !not_ready.contains(&*endpoint.address));
         let ready = Readiness::new(ready, for_bgp, this_node);
         let serving = endpoints.iter().filter(|endpoint| endpoint.serving);
         let serving = Readiness::new(serving.clone(), serving, this_node);

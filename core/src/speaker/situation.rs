@@ -43,7 +43,7 @@ impl Pool {
     /// The layer 2 advertisements that select a Service with these labels.
     pub(super) fn layer2_for(&self, service: &Labels) -> impl Iterator<Item = &L2Advertisement> {
         let all = self.layer2.iter();
-        all.filter(|it| Selector::any(&it.service_selectors, service))
+        all.filter(|advertisement| Selector::any(&advertisement.service_selectors, service))
     }
 }
 
@@ -67,7 +67,9 @@ impl Pools {
             bgp: config
                 .bgp_advertisements_of(pool)
                 .zip(0..)
-                .map(|(it, position)| Advertisement::new(it, position, bgp_type, config.format))
+                .map(|(advertisement, position)| {
+                    Advertisement::new(advertisement, position, bgp_type, config.format)
+                })
                 .map(Arc::new)
                 .collect(),
         });

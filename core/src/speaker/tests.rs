@@ -211,8 +211,11 @@ impl Host {
             let prefixes = || self.routes.keys().chain(self.routes_by_peer.keys());
             // An advertisement may be limited to peers that this node does not have.
             let config = self.speaker.config();
-            if config.is_none_or(|all| all.bgp_advertisements.iter().all(|it| it.peers.is_empty()))
-            {
+            if config.is_none_or(|all| {
+                all.bgp_advertisements
+                    .iter()
+                    .all(|advertisement| advertisement.peers.is_empty())
+            }) {
                 for ip in &announced {
                     assert!(prefixes().any(|route| route.contains(ip)), "{ip}");
                 }
@@ -221,8 +224,9 @@ impl Host {
                 assert!(announced.iter().any(|ip| route.contains(ip)), "{route}");
             }
             let known = self.speaker.bgp.peers.current.iter();
-            let known: BTreeMap<_, _> =
-                known.map(|it| (it.id, it.desired.params.clone())).collect();
+            let known: BTreeMap<_, _> = known
+                .map(|peer| (peer.id, peer.desired.params.clone()))
+                .collect();
             assert_eq!(known, self.peers);
         }
     }

@@ -165,7 +165,7 @@ fn next_candidate_takes_address_if_first_does_not() {
             (1, nodes.nodes[1].metadata()),
             (2, nodes.nodes[2].metadata()),
         ]
-        .map(|(node, it)| (node.to_string().into(), it))
+        .map(|(node, metadata)| (node.to_string().into(), metadata))
         .into(),
     );
     nodes.nodes[2].set_members(nodes.now, &status);

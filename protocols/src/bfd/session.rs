@@ -116,7 +116,9 @@ impl Session {
 
     /// The longest interval between two packets from the peer.
     fn receive_interval(&self) -> Duration {
-        let desired = self.remote.map_or(Duration::ZERO, |it| it.desired_min_tx);
+        let desired = self
+            .remote
+            .map_or(Duration::ZERO, |remote| remote.desired_min_tx);
         desired.max(self.poll.in_force.required_min_rx)
     }
 
@@ -212,7 +214,9 @@ impl Session {
     }
 
     fn transmit_interval(&self) -> Duration {
-        let required = self.remote.map_or(MIN_INTERVAL, |it| it.required_min_rx);
+        let required = self
+            .remote
+            .map_or(MIN_INTERVAL, |remote| remote.required_min_rx);
         let desired = self.poll.in_force.desired_min_tx;
         desired.max(required).max(MIN_INTERVAL)
     }
@@ -304,7 +308,7 @@ impl Session {
         if self.state == State::AdminDown {
             return;
         }
-        let may_transmit = self.may_transmit() || self.remote.is_some_and(|it| it.demand);
+        let may_transmit = self.may_transmit() || self.remote.is_some_and(|remote| remote.demand);
         let is_fast = self.remote.is_some() && self.transmit_interval() <= MAX_ADMIN_DOWN_INTERVAL;
         self.state = State::AdminDown;
         self.diagnostic = Diagnostic::ADMINISTRATIVELY_DOWN;

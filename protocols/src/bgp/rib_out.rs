@@ -344,7 +344,10 @@ impl Table {
 
     /// The next UPDATE: as many pending prefixes with the same attributes as fit.
     fn routes_message(&mut self, session: &Session, graceful_shutdown: bool) -> Vec<u8> {
-        let attributes = self.pending.first().and_then(|(it, _)| it.clone());
+        let attributes = self
+            .pending
+            .first()
+            .and_then(|(attributes, _)| attributes.clone());
         let mut marked = attributes.as_deref().cloned();
         if let Some(marked) = marked.as_mut().filter(|_| graceful_shutdown) {
             marked.prefer_others();

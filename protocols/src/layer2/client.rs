@@ -124,8 +124,8 @@ impl Client {
 
     fn resolved(&mut self, now: Instant, interface: u32, ip: IpAddr, mac: MacAddr) {
         let pending = self.pending.get_mut(&ip);
-        let pending = pending.filter(|it| it.source.interfaces.contains(&interface));
-        let Some(pending) = pending.filter(|it| it.connection.is_none()) else {
+        let pending = pending.filter(|pending| pending.source.interfaces.contains(&interface));
+        let Some(pending) = pending.filter(|pending| pending.connection.is_none()) else {
             return;
         };
         let Some(port) = pending.port else {
@@ -150,8 +150,9 @@ impl Client {
     fn receive_segment(&mut self, interface: u32, segment: &Segment) {
         let ip = segment.source.ip;
         let pending = self.pending.get(&ip);
-        let pending = pending.filter(|it| it.source.interfaces.contains(&interface));
-        let connection = pending.and_then(|it| Some((it.source.interface, it.connection?)));
+        let pending = pending.filter(|pending| pending.source.interfaces.contains(&interface));
+        let connection =
+            pending.and_then(|pending| Some((pending.source.interface, pending.connection?)));
         let Some((interface, (here, there))) = connection else {
             return;
         };
@@ -188,7 +189,10 @@ impl Client {
 
     /// Ends the tests whose time is over.
     pub fn tick(&mut self, now: Instant) {
-        for (ip, late) in self.pending.extract_if(.., |_, it| it.deadline <= now) {
+        for (ip, late) in self
+            .pending
+            .extract_if(.., |_, pending| pending.deadline <= now)
+        {
             let outcome = match late.connection {
                 Some(_) => Outcome::NoConnection,
                 None => Outcome::NoNeighbour,
@@ -198,7 +202,7 @@ impl Client {
     }
 
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.pending.values().map(|it| it.deadline).min()
+        self.pending.values().map(|pending| pending.deadline).min()
     }
 
     pub fn poll_output(&mut self) -> Option<Output> {

@@ -220,7 +220,9 @@ impl GratuitousScheduler {
             let (ip, _) = rest.next().or_else(|| self.announced.first_key_value())?;
             refresh.current = Some(*ip);
             let responders = responders_of(*ip, &self.responders);
-            refresh.packets = responders.map(|it| announcement(it, *ip)).collect();
+            refresh.packets = responders
+                .map(|responder| announcement(responder, *ip))
+                .collect();
             let count = u32::try_from(self.announced.len()).unwrap_or(u32::MAX);
             // After a pause, the addresses that were due are not sent together.
             refresh.due = (refresh.due + refresh.interval / count).max(now);

@@ -112,7 +112,8 @@ pub fn responders<'a>(
 pub fn networks<'a>(
     interfaces: impl Iterator<Item = &'a Interface>,
 ) -> BTreeMap<u32, BTreeSet<IpNet>> {
-    let connected = interfaces.filter(|it| it.carrier.is_some() && it.mac.is_some_and(is_host));
+    let connected = interfaces
+        .filter(|interface| interface.carrier.is_some() && interface.mac.is_some_and(is_host));
     let networks = connected.map(|interface| {
         let networks = interface.networks().into_iter();
         let usable = networks.filter(|network| interface.serves(Protocol::of(network.addr())));
@@ -126,8 +127,10 @@ pub fn without_carrier<'a>(
     interfaces: impl Iterator<Item = &'a Interface>,
     networks: &BTreeMap<u32, BTreeSet<IpNet>>,
 ) -> impl Iterator<Item = Problem> {
-    let is_unplugged = |it: &&Interface| {
-        it.carrier.is_none() && it.mac.is_some_and(is_host) && it.serves(Protocol::Arp)
+    let is_unplugged = |interface: &&Interface| {
+        interface.carrier.is_none()
+            && interface.mac.is_some_and(is_host)
+            && interface.serves(Protocol::Arp)
     };
     interfaces
         .filter(is_unplugged)
@@ -141,7 +144,7 @@ pub fn without_carrier<'a>(
 pub fn foreign_addresses(interfaces: &[Interface], elsewhere: &BTreeSet<IpAddr>) -> Vec<Problem> {
     let all = interfaces.iter().flat_map(|interface| {
         let addresses = interface.addresses.iter();
-        addresses.map(move |it| (interface, it.net.addr()))
+        addresses.map(move |address| (interface, address.net.addr()))
     });
     all.filter(|(interface, ip)| elsewhere.contains(ip) && interface.serves(Protocol::of(*ip)))
         .map(|(interface, address)| Problem::AddressOnHost {
@@ -160,7 +163,7 @@ pub fn host_problems(
     let mut problems = Vec::new();
     let mut on_ipvs = Vec::new();
     for interface in interfaces {
-        let all = interface.addresses.iter().map(|it| it.net.addr());
+        let all = interface.addresses.iter().map(|address| address.net.addr());
         if interface.name == KUBE_IPVS {
             // The kernel answers neighbour solicitations only for addresses of the same interface.
             // Without strict ARP, the harm is to the IPs that other nodes announce.

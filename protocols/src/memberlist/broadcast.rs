@@ -81,7 +81,8 @@ impl Gossip {
                 parts.push(broadcast.message.clone());
             }
         }
-        self.broadcasts.retain(|_, it| it.sent < limit);
+        self.broadcasts
+            .retain(|_, broadcast| broadcast.sent < limit);
         parts
     }
 

@@ -48,7 +48,7 @@ impl Memberlist {
         }
         let now = self.members.now;
         let known = self.members.others.get(&node.name).cloned();
-        let moved = |it: &Member| (node.ip, node.port) != (it.node.ip, it.node.port);
+        let moved = |member: &Member| (node.ip, node.port) != (member.node.ip, member.node.port);
         match &known {
             None if node.incarnation == 0 => return,
             None if self.members.others.len() >= MAX_MEMBERS => {
@@ -67,7 +67,7 @@ impl Memberlist {
             Some(member) if !moved(member) && node.incarnation <= member.node.incarnation => return,
             _ => {}
         }
-        let has_flapped = |it: &Member| it.was_silent && now - it.changed < FLAP;
+        let has_flapped = |member: &Member| member.was_silent && now - member.changed < FLAP;
         let trusted_until = match &known {
             Some(member) if has_flapped(member) => now + TRUST_AFTER_FLAP,
             Some(member) => member.trusted_until,
@@ -150,7 +150,11 @@ impl Memberlist {
             return self.refute(claim.incarnation, &claim.from, "dead");
         }
         let now = self.members.now;
-        let Some(member) = self.members.claimed(claim).filter(|it| it.is_live()) else {
+        let Some(member) = self
+            .members
+            .claimed(claim)
+            .filter(|member| member.is_live())
+        else {
             return;
         };
         member.node.incarnation = claim.incarnation;
@@ -210,9 +214,9 @@ impl Memberlist {
 
     pub(super) fn expire_suspicions(&mut self) {
         let now = self.members.now;
-        let has_expired = |it: &Suspicion| it.deadline() <= now;
+        let has_expired = |suspicion: &Suspicion| suspicion.deadline() <= now;
         let members = self.members.others.values();
-        let expired = members.filter(|it| it.suspicion.as_ref().is_some_and(has_expired));
+        let expired = members.filter(|member| member.suspicion.as_ref().is_some_and(has_expired));
         let claims: Vec<Claim> = expired
             .map(|member| self.members.claim_about(&member.node))
             .collect();

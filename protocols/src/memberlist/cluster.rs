@@ -126,8 +126,13 @@ impl Memberlist {
                 nack,
             } => {
                 // memberlist pings any requested address, which allows network scans. Only ping members.
-                let member = self.members.others.get(&node).map(|it| it.node.clone());
-                if let Some(target) = member.filter(|it| (it.ip, it.port) == (ip, port)) {
+                let member = self
+                    .members
+                    .others
+                    .get(&node)
+                    .map(|member| member.node.clone());
+                if let Some(target) = member.filter(|member| (member.ip, member.port) == (ip, port))
+                {
                     self.prober
                         .relay(&mut self.members, from, seq_no, nack, &target);
                 }

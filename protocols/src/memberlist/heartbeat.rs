@@ -200,7 +200,7 @@ impl Watch {
                 node: node.name.clone(),
                 nack: true,
             }];
-            for (helper, _) in check.answers.iter().filter(|(_, it)| it.is_none()) {
+            for (helper, _) in check.answers.iter().filter(|(_, reply)| reply.is_none()) {
                 members.send(*helper, &request);
             }
         }
@@ -229,7 +229,7 @@ impl Heartbeats {
     pub(super) fn update(&mut self, members: &mut Members) {
         let has_heartbeats = |node: &Node| Metadata::decode(&node.meta).fast_detection;
         let enabled = has_heartbeats(&members.own) && !members.is_leaving;
-        let is_peer = |it: &&Member| enabled && has_heartbeats(&it.node);
+        let is_peer = |member: &&Member| enabled && has_heartbeats(&member.node);
         self.peers = members.live().filter(is_peer).cloned().collect();
         self.is_pair = members.live().count() == 1;
         let own = self.own;
@@ -248,7 +248,10 @@ impl Heartbeats {
 
     /// Whether the node does not answer this one's heartbeats, as far as is known.
     pub(super) fn is_silent(&self, name: &Name, now: Instant) -> bool {
-        let mut watches = self.watched.iter().filter(|it| it.peer.node.name == *name);
+        let mut watches = self
+            .watched
+            .iter()
+            .filter(|watch| watch.peer.node.name == *name);
         watches.all(|watch| watch.silence(now) >= SILENCE)
     }
 
@@ -293,7 +296,10 @@ impl Heartbeats {
 
     /// The answer of a helper: whether it has reached the node.
     pub(super) fn receive_answer(&mut self, from: SocketAddr, seq_no: u32, reached: bool) {
-        let checks = self.watched.iter_mut().filter_map(|it| it.check.as_mut());
+        let checks = self
+            .watched
+            .iter_mut()
+            .filter_map(|watch| watch.check.as_mut());
         for check in checks.filter(|check| check.seq_no == seq_no) {
             for (helper, answer) in &mut check.answers {
                 if *helper == from {
@@ -338,7 +344,8 @@ impl Heartbeats {
     fn start_check(&mut self, index: usize, now: Instant, random: &mut Random) {
         let silent = |address| {
             let mut watched = self.watched.iter();
-            watched.any(|it| it.peer.node.address() == address && it.silence(now) >= SILENCE)
+            watched
+                .any(|watch| watch.peer.node.address() == address && watch.silence(now) >= SILENCE)
         };
         let addresses = self.peers.iter().map(|peer| peer.node.address());
         let mut helpers: Vec<SocketAddr> = addresses.filter(|helper| !silent(*helper)).collect();

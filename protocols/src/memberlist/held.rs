@@ -98,7 +98,9 @@ impl Sharing {
         let before = std::mem::replace(&mut self.own, own).unwrap_or_default();
         let own = self.own.clone().unwrap_or_default();
         let released = before.keys().filter(|ip| !own.contains_key(*ip));
-        let taken = own.iter().filter(|(ip, it)| before.get(*ip) != Some(*it));
+        let taken = own
+            .iter()
+            .filter(|(ip, claim)| before.get(*ip) != Some(*claim));
         let changed = released.chain(taken.map(|(ip, _)| ip)).copied();
         let changed: BTreeSet<IpAddr> = changed.collect();
         self.changes.retain(|_, ip| !changed.contains(ip));
@@ -135,7 +137,7 @@ impl Sharing {
         let state = |(name, peer): (Name, Peer)| {
             let known = before
                 .remove(&name)
-                .filter(|it| it.peer.process == peer.process);
+                .filter(|state| state.peer.process == peer.process);
             let state = match known {
                 Some(known) => State { peer, ..known },
                 None => State {
@@ -154,8 +156,8 @@ impl Sharing {
 
     /// Until when to wait for the addresses of live speakers. Only waits when this speaker finds others for the first time.
     pub(super) fn wait(&mut self, now: Instant) -> Option<Instant> {
-        let mut live = self.others.values().filter(|it| it.peer.is_live);
-        if live.all(|it| it.held.is_some()) {
+        let mut live = self.others.values().filter(|state| state.peer.is_live);
+        if live.all(|state| state.held.is_some()) {
             return None;
         }
         let until = *self.wait_until.get_or_insert(now + MAX_WAIT);
@@ -164,7 +166,9 @@ impl Sharing {
 
     pub(super) fn held_by(&self, name: &Name) -> Arc<Held> {
         let other = self.others.get(name);
-        other.and_then(|it| it.held.clone()).unwrap_or_default()
+        other
+            .and_then(|state| state.held.clone())
+            .unwrap_or_default()
     }
 
     /// Returns whether the addresses of a speaker have changed, and the answer.
@@ -222,8 +226,8 @@ impl Sharing {
 
     /// Deletes released addresses after all live speakers have confirmed that.
     fn forget(&mut self) {
-        let is_current = |it: &State| it.confirmed == Some(self.version);
-        let mut live = self.others.values().filter(|it| it.peer.is_live);
+        let is_current = |state: &State| state.confirmed == Some(self.version);
+        let mut live = self.others.values().filter(|state| state.peer.is_live);
         let own = self.own.clone().unwrap_or_default();
         if self.changes.len() < 2 * own.len() + 64 || !live.all(is_current) {
             return;
@@ -238,17 +242,18 @@ impl Sharing {
 
     fn waiting(&self) -> impl Iterator<Item = &State> {
         let others = self.others.values();
-        let is_waiting = |it: &&State| it.confirmed != Some(self.version) || it.held.is_none();
-        others.filter(|it| it.peer.is_live).filter(is_waiting)
+        let is_waiting =
+            |state: &&State| state.confirmed != Some(self.version) || state.held.is_none();
+        others.filter(|state| state.peer.is_live).filter(is_waiting)
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.waiting().map(|it| it.send_at).min()
+        self.waiting().map(|state| state.send_at).min()
     }
 
     pub(super) fn tick(&mut self, now: Instant, own_name: &Name) -> Vec<(SocketAddr, HeldMessage)> {
         let mut messages = Vec::new();
-        for other in self.waiting().filter(|it| it.send_at <= now) {
+        for other in self.waiting().filter(|state| state.send_at <= now) {
             if other.confirmed != Some(self.version) {
                 let changes = self.changes_after(own_name, other.confirmed);
                 messages.push((other.peer.address, changes));

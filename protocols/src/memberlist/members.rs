@@ -62,7 +62,7 @@ impl Members {
     /// The member that a claim is about, unless the claim is outdated.
     pub(super) fn claimed(&mut self, claim: &Claim) -> Option<&mut Member> {
         let member = self.others.get_mut(&claim.node);
-        member.filter(|it| claim.incarnation >= it.node.incarnation)
+        member.filter(|member| claim.incarnation >= member.node.incarnation)
     }
 
     /// This node's claim that a node is suspect or dead, or has left.
@@ -101,7 +101,10 @@ impl Members {
     /// Sends a message directly to all nodes, including dead ones, instead of waiting for gossip.
     pub(super) fn send_to_all(&mut self, message: &Message) {
         let packet = message.encode();
-        let receivers = self.others.values().filter(|it| it.state != State::Left);
+        let receivers = self
+            .others
+            .values()
+            .filter(|member| member.state != State::Left);
         self.outputs.extend(receivers.map(|member| Output::Send {
             to: member.node.address(),
             packet: packet.clone(),

@@ -203,7 +203,7 @@ mod tests {
             sessions: Some(
                 sessions
                     .iter()
-                    .map(|(name, it)| ((*name).into(), *it))
+                    .map(|(name, families)| ((*name).into(), *families))
                     .collect(),
             ),
             ..metadata(true, &[])
@@ -296,7 +296,7 @@ mod tests {
             };
             Metadata::decode(&metadata.encode(1))
                 .sessions
-                .map(|it| it.len())
+                .map(|sessions| sessions.len())
         };
         assert_eq!(with(20), Some(20));
         assert_eq!(with(100), None);

@@ -80,7 +80,10 @@ impl Prober {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let probe = self.probe.as_ref().map_or(self.next, |it| it.deadline);
+        let probe = self
+            .probe
+            .as_ref()
+            .map_or(self.next, |probe| probe.deadline);
         let relays = self.relays.iter().map(Relay::next_deadline);
         relays.chain([probe]).min()
     }
@@ -194,7 +197,7 @@ impl Prober {
     /// Passes the answer on if another node has asked for the ping.
     pub(super) fn receive_ack(&mut self, members: &mut Members, seq_no: u32) {
         if self.receive_stream_ack(seq_no).is_none()
-            && let Some(index) = self.relays.iter().position(|it| it.seq_no == seq_no)
+            && let Some(index) = self.relays.iter().position(|relay| relay.seq_no == seq_no)
         {
             let relay = self.relays.remove(index);
             let seq_no = relay.their_seq_no;

@@ -99,7 +99,7 @@ impl PushPull {
             return None;
         }
         self.next_sync = members.now + SYNC_INTERVAL;
-        let live: Vec<SocketAddr> = members.live().map(|it| it.node.address()).collect();
+        let live: Vec<SocketAddr> = members.live().map(|member| member.node.address()).collect();
         let may_start = !live.is_empty() && !members.is_leaving;
         may_start.then(|| live[members.random.index(live.len())])
     }
@@ -116,7 +116,8 @@ impl PushPull {
         if members.is_leaving {
             return Vec::new();
         }
-        let live: BTreeSet<SocketAddr> = members.live().map(|it| it.node.address()).collect();
+        let live: BTreeSet<SocketAddr> =
+            members.live().map(|member| member.node.address()).collect();
         let mut missing: Vec<SocketAddr> = peers
             .iter()
             .filter(|peer| !live.contains(peer) && !self.joining.contains(peer))

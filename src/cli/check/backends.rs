@@ -88,8 +88,8 @@ impl Workloads {
         let value = to_value(object);
         let selector = labels(&value["spec"]["selector"]).into_iter();
         let near = selector.filter_map(|label| self.pods.find(namespace, label));
-        let near = near.min_by_key(|it| it.len());
-        let Some(near) = near.filter(|it| it.len() <= MAX_COMPARED) else {
+        let near = near.min_by_key(|candidates| candidates.len());
+        let Some(near) = near.filter(|candidates| candidates.len() <= MAX_COMPARED) else {
             return Vec::new();
         };
         let pods = self.pods.get(near.iter());

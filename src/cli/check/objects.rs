@@ -91,9 +91,12 @@ pub(super) fn check<'i>(
 
 /// Finds what Kubernetes refuses. Lines that have an error already are not reported again.
 pub(super) fn check_schemas<'i>(input: &'i Input, report: &mut Report<'i>) {
-    let errors = report.problems.iter().filter(|it| it.severity == "error");
+    let errors = report
+        .problems
+        .iter()
+        .filter(|problem| problem.severity == "error");
     let mut known: BTreeSet<_> = errors
-        .map(|it| (it.file, it.diagnostic.position.line))
+        .map(|problem| (problem.file, problem.diagnostic.position.line))
         .collect();
     for (file, object) in input.objects() {
         let mut value = to_value(object);
@@ -158,7 +161,7 @@ impl Place<'_> {
         let is_request = |key: &str| {
             let name = key
                 .strip_prefix("metallb.")
-                .and_then(|it| it.split_once('/'));
+                .and_then(|rest| rest.split_once('/'));
             name.is_some_and(|(_, name)| REQUESTS.contains(&name))
         };
         let pairs = own.into_iter().chain(of_pods).flat_map(NodeRef::pairs);

@@ -60,7 +60,7 @@ pub(super) fn check<'i>(
         .iter()
         .map(|place| serde_json::from_value(to_value(place.object)));
     let views: Vec<Option<Service>> = views
-        .map(|it| Some(objects::new_service(it.ok()?)))
+        .map(|parsed| Some(objects::new_service(parsed.ok()?)))
         .collect();
     let views = views.into_iter().enumerate().filter_map(|(index, view)| {
         let mut view = view?;
@@ -71,7 +71,7 @@ pub(super) fn check<'i>(
             view.cluster_ips = vec!["0.0.0.0".to_owned(), "::".to_owned()];
         } else if FAMILIES
             .iter()
-            .all(|it| services[index].object.get(&["spec", it]).is_none())
+            .all(|field| services[index].object.get(&["spec", field]).is_none())
         {
             // Then it has one family, whatever it requests.
             view.cluster_ips.truncate(1);
@@ -104,9 +104,9 @@ pub(super) fn check<'i>(
     let mut common = problems.next().unwrap_or_default();
     for other in problems {
         common.retain(|one| {
-            other
-                .iter()
-                .any(|it| (&it.about, it.reason.code()) == (&one.about, one.reason.code()))
+            other.iter().any(|problem| {
+                (&problem.about, problem.reason.code()) == (&one.about, one.reason.code())
+            })
         });
     }
     let found = common.iter().filter_map(|Problem { about, reason }| {
@@ -158,7 +158,10 @@ impl Place<'_> {
         let status = self.object.get(&["status", "loadBalancer", "ingress"]);
         let has_address = status.is_some();
         for (key, node) in annotations.into_iter().flat_map(NodeRef::pairs) {
-            if let Some((_, ours)) = FOREIGN_ANNOTATIONS.iter().find(|(it, _)| *it == key) {
+            if let Some((_, ours)) = FOREIGN_ANNOTATIONS
+                .iter()
+                .find(|(foreign, _)| *foreign == key)
+            {
                 let message = format!("annotation {key:?} is that of another load balancer");
                 let problem = self.problem("annotation-ignored", node, message);
                 problems.push((

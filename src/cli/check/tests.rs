@@ -464,7 +464,10 @@ fn compares_services_with_their_pods_and_policies() {
         ),
     ] {
         let input = [service(spec), workload("web", "web:1", http), other].join("\n---\n");
-        let codes: Vec<String> = diagnostics(&input).into_iter().map(|it| it.2).collect();
+        let codes: Vec<String> = diagnostics(&input)
+            .into_iter()
+            .map(|diagnostic| diagnostic.2)
+            .collect();
         assert_eq!(codes.join(","), expected, "{input}");
     }
 }

@@ -76,7 +76,9 @@ impl<'a> Cluster<'a> {
         let namespace = self.args.namespace();
         let mut resources = Vec::new();
         // New releases no longer have the kind AddressPool.
-        let kinds = RESOURCES.into_iter().filter(|it| it.1 != "AddressPool");
+        let kinds = RESOURCES
+            .into_iter()
+            .filter(|resource| resource.1 != "AddressPool");
         for (version, kind, plural) in kinds {
             let path = format!("/apis/metallb.io/{version}/namespaces/{namespace}/{plural}");
             for mut object in self.list(&path)? {

@@ -34,8 +34,8 @@ fn limits_ingress(policy: &Value, pod: &Value) -> bool {
     let selector = LabelSelector::deserialize(&spec["podSelector"]).unwrap_or_default();
     let labels = labels(&pod["metadata"]["labels"]);
     let types = &spec["policyTypes"];
-    (types.is_null() || items(types).any(|it| it == "Ingress"))
-        && Selector::try_from(selector).is_ok_and(|it| it.matches(&labels))
+    (types.is_null() || items(types).any(|kind| kind == "Ingress"))
+        && Selector::try_from(selector).is_ok_and(|selector| selector.matches(&labels))
 }
 
 fn has_port(rule: &Value, pod: &Value, target: Port<'_>) -> bool {
@@ -43,8 +43,9 @@ fn has_port(rule: &Value, pod: &Value, target: Port<'_>) -> bool {
     let is_it = |port: &Value| {
         let has_number = match &port["port"] {
             Value::Null => true,
-            name @ Value::String(_) => container_ports(pod)
-                .any(|it| it["name"] == *name && it["containerPort"] == target.number),
+            name @ Value::String(_) => container_ports(pod).any(|declared| {
+                declared["name"] == *name && declared["containerPort"] == target.number
+            }),
             first => {
                 let last = port["endPort"].as_u64().or(first.as_u64());
                 (first.as_u64()..=last).contains(&Some(target.number))
@@ -57,19 +58,19 @@ fn has_port(rule: &Value, pod: &Value, target: Port<'_>) -> bool {
 
 fn limit<'a>(port: &'a Value, pod: &Value, policies: &[Value]) -> Option<Limit<'a>> {
     let target = target(port, pod)?;
-    let policies = policies.iter().filter(|it| limits_ingress(it, pod));
+    let policies = policies.iter().filter(|policy| limits_ingress(policy, pod));
     let rules = policies
         .clone()
-        .flat_map(|it| items(&it["spec"]["ingress"]));
+        .flat_map(|policy| items(&policy["spec"]["ingress"]));
     let rules = rules.filter(|rule| has_port(rule, pod, target));
     let sources = rules.clone().flat_map(|rule| items(&rule["from"]));
-    let blocks = sources.filter_map(|it| text(&it["ipBlock"]["cidr"]).parse().ok());
+    let blocks = sources.filter_map(|source| text(&source["ipBlock"]["cidr"]).parse().ok());
     let blocks: Vec<IpNet> = blocks.collect();
-    let policies = policies.map(|it| text(&it["metadata"]["name"]).to_owned());
+    let policies = policies.map(|policy| text(&policy["metadata"]["name"]).to_owned());
     let policies: Vec<String> = policies.collect();
     let admits_all = policies.is_empty()
         || { rules }.any(|rule| rule["from"][0].is_null())
-        || blocks.iter().any(|it| it.prefix_len() == 0);
+        || blocks.iter().any(|block| block.prefix_len() == 0);
     (!admits_all).then_some(Limit {
         policies,
         target,
@@ -134,7 +135,7 @@ pub(super) fn block_only_probes(
 
 /// The networks that policies admit, if they admit only some.
 pub(super) fn describe(service: &Value, pods: &[&Value], policies: &[Value]) -> Option<String> {
-    let limit = limits(service, pods, policies).find(|it| !it.blocks.is_empty())?;
+    let limit = limits(service, pods, policies).find(|limit| !limit.blocks.is_empty())?;
     let blocks: Vec<String> = limit.blocks.iter().map(IpNet::to_string).collect();
     let (policies, blocks, target) = (names(&limit.policies), names(&blocks), limit.target);
     Some(format!("{policies} admits only {blocks} to {target}"))

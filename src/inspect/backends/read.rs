@@ -21,7 +21,9 @@ impl Backends {
         let selector = &service["spec"]["selector"];
         // Labels have no characters that a query must escape.
         let terms = labels(selector).into_iter();
-        let terms: Vec<String> = terms.map(|(key, it)| format!("{key}%3D{it}")).collect();
+        let terms: Vec<String> = terms
+            .map(|(key, value)| format!("{key}%3D{value}"))
+            .collect();
         let query = format!("labelSelector={}", terms.join("%2C"));
         let (mut pods, mut elsewhere) = (Vec::new(), Vec::new());
         if !terms.is_empty() {
@@ -55,13 +57,13 @@ impl Backends {
         let others = join_all(others.map(async |(kind, path)| (kind, list(path).await)));
         let (policies, others) = tokio::join!(policies, others);
         let others = others.iter();
-        let others = others.flat_map(|(kind, all)| all.iter().map(|it| (*kind, it)));
+        let others = others.flat_map(|(kind, all)| all.iter().map(|object| (*kind, object)));
         let others = others.chain(pods.iter().map(|pod| ("Pod", pod)));
-        let related = others.filter(|(kind, it)| is_related(&service, kind, it));
-        let misplaced = related.filter_map(|(kind, it)| misplaced(&service, kind, it));
+        let related = others.filter(|(kind, object)| is_related(&service, kind, object));
+        let misplaced = related.filter_map(|(kind, object)| misplaced(&service, kind, object));
         Self {
             misplaced: misplaced.take(1).collect(),
-            elsewhere: elsewhere.filter(|it| it != namespace).collect(),
+            elsewhere: elsewhere.filter(|other| other != namespace).collect(),
             service,
             pods,
             policies,
@@ -74,8 +76,8 @@ fn is_related(service: &Value, kind: &str, object: &Value) -> bool {
     let selector = &service["spec"]["selector"];
     let ours = &service["status"]["loadBalancer"]["ingress"][0]["ip"];
     let status = &object["status"];
-    let shown = items(&status["loadBalancer"]["ingress"]).map(|it| &it["ip"]);
-    let mut shown = shown.chain(items(&status["addresses"]).map(|it| &it["value"]));
+    let shown = items(&status["loadBalancer"]["ingress"]).map(|ingress| &ingress["ip"]);
+    let mut shown = shown.chain(items(&status["addresses"]).map(|address| &address["value"]));
     match kind {
         "Pod" => fits(selector, object),
         "Deployment" => fits(selector, &object["spec"]["template"]),
@@ -92,9 +94,11 @@ fn misplaced(service: &Value, kind: &str, object: &Value) -> Option<Description>
     let requests = |object: &Value| {
         let names = labels(&object["metadata"]["annotations"]).into_keys();
         names
-            .filter(|it| it.starts_with("metallb."))
+            .filter(|name| name.starts_with("metallb."))
             .filter_map(|name| {
-                let request = REQUESTS.into_iter().find(|it| name.ends_with(it))?;
+                let request = REQUESTS
+                    .into_iter()
+                    .find(|request| name.ends_with(request))?;
                 Some((request, name))
             })
     };

@@ -93,7 +93,10 @@ pub(super) fn parse(text: &str) -> (ComponentState, ElectionInputs) {
                     _ => Reach::Recently,
                 };
                 let network = label("network").parse();
-                inputs.networks.0.extend(network.map(|it| (it, reach)));
+                inputs
+                    .networks
+                    .0
+                    .extend(network.map(|subnet| (subnet, reach)));
             }
             "ferrolb_vip_owner" => {
                 let vip = metrics.vip.get_or_insert_default();

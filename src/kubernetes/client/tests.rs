@@ -41,7 +41,7 @@ async fn api_server() -> (String, tokio::sync::mpsc::UnboundedReceiver<String>) 
             let text = String::from_utf8(std::mem::take(&mut request)).unwrap();
             let header = text
                 .lines()
-                .find_map(|it| it.strip_prefix("authorization: "));
+                .find_map(|line| line.strip_prefix("authorization: "));
             sender.send(header.unwrap_or_default().to_owned()).unwrap();
             let body = r#"{"major":"1","minor":"33","gitVersion":"v1.33.0"}"#;
             let answer = format!(

@@ -392,11 +392,11 @@ async fn follower_marks_pods_if_the_leader_was_on_the_dead_node() {
         ("lb-1-b_0815", false),
         ("_0815", false),
     ] {
-        let cluster = Cluster::with(Role::Follower, |it| {
+        let cluster = Cluster::with(Role::Follower, |cluster| {
             let metadata = json!({"name": "ferrolb-controller", "annotations": {"a": "b"}});
             let spec =
                 json!({"holderIdentity": holder, "renewTime": "2026-06-01T00:00:00.000000Z"});
-            it.lease = Some(json!({"metadata": metadata, "spec": spec}));
+            cluster.lease = Some(json!({"metadata": metadata, "spec": spec}));
         })
         .await;
         cluster.report("node-2", 2).await;

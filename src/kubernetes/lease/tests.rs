@@ -191,7 +191,9 @@ async fn needs_no_lease_without_permission() {
 /// Waits until one of these controllers leads and the others follow.
 async fn one_leads(controllers: &[&Controller]) {
     for _ in 0..70 {
-        let leaders = controllers.iter().filter(|it| it.role().may_write());
+        let leaders = controllers
+            .iter()
+            .filter(|controller| controller.role().may_write());
         if leaders.count() == 1 {
             return;
         }
@@ -261,7 +263,9 @@ async fn uses_the_common_lease_until_that_of_its_class_is_permitted() {
         if second == 100 {
             store.0.lock().unwrap().forbids_classes = false;
         }
-        let leaders = controllers.iter().filter(|it| it.role().may_write());
+        let leaders = controllers
+            .iter()
+            .filter(|controller| controller.role().may_write());
         assert_eq!(leaders.count(), 1, "{second}");
         seconds(1).await;
     }
@@ -393,7 +397,8 @@ async fn sends_no_write_without_the_lease_but_finishes_those_sent() {
         let (sent, waiting, ()) = tokio::join!(write(), during_outage, change);
         let requests = requests.lock().unwrap();
         let requests = requests.iter().map(|seen| &seen.request);
-        let writes = requests.filter(|it| it.starts_with("PUT") && it.contains("/services/"));
+        let writes =
+            requests.filter(|request| request.starts_with("PUT") && request.contains("/services/"));
         let expected = if other_leads {
             (Ok(()), Err(WriteError::Conflict), 1)
         } else {

@@ -36,7 +36,8 @@ impl Pod {
         let why_not_ready = why_not_ready(pod);
         let mut ports = list(&container["ports"]).into_iter();
         // The second one in the manifests of MetalLB 0.16, whose own speaker protects it.
-        let port = ports.find(|it| it["name"] == "monitoring" || it["name"] == "metricshttps");
+        let port =
+            ports.find(|port| port["name"] == "monitoring" || port["name"] == "metricshttps");
         Some(Self {
             namespace: text(&pod["metadata"]["namespace"]),
             name: text(&pod["metadata"]["name"]),
@@ -74,24 +75,26 @@ pub(super) fn is_program(container: &Value, program: &str) -> bool {
 pub(crate) fn why_not_ready(pod: &Value) -> Option<String> {
     let status = &pod["status"];
     let list = |name: &str| status[name].as_array().into_iter().flatten();
-    let condition = |name: &str| list("conditions").find(|it| it["type"] == name);
+    let condition = |name: &str| list("conditions").find(|condition| condition["type"] == name);
     let ready = condition("Ready");
-    if ready.is_some_and(|it| it["status"] == "True") {
+    if ready.is_some_and(|ready| ready["status"] == "True") {
         return None;
     }
     let describe = |state: &Value| {
-        let parts = ["reason", "message"].map(|it| state[it].as_str());
+        let parts = ["reason", "message"].map(|field| state[field].as_str());
         let parts: Vec<&str> = parts.into_iter().flatten().collect();
         (!parts.is_empty()).then(|| parts.join(": "))
     };
     let mut containers = list("initContainerStatuses").chain(list("containerStatuses"));
-    let container = containers.find(|it| it["ready"] != true).and_then(|it| {
-        let (name, state) = (it["name"].as_str()?, &it["state"]);
-        let state = describe(&state["waiting"]).or_else(|| describe(&state["terminated"]));
-        let state = state
-            .unwrap_or_else(|| "it runs, but has not finished or passed its probes".to_owned());
-        Some(format!("container {name}: {state}"))
-    });
+    let container = containers
+        .find(|container| container["ready"] != true)
+        .and_then(|container| {
+            let (name, state) = (container["name"].as_str()?, &container["state"]);
+            let state = describe(&state["waiting"]).or_else(|| describe(&state["terminated"]));
+            let state = state
+                .unwrap_or_else(|| "it runs, but has not finished or passed its probes".to_owned());
+            Some(format!("container {name}: {state}"))
+        });
     let conditions = [condition("PodScheduled"), ready].into_iter().flatten();
     let why = container.or_else(|| { conditions }.find_map(describe));
     Some(why.unwrap_or_default())

@@ -130,7 +130,9 @@ async fn creates_an_object_again_that_another_node_has_replaced() {
     statuses.send_replace(announced(&["moved".to_owned()]));
     after(60, &requests).await;
     let requests = requests.lock().unwrap();
-    let created = requests.iter().filter(|it| it.request.starts_with("POST"));
+    let created = requests
+        .iter()
+        .filter(|seen| seen.request.starts_with("POST"));
     assert_eq!(created.count(), 2);
 }
 

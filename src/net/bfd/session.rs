@@ -66,7 +66,10 @@ impl PeerSession {
     pub(super) fn new(now: Instant, peer: Peer, params: Params, others: &[Self]) -> Self {
         let discriminator = loop {
             let number: NonZeroU32 = rand::random();
-            if others.iter().all(|it| it.machine.discriminator() != number) {
+            if others
+                .iter()
+                .all(|other| other.machine.discriminator() != number)
+            {
                 break number;
             }
         };
@@ -249,8 +252,8 @@ fn scoped(address: IpAddr, port: u16, interface: u32) -> SocketAddr {
 /// Whether a peer is in a subnet of this host.
 fn is_connected(peer: &Peer) -> bool {
     interfaces::list_in(peer.vrf.as_deref()).map_or(true, |all| {
-        let mut addresses = all.iter().flat_map(|it| &it.addresses);
-        addresses.any(|it| it.net.contains(&peer.address))
+        let mut addresses = all.iter().flat_map(|interface| &interface.addresses);
+        addresses.any(|address| address.net.contains(&peer.address))
     })
 }
 

@@ -78,7 +78,8 @@ impl Worker {
             self.retry_at = Some(now);
         }
         for (peer, params) in commands {
-            let is_running = |it: &&mut PeerSession| it.machine.state() != State::AdminDown;
+            let is_running =
+                |session: &&mut PeerSession| session.machine.state() != State::AdminDown;
             let mut sessions = self.sessions.iter_mut().filter(is_running);
             match (params, sessions.find(|session| session.peer == peer)) {
                 (Some(params), Some(session)) => {

@@ -53,7 +53,11 @@ impl Peer {
         while !self.ended {
             self.publish_state();
             let deadline = self.session.next_deadline();
-            let router = OptionFuture::from(self.discovery.as_mut().map(|it| it.found.changed()));
+            let router = OptionFuture::from(
+                self.discovery
+                    .as_mut()
+                    .map(|discovery| discovery.found.changed()),
+            );
             tokio::select! {
                 Some(input) = inputs.recv() => {
                     self.apply(input);
@@ -100,14 +104,20 @@ impl Peer {
         if let Some(state) = lock(&self.shared.metrics.peers).get_mut(&self.id) {
             state.stats = self.session.stats();
             let negotiated = self.session.negotiated();
-            state.router = negotiated.map(|it| (it.peer_identifier, it.context.families));
+            state.router = negotiated
+                .map(|negotiated| (negotiated.peer_identifier, negotiated.context.families));
         }
     }
 
     fn apply(&mut self, input: Input) {
         if let Input::Reconfigure(params) = &input {
             let interface = params.unnumbered();
-            if self.discovery.as_ref().map(|it| &it.interface) != interface {
+            if self
+                .discovery
+                .as_ref()
+                .map(|discovery| &discovery.interface)
+                != interface
+            {
                 self.discovery = interface.cloned().map(Discovery::start);
             }
         }

@@ -139,11 +139,11 @@ fn own_address(interface: &str) -> io::Result<(Ipv6Addr, MacAddr)> {
     // The kernel lists the oldest one last.
     let found = interfaces::list()?
         .into_iter()
-        .find(|it| it.name == interface);
-    let link_local = found.and_then(|it| {
-        let mut addresses = it.addresses.iter().rev();
+        .find(|candidate| candidate.name == interface);
+    let link_local = found.and_then(|found| {
+        let mut addresses = found.addresses.iter().rev();
         addresses.find_map(|address| match address.net.addr() {
-            IpAddr::V6(ip) if ip.is_unicast_link_local() => Some((ip, it.mac?)),
+            IpAddr::V6(ip) if ip.is_unicast_link_local() => Some((ip, found.mac?)),
             _ => None,
         })
     });

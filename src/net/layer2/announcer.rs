@@ -93,8 +93,9 @@ impl Announcer {
                 match input {
                     Input::Command(command) => self.command(now, command),
                     Input::Interfaces(Ok(interfaces)) => {
-                        let addresses = interfaces.iter().flat_map(|it| &it.addresses);
-                        let addresses = addresses.map(|it| it.net.addr()).collect();
+                        let addresses =
+                            interfaces.iter().flat_map(|interface| &interface.addresses);
+                        let addresses = addresses.map(|address| address.net.addr()).collect();
                         self.shared.state().on_host = addresses;
                         self.interfaces = interfaces;
                         self.shared.interfaces.send_replace(());
@@ -206,7 +207,11 @@ impl Announcer {
         let ids = ids.filter(|id| id.protocol == Protocol::Ndp);
         let mut interfaces: BTreeSet<u32> = ids.map(|id| id.interface).collect();
         drop(state);
-        for interface in self.interfaces.iter().filter(|it| it.is_of_pod()) {
+        for interface in self
+            .interfaces
+            .iter()
+            .filter(|interface| interface.is_of_pod())
+        {
             if !self.named.contains(&interface.name) {
                 interfaces.remove(&interface.index);
             }
@@ -215,7 +220,11 @@ impl Announcer {
     }
 
     fn claim(&mut self, now: Instant, ip: IpAddr, responder: ResponderId, mac: MacAddr) {
-        let Some(interface) = self.shared.responder(responder).map(|it| it.name.clone()) else {
+        let Some(interface) = self
+            .shared
+            .responder(responder)
+            .map(|responder| responder.name.clone())
+        else {
             return;
         };
         if let Some(conflicts) = &mut self.conflicts
@@ -223,7 +232,8 @@ impl Announcer {
             && self.shared.count(ip, &interface, |_| {})
             && conflicts.claim(now, ip, responder, mac)
         {
-            self.shared.count(ip, &interface, |it| it.conflicts += 1);
+            self.shared
+                .count(ip, &interface, |counters| counters.conflicts += 1);
             self.check_soon(now);
         }
     }
@@ -232,7 +242,7 @@ impl Announcer {
         while let Some(packet) = self.gratuitous.poll(now) {
             self.send(packet);
         }
-        let outputs = self.conflicts.as_mut().map(|it| it.poll(now));
+        let outputs = self.conflicts.as_mut().map(|conflicts| conflicts.poll(now));
         for output in outputs.into_iter().flatten() {
             match output {
                 conflict::Output::Probe(ip, responder) => {
@@ -282,13 +292,13 @@ impl Announcer {
             state
                 .addresses
                 .get(ip)
-                .is_some_and(|it| it.interfaces.is_some())
+                .is_some_and(|address| address.interfaces.is_some())
         };
         let mut problems = host_problems(&self.interfaces, is_announced, &self.elsewhere);
         let dropped = self.dropped.iter();
         problems.extend(
             dropped
-                .filter(|it| it.address().iter().all(is_announced))
+                .filter(|problem| problem.address().iter().all(is_announced))
                 .cloned(),
         );
         drop(state);

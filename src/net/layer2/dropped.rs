@@ -41,12 +41,17 @@ pub(super) fn find(shared: &Shared, interfaces: &[Interface]) -> Vec<Problem> {
         }
     }
     let dropped = |((index, host), addresses): ((u32, Ipv4Addr), Vec<IpAddr>)| {
-        let interface = interfaces.iter().find(|it| it.index == index)?;
+        let interface = interfaces
+            .iter()
+            .find(|interface| interface.index == index)?;
         shared.responder(ResponderId {
             interface: index,
             protocol: Protocol::Arp,
         })?;
-        let has_address = interface.addresses.iter().any(|it| it.net.addr().is_ipv4());
+        let has_address = interface
+            .addresses
+            .iter()
+            .any(|address| address.net.addr().is_ipv4());
         // Linux' `__fib_validate_source`: without an address, the loose mode drops them, too.
         match reverse_path_filter(&interface.name) {
             1 => {}

@@ -75,10 +75,14 @@ fn respond(shared: &Shared, claims: &SyncSender<Input>, id: ResponderId, frame: 
     // Users want to know whether clients ask.
     let count = u64::from(!packet.is_test());
     if let Some((ip, reply)) = answer(&packet, responder.mac)
-        && shared.count(ip, &responder.name, |it| it.requests_received += count)
+        && shared.count(ip, &responder.name, |counters| {
+            counters.requests_received += count
+        })
         && shared.send(id, &reply).is_ok()
     {
-        shared.count(ip, &responder.name, |it| it.responses_sent += count);
+        shared.count(ip, &responder.name, |counters| {
+            counters.responses_sent += count
+        });
         if let Packet::Arp(request) = packet
             && let Some(address) = shared.state().addresses.get_mut(&ip)
         {

@@ -79,7 +79,9 @@ fn run(tests: &Commands<Test>, reports: &UnboundedSender<(IpAddr, Outcome)>) {
             match output {
                 // If it fails, there is no answer.
                 Output::Send { interface, frame } => {
-                    let _ = sockets.first().map(|it| sys::send(it, interface, &frame));
+                    let _ = sockets
+                        .first()
+                        .map(|socket| sys::send(socket, interface, &frame));
                 }
                 Output::Done(ip, outcome) => drop(reports.send((ip, outcome))),
             }
@@ -90,14 +92,17 @@ fn run(tests: &Commands<Test>, reports: &UnboundedSender<(IpAddr, Outcome)>) {
 /// Where this host can send requests for an address.
 pub(super) fn source_for(interfaces: &[Interface], ip: IpAddr) -> Option<Source> {
     let near = interfaces.iter();
-    let near = near.filter_map(|it| Some((it, it.mac?, it.address_near(ip)?)));
-    let connected = near.clone().filter(|(it, ..)| it.carrier.is_some());
+    let near =
+        near.filter_map(|interface| Some((interface, interface.mac?, interface.address_near(ip)?)));
+    let connected = near
+        .clone()
+        .filter(|(interface, ..)| interface.carrier.is_some());
     let (interface, mac, net) = connected.max_by_key(|(.., net)| net.prefix_len())?;
     Some(Source {
         interface: interface.index,
         mac,
         ip: net.addr(),
-        interfaces: near.map(|(it, ..)| it.index).collect(),
+        interfaces: near.map(|(interface, ..)| interface.index).collect(),
     })
 }
 

@@ -446,7 +446,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         self.reachability.set_enabled(now, settings.tests_addresses);
         let advertisements = config.l2_advertisements.iter();
         let missing = advertisements
-            .flat_map(|it| &it.interfaces)
+            .flat_map(|advertisement| &advertisement.interfaces)
             .chain(&settings.interfaces)
             .filter(|name| if_nametoindex(name.as_str()).is_err());
         let missing = missing.cloned().collect();
@@ -535,8 +535,8 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
     fn update_routed(&mut self, announcements: &[Announcement]) {
         let routed = announcements
             .iter()
-            .filter(|it| it.protocol == ConfigProtocol::Bgp);
-        let routed: BTreeSet<IpAddr> = routed.map(|it| it.ip).collect();
+            .filter(|announcement| announcement.protocol == ConfigProtocol::Bgp);
+        let routed: BTreeSet<IpAddr> = routed.map(|announcement| announcement.ip).collect();
         if routed != self.routed {
             self.routed.clone_from(&routed);
             (self.connections.layer2)(Command::Routed(routed));

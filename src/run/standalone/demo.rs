@@ -70,7 +70,8 @@ async fn run(folder: &Folder, speaker: &metrics::Speaker, node: &Handle) -> anyh
     let mut ports = BTreeSet::new();
     loop {
         let announced = speaker.announcements().into_iter();
-        let announced = announced.map(|it| (it.service, it.ip, it.protocol));
+        let announced = announced
+            .map(|announcement| (announcement.service, announcement.ip, announcement.protocol));
         let announced = BTreeSet::from_iter(announced);
         for (service, ip, _) in shown.difference(&announced) {
             println!("{service}: {ip} is no longer announced");

@@ -156,7 +156,9 @@ fn read_config(input: &Input) -> anyhow::Result<view::ConfigSource> {
     }
     let view = source.to_view();
     Ok(view::ConfigSource {
-        resources: resources.as_ref().map(|it| Arc::new(it.resources())),
+        resources: resources
+            .as_ref()
+            .map(|source| Arc::new(source.resources())),
         settings: Some(view.settings.unwrap_or_default()),
         ..view
     })

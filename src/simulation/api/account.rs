@@ -40,14 +40,15 @@ impl Account {
             for rule in role.unwrap()["rules"].as_array().unwrap() {
                 let set = |name: &str| {
                     let all = rule[name].as_array().into_iter().flatten();
-                    all.map(|it| it.as_str().unwrap().to_owned()).collect()
+                    all.map(|value| value.as_str().unwrap().to_owned())
+                        .collect()
                 };
                 let verbs: BTreeSet<String> = set("verbs");
                 let mut resources: BTreeSet<String> = set("resources");
-                resources.retain(|it| {
+                resources.retain(|granted| {
                     !without.iter().any(|without| match without.split_once(':') {
-                        Some((resource, verb)) => resource == it && verbs.contains(verb),
-                        None => without == it,
+                        Some((resource, verb)) => resource == granted && verbs.contains(verb),
+                        None => without == granted,
                     })
                 });
                 rules.push(Rule {
@@ -72,7 +73,7 @@ impl Account {
                 || rule.verbs.contains(verb)
                     && rule.resources.contains(resource)
                     && (rule.names.is_empty() || rule.names.contains(name))
-                    && rule.namespace.is_none_or(|it| it == namespace)
+                    && rule.namespace.is_none_or(|own| own == namespace)
         })
     }
 }

@@ -15,9 +15,12 @@ impl Api {
         let found = schema::admit(&mut object).unwrap_or_default();
         let messages = found
             .iter()
-            .map(|it| format!("{}: {}", it.path.join("."), it.message));
+            .map(|violation| format!("{}: {}", violation.path.join("."), violation.message));
         let messages: Vec<String> = messages.collect();
-        if found.iter().any(|it| it.code != UNKNOWN_FIELD) {
+        if found
+            .iter()
+            .any(|violation| violation.code != UNKNOWN_FIELD)
+        {
             return messages;
         }
         let (plural, namespace, name) = Self::key_of(&object);
@@ -50,14 +53,14 @@ impl Api {
             object["data"]["password"] = json!(ByteString(password.into()));
         }
         if plural == "services" {
-            let number = before.map_or(all.len(), |it| {
-                usize::try_from(it["spec"]["number"].as_u64().unwrap()).unwrap()
+            let number = before.map_or(all.len(), |before| {
+                usize::try_from(before["spec"]["number"].as_u64().unwrap()).unwrap()
             });
             object["spec"]["number"] = json!(number);
             let mut ips = vec![format!("10.96.0.{number}")];
             let is_dual = object["spec"]["ipFamilyPolicy"]
                 .as_str()
-                .is_some_and(|it| it != "SingleStack");
+                .is_some_and(|policy| policy != "SingleStack");
             ips.extend(is_dual.then(|| format!("fd00:96::{number}")));
             object["spec"]["clusterIPs"] = json!(ips);
             let selects = object["spec"]["selector"] == json!({"app": "web"});

@@ -189,7 +189,7 @@ impl State {
                 // A SubjectAccessReview is about another account.
                 let user = body["spec"]["user"].as_str().unwrap_or_default();
                 let program = user.rsplit(':').next().unwrap_or_default();
-                let account = self.accounts.get(program).map_or(account, |it| &**it);
+                let account = self.accounts.get(program).map_or(account, |other| &**other);
                 let is_allowed = !is_forbidden
                     && self.revoked != Some(&*resource)
                     && account.permits(verb, &resource, text("namespace"), text("name"));
@@ -226,7 +226,7 @@ impl State {
             is_strategic: parts
                 .headers
                 .get("Content-Type")
-                .is_some_and(|it| it.as_bytes().starts_with(b"application/strategic")),
+                .is_some_and(|value| value.as_bytes().starts_with(b"application/strategic")),
             body,
         };
         let mut resource = call.query.plural.clone();
@@ -319,7 +319,11 @@ impl State {
     }
 
     fn watch(&mut self, client: &str, call: &Operation) -> Answer {
-        let number = |name| call.parameters.get(name).and_then(|it| it.parse().ok());
+        let number = |name| {
+            call.parameters
+                .get(name)
+                .and_then(|value| value.parse().ok())
+        };
         let since = number("resourceVersion").unwrap_or(0);
         let (lines, answer) = mpsc::unbounded_channel();
         let first = self
@@ -425,7 +429,9 @@ impl State {
         }
         self.version += 1;
         if let Some(object) = &mut object {
-            let uid = before.as_ref().map(|it| it["metadata"]["uid"].clone());
+            let uid = before
+                .as_ref()
+                .map(|before| before["metadata"]["uid"].clone());
             object["metadata"]["uid"] = uid.unwrap_or_else(|| {
                 self.uids += 1;
                 json!(format!("uid-{}", self.uids))
@@ -504,7 +510,7 @@ fn merge_conditions(object: &Value, patch: &mut Value) {
     for condition in &mut merged {
         if let Some(index) = patched
             .iter()
-            .position(|it| it["type"] == condition["type"])
+            .position(|other| other["type"] == condition["type"])
         {
             merge(condition, &patched.remove(index));
         }
@@ -524,7 +530,11 @@ fn merge(target: &mut Value, patch: &Value) {
     }
     for (name, value) in patch {
         if value.is_null() {
-            drop(target.as_object_mut().and_then(|it| it.remove(name)))
+            drop(
+                target
+                    .as_object_mut()
+                    .and_then(|fields| fields.remove(name)),
+            )
         } else {
             merge(&mut target[name], value)
         }

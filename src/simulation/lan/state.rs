@@ -66,7 +66,11 @@ impl State {
 
     /// Whether a client on a node can connect to an address.
     pub(super) fn test(&self, node: usize, ip: IpAddr) -> Outcome {
-        if !self.networks(node).iter().any(|it| it.contains(&ip)) {
+        if !self
+            .networks(node)
+            .iter()
+            .any(|subnet| subnet.contains(&ip))
+        {
             Outcome::NotTested
         } else if self.hosts[node].faults.is_cut || self.owners(ip).is_empty() {
             Outcome::NoNeighbour
@@ -252,7 +256,10 @@ impl State {
                         } else {
                             bfd::Report::Up(peer)
                         };
-                        let _ = host.bfd_reports.as_ref().map(|it| it.send(report));
+                        let _ = host
+                            .bfd_reports
+                            .as_ref()
+                            .map(|reports| reports.send(report));
                     }
                     self.update_gaps();
                 }
@@ -371,7 +378,7 @@ impl State {
             return None;
         }
         let hosts = [from, to].map(|node| &self.hosts[node].faults);
-        let is_closed = hosts.iter().any(|it| it.closed.contains(&Port::Gossip));
+        let is_closed = hosts.iter().any(|host| host.closed.contains(&Port::Gossip));
         let delay = hosts[0].delay + hosts[1].delay;
         (!is_closed).then(|| delay + self.random.within(Duration::from_millis(1)))
     }
@@ -391,7 +398,10 @@ impl Host {
     }
 
     fn report_bgp(&self, report: bgp::Report) {
-        let _ = self.bgp_reports.as_ref().map(|it| it.send(report));
+        let _ = self
+            .bgp_reports
+            .as_ref()
+            .map(|reports| reports.send(report));
     }
 }
 

@@ -49,7 +49,7 @@ impl Mistake {
             let value = fields.remove(&unescaped(key))?;
             fields.insert(name, value);
         } else {
-            let value = quoted("(write ", ")").filter(|it| !it.contains(' '))?;
+            let value = quoted("(write ", ")").filter(|value| !value.contains(' '))?;
             *object.pointer_mut(pointer)? = json!(value);
         }
         Some(render(&changed))
@@ -59,7 +59,10 @@ impl Mistake {
 /// Writes the mappings in the data of ConfigMaps as text.
 pub(super) fn render(objects: &[Value]) -> Vec<Value> {
     let mut objects = objects.to_vec();
-    for object in objects.iter_mut().filter(|it| it["kind"] == "ConfigMap") {
+    for object in objects
+        .iter_mut()
+        .filter(|object| object["kind"] == "ConfigMap")
+    {
         for value in object["data"]
             .as_object_mut()
             .into_iter()
@@ -118,8 +121,8 @@ const FREE_CHOICES: [&str; 16] = [
 /// How texts can name a field, and those that contain it.
 fn words(pointer: &str, key: &str) -> Vec<String> {
     let fields = pointer.split('/').skip(2).chain([key]).map(unescaped);
-    let fields = fields.filter(|it| !it.is_empty() && it.parse::<usize>().is_err());
-    fields.flat_map(|it| word(&it)).collect()
+    let fields = fields.filter(|field| !field.is_empty() && field.parse::<usize>().is_err());
+    fields.flat_map(|field| word(&field)).collect()
 }
 
 /// An annotation without its prefix, because two prefixes mean the same.
@@ -216,7 +219,7 @@ pub(super) fn mistakes(setup: &Setup) -> Vec<Mistake> {
     let mut all = Vec::new();
     for (index, object) in objects.iter().enumerate() {
         let [kind, name] =
-            [&object["kind"], &object["metadata"]["name"]].map(|it| it.as_str().unwrap());
+            [&object["kind"], &object["metadata"]["name"]].map(|value| value.as_str().unwrap());
         let mut add_any =
             |what: &str, place: &str, names: Vec<String>, change: &dyn Fn(&mut Vec<Value>)| {
                 let mut changed = objects.clone();
@@ -227,7 +230,7 @@ pub(super) fn mistakes(setup: &Setup) -> Vec<Mistake> {
                     // A missing object can be in another file.
                     is_in_files: kind != "Node"
                         && what != "missing"
-                        && !NOT_IN_FILES.iter().any(|it| what.contains(it)),
+                        && !NOT_IN_FILES.iter().any(|word| what.contains(word)),
                     outside: Outside::Nothing,
                     setup: objects.clone(),
                     changed,
@@ -254,18 +257,19 @@ pub(super) fn mistakes(setup: &Setup) -> Vec<Mistake> {
             add("copied from the cluster", "", names, &|object| {
                 let has_status = object.get("spec").is_some();
                 let fields = GENERATED.into_iter();
-                for (parent, key, value) in fields.filter(|it| has_status || it.0 != "status") {
+                for (parent, key, value) in fields.filter(|field| has_status || field.0 != "status")
+                {
                     object[parent][key] = serde_yaml::from_str(value).unwrap();
                 }
             });
         }
         // Another name of a Service is no mistake, and of a Node people write only the labels.
-        let is_free = |it: &Place<'_>| {
-            ["/apiVersion", "/kind"].contains(&&*it.pointer)
-                || it.pointer == "/metadata/name" && !is_config
-                || kind == "Node" && !it.pointer.starts_with("/metadata/labels")
+        let is_free = |place: &Place<'_>| {
+            ["/apiVersion", "/kind"].contains(&&*place.pointer)
+                || place.pointer == "/metadata/name" && !is_config
+                || kind == "Node" && !place.pointer.starts_with("/metadata/labels")
         };
-        fields.retain(|it| !is_free(it));
+        fields.retain(|place| !is_free(place));
         for place in &fields {
             change_value(place, &mut add);
             change_keys(place, &mut add);
@@ -286,8 +290,8 @@ pub(super) fn mistakes(setup: &Setup) -> Vec<Mistake> {
 }
 
 fn change_object(index: usize, object: &Value, add: &mut AddAny<'_>) {
-    let [kind, name] =
-        [&object["kind"], &object["metadata"]["name"]].map(|it| it.as_str().unwrap().to_owned());
+    let [kind, name] = [&object["kind"], &object["metadata"]["name"]]
+        .map(|value| value.as_str().unwrap().to_owned());
     let word = match &*kind {
         "IPAddressPool" => "pool",
         "BGPPeer" => "peer",
@@ -435,7 +439,7 @@ fn change_text(index: usize, object: &Value, add: &mut AddAny<'_>) {
                 continue;
             };
             let near = lines.iter().skip(number.saturating_sub(1)).take(3);
-            let near = near.map(key).flat_map(|it| [format!("-{it}"), it]);
+            let near = near.map(key).flat_map(|key| [format!("-{key}"), key]);
             let names = near.chain(["tab", "list item", "\"-\""].map(str::to_owned));
             let what = format!("{what}: {:?}", line.trim());
             add(&what, "", names.collect(), &|objects| {
@@ -459,11 +463,14 @@ fn change_value(place: &Place<'_>, add: &mut Add<'_>) {
     } = place;
     let mut replace = |what: &str, new: Value| {
         let what = format!("{pointer}: {what}: {new}");
-        let texts = [*value, &new].map(|it| it.as_str().unwrap_or_default());
-        let shown = texts.into_iter().filter(|it| !it.is_empty()).map(quoted);
+        let texts = [*value, &new].map(|value| value.as_str().unwrap_or_default());
+        let shown = texts
+            .into_iter()
+            .filter(|text| !text.is_empty())
+            .map(quoted);
         // Of a list, texts can name only the items that differ.
-        let items = texts[1].split(',').filter(|it| !texts[0].contains(it));
-        let items = items.filter(|it| !it.is_empty()).map(quoted);
+        let items = texts[1].split(',').filter(|item| !texts[0].contains(item));
+        let items = items.filter(|item| !item.is_empty()).map(quoted);
         let names = shown.chain(items).chain(words(pointer, key)).collect();
         add(&what, pointer, names, &|object| {
             *object.pointer_mut(pointer).unwrap() = new.clone()
@@ -535,9 +542,11 @@ fn change_keys(place: &Place<'_>, add: &mut Add<'_>) {
         let is_alike = |other: &Value| {
             value.is_string() && other.is_string() || value.is_number() && other.is_number()
         };
-        for (other, second) in others.filter(|(_, it)| is_alike(it) && *it != value) {
-            let values =
-                [value, second].map(|it| it.as_str().map_or(it.to_string(), str::to_owned));
+        for (other, second) in
+            others.filter(|(_, candidate)| is_alike(candidate) && *candidate != value)
+        {
+            let values = [value, second]
+                .map(|value| value.as_str().map_or(value.to_string(), str::to_owned));
             let names = [&names[..], &word(other), &values].concat();
             add(
                 &format!("{pointer}: exchanged {key} and {other}"),

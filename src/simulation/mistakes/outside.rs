@@ -51,7 +51,7 @@ const RESOURCES: [&str; 7] = [
 impl Outside {
     /// Each with the words that name it.
     pub(super) fn all() -> impl Iterator<Item = (Self, Vec<&'static str>)> {
-        let permissions = RESOURCES.map(|it| (Self::Permission(it), vec![it]));
+        let permissions = RESOURCES.map(|resource| (Self::Permission(resource), vec![resource]));
         permissions.into_iter().chain([
             (Self::Password, vec!["password"]),
             (Self::NoBfd, vec!["BFD"]),
@@ -102,7 +102,7 @@ impl Outside {
         let pod = |kind: &str, name: &str, ports: &[(&str, u16)]| {
             let ports = ports.iter();
             let ports =
-                ports.map(|(protocol, it)| json!({"protocol": protocol, "containerPort": it}));
+                ports.map(|(protocol, port)| json!({"protocol": protocol, "containerPort": port}));
             let mut pod = json!({
                 "metadata": {"labels": {"app": "web"}, "ownerReferences": [{"kind": kind, "name": name}]},
                 "spec": {"nodeName": "node-0", "containers": [{"name": name, "image": "web:1", "ports": ports.collect::<Value>()}]},

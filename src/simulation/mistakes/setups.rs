@@ -18,16 +18,16 @@ impl Setup {
     pub(super) fn objects(&self) -> Vec<Value> {
         let documents = serde_yaml::Deserializer::from_str(self.text);
         documents
-            .map(|it| Value::deserialize(it).unwrap())
+            .map(|document| Value::deserialize(document).unwrap())
             .collect()
     }
 
     /// The Services that request an address.
     pub(super) fn with_addresses(&self) -> BTreeSet<String> {
-        let requests = |it: &Value| it.to_string().contains("loadBalancerIP");
+        let requests = |object: &Value| object.to_string().contains("loadBalancerIP");
         let services = self.objects().into_iter().filter(requests);
         services
-            .map(|it| it["metadata"]["name"].as_str().unwrap().to_owned())
+            .map(|service| service["metadata"]["name"].as_str().unwrap().to_owned())
             .collect()
     }
 }

@@ -10,7 +10,7 @@ pub(super) const TEXT_CHANGES: [(&str, TextChange); 8] = [
         let mut letters: Vec<char> = text.chars().collect();
         let index = letters
             .windows(2)
-            .rposition(|it| it[0] != it[1] && it.iter().all(|c| c.is_alphabetic()))?;
+            .rposition(|pair| pair[0] != pair[1] && pair.iter().all(|c| c.is_alphabetic()))?;
         letters.swap(index, index + 1);
         Some(letters.into_iter().collect())
     }),
@@ -33,7 +33,10 @@ pub(super) const TEXT_CHANGES: [(&str, TextChange); 8] = [
     }),
     ("a unit as a word", |text| {
         let number = text.strip_suffix('s')?;
-        number.parse::<u32>().ok().map(|it| format!("{it} seconds"))
+        number
+            .parse::<u32>()
+            .ok()
+            .map(|number| format!("{number} seconds"))
     }),
 ];
 

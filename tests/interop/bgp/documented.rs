@@ -97,7 +97,7 @@ fn example_for_bird_works() {
     let (host, speaker) = setup(&lan);
     let page = fs::read_to_string(ROUTERS).unwrap();
     let mut code = page.split('`');
-    let channel = code.find(|it| it.starts_with("ipv6 {")).unwrap();
+    let channel = code.find(|snippet| snippet.starts_with("ipv6 {")).unwrap();
     let conf = example(ROUTERS, "# /etc/bird/bird.conf");
     let nodes = conf.strip_suffix("}\n").unwrap();
     let kernel = example(ROUTERS, "protocol kernel kernel6 {");

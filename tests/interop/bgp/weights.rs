@@ -27,8 +27,8 @@ fn frr_weighs_nodes_by_their_pods() {
         let namespace = &frr.host().namespace;
         let routes = namespace.output("ip", &["route", "show", "10.80.0.1"]);
         let words: Vec<&str> = routes.split_whitespace().collect();
-        let hops = words.windows(6).filter(|it| it[0] == "via");
-        hops.filter_map(|it| Some((it[1].to_owned(), it[5].parse().ok()?)))
+        let hops = words.windows(6).filter(|words| words[0] == "via");
+        hops.filter_map(|words| Some((words[1].to_owned(), words[5].parse().ok()?)))
             .collect()
     };
     let nodes = speakers.each_ref().map(Speaker::ip4);
@@ -38,7 +38,7 @@ fn frr_weighs_nodes_by_their_pods() {
             // Releases of FRR scale them differently.
             let weights = weights();
             let [three, one] = nodes.each_ref().map(|node| weights.get(node));
-            weights.len() == 2 && one.is_some() && three.copied() == one.map(|it| it * 3)
+            weights.len() == 2 && one.is_some() && three.copied() == one.map(|weight| weight * 3)
         },
         || format!("{:?}\n{}", weights(), frr.state()),
     );

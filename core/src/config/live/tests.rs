@@ -74,7 +74,7 @@ fn format(source: &Source) -> Option<Format> {
 fn names(source: &Source) -> Vec<&str> {
     let resources = source.iter().flat_map(|source| source.resources());
     resources
-        .map(|it| it["metadata"]["name"].as_str().unwrap())
+        .map(|resource| resource["metadata"]["name"].as_str().unwrap())
         .collect()
 }
 
@@ -281,7 +281,7 @@ fn everything_stays_after_the_definitions_were_deleted() {
             for live in [&program.live, &started.live] {
                 assert_eq!(names(&live.source), names(&before));
                 assert_eq!(live.error(), Some(NOT_FOUND));
-                assert_eq!(live.refused().map(|it| it.key.name()), Some("a"));
+                assert_eq!(live.refused().map(|object| object.key.name()), Some("a"));
                 assert_eq!(live.state(), State::Kept);
                 assert!(live.current.as_ref().unwrap().pools[0].auto_assign);
             }

@@ -273,7 +273,7 @@ impl Rules<'_> {
             let is_longer = |network: &IpNet| {
                 network.max_prefix_len() == max && i64::from(network.prefix_len()) > length
             };
-            if let Some((network, addresses)) = lengths.iter().find(|(it, _)| is_longer(it)) {
+            if let Some((network, addresses)) = lengths.iter().find(|(cidr, _)| is_longer(cidr)) {
                 let prefix = network.prefix_len();
                 let message = format!(
                     "invalid aggregation length {length}: prefix {prefix} in pool {pool:?} is more specific than the \

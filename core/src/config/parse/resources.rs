@@ -42,7 +42,11 @@ pub(super) fn read(objects: &[NodeRef<'_>], validation: &mut Validation) {
     let mut rules = Rules::default();
     rules.config.format = Format::Resources;
     let all = Resources::read(objects, &mut rules, validation);
-    rules.bfd_profiles = all.bfd_profiles.iter().map(|it| it.name).collect();
+    rules.bfd_profiles = all
+        .bfd_profiles
+        .iter()
+        .map(|profile| profile.name)
+        .collect();
     for Resource { place, name, spec } in &all.bfd_profiles {
         let profile = valid(Rules::bfd_profile(place, name, spec), &mut rules.errors);
         rules.config.bfd_profiles.extend(profile);
@@ -83,9 +87,9 @@ pub(super) fn read(objects: &[NodeRef<'_>], validation: &mut Validation) {
         rules.config.l2_advertisements.extend(advertisement);
     }
     // Those with errors may only be in the second list.
-    let peers = all.peers.iter().map(|it| it.name.to_owned());
+    let peers = all.peers.iter().map(|peer| peer.name.to_owned());
     let invalid_peers = rules.config.invalid_peers.iter();
-    let invalid_peers = invalid_peers.map(|it| it.name.clone());
+    let invalid_peers = invalid_peers.map(|peer| peer.name.clone());
     let peers: BTreeSet<String> = peers.chain(invalid_peers).collect();
     for Resource { place, spec, .. } in &all.bgp_advertisements {
         let selected = (&spec.ip_address_pools, &spec.ip_address_pool_selectors);
@@ -101,16 +105,26 @@ pub(super) fn read(objects: &[NodeRef<'_>], validation: &mut Validation) {
             }
         }
     }
-    let selects_no_pool =
-        |it: &&Diagnostic| it.code == SELECTS_NOTHING && it.field.contains("ipAddressPool");
+    let selects_no_pool = |warning: &&Diagnostic| {
+        warning.code == SELECTS_NOTHING && warning.field.contains("ipAddressPool")
+    };
     let idle = rules.warnings.iter().filter(selects_no_pool);
-    let idle = idle.map(|it| format!("{}: {}", it.path, it.message));
+    let idle = idle.map(|warning| format!("{}: {}", warning.path, warning.message));
     rules.config.idle_advertisements = idle.take(2).collect();
     let config = &rules.config;
-    let layer2 = config.l2_advertisements.iter().flat_map(|it| &it.pools);
-    let bgp = config.bgp_advertisements.iter().flat_map(|it| &it.pools);
+    let layer2 = config
+        .l2_advertisements
+        .iter()
+        .flat_map(|advertisement| &advertisement.pools);
+    let bgp = config
+        .bgp_advertisements
+        .iter()
+        .flat_map(|advertisement| &advertisement.pools);
     let announced: HashSet<&str> = layer2.chain(bgp).map(String::as_str).collect();
-    let silent = all.pools.iter().filter(|it| !announced.contains(it.name));
+    let silent = all
+        .pools
+        .iter()
+        .filter(|pool| !announced.contains(pool.name));
     for Resource { place, name, .. } in silent {
         let message = format!("no L2Advertisement or BGPAdvertisement selects pool {name:?}");
         let warning = place.error("no-advertisement", place.root.id, message);

@@ -144,8 +144,8 @@ pub(super) fn parse(
     let object = String::new();
     let place = &Place { root, object };
     let known = config.as_deref();
-    let peers = known.filter(|it| it.invalid_peers.is_empty());
-    let peers = peers.map(|it| &*it.peers);
+    let peers = known.filter(|config| config.invalid_peers.is_empty());
+    let peers = peers.map(|config| &*config.peers);
     let bgp = parse_bgp(place, raw.bgp.value, peers, &mut validation.errors);
     if let Some(config) = config {
         for raw_pool in &raw.assignment.value.pools.value {
@@ -308,7 +308,7 @@ fn parse_peer(
         return Err(place.error("unknown-peer", address.node, message));
     }
     let mut others = settings.peers.iter();
-    if others.any(|it| (it.peer_address, it.peer_port) == (peer_address, peer_port)) {
+    if others.any(|other| (other.peer_address, other.peer_port) == (peer_address, peer_port)) {
         let message = format!("duplicate entry for {peer_address}");
         return Err(place.error("duplicate-peer", address.node, message));
     }
@@ -395,7 +395,8 @@ fn parse_duration(text: &str, range: RangeInclusive<Duration>) -> Result<Option<
         Some(Duration::ZERO) => Ok(None),
         Some(duration) if range.contains(&duration) => Ok(Some(duration)),
         _ => {
-            let [min, max] = [range.start(), range.end()].map(|it| humantime::format_duration(*it));
+            let [min, max] =
+                [range.start(), range.end()].map(|limit| humantime::format_duration(*limit));
             Err(format!("must be 0, or {min} to {max}"))
         }
     }

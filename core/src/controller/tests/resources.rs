@@ -51,15 +51,15 @@ fn new_services_get_nothing_of_a_pool_that_was_deleted_a_moment_ago() {
     fixture.put(&mut asks);
     fixture.put(&mut old);
     assert_eq!(fixture.writes(), NONE);
-    let new = |it: &Problem| it.about.key != old.key;
+    let new = |problem: &Problem| problem.about.key != old.key;
     let problems: Vec<String> = (fixture.controller.problems().filter(new))
-        .map(|it| format!("{} {}", it.about.key.name(), it.reason.code()))
+        .map(|problem| format!("{} {}", problem.about.key.name(), problem.reason.code()))
         .collect();
     assert_eq!(problems, ["asks unknown-pool", "new no-free-address"]);
     let texts: Vec<String> = fixture
         .controller
         .problems()
-        .map(|it| it.message())
+        .map(|problem| problem.message())
         .collect();
     assert!(
         texts[1].contains("no address pool is configured"),
@@ -286,7 +286,7 @@ fn warns_of_families_in_different_pools() {
     for (pools, expected) in [(&[v4][..], 0), (&[v4, v6], 1), (&[&[v4[0], v6[0]]], 0)] {
         configure(&mut fixture, pools);
         let problems = fixture.controller.problems();
-        let problems = problems.filter(|it| it.reason.code() == "one-family");
+        let problems = problems.filter(|problem| problem.reason.code() == "one-family");
         assert_eq!(problems.count(), expected, "{pools:?}");
     }
 }

@@ -178,7 +178,7 @@ impl Peers {
         let bfd_before = self.bfd_sessions();
         let mut before = std::mem::take(&mut self.current);
         let mut take = |fits: &dyn Fn(&Params) -> bool| {
-            let index = before.iter().position(|it| fits(&it.desired.params))?;
+            let index = before.iter().position(|peer| fits(&peer.desired.params))?;
             Some(before.remove(index))
         };
         // Match unchanged peers first, so that they keep their ID.
@@ -197,7 +197,9 @@ impl Peers {
             }
             let key = desired.params.key();
             let changed = take(&|params| params.key() == key);
-            let id = changed.as_ref().map_or(PeerId(self.next_id), |it| it.id);
+            let id = changed
+                .as_ref()
+                .map_or(PeerId(self.next_id), |peer| peer.id);
             if changed.is_none() {
                 self.next_id = self.next_id.wrapping_add(1);
             }
@@ -212,9 +214,9 @@ impl Peers {
                 was_up: false,
             });
         }
-        let removed: Vec<PeerId> = before.iter().map(|it| it.id).collect();
+        let removed: Vec<PeerId> = before.iter().map(|peer| peer.id).collect();
         closed.append(&mut before);
-        for peer in closed.iter().map(|it| it.desired.params.key()) {
+        for peer in closed.iter().map(|peer| peer.desired.params.key()) {
             tracing::info!(
                 event = "peerRemoved",
                 %peer,
@@ -231,7 +233,7 @@ impl Peers {
         }
         let closing = closed.into_iter();
         self.closing
-            .extend(closing.filter_map(|it| Some((it.id, it.desired.bfd?))));
+            .extend(closing.filter_map(|peer| Some((peer.id, peer.desired.bfd?))));
         let bfd_now = self.bfd_sessions();
         for (session, params) in &bfd_now {
             if bfd_before.get(session) != Some(params) {
@@ -253,7 +255,7 @@ impl Peers {
     fn bfd_sessions(&self) -> BTreeMap<bfd::Peer, bfd::Params> {
         let closing = self.closing.iter().map(|(_, bfd)| bfd);
         let last_first = self.current.iter().rev();
-        let current = last_first.filter_map(|it| it.desired.bfd.as_ref());
+        let current = last_first.filter_map(|peer| peer.desired.bfd.as_ref());
         closing.chain(current).cloned().collect()
     }
 
@@ -269,9 +271,10 @@ impl Peers {
 
     /// The peers whose BGP session is established while their BFD session is down.
     pub(crate) fn without_bfd(&self) -> impl Iterator<Item = PeerKey> + '_ {
-        self.current.iter().filter_map(|it| {
-            let (session, _) = it.desired.bfd.as_ref()?;
-            (it.session.is_ok() && !self.bfd_up.contains(session)).then(|| it.desired.params.key())
+        self.current.iter().filter_map(|peer| {
+            let (session, _) = peer.desired.bfd.as_ref()?;
+            (peer.session.is_ok() && !self.bfd_up.contains(session))
+                .then(|| peer.desired.params.key())
         })
     }
 

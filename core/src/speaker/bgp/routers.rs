@@ -55,8 +55,8 @@ impl Speaker {
     pub fn has_route(&self, node: &Arc<str>, service: &ObjectKey, ip: IpAddr) -> bool {
         let entry = self.services.get(service);
         let situation = entry.and_then(|entry| self.pools.situation(entry).ok());
-        let routers = situation.and_then(|it| self.routers(it));
-        routers.is_none_or(|it| it.has_route(node, ip))
+        let routers = situation.and_then(|state| self.routers(state));
+        routers.is_none_or(|routers| routers.has_route(node, ip))
     }
 
     /// Whether an established session of this node carries the route that these advertisements make for an IP.
@@ -104,7 +104,7 @@ impl<'a> Routers<'a> {
     fn advertisements(&self) -> impl Iterator<Item = &'a Arc<Advertisement>> {
         let Situation { service, pool, .. } = self.situation;
         let all = pool.bgp.iter();
-        all.filter(|it| it.selects_service(&service.labels))
+        all.filter(|advertisement| advertisement.selects_service(&service.labels))
     }
 
     fn labels(&self, node: &Arc<str>) -> Option<&'a Labels> {
@@ -120,8 +120,9 @@ impl<'a> Routers<'a> {
         let none = Labels::new();
         let labels = self.labels(node).unwrap_or(&none);
         let (service, endpoints) = (self.situation.service, self.situation.endpoints);
-        let is_selected = |it: &Arc<Advertisement>| {
-            it.selects(labels, &service.labels) && peer.is_none_or(|peer| it.names(&peer.name))
+        let is_selected = |advertisement: &Arc<Advertisement>| {
+            advertisement.selects(labels, &service.labels)
+                && peer.is_none_or(|peer| advertisement.names(&peer.name))
         };
         if let Some(reason) = self.speaker.election.exclusion(node) {
             Err(reason)
@@ -150,15 +151,19 @@ impl<'a> Routers<'a> {
 
     fn has_route(&self, node: &Arc<str>, ip: IpAddr) -> bool {
         let mut peers = self.config.peers.iter();
-        peers.any(|peer| self.carried(node, peer).is_some_and(|it| it.contains(ip)))
+        peers.any(|peer| {
+            self.carried(node, peer)
+                .is_some_and(|families| families.contains(ip))
+        })
     }
 
     /// Whether a router has a route from another node that is not drained.
     pub(crate) fn has_other(&self) -> bool {
         let Speaker { election, .. } = self.speaker;
         let others = election.health.live().into_iter().flatten();
-        let mut others = others
-            .filter(|it| **it != election.this_node && !election.health.drained.contains(*it));
+        let mut others = others.filter(|node| {
+            **node != election.this_node && !election.health.drained.contains(*node)
+        });
         let addresses = &self.situation.service.addresses;
         others.any(|node| addresses.iter().any(|ip| self.has_route(node, *ip)))
     }
@@ -166,7 +171,10 @@ impl<'a> Routers<'a> {
     /// The peers that the advertisements name.
     pub(crate) fn named(&self) -> Vec<PeerKey> {
         let peers = self.config.peers.iter();
-        let named = peers.filter(|peer| self.advertisements().any(|it| it.names(&peer.name)));
+        let named = peers.filter(|peer| {
+            self.advertisements()
+                .any(|advertisement| advertisement.names(&peer.name))
+        });
         named.map(Peer::key).collect()
     }
 
@@ -198,8 +206,8 @@ impl<'a> Routers<'a> {
         let Situation { service, pool, .. } = self.situation;
         let labels = &service.labels;
         let has_layer2 = service.owner.is_some() && pool.layer2_for(labels).next().is_some();
-        let selects_services =
-            (pool.bgp.iter()).any(|it| !it.configured.service_selectors.is_empty());
+        let selects_services = (pool.bgp.iter())
+            .any(|advertisement| !advertisement.configured.service_selectors.is_empty());
         service.addresses.iter().find_map(|ip| {
             let conditions = Conditions {
                 pool,
@@ -226,7 +234,7 @@ impl<'a> Routers<'a> {
             let why = |node: &Arc<str>| Some((node.clone(), self.advertises(node, None).err()?));
             let selected = self
                 .advertisements()
-                .map(|it| Selector::describe(&it.configured.node_selectors));
+                .map(|advertisement| Selector::describe(&advertisement.configured.node_selectors));
             return Some(Reason::new(reason::NoNode::new(
                 address,
                 nodes().filter_map(why).take(MAX_NAMES + 1).collect(),
@@ -260,7 +268,10 @@ impl<'a> Routers<'a> {
         if self.config.settings.bgp.of(peer).is_disabled {
             return PeerReason::Disabled;
         }
-        if !self.advertisements().any(|it| it.names(&peer.name)) {
+        if !self
+            .advertisements()
+            .any(|advertisement| advertisement.names(&peer.name))
+        {
             return PeerReason::NotNamed;
         }
         let nodes = self.speaker.election.nodes();
@@ -269,7 +280,10 @@ impl<'a> Routers<'a> {
         let Some((node, _)) = carried.first() else {
             return PeerReason::NoNode(Selector::describe(&peer.node_selectors));
         };
-        if carried.iter().all(|(_, it)| *it == Families::default()) {
+        if carried
+            .iter()
+            .all(|(_, families)| *families == Families::default())
+        {
             let key = peer.key();
             // An observer has no sessions of its own.
             let is_node = !self.speaker.params.node_name.is_empty();

@@ -153,7 +153,11 @@ impl Routes {
 
     /// The names of the peers that get the routes of these advertisements, sorted.
     pub(crate) fn peers_of(&self, advertisements: &[Arc<Advertisement>]) -> Arc<[String]> {
-        let gets = |name: &&String| advertisements.iter().any(|it| it.names(name));
+        let gets = |name: &&String| {
+            advertisements
+                .iter()
+                .any(|advertisement| advertisement.names(name))
+        };
         let names = self.recipients.peers.iter().map(|peer| &peer.name);
         let names: BTreeSet<&String> = names.filter(gets).collect();
         names.into_iter().cloned().collect()
@@ -179,8 +183,12 @@ impl Routes {
 impl Recipients {
     /// `None`: no peer gets the route.
     fn command(&self, prefix: IpNet, candidates: &[(Candidate, i32)]) -> Option<Command> {
-        let candidates: Vec<&Candidate> = candidates.iter().map(|(it, _)| it).collect();
-        let for_all = (candidates.iter()).all(|(it, _)| it.configured.peers.is_empty());
+        let candidates: Vec<&Candidate> = candidates
+            .iter()
+            .map(|(advertisement, _)| advertisement)
+            .collect();
+        let for_all =
+            (candidates.iter()).all(|(advertisement, _)| advertisement.configured.peers.is_empty());
         let prepend = self.peers.first().map_or(0, |peer| peer.prepend);
         if for_all && self.peers.iter().all(|peer| peer.prepend == prepend) {
             let attributes = self.attributes(&candidates, prepend)?;
@@ -189,7 +197,7 @@ impl Recipients {
         let mut by_peer = BTreeMap::new();
         for NamedPeer { name, id, prepend } in &self.peers {
             let mut candidates = candidates.clone();
-            candidates.retain(|(it, _)| it.names(name));
+            candidates.retain(|(advertisement, _)| advertisement.names(name));
             let attributes = self.attributes(&candidates, *prepend);
             by_peer.extend(attributes.map(|attributes| (*id, attributes)));
         }
@@ -217,12 +225,16 @@ impl Recipients {
         if others.is_empty() || !last.is_merged {
             return Some(last.attributes.clone());
         }
-        let all = candidates.iter().map(|(it, _)| it);
-        let preferred = all.clone().max_by_key(|it| it.configured.local_pref)?;
-        let attributes = all.map(|it| &it.attributes);
-        let communities = attributes.clone().flat_map(|it| &it.communities);
+        let all = candidates.iter().map(|(advertisement, _)| advertisement);
+        let preferred = all
+            .clone()
+            .max_by_key(|advertisement| advertisement.configured.local_pref)?;
+        let attributes = all.map(|advertisement| &advertisement.attributes);
+        let communities = attributes
+            .clone()
+            .flat_map(|attributes| &attributes.communities);
         let communities: BTreeSet<u32> = communities.copied().collect();
-        let large_communities = attributes.flat_map(|it| &it.large_communities);
+        let large_communities = attributes.flat_map(|attributes| &attributes.large_communities);
         let large_communities: BTreeSet<[u32; 3]> = large_communities.copied().collect();
         Some(Arc::new(Attributes {
             origin: last.attributes.origin,

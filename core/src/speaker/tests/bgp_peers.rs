@@ -206,9 +206,9 @@ fn longer_as_path_does_not_close_the_session() {
     ] {
         host.clear();
         host.handle(with_settings(&text, &format!("bgp: {settings}")));
-        let is_route = |it: &bgp::Command| {
+        let is_route = |command: &bgp::Command| {
             matches!(
-                it,
+                command,
                 bgp::Command::SetRoute(..) | bgp::Command::SetRouteByPeer(..)
             )
         };

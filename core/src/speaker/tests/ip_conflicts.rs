@@ -121,7 +121,7 @@ fn takeover_does_not_ask() {
     let theirs = (1..50).map(|last| format!("10.0.1.{last}"));
     let theirs = theirs
         .into_iter()
-        .find(|it| assigned(&mut host, it).is_empty())
+        .find(|address| assigned(&mut host, address).is_empty())
         .unwrap();
     host.hosts.insert(ip(&theirs), ROUTER);
     host.handle(speakers(&["a"]));

@@ -143,7 +143,7 @@ fn first_and_last_address_of_a_network_are_reported() {
         host.handle(endpoints("web", &["a"]));
         host.handle(local("web", &[address]));
         let mut problems = host.speaker.problems();
-        let is_reported = problems.any(|it| it.reason.code() == "network-address");
+        let is_reported = problems.any(|problem| problem.reason.code() == "network-address");
         assert_eq!(is_reported, expected, "{address}");
     }
 }
@@ -206,7 +206,7 @@ fn hold_down_can_be_turned_off() {
 #[test]
 fn names_the_networks_of_the_node_without_those_of_its_pods() {
     let mut host = Host::running();
-    let [lan, pods] = ["192.0.2.0/24", "10.244.1.0/24"].map(|it| it.parse().unwrap());
+    let [lan, pods] = ["192.0.2.0/24", "10.244.1.0/24"].map(|subnet| subnet.parse().unwrap());
     host.speaker.set_networks(now(), &[lan, pods].into());
     host.handle(Event::Change(Change::Node(Node {
         name: "a".into(),
@@ -216,7 +216,11 @@ fn names_the_networks_of_the_node_without_those_of_its_pods() {
     })));
     host.handle(endpoints("web", &["a"]));
     host.handle(local("web", &["10.0.1.1"]));
-    let reasons: Vec<Reason> = host.speaker.problems().map(|it| it.reason).collect();
+    let reasons: Vec<Reason> = host
+        .speaker
+        .problems()
+        .map(|problem| problem.reason)
+        .collect();
     let expected = Reason::new(reason::OutsideNetworks {
         address: ip("10.0.1.1"),
         node: "a".into(),

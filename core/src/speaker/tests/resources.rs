@@ -45,7 +45,9 @@ fn value(node: NodeRef<'_>) -> Value {
         Content::Sequence(_) => node.items().map(value).collect(),
         Content::Mapping(_) => {
             let pairs = node.pairs();
-            pairs.map(|(key, it)| (key.to_owned(), value(it))).collect()
+            pairs
+                .map(|(key, child)| (key.to_owned(), value(child)))
+                .collect()
         }
     }
 }
@@ -852,7 +854,7 @@ fn control_plane_announces_if_no_other_node_has_a_speaker() {
             name: name.into(),
             labels: labels
                 .iter()
-                .map(|it| ((*it).to_owned(), String::new()))
+                .map(|label| ((*label).to_owned(), String::new()))
                 .collect(),
             ready: true,
             network: NetworkCondition::Available,

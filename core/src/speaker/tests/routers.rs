@@ -82,9 +82,9 @@ fn session_up(host: &mut Host, address: &str, families: Families) {
 #[track_caller]
 fn problem(host: &Host) -> Option<Reason> {
     let mut problems: Vec<_> = host.speaker.problems().collect();
-    problems.retain(|it| it.about.kind == "Service");
+    problems.retain(|problem| problem.about.kind == "Service");
     assert!(problems.len() < 2, "{problems:?}");
-    problems.pop().map(|it| it.reason)
+    problems.pop().map(|problem| problem.reason)
 }
 
 /// Why each peer does not have the route.
@@ -191,7 +191,7 @@ fn session_must_be_up_and_carry_the_family() {
     let down = PeerReason::Down("hold timer expired".into());
     assert_eq!(
         reasons(&host),
-        ["left", "right"].map(|it| named(it, down.clone()))
+        ["left", "right"].map(|name| named(name, down.clone()))
     );
 }
 
@@ -212,7 +212,7 @@ fn disabled_peer_is_named_as_such() {
 /// What other speakers report about their sessions with the peer `left`.
 fn others(sessions: &[(&str, Option<Families>)]) -> Event {
     let members = sessions.iter().map(|(node, families)| {
-        let sessions = families.map(|it| Sessions::from([(LEFT.into(), it)]));
+        let sessions = families.map(|families| Sessions::from([(LEFT.into(), families)]));
         let metadata = Metadata {
             can_drain: true,
             sessions,
@@ -341,10 +341,10 @@ fn each_service_has_its_own_reason() {
         }))));
     }
     let problems = host.speaker.problems();
-    let problems = problems.filter(|it| it.about.kind == "Service");
-    let found = problems.map(|it| match it.reason.get() {
-        Some(reason::NoRoute { address, .. }) => format!("{} {address}", it.about.key.name()),
-        None => format!("{} {}", it.about.key.name(), it.reason.code()),
+    let problems = problems.filter(|problem| problem.about.kind == "Service");
+    let found = problems.map(|problem| match problem.reason.get() {
+        Some(reason::NoRoute { address, .. }) => format!("{} {address}", problem.about.key.name()),
+        None => format!("{} {}", problem.about.key.name(), problem.reason.code()),
     });
     let mut found: Vec<String> = found.collect();
     found.sort();

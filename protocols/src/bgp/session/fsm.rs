@@ -36,7 +36,9 @@ impl Session {
 
     /// Octets that are not written yet.
     fn unsent(&self) -> usize {
-        self.connection.as_ref().map_or(0, |it| it.unsent)
+        self.connection
+            .as_ref()
+            .map_or(0, |connection| connection.unsent)
     }
 
     fn enter(&mut self, state: State) {
@@ -85,7 +87,10 @@ impl Session {
             return;
         }
         self.ending = true;
-        if self.negotiated().is_some_and(|it| it.graceful_restart) {
+        if self
+            .negotiated()
+            .is_some_and(|negotiated| negotiated.graceful_restart)
+        {
             // RFC 4724 §4.2: the peer keeps the routes because there is no NOTIFICATION.
             let reason = "shutting down, the peer keeps the routes (graceful restart)";
             return self.fail(reason.into(), None, Close::Flush);
@@ -110,7 +115,10 @@ impl Session {
             };
             let mut cease = Notification::cease(subcode);
             // Otherwise the peer would keep the routes.
-            if self.negotiated().is_some_and(|it| it.graceful_notification) {
+            if self
+                .negotiated()
+                .is_some_and(|negotiated| negotiated.graceful_notification)
+            {
                 cease = cease.into_hard_reset();
             }
             self.fail(reason.into(), Some(cease), Close::Flush);

@@ -233,7 +233,10 @@ fn refreshes_10000_addresses_evenly() {
     }
     assert!(sent.keys().copied().eq((60_000..120_000).step_by(6)));
     for (packets, ip) in sent.values().zip(&addresses) {
-        let mut interfaces: Vec<_> = packets.iter().map(|it| (it.ip, it.responder)).collect();
+        let mut interfaces: Vec<_> = packets
+            .iter()
+            .map(|packet| (packet.ip, packet.responder))
+            .collect();
         interfaces.sort_unstable();
         assert_eq!(interfaces, [(*ip, ETH0), (*ip, ETH1)]);
     }

@@ -48,6 +48,6 @@ fn replaces_the_last_process_while_it_joins() {
         Output::Send { packet, .. } => decode_datagram(&packet, None),
         _ => Vec::new(),
     });
-    let is_new = |it| matches!(it, Ok(Message::Alive(node)) if node.incarnation == 2);
+    let is_new = |message| matches!(message, Ok(Message::Alive(node)) if node.incarnation == 2);
     assert!(news.any(is_new));
 }

@@ -121,7 +121,14 @@ fn skipped_input_is_neither_an_error_nor_valid() {
             &with("{{ .Values.range }}"),
             "helm template",
         ),
-        ("pool.enc.yaml", &format!("{}sops:\n  version: 3.9.0\n", with("ENC[AES256_GCM,data:AA==]")), "sops -d"),
+        (
+            "pool.enc.yaml",
+            &format!(
+                "{}sops:\n  version: 3.9.0\n",
+                with("ENC[AES256_GCM,data:AA==]")
+            ),
+            "sops -d",
+        ),
         ("templates/pool.yaml.j2", &jinja, "Jinja"),
         ("main.tf", terraform, "Terraform"),
         (

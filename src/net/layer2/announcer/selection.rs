@@ -34,13 +34,19 @@ impl Announcer {
                 self.last_networks.insert(it.index, networks);
             }
         }
-        let exists: BTreeSet<u32> = self.interfaces.iter().map(|it| it.index).collect();
+        let exists: BTreeSet<u32> = self
+            .interfaces
+            .iter()
+            .map(|interface| interface.index)
+            .collect();
         self.last_networks.retain(|index, _| exists.contains(index));
         self.without_carrier =
             interfaces::without_carrier(allowed.clone(), &self.last_networks).collect();
         let wanted = interfaces::responders(allowed);
         let is_outdated = |id: &ResponderId, responder: &mut Arc<Responder>| {
-            let wanted = wanted.get(id).map(|(it, mac)| (&it.name, *mac));
+            let wanted = wanted
+                .get(id)
+                .map(|(interface, mac)| (&interface.name, *mac));
             wanted != Some((&responder.name, responder.mac))
         };
         let mut state = self.shared.state();
@@ -146,7 +152,11 @@ impl Announcer {
             return;
         }
         for name in self.allowed.iter().flatten() {
-            if !self.interfaces.iter().any(|it| it.name == *name) {
+            if !self
+                .interfaces
+                .iter()
+                .any(|interface| interface.name == *name)
+            {
                 tracing::warn!(
                     event = "interfaceMissing",
                     interface = name,

@@ -208,8 +208,10 @@ layer2: {ping: false}
     ];
     let validation = validate(CONFIG, Some(settings), None);
     let warnings = validation.warnings.iter();
-    let unknown = warnings.filter(|it| it.code == "unknown-field");
-    let unknown: Vec<_> = unknown.map(|it| (it.key, &*it.path)).collect();
+    let unknown = warnings.filter(|warning| warning.code == "unknown-field");
+    let unknown: Vec<_> = unknown
+        .map(|warning| (warning.key, &*warning.path))
+        .collect();
     assert_eq!(unknown, fields.map(|field| ("ferrolb", field)));
     let config = valid(settings);
     assert_eq!(config.settings.unknown, fields);

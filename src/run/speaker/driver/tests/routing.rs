@@ -178,7 +178,10 @@ async fn reports_a_session_that_never_came_up() {
     let events = driven.fake.reasons().split_off(before);
     // The other peer has no BFD.
     let expected = ["BGPSessionDown", "BFDSessionDown"];
-    assert_eq!(events, expected.map(|it| (it, "/node-1".to_owned())));
+    assert_eq!(
+        events,
+        expected.map(|reason| (reason, "/node-1".to_owned()))
+    );
     assert!(
         driven
             .page()
