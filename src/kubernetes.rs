@@ -48,7 +48,7 @@ mod watch;
 pub(crate) use client::chain;
 use client::{Credentials, Server, cannot, status_code};
 pub(crate) use configuration::RESOURCES;
-use configuration::{AllNodes, Place};
+use configuration::{AllNodes, ConfigOrigin};
 use events::Events;
 pub use events::events_dropped;
 pub use lease::Role;
@@ -135,7 +135,7 @@ impl Kubernetes {
             component: Some(component.to_owned()),
             host: node.clone(),
         };
-        let place = Place {
+        let place = ConfigOrigin {
             config_map: ObjectKey::new(&options.namespace, &options.config_map),
             has_flag: options.has_config_flag,
             load_balancer_class: options.load_balancer_class.clone(),

@@ -100,7 +100,7 @@ pub async fn main(
         .client_files()
         .map(|files| files.map(PathBuf::clone));
     let health = HealthCheck::new(api_server, client_files)?;
-    let node = Node {
+    let node = VipMember {
         address,
         election: Arc::new(Mutex::new(Election::new(address, name))),
         gossip: gossip.clone(),
@@ -184,7 +184,7 @@ fn log_problem(problem: &Problem) {
     }
 }
 
-struct Node {
+struct VipMember {
     address: IpAddr,
     host: Host,
     options: Options,
@@ -196,7 +196,7 @@ struct Node {
     role: watch::Sender<Role>,
 }
 
-impl Node {
+impl VipMember {
     async fn run(mut self, mut health: HealthCheck, stop: CancellationToken) -> anyhow::Result<()> {
         let (send, mut verdicts) = mpsc::channel(1);
         tokio::spawn(async move {

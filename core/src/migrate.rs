@@ -22,7 +22,7 @@ mod tests;
 
 /// An error or a warning about a conversion. The message never contains a password.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Problem {
+pub struct MigrationProblem {
     /// Errors stop the conversion.
     pub is_error: bool,
     /// Stable, for `--allow` and scripts.
@@ -30,7 +30,7 @@ pub struct Problem {
     pub message: String,
 }
 
-impl Problem {
+impl MigrationProblem {
     fn warning(code: &'static str, message: String) -> Self {
         Self {
             is_error: false,
@@ -47,7 +47,7 @@ impl Problem {
     }
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for MigrationProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} [{}]", self.message, self.code)
     }

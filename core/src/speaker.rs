@@ -27,7 +27,7 @@ use self::prober::ProberState;
 pub use self::problems::Explanation;
 use self::reboot::RebootHoldDown;
 use self::service::{Announced, Endpoints, Entry, How, LoadBalancer};
-use self::situation::Pools;
+use self::service_state::Pools;
 use crate::config::Config;
 use crate::config::live::LiveConfig;
 use crate::reachability::Target;
@@ -50,7 +50,7 @@ mod prober;
 mod problems;
 mod reboot;
 mod service;
-mod situation;
+mod service_state;
 #[cfg(test)]
 mod tests;
 mod weights;
@@ -242,7 +242,7 @@ impl Speaker {
         let is_running = self.phase == Phase::Running && self.config.loaded();
         let services = self.services.iter().filter(move |_| is_running);
         let targets = services.filter_map(|(key, entry)| {
-            let it = self.pools.situation(entry).ok()?;
+            let it = self.pools.state_of(entry).ok()?;
             let is_selected = it.pool.layer2_for(&it.service.labels).next().is_some();
             let target = Target {
                 service: it.service.reference(key),
@@ -434,8 +434,8 @@ impl Speaker {
         if self.phase == Phase::Running
             && let Some(entry) = self.services.get_mut(key)
         {
-            let situation = self.pools.situation(entry).ok();
-            let owner = situation.and_then(|state| self.election.owner(state));
+            let state = self.pools.state_of(entry).ok();
+            let owner = state.and_then(|state| self.election.owner(state));
             if let Some(service) = &mut entry.service {
                 service.set_owner(owner, &mut self.election);
             }
@@ -489,8 +489,8 @@ impl Speaker {
         let this_node = &self.params.node_name;
         let mut affected = Vec::new();
         for (key, entry) in &mut self.services {
-            let situation = self.pools.situation(entry).ok();
-            let owner = situation.and_then(|state| {
+            let state = self.pools.state_of(entry).ok();
+            let owner = state.and_then(|state| {
                 let before = state.service.owner.clone();
                 self.election.next_owner(state, before, change)
             });

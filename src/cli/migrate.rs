@@ -12,7 +12,7 @@ use ferrolb_compat::yaml::emit;
 use ferrolb_core::config::{BgpType, Config, parse};
 use ferrolb_core::migrate::convert::{Options, convert};
 use ferrolb_core::migrate::reverse::{check_peers, reverse};
-use ferrolb_core::migrate::{Problem, Release, compare, names, services, to_yaml};
+use ferrolb_core::migrate::{MigrationProblem, Release, compare, names, services, to_yaml};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
@@ -279,7 +279,7 @@ impl ConvertArgs {
     }
 }
 
-fn warn(stderr: &mut dyn Write, warnings: &[Problem]) {
+fn warn(stderr: &mut dyn Write, warnings: &[MigrationProblem]) {
     for warning in warnings {
         // A closed standard error must not stop the conversion.
         let _ = writeln!(stderr, "warning: {warning}");

@@ -69,7 +69,7 @@ impl AllNodes {
 }
 
 /// Sends the configuration whenever it changes, and for the controller the namespaces, which pools may select.
-pub(super) async fn run(tasks: Tasks, place: Place, nodes: Arc<AllNodes>) {
+pub(super) async fn run(tasks: Tasks, place: ConfigOrigin, nodes: Arc<AllNodes>) {
     let reader = Reader {
         server: &tasks.server,
         changes: &tasks.sender,
@@ -99,9 +99,9 @@ pub(super) async fn run(tasks: Tasks, place: Place, nodes: Arc<AllNodes>) {
 struct Reader<'a> {
     server: &'a Server,
     changes: &'a mpsc::Sender<Change>,
-    place: &'a Place,
+    place: &'a ConfigOrigin,
     nodes: &'a AllNodes,
-    known: &'a value::Sender<Known>,
+    known: &'a value::Sender<ConfigObjects>,
 }
 
 impl Reader<'_> {
@@ -164,7 +164,7 @@ impl Reader<'_> {
     /// Waits until other definitions are back that were deleted together with this one. Without end if it exists.
     async fn until_found(self, plural: &str) {
         let mut known = self.known.subscribe();
-        let is_missing = |known: &Known| known.missing.contains(plural);
+        let is_missing = |known: &ConfigObjects| known.missing.contains(plural);
         if !is_missing(&known.borrow()) {
             std::future::pending().await
         }
@@ -255,7 +255,7 @@ impl Reader<'_> {
     }
 
     /// All objects, as soon as they are known.
-    async fn read(self, known: &mut value::Receiver<Known>) -> ConfigSnapshot {
+    async fn read(self, known: &mut value::Receiver<ConfigObjects>) -> ConfigSnapshot {
         let mut snapshot = loop {
             if let Some(snapshot) = known.borrow_and_update().snapshot(self.place) {
                 break snapshot;
@@ -348,7 +348,7 @@ type Manifests = BTreeMap<ObjectKey, Value>;
 
 /// What is known of the configuration.
 #[derive(Debug, Default)]
-struct Known {
+struct ConfigObjects {
     /// The ConfigMap, the custom resources and the Secrets, by the plural name of their kind.
     objects: BTreeMap<String, Manifests>,
     /// The plural names of the resources that the API server has, and that this account may read.
@@ -358,7 +358,7 @@ struct Known {
     evidence: Evidence,
 }
 
-impl Known {
+impl ConfigObjects {
     /// `None` before the first search.
     fn defines(&self, plural: &str) -> Option<bool> {
         Some(self.definitions.as_ref()?.contains(plural))
@@ -414,7 +414,7 @@ impl Known {
     }
 
     /// `None`: not all objects are known yet.
-    fn snapshot(&self, place: &Place) -> Option<ConfigSnapshot> {
+    fn snapshot(&self, place: &ConfigOrigin) -> Option<ConfigSnapshot> {
         let map = self.objects.get(CONFIG_MAPS)?.values().next();
         let map = map.and_then(|map| ConfigMap::deserialize(map).ok());
         let map = map.map(objects::config_source);
@@ -435,7 +435,7 @@ impl Known {
 
 /// Where the configuration comes from.
 #[derive(Clone)]
-pub(super) struct Place {
+pub(super) struct ConfigOrigin {
     pub(super) config_map: ObjectKey,
     /// Whether the program was started with `--config`.
     pub(super) has_flag: bool,
@@ -445,7 +445,7 @@ pub(super) struct Place {
     pub(super) is_controller: bool,
 }
 
-impl Place {
+impl ConfigOrigin {
     /// The name of the Secret with the configuration in force.
     pub(super) fn stored(&self) -> String {
         let class = self.load_balancer_class.as_deref();

@@ -15,7 +15,7 @@ use kube::runtime::watcher::Event;
 use tokio::time::{sleep, timeout};
 
 use super::Tasks;
-use super::watch::{self, Known, Watch};
+use super::watch::{self, FirstList, Watch};
 use crate::cluster::Change;
 
 /// The controller assigns nothing until the first lookup is over.
@@ -24,7 +24,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a DNS name is looked up again. In a new cluster, the controller can run before CoreDNS does.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(60);
 
-pub(super) fn watch_api_servers(tasks: &Tasks) -> Known {
+pub(super) fn watch_api_servers(tasks: &Tasks) -> FirstList {
     let slices = Api::namespaced(tasks.server.client.clone(), "default");
     let only = watch::config().fields("metadata.name=kubernetes");
     let mut watch = Watch::new(&tasks.server, slices, only);
@@ -46,7 +46,7 @@ pub(super) fn watch_api_servers(tasks: &Tasks) -> Known {
 }
 
 /// Reads kubeadm's ConfigMap `cluster-info`, whose kubeconfig names the endpoint.
-pub(super) fn watch_endpoint(tasks: &Tasks) -> Known {
+pub(super) fn watch_endpoint(tasks: &Tasks) -> FirstList {
     let config_maps: Api<ConfigMap> = Api::namespaced(tasks.server.client.clone(), "kube-public");
     let only = watch::config().fields("metadata.name=cluster-info");
     let mut watch = Watch::new(&tasks.server, config_maps, only);

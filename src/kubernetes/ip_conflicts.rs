@@ -186,7 +186,7 @@ pub(super) async fn read(server: &Server, namespace: &str, codec: &Codec) -> Cha
     Change::IpConflicts(found.map(|map| Box::new(codec.decode(&map))))
 }
 
-pub(super) fn watch(tasks: &Tasks, codec: Codec) -> watch::Known {
+pub(super) fn watch(tasks: &Tasks, codec: Codec) -> watch::FirstList {
     let only = watch::config().fields(&format!("metadata.name={NAME}"));
     let config_maps = Api::default_namespaced(tasks.server.client.clone());
     let watch = Watch::new(&tasks.server, config_maps, only);

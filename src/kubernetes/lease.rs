@@ -27,7 +27,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long an attempt to renew the Lease may take: longer while the API server is slow. If the Lease was not renewed for twice this
 /// time, another controller can take it.
-const PATIENCE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(16));
+const RENEW_DEADLINES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(16));
 
 /// The holder stops writing this long before another controller can take the Lease.
 const MARGIN: Duration = Duration::from_secs(1);
@@ -96,10 +96,10 @@ impl Kubernetes {
         let (server, role) = (&self.0.server, &self.0.role);
         let lock = |name| Lock::new(server, name, &identity);
         let mut locks: Vec<Lock> = names(class.as_deref()).map(lock).collect();
-        let mut patience = PATIENCE.0;
+        let mut deadline = RENEW_DEADLINES.0;
         loop {
             let begun = Instant::now();
-            let end = begun + 2 * patience - MARGIN;
+            let end = begun + 2 * deadline - MARGIN;
             // A shorter Lease may be written although the answer is lost.
             role.send_if_modified(|role| match role {
                 Role::Leader { until, .. } if *until > Some(end) => {
@@ -109,12 +109,12 @@ impl Kubernetes {
                 _ => false,
             });
             let mut pause = INTERVAL;
-            match timeout(patience, attempt(&mut locks, 2 * patience)).await {
+            match timeout(deadline, attempt(&mut locks, 2 * deadline)).await {
                 Ok(Ok(term)) => {
                     let until = Some(end);
                     let leader = |term| Role::Leader { term, until };
                     publish(role, term.map_or(Role::Follower, leader));
-                    patience = (2 * begun.elapsed()).clamp(PATIENCE.0, PATIENCE.1);
+                    deadline = (2 * begun.elapsed()).clamp(RENEW_DEADLINES.0, RENEW_DEADLINES.1);
                 }
                 // Another controller has written it, or this one with a request that took too long.
                 Ok(Err(error)) if status_code(&error) == Some(409) => {}
@@ -122,7 +122,7 @@ impl Kubernetes {
                     server.log_rejection("renew the Lease", &error);
                     pause = pause.max(retry_after(&error));
                 }
-                Err(_) => patience = (2 * patience).min(PATIENCE.1),
+                Err(_) => deadline = (2 * deadline).min(RENEW_DEADLINES.1),
             }
             if stop.run_until_cancelled(sleep(pause)).await.is_none() {
                 break;
@@ -332,8 +332,8 @@ impl Lock {
         let duration = spec
             .lease_duration_seconds
             .and_then(|seconds| u64::try_from(seconds).ok())
-            .map_or(2 * PATIENCE.0, Duration::from_secs);
-        (since.elapsed() < duration.min(2 * PATIENCE.1)).then_some(holder)
+            .map_or(2 * RENEW_DEADLINES.0, Duration::from_secs);
+        (since.elapsed() < duration.min(2 * RENEW_DEADLINES.1)).then_some(holder)
     }
 
     async fn is_held_by_same_deployment(&mut self) -> kube::Result<bool> {

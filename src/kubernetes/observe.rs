@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::client::{Credentials, Server, cannot, describe, status_code};
-use super::configuration::{self, AllNodes, Place, RESOURCES, namespace};
+use super::configuration::{self, AllNodes, ConfigOrigin, RESOURCES, namespace};
 use super::secrets::is_allowed;
 use super::{CHANGES, Tasks, endpoints, ip_conflicts, node_changed, service_changed};
 use crate::cluster::Change;
@@ -243,7 +243,7 @@ impl Observer {
         class: Option<&str>,
         service: Option<&ObjectKey>,
     ) -> anyhow::Result<Vec<Change>> {
-        let place = Place {
+        let place = ConfigOrigin {
             config_map: ObjectKey::new(&self.namespace, config_map),
             has_flag,
             load_balancer_class: class.map(str::to_owned),
@@ -290,7 +290,7 @@ impl Observer {
     }
 
     /// The configuration, and the namespaces, which its pools may select.
-    async fn configuration(&self, place: Place) -> anyhow::Result<Vec<Change>> {
+    async fn configuration(&self, place: ConfigOrigin) -> anyhow::Result<Vec<Change>> {
         let (sender, mut receiver) = mpsc::channel(CHANGES);
         let tasks = Tasks {
             server: self.server.clone(),

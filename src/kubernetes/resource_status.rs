@@ -65,7 +65,7 @@ pub(super) struct Writer {
 
 /// What is known of the API server.
 #[derive(Default)]
-struct Known {
+struct Discovered {
     /// The kinds that this program can write.
     kinds: Vec<Kind>,
     /// This pod.
@@ -81,7 +81,7 @@ impl Writer {
     ) -> Option<()> {
         // Empty with the ConfigMap: MetalLB 0.12's RBAC does not permit these requests.
         statuses.wait_for(|all| !all.is_empty()).await.ok()?;
-        let mut known = Known::default();
+        let mut known = Discovered::default();
         let mut check_at = Instant::now();
         let mut backoff = Backoff::default();
         loop {
@@ -149,7 +149,7 @@ impl Writer {
     }
 
     /// Waits until the ConfigurationState is deleted. Other objects are only found by the next check.
-    async fn configuration_deleted(&self, known: &Known) {
+    async fn configuration_deleted(&self, known: &Discovered) {
         let mut objects = known.objects.iter();
         if !objects.any(|((kind, _), object)| *kind == CONFIGURATION && !object.uid.is_empty()) {
             return std::future::pending().await;
@@ -170,7 +170,7 @@ impl Writer {
     }
 
     /// Waits until another program changes the status of an IPAddressPool.
-    async fn pool_changed(&self, known: &Known) {
+    async fn pool_changed(&self, known: &Discovered) {
         if !known.kinds.contains(&POOL) {
             return std::future::pending().await;
         }
@@ -188,11 +188,11 @@ impl Writer {
     }
 
     /// Finds the kinds that can be written, and the objects of this program.
-    async fn check(&self, known: &mut Known) -> kube::Result<()> {
+    async fn check(&self, known: &mut Discovered) -> kube::Result<()> {
         let client = &self.server.client;
         let served = match client.list_api_group_resources("metallb.io/v1beta1").await {
             Err(error) if status_code(&error) == Some(404) => {
-                *known = Known::default();
+                *known = Discovered::default();
                 return Ok(());
             }
             served => served?.resources,
@@ -249,7 +249,11 @@ impl Writer {
     }
 
     /// The objects that should exist.
-    fn objects(&self, known: &Known, statuses: &[ResourceStatus]) -> BTreeMap<Key, ResourceStatus> {
+    fn objects(
+        &self,
+        known: &Discovered,
+        statuses: &[ResourceStatus],
+    ) -> BTreeMap<Key, ResourceStatus> {
         let node = self.node.as_deref().unwrap_or_default();
         let dotted = |service: &ObjectKey| service.as_str().replace('/', ".");
         let name = |status: &ResourceStatus| match status {
@@ -275,7 +279,7 @@ impl Writer {
     /// Writes or deletes an object, unless it has this status.
     async fn write(
         &self,
-        known: &mut Known,
+        known: &mut Discovered,
         key: &Key,
         status: Option<&ResourceStatus>,
     ) -> kube::Result<()> {

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 use super::Kubernetes;
 use super::client::{Server, cannot, status_code};
-use super::configuration::Place;
+use super::configuration::ConfigOrigin;
 
 /// The field of the Secret.
 const FIELD: &str = "configuration.json";
@@ -56,7 +56,7 @@ async fn read_valid(server: &Server, namespace: &str, name: &str) -> Option<(Sec
 }
 
 /// Reads the configuration that was in force before this program started, if it is known.
-pub(super) async fn read(server: &Server, place: &Place) -> Option<ConfigSource> {
+pub(super) async fn read(server: &Server, place: &ConfigOrigin) -> Option<ConfigSource> {
     let (_, stored, _) = read_valid(server, place.config_map.namespace(), &place.stored()).await?;
     let text = |name: &str| stored[name].as_str().map(Arc::from);
     Some(ConfigSource {

@@ -258,7 +258,7 @@ fn watch_changing_config(
     let (server, requests) = server(move |_, request| answer(begun.elapsed().as_secs(), request));
     let (sender, changes) = mpsc::channel(64);
     let nodes = Arc::new(AllNodes::new(true));
-    let place = Place {
+    let place = ConfigOrigin {
         config_map: ObjectKey::new("lb", "config"),
         has_flag,
         load_balancer_class: None,
@@ -545,7 +545,7 @@ async fn finds_a_config_map_with_another_name() {
     });
     let (sender, mut changes) = mpsc::channel(64);
     let nodes = Arc::new(AllNodes::new(true));
-    let place = Place {
+    let place = ConfigOrigin {
         config_map: ObjectKey::new("lb", "config"),
         has_flag: true,
         load_balancer_class: None,

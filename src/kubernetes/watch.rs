@@ -22,7 +22,7 @@ pub(super) fn config() -> Config {
 }
 
 /// Set as soon as all objects were sent, or the API server has refused to send them.
-pub(super) type Known = Arc<SetOnce<()>>;
+pub(super) type FirstList = Arc<SetOnce<()>>;
 
 /// The events of one kind of object, without end, whatever the API server answers.
 pub(super) struct Watch<K> {
@@ -33,7 +33,7 @@ pub(super) struct Watch<K> {
     pub(super) is_selector_optional: bool,
     /// Whether it works without these objects, so that a missing permission is no news.
     pub(super) is_optional: bool,
-    pub(super) known: Known,
+    pub(super) known: FirstList,
     events: BoxStream<'static, watcher::Result<Event<K>>>,
     backoff: Backoff,
 }
@@ -50,7 +50,7 @@ where
             config,
             is_selector_optional: false,
             is_optional: false,
-            known: Known::default(),
+            known: FirstList::default(),
             backoff: Backoff::default(),
         }
     }

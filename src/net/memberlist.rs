@@ -128,7 +128,7 @@ impl Handle {
             let listener = tokio::net::TcpListener::from_std(listener)?;
             let accept = streams::accept(listener, config.key.clone(), events.clone());
             tokio::spawn(accept);
-            let mut node = Node {
+            let mut node = Gossiper {
                 list: Memberlist::new(Instant::now(), machine, Random::seeded(rand::random())),
                 socket: tokio::net::UdpSocket::from_std(socket)?,
                 key: config.key,
@@ -222,7 +222,7 @@ pub(crate) fn nonce() -> Nonce {
     random.expect("the kernel has random numbers").expose()
 }
 
-struct Node {
+struct Gossiper {
     list: Memberlist,
     socket: tokio::net::UdpSocket,
     key: Option<Key>,
@@ -236,7 +236,7 @@ struct Node {
     warnings: Warnings,
 }
 
-impl Node {
+impl Gossiper {
     /// Runs until this node has left, or the [`Handle`] is dropped.
     async fn run(
         mut self,

@@ -103,25 +103,25 @@ pub(super) async fn wait_until_free(
         let mut hosts = vec![address];
         hosts.extend(peers);
         hosts.extend(gossip.hosts().borrow().values().map(|(ip, _)| *ip));
-        let strangers = strangers(address, &probe(hosts, PROBE_TIME).await);
-        if strangers.is_empty() {
+        let foreign_macs = foreign_macs(address, &probe(hosts, PROBE_TIME).await);
+        if foreign_macs.is_empty() {
             return;
         }
-        if strangers != reported {
+        if foreign_macs != reported {
             tracing::error!(
                 event = "addressInUse",
                 %address,
-                mac = ?strangers,
+                mac = ?foreign_macs,
                 "another host has the address: choose a free one, or let this node reach the others on the gossip port"
             );
-            reported = strangers;
+            reported = foreign_macs;
         }
         tokio::time::sleep(RETRY).await;
     }
 }
 
 /// Those that answer for the address, and are not one of the other nodes.
-fn strangers(address: IpAddr, answers: &BTreeMap<IpAddr, Replies>) -> BTreeSet<MacAddr> {
+fn foreign_macs(address: IpAddr, answers: &BTreeMap<IpAddr, Replies>) -> BTreeSet<MacAddr> {
     let of_nodes = answers.iter().filter(|(ip, _)| **ip != address);
     let of_nodes: BTreeSet<_> = of_nodes.flat_map(|(_, replies)| &replies.macs).collect();
     let of_address = answers

@@ -243,13 +243,13 @@ fn in_resources(name: &str) -> String {
 
 /// The ConfigMap's text or a custom resource. Errors name it, and the path to the value.
 #[derive(Debug, Clone)]
-struct Place<'d> {
+struct Scope<'d> {
     root: NodeRef<'d>,
     /// Such as `IPAddressPool web`; empty for the ConfigMap.
     object: String,
 }
 
-impl Place<'_> {
+impl Scope<'_> {
     fn error(&self, code: &'static str, node: NodeId, message: impl Into<String>) -> Diagnostic {
         let document = self.root.document;
         let mut path = document.path(self.root.id, node);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use serde_json::Value;
 
 use super::write::{announces, has_family, has_graceful_restart, write};
-use super::{Problem, Release, compare, names};
+use super::{MigrationProblem, Release, compare, names};
 use crate::config::parse::{DEFAULT_HOLD_TIME, parse_resources};
 use crate::config::settings::Settings;
 use crate::config::{BgpAdvertisement, BgpType, Config, Peer, Pool};
@@ -29,7 +29,7 @@ pub struct Options {
 pub struct Conversion {
     /// Incomplete if one of the problems is an error.
     pub resources: Vec<Value>,
-    pub problems: Vec<Problem>,
+    pub problems: Vec<MigrationProblem>,
     /// New names of pools, by the old ones.
     pub renamed_pools: BTreeMap<String, String>,
 }
@@ -70,7 +70,7 @@ pub fn convert(config: &Config, options: &Options) -> Conversion {
 }
 
 /// Compares the resources with the configuration that they were made from.
-pub(super) fn verify(config: &Config, resources: &[Value], mode: BgpType) -> Vec<Problem> {
+pub(super) fn verify(config: &Config, resources: &[Value], mode: BgpType) -> Vec<MigrationProblem> {
     let differences = match parse_resources(resources, None) {
         Ok(read) if read.invalid_peers.is_empty() => compare::differences(config, &read, mode),
         Ok(read) => {
@@ -79,7 +79,7 @@ pub(super) fn verify(config: &Config, resources: &[Value], mode: BgpType) -> Vec
         }
         Err(error) => error.diagnostics().map(ToString::to_string).collect(),
     };
-    let problem = |difference| Problem::error("not-equivalent", difference);
+    let problem = |difference| MigrationProblem::error("not-equivalent", difference);
     differences.into_iter().map(problem).collect()
 }
 
@@ -89,16 +89,16 @@ struct Checks<'a> {
     config: Config,
     mode: BgpType,
     options: &'a Options,
-    problems: Vec<Problem>,
+    problems: Vec<MigrationProblem>,
 }
 
 impl Checks<'_> {
     fn warn(&mut self, code: &'static str, message: String) {
-        self.problems.push(Problem::warning(code, message));
+        self.problems.push(MigrationProblem::warning(code, message));
     }
 
     fn error(&mut self, code: &'static str, message: String) {
-        self.problems.push(Problem::error(code, message));
+        self.problems.push(MigrationProblem::error(code, message));
     }
 
     /// Reports a difference that stops the conversion unless the user accepts it. Only then the caller changes the configuration,
@@ -128,7 +128,8 @@ impl Checks<'_> {
                 .bgp_advertisements
                 .retain(|advertisement| is_other(&advertisement.pools));
             let message = format!("pool {name} has no addresses and is left out");
-            self.problems.push(Problem::warning("empty-pool", message));
+            self.problems
+                .push(MigrationProblem::warning("empty-pool", message));
         }
     }
 

@@ -9,12 +9,12 @@ use serde_json::{Map, Value, json};
 
 use super::compare::unknown_to_0_12;
 use super::write::{self, announces, community_text};
-use super::{Problem, compare};
+use super::{MigrationProblem, compare};
 use crate::config::settings::Settings;
 use crate::config::{BgpType, Config, Pool, parse};
 
 /// Warns about BGP peers that 0.12 treats differently than newer releases. `config` is from resources.
-pub fn check_peers(config: &Config, settings: &Settings) -> Vec<Problem> {
+pub fn check_peers(config: &Config, settings: &Settings) -> Vec<MigrationProblem> {
     let mut problems = Vec::new();
     for peer in &config.peers {
         let name = &peer.name;
@@ -24,14 +24,14 @@ pub fn check_peers(config: &Config, settings: &Settings) -> Vec<Problem> {
             let message = format!(
                 "BGPPeer {name} gets only {family} routes from MetalLB 0.15 and later, and all routes from 0.12: this depends on dualStackAddressFamily"
             );
-            problems.push(Problem::warning("address-family", message));
+            problems.push(MigrationProblem::warning("address-family", message));
         }
         let has_restart = settings.bgp.of(peer).graceful_restart.is_some();
         if peer.graceful_restart && !has_restart {
             let message = format!(
                 "BGPPeer {name} has enableGracefulRestart, but the ConfigMap does not: set graceful-restart in data.ferrolb"
             );
-            problems.push(Problem::warning("graceful-restart", message));
+            problems.push(MigrationProblem::warning("graceful-restart", message));
         }
     }
     problems

@@ -6,7 +6,7 @@ use ferrolb_compat::go::ip::parse_ip;
 use ferrolb_compat::names::{ANNOTATION_ADDRESS_POOL, LABEL_EXCLUDED_NODE};
 use serde_json::Value;
 
-use super::{Problem, Release};
+use super::{MigrationProblem, Release};
 use crate::config::Config;
 
 /// Preferred by MetalLB 0.14.9 and later, ignored by 0.12.
@@ -19,7 +19,7 @@ pub fn check_services(
     config: &Config,
     renamed_pools: &BTreeMap<String, String>,
     target: Release,
-) -> Vec<Problem> {
+) -> Vec<MigrationProblem> {
     let mut problems = Vec::new();
     for service in services {
         let (spec, metadata) = (&service["spec"], &service["metadata"]);
@@ -43,7 +43,7 @@ pub fn check_services(
             let message = format!(
                 "Service {namespace}/{name} requests pool {pool:?}, which is renamed to {new}: {fix}"
             );
-            problems.push(Problem::warning("service-pool", message));
+            problems.push(MigrationProblem::warning("service-pool", message));
         }
         let ingress = service["status"]["loadBalancer"]["ingress"].as_array();
         for entry in ingress.into_iter().flatten() {
@@ -53,7 +53,7 @@ pub fn check_services(
                 let message = format!(
                     "Service {namespace}/{name} has the address {address}, which is in no pool: it will get another one"
                 );
-                problems.push(Problem::warning("service-address", message));
+                problems.push(MigrationProblem::warning("service-address", message));
             }
         }
     }
@@ -61,14 +61,14 @@ pub fn check_services(
 }
 
 /// Warns of nodes that announce with 0.12 and do not with newer releases.
-pub fn check_nodes(nodes: &[Value], target: Release) -> Option<Problem> {
+pub fn check_nodes(nodes: &[Value], target: Release) -> Option<MigrationProblem> {
     let is_excluded = |node: &&Value| !node["metadata"]["labels"][LABEL_EXCLUDED_NODE].is_null();
     let excluded = nodes.iter().filter(is_excluded).count();
     (excluded > 0 && target >= Release::new(14, 2)).then(|| {
         let message = format!(
             "{excluded} nodes have the label {LABEL_EXCLUDED_NODE}: MetalLB {target} announces nothing from them, unless its speakers run with --ignore-exclude-lb"
         );
-        Problem::warning("excluded-nodes", message)
+        MigrationProblem::warning("excluded-nodes", message)
     })
 }
 

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::service::{Announced, How};
-use super::situation::Situation;
+use super::service_state::ServiceState;
 use super::{Drain, Effect, Phase, Speaker};
 use crate::config::Protocol;
 use crate::log::format_list;
@@ -29,17 +29,17 @@ impl Speaker {
                 "not processing, still waiting for config"
             );
         }
-        let situation = match self.pools.situation(entry) {
-            Ok(situation) => situation,
+        let state = match self.pools.state_of(entry) {
+            Ok(state) => state,
             Err((why, _)) => return self.withdraw(key, why),
         };
-        let (service, pool, endpoints) = (situation.service, situation.pool, situation.endpoints);
+        let (service, pool, endpoints) = (state.service, state.pool, state.endpoints);
         let addresses = service.addresses.clone();
         let is_ready = endpoints.any || endpoints.any_for_bgp;
         let waits_for_probes = self.detects_conflicts();
         let mut is_planned = false;
         let plans = PROTOCOLS.map(|protocol| {
-            let mut plan = self.plan(situation, protocol);
+            let mut plan = self.plan(state, protocol);
             is_planned |= plan.is_ok();
             let announced = service.announced[protocol as usize].as_ref();
             let before = announced.map_or(&[][..], |announced| &announced.addresses);
@@ -75,7 +75,7 @@ impl Speaker {
     }
 
     /// How this node announces a Service with valid addresses, or why it does not.
-    fn plan(&self, it: Situation<'_>, protocol: Protocol) -> Result<How, &'static str> {
+    fn plan(&self, it: ServiceState<'_>, protocol: Protocol) -> Result<How, &'static str> {
         let (service, pool, endpoints) = (it.service, it.pool, it.endpoints);
         let this_node = &self.params.node_name;
         if !pool.uses(protocol) {

@@ -6,7 +6,7 @@
 use ferrolb_protocols::layer2::Command;
 
 use super::election::CandidateChange;
-use super::situation::Pools;
+use super::service_state::Pools;
 use super::{Effect, Phase, Speaker};
 use crate::config::live::{Refusal, State};
 use crate::config::settings::Layer2Settings;

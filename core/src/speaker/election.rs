@@ -42,7 +42,7 @@ use ring::digest::{SHA256, digest};
 use super::claims::Interfaces;
 use super::health::{Handicaps, HealthSignals, Nodes};
 use super::ownership::Ownership;
-use super::situation::Situation;
+use super::service_state::ServiceState;
 use crate::config::{L2Advertisement, Selector};
 use crate::ip::bits;
 use crate::reason::NodeReason;
@@ -50,13 +50,13 @@ use crate::text::MAX_NAMES;
 use crate::view::{Labels, Node};
 
 /// Whether a node lacks interfaces, and its weight.
-type Rank = (bool, Reverse<u32>);
+type Preference = (bool, Reverse<u32>);
 
 /// What decides between the nodes that can announce a Service, the most important first. The lowest one announces.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Standing {
+struct Rank {
     handicaps: Handicaps,
-    rank: Rank,
+    preference: Preference,
     claim: u32,
     hash: Option<[u8; 32]>,
 }
@@ -238,9 +238,13 @@ impl Election {
     }
 
     /// Whether a node lacks the interfaces of the advertisements of a Service, and the sum of the weights that they give to it.
-    fn rank(&self, node: &Arc<str>, situation: Situation<'_>) -> Result<Rank, NodeReason> {
-        if situation.pool.layer2.is_empty() {
-            return Ok(Rank::default());
+    fn preference(
+        &self,
+        node: &Arc<str>,
+        state: ServiceState<'_>,
+    ) -> Result<Preference, NodeReason> {
+        if state.pool.layer2.is_empty() {
+            return Ok(Preference::default());
         }
         if let Some(reason) = self.exclusion(node) {
             return Err(reason);
@@ -259,7 +263,7 @@ impl Election {
                 |name| speaker.is_some_and(|speaker| speaker.missing_interfaces.contains(name));
             !advertisement.interfaces.is_empty() && advertisement.interfaces.iter().all(is_missing)
         };
-        let advertisements = situation.pool.layer2_for(&situation.service.labels);
+        let advertisements = state.pool.layer2_for(&state.service.labels);
         advertisements
             .filter(|advertisement| self.selects(advertisement, node))
             .map(|advertisement| {
@@ -275,22 +279,22 @@ impl Election {
     }
 
     /// Where a node stands in the election for a Service, or why it cannot announce it.
-    fn standing(&self, node: &Arc<str>, situation: Situation<'_>) -> Result<Standing, NodeReason> {
-        let addresses = &situation.service.addresses;
+    fn rank(&self, node: &Arc<str>, state: ServiceState<'_>) -> Result<Rank, NodeReason> {
+        let addresses = &state.service.addresses;
         let ip = addresses[0];
         let health = self.health.of(node, ip);
         if health.has_speaker == Some(false) {
             return Err(NodeReason::NoSpeaker);
         }
         // Without a list of speakers, those with an endpoint count.
-        let needs_endpoint = situation.service.is_local || health.has_speaker.is_none();
-        if needs_endpoint && !situation.endpoints.is_on(node) {
+        let needs_endpoint = state.service.is_local || health.has_speaker.is_none();
+        if needs_endpoint && !state.endpoints.is_on(node) {
             return Err(NodeReason::NoEndpoint);
         }
         if self.is_of_other(node, addresses) {
             return Err(NodeReason::OtherHost);
         }
-        let rank = self.rank(node, situation)?;
+        let preference = self.preference(node, state)?;
         let claim = if *node == self.this_node {
             self.ownership.own_claim(ip, addresses)
         } else {
@@ -298,9 +302,9 @@ impl Election {
         };
         // Go and Rust both format addresses as in RFC 5952.
         let hash = digest(&SHA256, format!("{node}#{ip}").as_bytes());
-        Ok(Standing {
+        Ok(Rank {
             handicaps: health.handicaps,
-            rank,
+            preference,
             claim,
             hash: hash.as_ref().first_chunk::<32>().copied(),
         })
@@ -310,69 +314,69 @@ impl Election {
     fn able<'a>(
         &self,
         nodes: impl IntoIterator<Item = &'a Arc<str>>,
-        situation: Situation<'_>,
-    ) -> impl Iterator<Item = (Standing, &'a Arc<str>)> {
-        let standing = move |node| Some((self.standing(node, situation).ok()?, node));
-        nodes.into_iter().filter_map(standing)
+        state: ServiceState<'_>,
+    ) -> impl Iterator<Item = (Rank, &'a Arc<str>)> {
+        let rank = move |node| Some((self.rank(node, state).ok()?, node));
+        nodes.into_iter().filter_map(rank)
     }
 
     /// The nodes that may be able to announce a Service.
-    fn nodes_for<'a>(&'a self, situation: Situation<'a>) -> impl Iterator<Item = &'a Arc<str>> {
-        let live = self.health.live().filter(|_| !situation.service.is_local);
-        let ready = situation.endpoints.nodes.iter();
+    fn nodes_for<'a>(&'a self, state: ServiceState<'a>) -> impl Iterator<Item = &'a Arc<str>> {
+        let live = self.health.live().filter(|_| !state.service.is_local);
+        let ready = state.endpoints.nodes.iter();
         let ready = ready.filter(move |_| live.is_none());
         live.into_iter().flatten().chain(ready)
     }
 
     /// Elects the owner.
-    pub(super) fn owner(&self, situation: Situation<'_>) -> Option<Arc<str>> {
-        let able = self.able(self.nodes_for(situation), situation);
+    pub(super) fn owner(&self, state: ServiceState<'_>) -> Option<Arc<str>> {
+        let able = self.able(self.nodes_for(state), state);
         able.min().map(|(_, node)| node.clone())
     }
 
     /// Elects the owner after a change of the candidates. Avoids a full election for Services that keep their owner.
     pub(super) fn next_owner(
         &self,
-        situation: Situation<'_>,
+        state: ServiceState<'_>,
         owner: Option<Arc<str>>,
         change: &CandidateChange,
     ) -> Option<Arc<str>> {
         match (owner, change) {
             (owner, CandidateChange::None) => owner,
             (Some(owner), CandidateChange::Some { worse, better }) if !worse.contains(&owner) => {
-                let better = self.able(better, situation).min();
+                let better = self.able(better, state).min();
                 let better = better.filter(|(best, _)| {
-                    let own = self.standing(&owner, situation);
+                    let own = self.rank(&owner, state);
                     !own.is_ok_and(|own| own < *best)
                 });
                 Some(better.map_or(owner, |(_, node)| node.clone()))
             }
-            _ => self.owner(situation),
+            _ => self.owner(state),
         }
     }
 
     /// The nodes that can announce a Service, the owner first.
-    pub(super) fn candidates(&self, situation: Situation<'_>) -> Vec<Arc<str>> {
-        let order: BTreeMap<_, _> = self.able(self.nodes_for(situation), situation).collect();
+    pub(super) fn candidates(&self, state: ServiceState<'_>) -> Vec<Arc<str>> {
+        let order: BTreeMap<_, _> = self.able(self.nodes_for(state), state).collect();
         order.into_values().cloned().collect()
     }
 
     /// Why nodes cannot announce a Service, or come last. Those with an endpoint come first.
-    pub(super) fn why_none(&self, situation: Situation<'_>) -> Vec<(Arc<str>, NodeReason)> {
-        let ready = &situation.endpoints.nodes;
+    pub(super) fn why_none(&self, state: ServiceState<'_>) -> Vec<(Arc<str>, NodeReason)> {
+        let ready = &state.endpoints.nodes;
         let others = self.health.live().into_iter().flatten();
         let others = others.filter(|node| !ready.contains(node));
-        let able = self.able(self.nodes_for(situation), situation);
-        let best = able.map(|(standing, _)| standing.handicaps.reach).min();
-        let why = |node: &Arc<str>| match self.standing(node, situation) {
+        let able = self.able(self.nodes_for(state), state);
+        let best = able.map(|(rank, _)| rank.handicaps.reach).min();
+        let why = |node: &Arc<str>| match self.rank(node, state) {
             Err(reason) => Some(reason),
-            Ok(standing) if standing.handicaps.is_drained => Some(NodeReason::Drained),
-            Ok(standing) if Some(standing.handicaps.reach) <= best => None,
-            Ok(standing) => Some(match standing.handicaps.reach {
+            Ok(rank) if rank.handicaps.is_drained => Some(NodeReason::Drained),
+            Ok(rank) if Some(rank.handicaps.reach) <= best => None,
+            Ok(rank) => Some(match rank.handicaps.reach {
                 Reach::Yes | Reach::Recently => NodeReason::NewLink,
                 _ if self
                     .health
-                    .of(node, situation.service.addresses[0])
+                    .of(node, state.service.addresses[0])
                     .has_no_network =>
                 {
                     NodeReason::NoNetwork

@@ -8,7 +8,7 @@ use ferrolb_protocols::layer2::Problem as Found;
 use ferrolb_protocols::memberlist::EVERYWHERE;
 use ipnet::IpNet;
 
-use super::bgp::routers::Known;
+use super::bgp::routers::RouteCache;
 use super::service::{Announced, Entry, How, LoadBalancer};
 use super::{Phase, Speaker};
 use crate::config::{Protocol, Selector};
@@ -49,7 +49,7 @@ impl Speaker {
             .refused()
             .is_some_and(|object| object.kind == "BGPPeer");
         let services = self.services.iter().filter(move |_| is_running);
-        let mut known = Known::new();
+        let mut known = RouteCache::new();
         let services = services.flat_map(move |(key, entry)| {
             let problem = |reason: Option<Reason>| {
                 let reason = reason?;
@@ -94,12 +94,12 @@ impl Speaker {
             let found = found.or(missing.cloned().map(reason::NoPort).map(Reason::new));
             return found.or_else(|| self.outside_networks(service));
         }
-        let situation = match self.pools.situation(entry) {
-            Ok(situation) => situation,
+        let state = match self.pools.state_of(entry) {
+            Ok(state) => state,
             // Like MetalLB 0.12, a speaker with the ConfigMap announces any class, but another load balancer's IPs are no problem.
             Err((_, reason)) => return reason.filter(|_| !service.has_other_class),
         };
-        let (pool, endpoints) = (situation.pool, situation.endpoints);
+        let (pool, endpoints) = (state.pool, state.endpoints);
         let addresses = &service.addresses;
         let uses_layer2 = pool.layer2_for(&service.labels).next().is_some();
         let is_elected = uses_layer2 && service.owner.as_ref() == Some(&self.params.node_name);
@@ -130,15 +130,15 @@ impl Speaker {
         let advertisements = pool.layer2_for(&service.labels);
         let selected =
             advertisements.map(|advertisement| Selector::describe(&advertisement.node_selectors));
-        let nodes = self.election.why_none(situation);
+        let nodes = self.election.why_none(state);
         Some(Reason::new(reason::NoNode::new(address, nodes, selected)))
     }
 
     /// Why no router has the route of a Service, if this speaker is to report it.
-    fn why_no_route<'a>(&'a self, entry: &'a Entry, known: &mut Known<'a>) -> Option<Reason> {
-        let situation = self.pools.situation(entry).ok()?;
-        let is_reporter = self.election.is_reporter(situation.service.addresses[0]);
-        self.routers(situation)
+    fn why_no_route<'a>(&'a self, entry: &'a Entry, known: &mut RouteCache<'a>) -> Option<Reason> {
+        let state = self.pools.state_of(entry).ok()?;
+        let is_reporter = self.election.is_reporter(state.service.addresses[0]);
+        self.routers(state)
             // Which routers have the route by the last valid settings of a peer is not calculated.
             .filter(|_| is_reporter && self.bgp.last_valid.is_empty())?
             .why_none(known)
@@ -147,26 +147,26 @@ impl Speaker {
     /// What decides where a Service is announced. `None`: it has no address, or the configuration does not allow it.
     pub fn explain(&self, key: &ObjectKey) -> Option<Explanation> {
         let entry = self.services.get(key)?;
-        let situation = self.pools.situation(entry).ok()?;
-        let (pool, endpoints) = (situation.pool, situation.endpoints);
+        let state = self.pools.state_of(entry).ok()?;
+        let (pool, endpoints) = (state.pool, state.endpoints);
         let uses_layer2 = pool.uses(Protocol::Layer2);
         Some(Explanation {
             uses_bgp: pool.uses(Protocol::Bgp),
             routers: self
-                .routers(situation)
+                .routers(state)
                 .map_or_else(Vec::new, |routers| routers.with_route()),
             peers: self
-                .routers(situation)
+                .routers(state)
                 .map_or_else(Vec::new, |routers| routers.named()),
-            has_endpoint: endpoints.any && !situation.service.needs_no_endpoint,
-            is_local: situation.service.is_local,
+            has_endpoint: endpoints.any && !state.service.needs_no_endpoint,
+            is_local: state.service.is_local,
             endpoints: endpoints.nodes.to_vec(),
             candidates: if uses_layer2 && endpoints.any {
-                self.election.candidates(situation)
+                self.election.candidates(state)
             } else {
                 Vec::new()
             },
-            others: self.election.why_none(situation),
+            others: self.election.why_none(state),
         })
     }
 
@@ -231,8 +231,8 @@ impl Speaker {
 
     /// Hosts do not ask a router for addresses of their own network.
     fn routed_in_network(&self, entry: &Entry) -> Option<Reason> {
-        let situation = self.pools.situation(entry).ok()?;
-        let (service, pool) = (situation.service, situation.pool);
+        let state = self.pools.state_of(entry).ok()?;
+        let (service, pool) = (state.service, state.pool);
         let (address, network) = service.addresses.iter().find_map(|ip| {
             let mut links = self
                 .own_networks
@@ -241,7 +241,7 @@ impl Speaker {
             Some((*ip, *links.find(|subnet| subnet.contains(ip))?))
         })?;
         let is_only_routed =
-            pool.layer2_for(&service.labels).next().is_none() && self.routers(situation).is_some();
+            pool.layer2_for(&service.labels).next().is_none() && self.routers(state).is_some();
         (is_only_routed && self.election.is_reporter(address))
             .then_some(Reason::new(reason::RoutedInNetwork { address, network }))
     }

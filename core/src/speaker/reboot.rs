@@ -55,9 +55,9 @@ impl Speaker {
         };
         let has_remote_endpoint = |key: &ObjectKey| {
             let entry = self.services.get(key);
-            let situation = entry.and_then(|entry| self.pools.situation(entry).ok());
-            situation.is_some_and(|situation| {
-                let mut nodes = situation.endpoints.nodes.iter();
+            let state = entry.and_then(|entry| self.pools.state_of(entry).ok());
+            state.is_some_and(|state| {
+                let mut nodes = state.endpoints.nodes.iter();
                 nodes.any(|node| *node != self.params.node_name)
             })
         };

@@ -6,7 +6,7 @@ use ferrolb_compat::yaml::NodeRef;
 use ferrolb_core::config::error::Diagnostic;
 use serde_json::{Value, json};
 
-use super::objects::Place;
+use super::objects::Manifest;
 use crate::input::to_value;
 use crate::inspect::backends::{self, labels};
 
@@ -80,7 +80,7 @@ impl Workloads {
             .add(namespace(object), labels(&pod["metadata"]["labels"]), pod);
     }
 
-    pub(super) fn check(&self, service: &Place<'_>) -> Vec<Diagnostic> {
+    pub(super) fn check(&self, service: &Manifest<'_>) -> Vec<Diagnostic> {
         let (object, namespace) = (service.object, namespace(service.object));
         if self.pods.objects.is_empty() || object.text(&["spec", "type"]) != "LoadBalancer" {
             return Vec::new();

@@ -34,7 +34,7 @@ pub(super) fn check<'i>(
     for (file, object) in input.objects() {
         let (kind, name) = (object.text(&["kind"]), object.text(&["metadata", "name"]));
         let path = format!("{kind} {name}");
-        let place = Place { object, path };
+        let place = Manifest { object, path };
         if let Some(problem) = place.misplaced_annotation(kind) {
             report.add("warning", &file.name, problem);
         }
@@ -111,7 +111,8 @@ pub(super) fn check_schemas<'i>(input: &'i Input, report: &mut Report<'i>) {
             });
             let name = object.text(&["metadata", "name"]);
             let path = format!("{} {name}", object.text(&["kind"]));
-            let problem = Place { object, path }.problem(violation.code, node, violation.message);
+            let problem =
+                Manifest { object, path }.problem(violation.code, node, violation.message);
             // Kustomize has keys such as `$patch`.
             let is_patch = violation
                 .path
@@ -124,13 +125,13 @@ pub(super) fn check_schemas<'i>(input: &'i Input, report: &mut Report<'i>) {
     }
 }
 
-pub(super) struct Place<'i> {
+pub(super) struct Manifest<'i> {
     pub(super) object: NodeRef<'i>,
     /// Such as `Service web`.
     pub(super) path: String,
 }
 
-impl Place<'_> {
+impl Manifest<'_> {
     pub(super) fn problem(
         &self,
         code: &'static str,

@@ -14,7 +14,7 @@ use crate::input::NOT_CHECKED;
 pub(super) struct Report<'i> {
     /// The file or folder.
     pub(super) name: &'i str,
-    pub(super) problems: Vec<Problem<'i>>,
+    pub(super) problems: Vec<ReportLine<'i>>,
     /// Errors beyond the number that a parser lists.
     pub(super) omitted: usize,
     /// What was checked, such as `pools: 1, peers: 0`.
@@ -22,7 +22,7 @@ pub(super) struct Report<'i> {
 }
 
 #[derive(Debug)]
-pub(super) struct Problem<'i> {
+pub(super) struct ReportLine<'i> {
     pub(super) severity: &'static str,
     pub(super) file: &'i str,
     pub(super) diagnostic: Diagnostic,
@@ -30,7 +30,7 @@ pub(super) struct Problem<'i> {
 
 impl<'i> Report<'i> {
     pub(super) fn add(&mut self, severity: &'static str, file: &'i str, diagnostic: Diagnostic) {
-        self.problems.push(Problem {
+        self.problems.push(ReportLine {
             severity,
             file,
             diagnostic,
@@ -71,9 +71,12 @@ impl<'i> Report<'i> {
 }
 
 /// Several overlays can include one file. Its problems are listed with the first.
-fn distinct<'r>(problems: &'r [Problem<'r>], seen: &mut HashSet<String>) -> Vec<&'r Problem<'r>> {
+fn distinct<'r>(
+    problems: &'r [ReportLine<'r>],
+    seen: &mut HashSet<String>,
+) -> Vec<&'r ReportLine<'r>> {
     let is_new =
-        |problem: &&Problem<'_>| seen.insert(format!("{} {}", problem.file, problem.diagnostic));
+        |problem: &&ReportLine<'_>| seen.insert(format!("{} {}", problem.file, problem.diagnostic));
     problems.iter().filter(is_new).collect()
 }
 

@@ -15,7 +15,7 @@ use ferrolb_core::view::{
 };
 use serde_json::json;
 
-use super::objects::{Found, Place};
+use super::objects::{Found, Manifest};
 use crate::input::to_value;
 use crate::kubernetes::objects;
 
@@ -52,7 +52,7 @@ fn any_address() -> ConfigSource {
 
 /// Finds the problems that the Services would have in a new cluster with each of these configurations.
 pub(super) fn check<'i>(
-    services: &[Place<'i>],
+    services: &[Manifest<'i>],
     sources: &[ConfigSource],
     namespaces: &[Change],
 ) -> Vec<(usize, Found)> {
@@ -124,7 +124,7 @@ pub(super) fn check<'i>(
     found.collect()
 }
 
-impl Place<'_> {
+impl Manifest<'_> {
     /// A problem where the Service requests something.
     fn of_reason(&self, reason: &Reason) -> Found {
         let code = reason.code();

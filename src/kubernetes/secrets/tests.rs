@@ -51,8 +51,8 @@ fn store(may_update: bool) -> Store {
     }))
 }
 
-fn place() -> Place {
-    Place {
+fn place() -> ConfigOrigin {
+    ConfigOrigin {
         config_map: ObjectKey::new("lb", "config"),
         has_flag: true,
         load_balancer_class: None,

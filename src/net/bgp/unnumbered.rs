@@ -28,7 +28,7 @@ const MIN_DELAY: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// How long a connection attempt waits for the first advertisement.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until it is dropped.
 pub(super) struct Discovery {
@@ -56,7 +56,7 @@ impl Discovery {
     pub(super) fn router(&self) -> impl Future<Output = anyhow::Result<Ipv6Addr>> + use<> {
         let (interface, mut found) = (self.interface.clone(), self.found.clone());
         async move {
-            let found = tokio::time::timeout(PATIENCE, found.wait_for(Option::is_some)).await;
+            let found = tokio::time::timeout(TIMEOUT, found.wait_for(Option::is_some)).await;
             let found = found.ok().and_then(|found| *found.ok()?);
             found.ok_or_else(|| {
                 anyhow::anyhow!("no router advertisement received on interface {interface}")

@@ -32,7 +32,7 @@ type Addresses = BTreeMap<String, Vec<String>>;
 const SETTLE: Duration = Duration::from_millis(50);
 
 /// How long a file that was just emptied may take to be written.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Changes that can wait for the controller or the speaker.
 const QUEUE: usize = 256;
@@ -111,7 +111,7 @@ impl Folder {
 
     /// Many programs empty a file before they write it. Its Services must not lose their addresses in between.
     fn has_emptied_file(&self) -> bool {
-        let is_new = |at: SystemTime| at.elapsed().is_ok_and(|age| age < PATIENCE);
+        let is_new = |at: SystemTime| at.elapsed().is_ok_and(|age| age < WRITE_TIMEOUT);
         let files = fs::read_dir(&self.0.path).into_iter().flatten().flatten();
         let mut files = files.filter_map(|file| file.metadata().ok());
         files.any(|file| file.is_file() && file.len() == 0 && file.modified().is_ok_and(is_new))

@@ -7,7 +7,7 @@ use ferrolb_compat::go::ip::parse_ip;
 use ferrolb_compat::yaml::decode::{Field, SPLIT_TEXT};
 use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
 
-use super::Place;
+use super::Scope;
 use crate::config::error::Diagnostic;
 
 /// Limits memory: a range may become 254 CIDRs.
@@ -24,7 +24,7 @@ type Cause = (String, Option<String>);
 
 /// Parses an item into the fewest CIDRs that cover it.
 pub(super) fn parse(
-    place: &Place<'_>,
+    place: &Scope<'_>,
     pool: &str,
     entry: &Field<String>,
 ) -> Result<Vec<IpNet>, Diagnostic> {

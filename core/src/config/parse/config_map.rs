@@ -6,7 +6,7 @@ use ferrolb_compat::raw::ConfigFile;
 use ferrolb_compat::yaml::NodeRef;
 
 use super::rules::Rules;
-use super::{Place, Validation, modes, valid};
+use super::{Scope, Validation, modes, valid};
 use crate::config::{BgpType, Config};
 
 pub(super) fn read(
@@ -16,7 +16,7 @@ pub(super) fn read(
     validation: &mut Validation,
 ) -> Config {
     let object = String::new();
-    let place = Place { root, object };
+    let place = Scope { root, object };
     modes::check(&place, raw, limits, &mut validation.errors);
     if !validation.errors.is_empty() {
         return Config::default();

@@ -5,12 +5,12 @@ use std::collections::HashSet;
 use ferrolb_compat::raw::ConfigFile;
 use ferrolb_compat::yaml::decode::first_word;
 
-use super::{Place, addresses, valid};
+use super::{Scope, addresses, valid};
 use crate::config::BgpType;
 use crate::config::error::Diagnostic;
 
 pub(super) fn check(
-    place: &Place<'_>,
+    place: &Scope<'_>,
     raw: &ConfigFile,
     limits: Option<BgpType>,
     errors: &mut Vec<Diagnostic>,
@@ -22,7 +22,7 @@ pub(super) fn check(
     }
 }
 
-fn check_native(place: &Place<'_>, raw: &ConfigFile, errors: &mut Vec<Diagnostic>) {
+fn check_native(place: &Scope<'_>, raw: &ConfigFile, errors: &mut Vec<Diagnostic>) {
     for peer in &raw.peers.value {
         let fields = [
             ("bfd-profile", &peer.bfd_profile),
@@ -54,7 +54,7 @@ fn check_native(place: &Place<'_>, raw: &ConfigFile, errors: &mut Vec<Diagnostic
     }
 }
 
-fn check_frr(place: &Place<'_>, raw: &ConfigFile, errors: &mut Vec<Diagnostic>) {
+fn check_frr(place: &Scope<'_>, raw: &ConfigFile, errors: &mut Vec<Diagnostic>) {
     let mut addresses = HashSet::new();
     let first = raw.peers.value.first();
     for peer in &raw.peers.value {

@@ -12,7 +12,7 @@ use ferrolb_compat::yaml::decode::{Field, first_word};
 
 use super::rules::{Result, Rules, defined};
 use super::settings::check_interface;
-use super::{Place, selectors};
+use super::{Scope, selectors};
 use crate::config::{Peer, Selector};
 
 /// RFC 4271 §10 suggests 90 seconds.
@@ -20,7 +20,7 @@ pub(crate) const DEFAULT_HOLD_TIME: Duration = Duration::from_secs(90);
 const DEFAULT_PORT: u16 = 179;
 
 impl Rules<'_> {
-    pub(super) fn peer(&self, place: &Place<'_>, name: &str, raw: &raw::Peer) -> Result<Peer> {
+    pub(super) fn peer(&self, place: &Scope<'_>, name: &str, raw: &raw::Peer) -> Result<Peer> {
         let (my_asn, peer_asn) = autonomous_systems(place, raw)?;
         let ip = |code, what: &str, field: &Field<String>| -> Result<IpAddr> {
             parse_ip(&field.value).ok_or_else(|| {
@@ -99,7 +99,7 @@ impl Rules<'_> {
     }
 
     /// The hold time and the keepalive time.
-    fn times(&self, place: &Place<'_>, raw: &raw::Peer) -> Result<(Duration, Duration)> {
+    fn times(&self, place: &Scope<'_>, raw: &raw::Peer) -> Result<(Duration, Duration)> {
         let hold_time = seconds(place, "hold time", &raw.hold_time, |seconds| {
             // RFC 4271 §4.2
             let is_valid = seconds == 0 || seconds >= 3;
@@ -128,7 +128,7 @@ impl Rules<'_> {
         Ok((hold_time, keepalive_time.unwrap_or(hold_time / 3)))
     }
 
-    fn password(&self, place: &Place<'_>, raw: &raw::Peer) -> Result<String> {
+    fn password(&self, place: &Scope<'_>, raw: &raw::Peer) -> Result<String> {
         let secret = raw.password_secret.value.get("name");
         let Some(secret) = secret.filter(|secret| !secret.value.is_empty()) else {
             return Ok(raw.password.value.clone());
@@ -155,7 +155,7 @@ impl Rules<'_> {
 }
 
 /// The interface of a peer without an address.
-fn interface(place: &Place<'_>, raw: &raw::Peer) -> Result<Option<Arc<str>>> {
+fn interface(place: &Scope<'_>, raw: &raw::Peer) -> Result<Option<Arc<str>>> {
     let interface = &raw.interface;
     if interface.value.is_empty() {
         return Ok(None);
@@ -169,7 +169,7 @@ fn interface(place: &Place<'_>, raw: &raw::Peer) -> Result<Option<Arc<str>>> {
     Ok(Some(interface.value.as_str().into()))
 }
 
-fn vrf(place: &Place<'_>, field: &Field<String>) -> Result<Option<Arc<str>>> {
+fn vrf(place: &Scope<'_>, field: &Field<String>) -> Result<Option<Arc<str>>> {
     // FRR, to which MetalLB passes the name, calls the main routing table `default`.
     if ["", "default"].contains(&field.value.as_str()) {
         return Ok(None);
@@ -183,7 +183,7 @@ fn vrf(place: &Place<'_>, field: &Field<String>) -> Result<Option<Arc<str>>> {
 }
 
 /// The AS numbers of both ends of the session.
-fn autonomous_systems(place: &Place<'_>, raw: &raw::Peer) -> Result<(u32, u32)> {
+fn autonomous_systems(place: &Scope<'_>, raw: &raw::Peer) -> Result<(u32, u32)> {
     let error = |code, node, message: &str| Err(place.error(code, node, message));
     let dynamic = &raw.dynamic_asn;
     let (my_asn, peer_asn) = match (raw.peer_asn.value, dynamic.value.as_str()) {
@@ -217,7 +217,7 @@ fn autonomous_systems(place: &Place<'_>, raw: &raw::Peer) -> Result<(u32, u32)> 
 
 /// Parses a time, which BGP counts in seconds (RFC 4271 §4.2). `None` if it is absent.
 fn seconds(
-    place: &Place<'_>,
+    place: &Scope<'_>,
     name: &str,
     field: &Field<String>,
     check: impl FnOnce(i64) -> std::result::Result<i64, &'static str>,

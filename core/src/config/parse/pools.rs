@@ -9,7 +9,7 @@ use ipnet::IpNet;
 
 use super::addresses::{self, MAX_CIDRS, network_with_host_bits};
 use super::rules::{CommunityValue, Result, Rules, defined, texts};
-use super::{Place, selectors, valid};
+use super::{Scope, selectors, valid};
 use crate::config::error::Diagnostic;
 use crate::config::sources::DELETED;
 use crate::config::{BgpAdvertisement, L2Advertisement, Pool, ServiceAllocation};
@@ -18,7 +18,7 @@ impl Rules<'_> {
     /// Adds a pool, with its advertisements if they are a part of it.
     pub(super) fn pool(
         &mut self,
-        place: &Place<'_>,
+        place: &Scope<'_>,
         name: &str,
         raw: &raw::AddressPool,
         has_protocol: bool,
@@ -110,7 +110,7 @@ impl Rules<'_> {
     /// Parses all items of `addresses`; `None` if there are errors, or too many items in all pools.
     fn addresses<'r>(
         &mut self,
-        place: &Place<'_>,
+        place: &Scope<'_>,
         pool: &str,
         raw: &'r raw::AddressPool,
     ) -> Option<Vec<Entry<'r>>> {
@@ -147,7 +147,7 @@ impl Rules<'_> {
     /// The advertisements inside a pool. If there are none, returns one with default values.
     fn pool_advertisements(
         &self,
-        place: &Place<'_>,
+        place: &Scope<'_>,
         name: &str,
         raw: &raw::AddressPool,
         lengths: &PrefixLengths,
@@ -183,7 +183,7 @@ impl Rules<'_> {
     /// Adds a BGPAdvertisement.
     pub(super) fn add_bgp_advertisement(
         &mut self,
-        place: &Place<'_>,
+        place: &Scope<'_>,
         raw: &raw::BgpAdvertisement,
         pools: &[String],
     ) -> Result<()> {
@@ -199,7 +199,7 @@ impl Rules<'_> {
 
     fn bgp_advertisement(
         &self,
-        place: &Place<'_>,
+        place: &Scope<'_>,
         raw: &raw::BgpAdvertisement,
         pools: &[(&str, &PrefixLengths)],
     ) -> Result<BgpAdvertisement> {
@@ -253,7 +253,7 @@ impl Rules<'_> {
     /// `max` is 32 or 128.
     fn aggregation_length(
         &self,
-        place: &Place<'_>,
+        place: &Scope<'_>,
         field: &Field<Option<i64>>,
         max: u8,
         pools: &[(&str, &PrefixLengths)],

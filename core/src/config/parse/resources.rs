@@ -13,7 +13,7 @@ use ferrolb_compat::yaml::decode::{Field, Record};
 
 use super::rules::{Rules, defined, texts};
 use super::settings::interface_pattern;
-use super::{Place, Validation, selectors, valid};
+use super::{Scope, Validation, selectors, valid};
 use crate::config::error::Diagnostic;
 use crate::config::{self, InvalidPeer, Selector};
 use crate::view::{Labels, RESOURCE_KINDS};
@@ -33,7 +33,7 @@ struct Resources<'d> {
 }
 
 struct Resource<'d, T> {
-    place: Place<'d>,
+    place: Scope<'d>,
     name: &'d str,
     spec: T,
 }
@@ -134,7 +134,7 @@ pub(super) fn read(objects: &[NodeRef<'_>], validation: &mut Validation) {
 }
 
 fn l2_advertisement(
-    place: &Place<'_>,
+    place: &Scope<'_>,
     raw: &L2Advertisement,
     pools: Vec<String>,
 ) -> Result<config::L2Advertisement, Diagnostic> {
@@ -182,7 +182,7 @@ impl<'d> PoolNames<'d> {
     /// may be created later.
     fn select(
         &self,
-        place: &Place<'_>,
+        place: &Scope<'_>,
         (names, raw_selectors): (&Field<Vec<Field<String>>>, &Field<Vec<LabelSelector>>),
         warnings: &mut Vec<Diagnostic>,
     ) -> Result<Vec<String>, Diagnostic> {
@@ -235,7 +235,7 @@ impl<'d> Resources<'d> {
             if !version.starts_with("metallb.io/") || !RESOURCE_KINDS.contains(&kind) {
                 continue;
             }
-            let place = Place {
+            let place = Scope {
                 root: object,
                 object: format!("{kind} {name}"),
             };
@@ -305,7 +305,7 @@ impl Validation {
     fn add<'d, T: Record>(
         &mut self,
         all: &mut Vec<Resource<'d, T>>,
-        place: Place<'d>,
+        place: Scope<'d>,
         name: &'d str,
     ) {
         let errors = self.errors.len();

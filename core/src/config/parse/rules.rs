@@ -8,7 +8,7 @@ use ferrolb_compat::yaml::decode::Field;
 
 use super::addresses::Networks;
 use super::pools::PrefixLengths;
-use super::{Place, Validation, valid};
+use super::{Scope, Validation, valid};
 use crate::config::error::Diagnostic;
 use crate::config::pool_index::PoolIndex;
 use crate::config::{BfdProfile, Community, Config};
@@ -76,7 +76,7 @@ impl Rules<'_> {
     }
 
     pub(super) fn bfd_profile(
-        place: &Place<'_>,
+        place: &Scope<'_>,
         name: &str,
         raw: &raw::BfdProfile,
     ) -> Result<BfdProfile> {
@@ -100,7 +100,7 @@ impl Rules<'_> {
     }
 
     /// Adds an alias.
-    pub(super) fn community(&mut self, place: &Place<'_>, name: &str, value: &Field<String>) {
+    pub(super) fn community(&mut self, place: &Scope<'_>, name: &str, value: &Field<String>) {
         let parsed = self.parse_community(&value.value);
         let parsed =
             parsed.map_err(|message| place.error("invalid-community", value.node, message));

@@ -3,19 +3,19 @@
 use ferrolb_compat::raw::LabelSelector;
 use ferrolb_compat::yaml::decode::{Field, first_word};
 
-use super::Place;
+use super::Scope;
 use crate::config::error::Diagnostic;
 use crate::config::{Operator, Requirement, Selector};
 
 pub(super) fn parse_all(
-    place: &Place<'_>,
+    place: &Scope<'_>,
     raw: &Field<Vec<LabelSelector>>,
 ) -> Result<Vec<Selector>, Diagnostic> {
     let selectors = raw.value.iter();
     selectors.map(|raw| parse(place, raw)).collect()
 }
 
-pub(super) fn parse(place: &Place<'_>, raw: &LabelSelector) -> Result<Selector, Diagnostic> {
+pub(super) fn parse(place: &Scope<'_>, raw: &LabelSelector) -> Result<Selector, Diagnostic> {
     let labels = raw.match_labels.value.iter().map(|(key, value)| {
         let requirement = parse_requirement(key, "In", vec![value.value.clone()]);
         (value.node, requirement)

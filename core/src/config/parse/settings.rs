@@ -12,7 +12,7 @@ use ferrolb_compat::record;
 use ferrolb_compat::yaml::decode::{Decoded, Field, Names, Record as _, decode, similar};
 use ferrolb_compat::yaml::{Document, NodeRef};
 
-use super::{Place, Validation, valid};
+use super::{Scope, Validation, valid};
 use crate::config::error::Diagnostic;
 use crate::config::settings::{
     BgpSettings, DEFAULT_NETWORK_HOLD_DOWN, DEFAULT_REBOOT_HOLD_DOWN, Layer2Settings, PeerEntry,
@@ -142,7 +142,7 @@ pub(super) fn parse(
         return Settings::default();
     };
     let object = String::new();
-    let place = &Place { root, object };
+    let place = &Scope { root, object };
     let known = config.as_deref();
     let peers = known.filter(|config| config.invalid_peers.is_empty());
     let peers = peers.map(|config| &*config.peers);
@@ -247,7 +247,7 @@ fn suggest(name: &str) -> Option<String> {
     Some(format!("did you mean `{found}`?"))
 }
 
-fn parse_pool(place: &Place<'_>, raw: &PoolSection, pools: &mut [Pool]) -> Result<(), Diagnostic> {
+fn parse_pool(place: &Scope<'_>, raw: &PoolSection, pools: &mut [Pool]) -> Result<(), Diagnostic> {
     let Field { value: name, node } = &raw.name;
     let Some(pool) = pools.iter_mut().find(|pool| pool.name == *name) else {
         return Err(place.error("unknown-pool", *node, format!("unknown pool {name:?}")));
@@ -262,7 +262,7 @@ fn parse_pool(place: &Place<'_>, raw: &PoolSection, pools: &mut [Pool]) -> Resul
 }
 
 fn parse_bgp(
-    place: &Place<'_>,
+    place: &Scope<'_>,
     raw: BgpSection,
     peers: Option<&[Peer]>,
     errors: &mut Vec<Diagnostic>,
@@ -289,7 +289,7 @@ fn parse_bgp(
 
 /// `settings` are the general ones and the previous entries.
 fn parse_peer(
-    place: &Place<'_>,
+    place: &Scope<'_>,
     raw: &PeerSection,
     settings: &BgpSettings,
     peers: Option<&[Peer]>,
@@ -330,7 +330,7 @@ fn parse_peer(
 
 /// Some absent settings are copied from `general`.
 fn peer_settings(
-    place: &Place<'_>,
+    place: &Scope<'_>,
     raw: &PeerSection,
     general: &PeerSettings,
 ) -> Result<PeerSettings, Diagnostic> {
@@ -367,7 +367,7 @@ fn peer_settings(
 
 /// Returns `None` if the field is absent.
 fn duration(
-    place: &Place<'_>,
+    place: &Scope<'_>,
     field: &Field<String>,
     range: RangeInclusive<Duration>,
 ) -> Result<Option<Option<Duration>>, Diagnostic> {
@@ -413,7 +413,7 @@ pub(super) fn check_interface(name: &str) -> Result<(), String> {
 }
 
 /// Warns of an entry of `interfaces` that is not a name. Linux accepts names with such characters, but tools do not make them.
-pub(super) fn interface_pattern(place: &Place<'_>, entry: &Field<String>) -> Option<Diagnostic> {
+pub(super) fn interface_pattern(place: &Scope<'_>, entry: &Field<String>) -> Option<Diagnostic> {
     let name = &entry.value;
     let is_pattern = name.contains(|c| r"^$*+?|\()[]{}".contains(c));
     if !is_pattern && check_interface(name).is_ok() {

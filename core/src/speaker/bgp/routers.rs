@@ -13,7 +13,7 @@ use crate::config::{Config, Peer, Selector};
 use crate::ip::IpFamily;
 use crate::reason::{self, NodeReason, PeerReason, Reason};
 use crate::speaker::Speaker;
-use crate::speaker::situation::{Pool, Situation};
+use crate::speaker::service_state::{Pool, ServiceState};
 use crate::text::MAX_NAMES;
 use crate::view::{Labels, ObjectKey};
 
@@ -21,11 +21,11 @@ use crate::view::{Labels, ObjectKey};
 pub(crate) struct Routers<'a> {
     speaker: &'a Speaker,
     config: &'a Config,
-    situation: Situation<'a>,
+    state: ServiceState<'a>,
 }
 
 /// Why routers do not have a route, for Services that differ in nothing else than the address: there may be thousands.
-pub(crate) type Known<'a> = BTreeMap<Conditions<'a>, Option<Reason>>;
+pub(crate) type RouteCache<'a> = BTreeMap<Conditions<'a>, Option<Reason>>;
 
 /// All that decides whether routers have the route to an address.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -41,21 +41,21 @@ pub(crate) struct Conditions<'a> {
 
 impl Speaker {
     /// `None`: the Service does not use BGP, or has no endpoint for it.
-    pub(in crate::speaker) fn routers<'a>(&'a self, it: Situation<'a>) -> Option<Routers<'a>> {
+    pub(in crate::speaker) fn routers<'a>(&'a self, it: ServiceState<'a>) -> Option<Routers<'a>> {
         let routers = Routers {
             speaker: self,
             config: self.config()?,
-            situation: it,
+            state: it,
         };
         let uses_bgp = routers.advertisements().next().is_some();
-        (uses_bgp && routers.situation.endpoints.any_for_bgp).then_some(routers)
+        (uses_bgp && routers.state.endpoints.any_for_bgp).then_some(routers)
     }
 
     /// Whether a router has the route to an address of a Service from this node. Also true if that is not known.
     pub fn has_route(&self, node: &Arc<str>, service: &ObjectKey, ip: IpAddr) -> bool {
         let entry = self.services.get(service);
-        let situation = entry.and_then(|entry| self.pools.situation(entry).ok());
-        let routers = situation.and_then(|state| self.routers(state));
+        let state = entry.and_then(|entry| self.pools.state_of(entry).ok());
+        let routers = state.and_then(|state| self.routers(state));
         routers.is_none_or(|routers| routers.has_route(node, ip))
     }
 
@@ -102,7 +102,7 @@ impl Speaker {
 impl<'a> Routers<'a> {
     /// Those that select the Service.
     fn advertisements(&self) -> impl Iterator<Item = &'a Arc<Advertisement>> {
-        let Situation { service, pool, .. } = self.situation;
+        let ServiceState { service, pool, .. } = self.state;
         let all = pool.bgp.iter();
         all.filter(|advertisement| advertisement.selects_service(&service.labels))
     }
@@ -119,7 +119,7 @@ impl<'a> Routers<'a> {
     fn advertises(&self, node: &Arc<str>, peer: Option<&Peer>) -> Result<(), NodeReason> {
         let none = Labels::new();
         let labels = self.labels(node).unwrap_or(&none);
-        let (service, endpoints) = (self.situation.service, self.situation.endpoints);
+        let (service, endpoints) = (self.state.service, self.state.endpoints);
         let is_selected = |advertisement: &Arc<Advertisement>| {
             advertisement.selects(labels, &service.labels)
                 && peer.is_none_or(|peer| advertisement.names(&peer.name))
@@ -164,7 +164,7 @@ impl<'a> Routers<'a> {
         let mut others = others.filter(|node| {
             **node != election.this_node && !election.health.drained.contains(*node)
         });
-        let addresses = &self.situation.service.addresses;
+        let addresses = &self.state.service.addresses;
         others.any(|node| addresses.iter().any(|ip| self.has_route(node, *ip)))
     }
 
@@ -184,7 +184,7 @@ impl<'a> Routers<'a> {
         for peer in &self.config.peers {
             let has_it = |node: &&Arc<str>| {
                 let carried = self.carried(node, peer).unwrap_or_default();
-                let mut addresses = self.situation.service.addresses.iter();
+                let mut addresses = self.state.service.addresses.iter();
                 self.speaker.sessions_of(node).is_some()
                     && addresses.any(|ip| carried.contains(*ip))
             };
@@ -198,12 +198,12 @@ impl<'a> Routers<'a> {
     }
 
     /// Why no router has the route to one of the addresses, if that is so.
-    pub(crate) fn why_none(&self, known: &mut Known<'a>) -> Option<Reason> {
+    pub(crate) fn why_none(&self, known: &mut RouteCache<'a>) -> Option<Reason> {
         if self.config.peers.is_empty() && self.config.invalid_peers.is_empty() {
             // The controller reports it.
             return None;
         }
-        let Situation { service, pool, .. } = self.situation;
+        let ServiceState { service, pool, .. } = self.state;
         let labels = &service.labels;
         let has_layer2 = service.owner.is_some() && pool.layer2_for(labels).next().is_some();
         let selects_services = (pool.bgp.iter())
@@ -214,7 +214,7 @@ impl<'a> Routers<'a> {
                 family: IpFamily::of(*ip),
                 has_layer2,
                 labels: selects_services.then_some(labels),
-                endpoints: service.is_local.then_some(&self.situation.endpoints.nodes),
+                endpoints: service.is_local.then_some(&self.state.endpoints.nodes),
             };
             let reason = known.entry(conditions);
             let reason = reason.or_insert_with(|| self.why_no_route(*ip, has_layer2));

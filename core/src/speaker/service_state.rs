@@ -49,7 +49,7 @@ impl Pool {
 
 /// A Service that this speaker is responsible for, with addresses that the configuration allows.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Situation<'a> {
+pub(super) struct ServiceState<'a> {
     /// It has at least one address. The first one decides the election.
     pub(super) service: &'a LoadBalancer,
     pub(super) pool: &'a Pool,
@@ -93,7 +93,7 @@ impl Pools {
         self.kept.insert(addresses.clone(), pool.clone());
     }
 
-    pub(super) fn situation<'a>(&'a self, entry: &'a Entry) -> Result<Situation<'a>, Ignored> {
+    pub(super) fn state_of<'a>(&'a self, entry: &'a Entry) -> Result<ServiceState<'a>, Ignored> {
         // Or it has another type.
         let no_address = ("noIPAllocated", None);
         let Some(service) = &entry.service else {
@@ -116,7 +116,7 @@ impl Pools {
             let reason = Reason::new(reason::OutsidePools { addresses, why });
             ("ipNotAllowed", Some(reason))
         })?;
-        Ok(Situation {
+        Ok(ServiceState {
             service,
             pool,
             endpoints: service.readiness(&entry.endpoints, self.format),
