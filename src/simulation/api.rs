@@ -336,7 +336,8 @@ impl Api {
         state.watches.retain_mut(|watch| {
             if watch.bookmarks.is_some_and(|at| at <= now) {
                 watch.bookmarks = Some(now + Duration::from_secs(60));
-                let object = json!({"metadata": {"resourceVersion": version.to_string()}});
+                // The client requires a type, but does not compare it.
+let object = json!({"apiVersion": "v1", "kind": "Object", "metadata": {"resourceVersion": version.to_string()}});
                 let line = json!({"type": "BOOKMARK", "object": object});
                 let _ = watch.lines.send(format!("{line}\n"));
             }
