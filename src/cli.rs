@@ -30,8 +30,8 @@ pub mod vip;
 use needs_linux::{flags, frr_metrics, standalone, vip};
 
 use crate::VERSION;
-use crate::output::{Output, println};
-use crate::plain::Plain;
+use crate::terminal::output::{Output, println};
+use crate::terminal::plain::Plain;
 
 /// The programs in MetalLB's images. They take their name and their arguments.
 fn program(name: &str) -> Option<fn(&str, &[String]) -> ExitCode> {

@@ -1,6 +1,6 @@
 //! What a cluster's load balancer does and why, for `ferrolb status`, `explain`, `preflight`, `drain` and `rebalance`.
 //!
-//! The components serve their decisions and problems as JSON (see [`crate::state`]); [`legacy`] covers those that do not. The commands
+//! The components serve their decisions and problems as JSON (see [`crate::telemetry::state`]); [`legacy`] covers those that do not. The commands
 //! also run the controller's decisions on the cluster's objects. That explains a pending Service while no controller is running, and shows
 //! what the routes keep private, such as sharing keys.
 
@@ -16,7 +16,7 @@ use futures::future::OptionFuture;
 use futures::{StreamExt as _, stream};
 
 use crate::kubernetes::Observer;
-use crate::state::ServiceDecision;
+use crate::telemetry::state::ServiceDecision;
 
 pub(crate) mod backends;
 mod component;

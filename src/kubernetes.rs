@@ -23,8 +23,8 @@ use tokio::sync::{mpsc, watch as value};
 use tokio::time::timeout;
 
 use crate::cluster::{Change, Cluster, Kind, WriteError};
-use crate::options::{Common, Speaker};
-use crate::system;
+use crate::process::options::{Common, Speaker};
+use crate::process::system;
 
 mod client;
 mod configuration;
@@ -40,6 +40,7 @@ mod lease;
 pub(crate) mod objects;
 mod observe;
 mod resource_status;
+pub(crate) mod schema;
 mod secrets;
 mod speakers;
 mod status;
@@ -56,7 +57,7 @@ use objects::resource;
 pub(crate) use observe::{DEFAULT_NAMESPACE, why_not_ready};
 pub use observe::{LoggedError, Observer, Pod};
 use status::Pending;
-use watch::{Known, ObjectChanges, Watch};
+use watch::{FirstList, ObjectChanges, Watch};
 
 /// Changes that may wait for the receiver; a Service takes about 0.5 KiB.
 const CHANGES: usize = 1024;
@@ -289,7 +290,7 @@ impl Tasks {
 
     /// The controller needs all Services, to clean up those that are no longer of type LoadBalancer. Before it assigns an IP, it must
     /// know the `owners` of other IPs.
-    fn watch_services(&self, pending: Arc<Pending>, owners: Vec<Known>) {
+    fn watch_services(&self, pending: Arc<Pending>, owners: Vec<FirstList>) {
         let (watch, sender) = (self.services(None), self.sender.clone());
         let mut services = ObjectChanges::new(Some(Kind::Services), Change::ServiceDeleted);
         self.spawn(async move {
@@ -317,7 +318,7 @@ impl Tasks {
     }
 
     /// The controller needs the addresses of all nodes. MetalLB's roles do not permit it to read them.
-    fn watch_all_nodes(&self) -> Known {
+    fn watch_all_nodes(&self) -> FirstList {
         let config = watch::config().page_size(100);
         let nodes = Api::all(self.server.client.clone());
         let mut watch = Watch::new(&self.server, nodes, config);
@@ -332,7 +333,7 @@ impl Tasks {
         kind: Option<Kind>,
         deleted: fn(ObjectKey) -> Change,
         changed: impl Fn(K) -> Change + Send + Sync + 'static,
-    ) -> Known
+    ) -> FirstList
     where
         K: Resource + Clone + Debug + DeserializeOwned + Send + 'static,
     {

@@ -6,25 +6,17 @@
 
 pub mod cli;
 pub mod cluster;
-mod fetch;
-#[cfg(target_os = "linux")]
 pub mod http;
 pub mod input;
 pub mod inspect;
 pub mod kubernetes;
-pub mod logging;
-#[cfg(target_os = "linux")]
-pub mod metrics;
 #[cfg(target_os = "linux")]
 pub mod net;
-pub mod options;
-mod output;
-mod plain;
+pub mod process;
 #[cfg(target_os = "linux")]
 pub mod run;
-mod schema;
-pub mod state;
-mod system;
+pub mod telemetry;
+mod terminal;
 #[cfg(target_os = "linux")]
 pub mod vip;
 

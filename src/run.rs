@@ -13,11 +13,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::filter::Targets;
 
-use crate::http::{self, Health};
+use crate::http::server::{self, Health};
 use crate::kubernetes::{self, chain};
-use crate::logging::{self, Log};
-use crate::metrics::{self, Exposition, Registry, Type};
-use crate::options::Common;
+use crate::process::options::Common;
+use crate::telemetry::logging::{self, Log};
+use crate::telemetry::metrics::{self, Exposition, Registry, Type};
 
 pub mod controller;
 pub mod frr_metrics;
@@ -167,10 +167,10 @@ fn serve_http(
     registry: Registry,
     health: Arc<Health>,
 ) -> anyhow::Result<()> {
-    let pages = http::pages(registry, health);
+    let pages = server::pages(registry, health);
     let mut ports = ports.iter().filter(|(_, port)| *port != 0);
     if let Some((host, port)) = ports.next() {
-        let address = http::start(host, *port, pages.clone())?;
+        let address = server::start(host, *port, pages.clone())?;
         tracing::debug!(
             event = "httpListening",
             %address,
@@ -178,7 +178,7 @@ fn serve_http(
         );
     }
     for (host, port) in ports {
-        if let Err(error) = http::start(host, *port, pages.clone()) {
+        if let Err(error) = server::start(host, *port, pages.clone()) {
             tracing::warn!(
                 op = "httpListening",
                 %error,

@@ -17,10 +17,10 @@ use regex::RegexSet;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::http::{self, Health};
-use crate::metrics::{self, Exposition, Registry};
+use crate::http::server::{self, Health};
 use crate::net::layer2::{Layer2, probe};
 use crate::net::{lock, memberlist, sleep_until};
+use crate::telemetry::metrics::{self, Exposition, Registry};
 use connections::Role;
 use discovery::Discovery;
 use health::HealthCheck;
@@ -358,15 +358,16 @@ impl VipMember {
         registry.add_state(move |state| {
             let election = lock(&election);
             state.members = Some(members.borrow().memberlist.members);
-            state.vip = Some(crate::state::VipState {
+            state.vip = Some(crate::telemetry::state::VipState {
                 address: address.to_string(),
                 is_owner: election.is_owner(),
                 is_ready: election.readiness() != Readiness::NotReady,
                 is_readiness_unknown: election.readiness() == Readiness::Unknown,
             });
         });
-        let pages = http::pages(registry, Arc::new(Health::new(&[])));
-        if let Err(error) = http::start(&self.host.ip.to_string(), self.options.metrics_port, pages)
+        let pages = server::pages(registry, Arc::new(Health::new(&[])));
+        if let Err(error) =
+            server::start(&self.host.ip.to_string(), self.options.metrics_port, pages)
         {
             tracing::warn!(op = "serveMetrics", %error, "not serving metrics (--metrics-port)");
         }

@@ -909,7 +909,8 @@ fn pod_without_the_api_server_has_its_own_advice() {
     let mut pod = pod(NAMESPACE, "controller");
     let message = "cannot reach the API server, keeping current state and retrying";
     pod["status"] = json!({});
-    pod["log"] = json!({"level": "error", "msg": message, "error": "timed out"});
+    pod["log"] =
+        json!({"level": "error", "op": "apiRequest", "msg": message, "error": "timed out"});
     cluster.add(&pod);
     let status = cluster.read(&["status"]);
     assert_eq!(codes(&status), ["no-controller"]);

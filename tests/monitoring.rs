@@ -141,8 +141,8 @@ fn dashboard_asks_valid_questions_about_metrics_that_exist() {
     let rules = json!({"groups": [{"name": "dashboard", "rules": rules.collect::<Vec<_>>()}]});
     promtool(&["check", "rules", "rules.yaml"], &[("rules.yaml", &rules)]);
     let source = [
-        "src/metrics.rs",
-        "src/metrics/protocols.rs",
+        "src/telemetry/metrics.rs",
+        "src/telemetry/metrics/protocols.rs",
         "compat/src/names.rs",
     ];
     let source = source

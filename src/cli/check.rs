@@ -10,7 +10,7 @@ use ferrolb_core::config::{BgpType, Config};
 
 use crate::input::repository::{self, Group};
 use crate::input::{File, NOT_CHECKED, Source, not_found, unknown_values};
-use crate::plain::{Plain, write_json};
+use crate::terminal::plain::{Plain, write_json};
 
 mod backends;
 mod objects;

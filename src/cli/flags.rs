@@ -10,9 +10,9 @@ use ferrolb_core::config::BgpType;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::{flag, switch, text};
-use crate::logging::{self, Log};
-use crate::options::{Common, Controller, Memberlist, Speaker};
+use crate::process::options::{Common, Controller, Memberlist, Speaker};
 use crate::run;
+use crate::telemetry::logging::{self, Log};
 
 /// Returns the value of an environment variable.
 pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;

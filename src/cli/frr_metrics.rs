@@ -8,8 +8,8 @@ use tracing_subscriber::filter::LevelFilter;
 
 use super::flags::{Environment, environment, port, port_flag};
 use super::text;
-use crate::logging::{self, Log};
 use crate::run::{self, frr_metrics::Options};
+use crate::telemetry::logging::{self, Log};
 
 const PORT: u16 = 7473;
 

@@ -10,7 +10,7 @@ use crate::inspect::preflight::Preflight;
 use crate::inspect::vip::Vips;
 use crate::inspect::{Cluster, drain, rebalance};
 use crate::kubernetes::Observer;
-use crate::plain::write_json;
+use crate::terminal::plain::write_json;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 enum Format {

@@ -19,7 +19,7 @@ use tempfile::NamedTempFile;
 use self::cluster::{Cluster, ClusterArgs};
 use super::{parse_flags, switch, text};
 use crate::input::{Input, not_found};
-use crate::plain::Plain;
+use crate::terminal::plain::Plain;
 
 mod cluster;
 

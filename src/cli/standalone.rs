@@ -8,11 +8,11 @@ use std::process::ExitCode;
 use nix::net::if_::if_nametoindex;
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::logging::{self, Format, Log};
 use crate::net::namespace;
-use crate::output::println;
 use crate::run;
 use crate::run::standalone::{Network, Options};
+use crate::telemetry::logging::{self, Format, Log};
+use crate::terminal::output::println;
 
 /// For systems where users cannot create namespaces: Ubuntu 24.04, most containers.
 const HELP: &str = "\

@@ -8,7 +8,7 @@ use clap::CommandFactory as _;
 use secrecy::ExposeSecret as _;
 
 use super::*;
-use crate::options::{Controller, Speaker};
+use crate::process::options::{Controller, Speaker};
 
 fn environment(pairs: &[(&str, &str)]) -> impl Fn(&str) -> Option<String> + use<> {
     let map: BTreeMap<String, String> = pairs

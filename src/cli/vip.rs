@@ -15,8 +15,8 @@ use rand::distr::{Alphanumeric, SampleString as _};
 use serde_json::json;
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::logging::{self, Log};
-use crate::output::println;
+use crate::telemetry::logging::{self, Log};
+use crate::terminal::output::println;
 use crate::{VERSION, run, vip};
 
 const POD: &str = include_str!("vip.yaml");

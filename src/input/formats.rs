@@ -127,7 +127,7 @@ impl File {
 
         let line = self.text.lines().nth(error.position.line.checked_sub(1)?)?;
         // SOPS encrypts values, and adds its metadata to the object.
-        let is_sops_key = error.field.as_deref() == Some("sops") && self.text.contains("ENC[");
+        let is_sops_key = &*error.field == "sops" && self.text.contains("ENC[");
         let (what, advice) = if is_sops_key || line.contains("ENC[") {
             (
                 "this file is encrypted",

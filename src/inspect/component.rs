@@ -5,7 +5,7 @@ use tokio::time::error::Elapsed;
 
 use super::legacy::{self, ElectionInputs};
 use crate::kubernetes::{Observer, Pod};
-use crate::state::{ComponentState, ServiceDecision};
+use crate::telemetry::state::{ComponentState, ServiceDecision};
 
 pub(super) struct Component {
     pub(super) pod: Pod,

@@ -7,7 +7,7 @@ use ferrolb_core::view::{ObjectReference, RESOURCE_KINDS};
 use serde_json::{Value, json};
 
 use super::object;
-use crate::state::ProblemReport;
+use crate::telemetry::state::ProblemReport;
 
 /// Problems that often follow from another one.
 const CONSEQUENCES: [&str; 2] = ["address-conflict", "address-outside-pools"];

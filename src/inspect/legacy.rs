@@ -15,7 +15,7 @@ use ferrolb_protocols::memberlist::{Metadata, Networks, PodNetwork, Reach};
 
 use super::component::{Component, Source};
 use crate::kubernetes::{Observer, Pod};
-use crate::state::{ComponentState, ProblemList, ServiceDecision};
+use crate::telemetry::state::{ComponentState, ProblemList, ServiceDecision};
 
 mod metrics;
 

@@ -53,7 +53,7 @@ impl Cluster {
                  kube-proxy and the firewall of the announcing node)"
             ),
             Some((time, node, _)) => {
-                let now = crate::system::time().as_second().unsigned_abs();
+                let now = crate::process::system::time().as_second().unsigned_abs();
                 let seconds = now.saturating_sub(*time);
                 let ago = match seconds {
                     0..120 => format!("{seconds} s"),

@@ -10,7 +10,7 @@ use ferrolb_core::view::ObjectKey;
 
 use super::{Cluster, Component};
 use crate::kubernetes::Observer;
-use crate::state::{ComponentState, ServiceDecision};
+use crate::telemetry::state::{ComponentState, ServiceDecision};
 
 type Decisions = BTreeMap<ObjectKey, ServiceDecision>;
 
@@ -160,7 +160,7 @@ fn has_taken(state: &ComponentState, services: &[&ObjectKey]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::Announced;
+    use crate::telemetry::state::Announced;
 
     #[test]
     fn address_has_moved_when_the_node_answers_for_it() {

@@ -7,7 +7,7 @@ use ferrolb_core::view::{ObjectKey, ObjectReference};
 use serde_json::{Value, json};
 
 use super::{Cluster, Component, Finding, names, text_or};
-use crate::state::Session;
+use crate::telemetry::state::Session;
 
 /// At most this many objects with the same problem are named.
 const MAX_OBJECTS: usize = 10;

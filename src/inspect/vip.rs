@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::{Component, Finding, names, object, text_or};
 use crate::kubernetes::Observer;
-use crate::state::VipState;
+use crate::telemetry::state::VipState;
 
 /// One VIP, and the control plane nodes that should be able to serve it.
 struct Vip {

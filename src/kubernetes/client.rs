@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use tower::util::{BoxCloneService, MapRequestLayer, option_layer};
 use tower::{BoxError, Layer as _, ServiceExt as _};
 
-use crate::system;
+use crate::process::system;
 
 /// A connection is closed if its other end acknowledges nothing for this long. A busy API server does, because its kernel answers; a dead
 /// one does not, and the Service `kubernetes` has others.

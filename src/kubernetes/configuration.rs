@@ -129,7 +129,7 @@ impl Reader<'_> {
             }
             let needs_none = known.borrow_and_update().needs_no_resources();
             let interval = if needs_none { RARE_SEARCH } else { SEARCH };
-            let interval = interval.mul_f64(crate::system::random(1.0..1.5));
+            let interval = interval.mul_f64(crate::process::system::random(1.0..1.5));
             let changed = known.wait_for(|now| now.needs_no_resources() != needs_none);
             let _ = timeout(interval, changed).await;
         }

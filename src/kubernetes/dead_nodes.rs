@@ -28,7 +28,7 @@ use super::objects::{self, key, node_of};
 use super::watch::{DeletionTracker, Watch};
 use super::{Kubernetes, watch};
 use crate::cluster::Cluster as _;
-use crate::system;
+use crate::process::system;
 
 mod report;
 

@@ -51,7 +51,7 @@ impl Events {
 
     /// Queues an Event, or drops it if the queue is full.
     pub(super) fn record(&self, event: KubernetesEvent) {
-        let queued = (event, crate::system::time(), Instant::now());
+        let queued = (event, crate::process::system::time(), Instant::now());
         if self.0.try_send(queued).is_ok() {
             return;
         }

@@ -299,7 +299,7 @@ impl Lock {
         {
             return Ok(None);
         }
-        let now = MicroTime(crate::system::time());
+        let now = MicroTime(crate::process::system::time());
         let term = spec.lease_transitions.unwrap_or(0) + i32::from(!is_ours);
         let spec = LeaseSpec {
             holder_identity: Some(self.identity.clone()),

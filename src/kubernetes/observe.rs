@@ -26,7 +26,7 @@ use super::configuration::{self, AllNodes, ConfigOrigin, RESOURCES, namespace};
 use super::secrets::is_allowed;
 use super::{CHANGES, Tasks, endpoints, ip_conflicts, node_changed, service_changed};
 use crate::cluster::Change;
-use crate::fetch;
+use crate::http::client as http_client;
 
 mod pod;
 
@@ -409,7 +409,7 @@ impl Observer {
             match self.text(&path).await {
                 Err(_) if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() => {
                     let address = SocketAddr::new(pod.address.parse()?, port);
-                    Ok(fetch::get(address, &format!("/{page}")).await?)
+                    Ok(http_client::get(address, &format!("/{page}")).await?)
                 }
                 answer => answer,
             }

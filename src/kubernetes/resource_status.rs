@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::client::{Backoff, Server, status_code};
 use super::objects::resource;
 use super::watch::{Watch, config};
-use crate::system;
+use crate::process::system;
 
 /// Changes within this time are written together.
 const SETTLE_TIME: Duration = Duration::from_secs(1);

@@ -208,7 +208,7 @@ impl Kubernetes {
         let Some(secret) = found.items.first() else {
             return Some(Duration::ZERO);
         };
-        let age = crate::system::time().duration_since(secret.creation_timestamp()?.0);
+        let age = crate::process::system::time().duration_since(secret.creation_timestamp()?.0);
         Some(age.try_into().unwrap_or_default())
     }
 

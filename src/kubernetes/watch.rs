@@ -18,7 +18,7 @@ use ferrolb_core::view::ObjectKey;
 
 /// client-go's watch timeout: five to ten minutes, so that the watches of many speakers do not end together.
 pub(super) fn config() -> Config {
-    Config::default().timeout(crate::system::random(300..=600))
+    Config::default().timeout(crate::process::system::random(300..=600))
 }
 
 /// Set as soon as all objects were sent, or the API server has refused to send them.

@@ -43,7 +43,7 @@ async fn ping(address: IpAddr) -> io::Result<()> {
     // From now on, the kernel passes on only packets of this host.
     socket.connect(&SocketAddr::new(address, 0).into())?;
     let socket = UdpSocket::from_std(socket.into())?;
-    let id = crate::system::random(0..=u32::MAX).to_be_bytes();
+    let id = crate::process::system::random(0..=u32::MAX).to_be_bytes();
     socket.send(&echo::request(address, id)).await?;
     let mut packet = [0; 128];
     loop {

@@ -15,11 +15,11 @@ use tokio_util::task::AbortOnDropHandle;
 use self::writes::WriteQueue;
 use super::TaskContext;
 use crate::cluster::{Change, Cluster, Kind, WriteError};
-use crate::http::Health;
+use crate::http::server::Health;
 use crate::kubernetes::{Kubernetes, Role};
-use crate::metrics::{self, Registry};
 use crate::net::sleep_until;
-use crate::options::Controller as Options;
+use crate::process::options::Controller as Options;
+use crate::telemetry::metrics::{self, Registry};
 use ferrolb_core::controller::{Controller, Effect};
 use ferrolb_core::reason::report::Reporter;
 use ferrolb_core::view::{ObjectKey, StatusWrite};
@@ -178,7 +178,7 @@ impl<C: Cluster> Driver<C> {
     }
 
     fn poll_probes(&mut self) {
-        let random = || crate::system::random(1..=u32::MAX);
+        let random = || crate::process::system::random(1..=u32::MAX);
         let update = self
             .controller
             .poll_probes(Instant::now().into_std(), random);
@@ -307,7 +307,7 @@ pub(crate) async fn run(
 ) {
     let (deployment, class) = (&options.deployment, &options.common.load_balancer_class);
     let pod = options.common.pod_name.as_deref().unwrap_or_default();
-    let identity = format!("{pod}_{:08x}", crate::system::random(0..=u32::MAX));
+    let identity = format!("{pod}_{:08x}", crate::process::system::random(0..=u32::MAX));
     let end_election = CancellationToken::new();
     let (elected, stop) = (cluster.clone(), end_election.clone());
     let election = elected.elect(deployment.clone(), class.clone(), identity, stop);

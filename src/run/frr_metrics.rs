@@ -11,8 +11,8 @@ use hyper::StatusCode;
 use procfs::net::TcpState;
 use tokio_util::sync::CancellationToken;
 
-use crate::fetch;
-use crate::http::{self, Response};
+use crate::http;
+use crate::http::server::{self, Response};
 
 /// Prometheus waits for 10 s.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,10 +39,10 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
     let router = move |other: &str| match other {
         _ if other == path => Some(serve(speaker_port).boxed()),
         // From 0.13.8 on, MetalLB's manifests probe the container `frr` with this page.
-        "/livez" => Some(ready(http::response(StatusCode::OK, http::TEXT, "ok\n")).boxed()),
+        "/livez" => Some(ready(server::response(StatusCode::OK, server::TEXT, "ok\n")).boxed()),
         _ => None,
     };
-    let address = http::start(&options.host, options.port, Arc::new(router))?;
+    let address = server::start(&options.host, options.port, Arc::new(router))?;
     tracing::info!(
         event = "httpListening",
         %address,
@@ -55,15 +55,15 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
 
 async fn serve(port: u16) -> Response {
     let address = SocketAddr::new(listen_address(port), port);
-    let error = match tokio::time::timeout(TIMEOUT, fetch::get(address, "/metrics")).await {
+    let error = match tokio::time::timeout(TIMEOUT, http::client::get(address, "/metrics")).await {
         Ok(Ok(text)) => {
-            return http::response(StatusCode::OK, http::METRICS, filter(&text));
+            return server::response(StatusCode::OK, server::METRICS, filter(&text));
         }
         Ok(Err(error)) => error.to_string(),
         Err(_) => "timeout".to_owned(),
     };
     let text = format!("cannot get metrics from the speaker at {address}: {error}\n");
-    http::response(StatusCode::SERVICE_UNAVAILABLE, http::TEXT, text)
+    server::response(StatusCode::SERVICE_UNAVAILABLE, server::TEXT, text)
 }
 
 /// The lines about BGP and BFD.

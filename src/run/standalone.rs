@@ -14,10 +14,10 @@ use self::folder::Folder;
 use super::TaskContext;
 use super::speaker::Protocols;
 use crate::cluster::Kind;
-use crate::http::Health;
+use crate::http::server::Health;
 use crate::kubernetes::Role;
-use crate::metrics::{self, Registry};
 use crate::net::namespace::Client;
+use crate::telemetry::metrics::{self, Registry};
 
 mod demo;
 mod folder;

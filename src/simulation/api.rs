@@ -18,7 +18,7 @@ use tower::{BoxError, Service};
 
 use super::nodes::Transition;
 use crate::kubernetes::fake::{Answer, respond};
-use crate::metrics::Registry;
+use crate::telemetry::metrics::Registry;
 
 mod account;
 mod admission;

@@ -13,7 +13,7 @@ use super::event::{Deletion, Event};
 use super::lan::Lan;
 use super::nodes::{create_endpoints, create_pods};
 use super::programs::{Manifest, Programs};
-use crate::system::simulated;
+use crate::process::system::simulated;
 
 /// How long a deleted configuration stays in force.
 const DELETION: u64 = 45;

@@ -15,11 +15,11 @@ use super::lan::{self, Lan};
 use super::nodes::{Kubelet, set_ready};
 use crate::cli::flags;
 use crate::cluster::Kind;
-use crate::http::Health;
+use crate::http::server::Health;
 use crate::kubernetes::{SpeakerParams, fake};
-use crate::metrics::{self, Registry};
 use crate::run::speaker::driver::{Connections, Membership as _, drive};
 use crate::run::{TaskContext, controller, speaker};
+use crate::telemetry::metrics::{self, Registry};
 
 /// Which manifest the cluster uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
-use crate::fetch;
+use crate::http::client as http_client;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -180,10 +180,10 @@ async fn get(
     let reply = async {
         let stream = TcpStream::connect(address).await?;
         let Some(tls) = tls else {
-            return fetch::request(stream, address, path).await;
+            return http_client::request(stream, address, path).await;
         };
         let stream = tls.connect(address.ip().into(), stream).await?;
-        fetch::request(stream, address, path).await
+        http_client::request(stream, address, path).await
     };
     timeout(TIMEOUT, reply).await?
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ferrolb::cluster::{Change, Cluster as _, Kind, WriteError};
 use ferrolb::kubernetes::{Kubernetes, Role, SpeakerParams};
-use ferrolb::options::{Common, Speaker};
+use ferrolb::process::options::{Common, Speaker};
 use ferrolb_core::config::BgpType;
 use ferrolb_core::view::{KubernetesEvent, ObjectKey, ObjectReference, Service, StatusWrite};
 use ferrolb_protocols::memberlist::Status;

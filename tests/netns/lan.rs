@@ -7,14 +7,14 @@ use std::thread;
 use std::time::Duration;
 
 use ferrolb::cluster::{Change, Cluster, Kind, WriteError};
-use ferrolb::http::Health;
-use ferrolb::metrics;
+use ferrolb::http::server::Health;
 use ferrolb::net::layer2::Layer2;
 use ferrolb::net::layer2::tester::Tester;
 use ferrolb::net::memberlist;
 use ferrolb::run::TaskContext;
 use ferrolb::run::speaker::driver::{Connections, Protocol, drive};
 use ferrolb::run::speaker::probe;
+use ferrolb::telemetry::metrics;
 use ferrolb_core::speaker::Speaker;
 use ferrolb_core::view::{
     ConfigSource, Endpoint, Endpoints, KubernetesEvent, ObjectKey, Port, Service, StatusWrite,

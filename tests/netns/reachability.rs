@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::time::Duration;
 
-use ferrolb::metrics::Exposition;
+use ferrolb::telemetry::metrics::Exposition;
 
 use crate::lan::Lan;
 use crate::world::{now, pause};

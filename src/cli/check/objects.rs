@@ -11,7 +11,7 @@ use ferrolb_core::view::{Change, ConfigSource, REQUESTS};
 use super::backends::Workloads;
 use super::{Report, services};
 use crate::input::{Input, to_value};
-use crate::schema;
+use crate::kubernetes::schema;
 
 /// A problem with its severity.
 pub(super) type Found = (&'static str, Diagnostic);

@@ -7,7 +7,7 @@ use ferrolb_core::view::ObjectKey;
 use ferrolb_protocols::bgp::{Families, PeerKey};
 use ferrolb_protocols::memberlist::{Networks, Reach};
 
-use crate::state::{Announced, ComponentState, ProblemReport, ReportedObject, Session};
+use crate::telemetry::state::{Announced, ComponentState, ProblemReport, ReportedObject, Session};
 
 /// What the replay needs besides the [`ComponentState`].
 #[derive(Debug, Clone, Default)]

@@ -129,7 +129,7 @@ async fn write(
         "spec": {
             "holderIdentity": node,
             "leaseDurationSeconds": REPORT_VALIDITY.as_secs(),
-            "renewTime": MicroTime(crate::system::time()),
+            "renewTime": MicroTime(crate::process::system::time()),
         },
     });
     let lease: Lease = serde_json::from_value(lease).map_err(kube::Error::SerdeError)?;

@@ -15,7 +15,7 @@ use tower::{BoxError, Service, ServiceExt as _};
 
 use super::client::{Http, Server};
 use crate::cluster::Change;
-use crate::options::Common;
+use crate::process::options::Common;
 
 pub(crate) enum Answer {
     Awaited(futures::future::BoxFuture<'static, Answer>),

@@ -12,7 +12,7 @@ use ferrolb_protocols::memberlist::{
     DecodeError, Input, Key, Message, decode_stream, encode_stream,
 };
 
-use super::{Node, nonce};
+use super::{Gossiper, nonce};
 
 /// memberlist's `TCPTimeout`.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CONNECTIONS: usize = 32;
 
 /// What a connection has resulted in.
-pub(super) type Event = Box<dyn FnOnce(&mut Node) + Send>;
+pub(super) type Event = Box<dyn FnOnce(&mut Gossiper) + Send>;
 
 pub(super) async fn accept(listener: TcpListener, key: Option<Key>, events: mpsc::Sender<Event>) {
     let mut connections = VecDeque::new();
@@ -52,7 +52,7 @@ async fn serve(
     let request = read(&mut stream, key.as_mut()).await?;
     let (reply, answer) = oneshot::channel();
     let its_key = key.clone();
-    let event = move |node: &mut Node| match request {
+    let event = move |node: &mut Gossiper| match request {
         Ok(request) => {
             node.learn_key(from, its_key.as_ref());
             // The client may have closed the connection.
@@ -97,7 +97,7 @@ pub(super) async fn dial(
             }),
         },
     };
-    let event = move |node: &mut Node| {
+    let event = move |node: &mut Gossiper| {
         if key.is_some() {
             node.learn_key(to, key.as_ref());
         }

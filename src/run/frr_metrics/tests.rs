@@ -3,8 +3,8 @@ use std::sync::Arc;
 use http_body_util::BodyExt as _;
 
 use super::*;
-use crate::http::Health;
-use crate::metrics::{Exposition, Registry, Type};
+use crate::http::server::Health;
+use crate::telemetry::metrics::{Exposition, Registry, Type};
 
 fn speaker(host: &str) -> SocketAddr {
     let mut registry = Registry::default();
@@ -19,8 +19,8 @@ fn speaker(host: &str) -> SocketAddr {
                 .sample(&[("peer", "192.0.2.1:179")], 1.0);
         }
     });
-    let pages = http::pages(registry, Arc::new(Health::new(&[])));
-    http::start(host, 0, pages).unwrap()
+    let pages = server::pages(registry, Arc::new(Health::new(&[])));
+    server::start(host, 0, pages).unwrap()
 }
 
 async fn text(response: Response) -> (StatusCode, String) {

@@ -66,7 +66,7 @@ impl Host {
             replied_at: None,
             pinged_since: now,
             has_timed_out: false,
-            probe_at: now + Duration::from_secs_f64(crate::system::random(0.0..1.0)),
+            probe_at: now + Duration::from_secs_f64(crate::process::system::random(0.0..1.0)),
         }
     }
 
@@ -109,7 +109,7 @@ impl Host {
         }
         let (address, probe) = (self.address, probe.clone());
         if !self.has_just_failed(now) {
-            self.probe_at = now + Duration::from_secs_f64(crate::system::random(INTERVAL));
+            self.probe_at = now + Duration::from_secs_f64(crate::process::system::random(INTERVAL));
             let reply = timeout(TIMEOUT, probe(address, Probe::Ping));
             return Some(reply.map(|reply| (false, reply.is_ok())).boxed());
         }

@@ -17,12 +17,12 @@ use tokio::time::{Instant, interval, interval_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::cluster::{Change, Cluster, Kind};
-use crate::metrics;
 use crate::net::memberlist::{self, Hosts};
 use crate::net::sleep_until;
 use crate::run::TaskContext;
 use crate::run::speaker::dead_nodes::{LivenessFn, monitor};
 use crate::run::speaker::probes::{ProbeFn, Probes, Surroundings};
+use crate::telemetry::metrics;
 use ferrolb_core::config::Protocol as ConfigProtocol;
 use ferrolb_core::reachability::Reachability;
 use ferrolb_core::reason::causes::remove_symptoms;
@@ -433,7 +433,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
 
     /// Tells the other parts, and the core, what has no events of its own.
     fn update_settings(&mut self) {
-        let time = crate::system::time().as_second() - EPOCH;
+        let time = crate::process::system::time().as_second() - EPOCH;
         self.speaker.set_time(time.try_into().unwrap_or_default());
         let Some(config) = self.speaker.config() else {
             return;
@@ -525,7 +525,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
     }
 
     fn tested(&mut self, ip: IpAddr, outcome: Outcome) {
-        let time = crate::system::time().as_second();
+        let time = crate::process::system::time().as_second();
         let (now, time) = (Instant::now().into_std(), time.unsigned_abs());
         self.reachability.tested(now, time, ip, outcome);
         self.has_new_answers = true;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::net::layer2::probe::Replies;
-use crate::system;
+use crate::process::system;
 
 /// See [`crate::net::layer2::probe::probe`].
 pub type ProbeFn = Arc<

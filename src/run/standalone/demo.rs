@@ -19,11 +19,11 @@ use tokio::runtime::{self, Handle};
 use tokio::time::{sleep, timeout};
 
 use super::folder::Folder;
-use crate::fetch;
 use crate::http;
-use crate::metrics;
+use crate::http::server;
 use crate::net::namespace::Client;
-use crate::output::println;
+use crate::telemetry::metrics;
+use crate::terminal::output::println;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -92,7 +92,7 @@ async fn run(folder: &Folder, speaker: &metrics::Speaker, node: &Handle) -> anyh
                     node.spawn(serve_page(port)).await??;
                 }
                 let address = SocketAddr::new(*ip, port);
-                match timeout(TIMEOUT, fetch::get(address, "/")).await {
+                match timeout(TIMEOUT, http::client::get(address, "/")).await {
                     Ok(Ok(page)) => {
                         println!("  http://{address}/ returns {:?}", page.trim_end());
                     }
@@ -174,8 +174,8 @@ fn cached_mac(ip: IpAddr) -> anyhow::Result<Option<MacAddr>> {
 
 /// Serves a page on a port of all addresses, as a pod behind the Service would.
 async fn serve_page(port: u16) -> anyhow::Result<()> {
-    let page = || http::response(StatusCode::OK, http::TEXT, "Hello from FerroLB!\n");
+    let page = || server::response(StatusCode::OK, server::TEXT, "Hello from FerroLB!\n");
     let router = move |_: &str| Some(ready(page()).boxed());
-    http::start("", port, Arc::new(router))?;
+    server::start("", port, Arc::new(router))?;
     Ok(())
 }

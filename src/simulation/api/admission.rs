@@ -5,7 +5,7 @@ use k8s_openapi::ByteString;
 use serde_json::{Value, json};
 
 use super::{Api, DEFINITIONS, Key};
-use crate::schema::{self, UNKNOWN_FIELD};
+use crate::kubernetes::schema::{self, UNKNOWN_FIELD};
 use crate::simulation::nodes::create_endpoints;
 
 impl Api {

@@ -62,7 +62,11 @@ fn says_why_each_pool_has_no_address() {
         ..service("a")
     };
     for (pools, mut service, parts) in [
-        ("[]", service("a"), &["no address pool", "add one"][..]),
+        (
+            "[]",
+            service("a"),
+            &["no address pool", "add an address pool"][..],
+        ),
         (
             "[{name: p, protocol: layer2, auto-assign: false, addresses: [10.0.0.0/24]}]",
             service("a"),

@@ -17,7 +17,7 @@ static SCHEMAS: LazyLock<BTreeMap<(String, String), Value>> = LazyLock::new(|| {
         .into_iter()
         .map(|(kind, schema)| ((kind, "v1".to_owned()), schema));
     let mut schemas: BTreeMap<_, _> = built_in.collect();
-    let manifest = include_str!("../manifests/metallb-native.yaml");
+    let manifest = include_str!("../../manifests/metallb-native.yaml");
     let documents = serde_yaml::Deserializer::from_str(manifest);
     let objects = documents.filter_map(|document| Value::deserialize(document).ok());
     for object in objects.filter(|object| object["kind"] == "CustomResourceDefinition") {

@@ -28,7 +28,7 @@ fn end_if_closed<T>(written: io::Result<T>) -> io::Result<T> {
 macro_rules! println {
     ($($text:tt)*) => {{
         use std::io::Write as _;
-        let _ = writeln!($crate::output::Output, $($text)*);
+        let _ = writeln!($crate::terminal::output::Output, $($text)*);
     }};
 }
 pub(crate) use println;

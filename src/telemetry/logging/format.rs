@@ -6,7 +6,7 @@ use ferrolb_compat::go::json_log::{self, Value};
 use tracing::Level;
 
 use super::Line;
-use crate::plain;
+use crate::terminal::plain;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {

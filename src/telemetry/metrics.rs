@@ -17,8 +17,8 @@ use serde::Serialize;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use crate::cluster::WriteError;
-use crate::logging;
-use crate::state::{
+use crate::telemetry::logging;
+use crate::telemetry::state::{
     Announced, ComponentState, PoolUsage, ProblemList, ProblemReport, ServiceDecision,
 };
 
@@ -32,8 +32,8 @@ pub use text::{Exposition, Type};
 /// Adds a sample to each of some metrics. The documentation of a metric is its help text.
 macro_rules! samples {
     ($out:expr, $labels:expr, $(#[doc = $help:literal] $kind:ident $name:expr => $value:expr;)*) => {$(
-        $out.family($name, $crate::metrics::Type::$kind, $help.trim_start())
-            .sample($labels, $crate::metrics::number($value));
+        $out.family($name, $crate::telemetry::metrics::Type::$kind, $help.trim_start())
+            .sample($labels, $crate::telemetry::metrics::number($value));
     )*};
 }
 pub(crate) use samples;

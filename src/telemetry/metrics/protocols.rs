@@ -10,7 +10,7 @@ use ferrolb_protocols::memberlist::DecodeError;
 
 use super::{Exposition, Type, float, samples};
 use crate::net;
-use crate::state::{ComponentState, Session};
+use crate::telemetry::state::{ComponentState, Session};
 
 pub fn layer2(addresses: &[(IpAddr, layer2::Counters)], out: &mut Exposition) {
     for (ip, it) in addresses {

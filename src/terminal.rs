@@ -1,0 +1,4 @@
+//! What the commands print.
+
+pub(crate) mod output;
+pub(crate) mod plain;
