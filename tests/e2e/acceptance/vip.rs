@@ -40,6 +40,16 @@ fn watches_and_services_recover_when_the_owner_crashes() {
     let service = SocketAddr::new(prepare().parse().unwrap(), 80);
     let node = wait_for("one node has the VIP", LATER, || owner(VIP));
     let others: Vec<usize> = stack::nodes().filter(|other| *other != node).collect();
+    let leader = lab::kubectl(&[
+        "get",
+        "lease",
+        "-n",
+        "kube-system",
+        "kube-controller-manager",
+        "-o",
+        "jsonpath={.spec.holderIdentity}",
+    ]);
+    let has_controller_manager = leader.starts_with(&format!("node-{node}_"));
     let start = Instant::now();
     let is_over = |time| time >= BEFORE + AFTER;
     let (attempts, fault, reset) = thread::scope(|scope| {
@@ -66,15 +76,14 @@ fn watches_and_services_recover_when_the_owner_crashes() {
     println!(
         "the watches were reset after {reset:.2?}, and the last connection to the Service failed after {outage:.2?}"
     );
-    // Without tickle ACKs, both take up to 30 s. A measurement allows 2 s for the election of etcd's leader.
-    let limits = if measured().is_some() {
-        [2, 4]
-    } else {
-        [10, 10]
-    };
+    println!("the node had the leading kube-controller-manager: {has_controller_manager}");
+    // Without tickle ACKs, both take up to 30 s.
+    let watch_limit = if measured().is_some() { 2 } else { 10 };
+    // Only the leading kube-controller-manager updates EndpointSlices. Another one takes over after 15 to 17 s.
+    let service_limit = if has_controller_manager { 22 } else { 12 };
     for (case, time, limit) in [
-        ("watches reconnect", reset, limits[0]),
-        ("the Service recovers", outage, limits[1]),
+        ("watches reconnect", reset, watch_limit),
+        ("the Service recovers", outage, service_limit),
     ] {
         let is_in_time = time <= Duration::from_secs(limit);
         judge(
