@@ -18,6 +18,8 @@ acceptance() {
   local without=()
   [[ $STACK == ipvs ]] || without+=(--skip without_strict_arp)
   [[ $STACK == kubeadm ]] || without+=(--skip acceptance::vip::)
+  # An emulated node needs minutes to reboot. The nightly run includes this test.
+  [[ $STACK != ipvs || ! ${QUICK:-} ]] || without+=(--skip returns_after_a_reboot)
   test_with_root "$STACK: acceptance tests" e2e --test-threads=1 --nocapture acceptance:: "${without[@]}"
 }
 
