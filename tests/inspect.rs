@@ -1206,3 +1206,18 @@ fn explain_prints_what_the_speakers_serve() {
         assert!(output.contains(expected), "{expected}");
     }
 }
+
+#[test]
+fn status_names_the_daemon_set_of_a_chart() {
+    let mut cluster = Cluster::new(NAMESPACE);
+    let mut controller = pod(NAMESPACE, "controller");
+    cluster.remove(&controller);
+    cluster.remove(&pod(NAMESPACE, "speaker"));
+    controller["metadata"]["name"] = json!("metallb-controller-5d8f9c7b6d-x2v7q");
+    cluster.add(&controller);
+    let status = cluster.read(&["status"]);
+    assert_eq!(
+        status["problems"][0]["objects"],
+        json!(["DaemonSet metallb-system/metallb-speaker"])
+    );
+}

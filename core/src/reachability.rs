@@ -92,9 +92,15 @@ impl Address {
         }
     }
 
-    fn test(&self, ip: IpAddr) -> Test {
-        let port = self.target.port;
-        Test { ip, port }
+    fn test(&self, ip: IpAddr, speakers: &BTreeMap<Arc<str>, Metadata>) -> Test {
+        let announcer = speakers
+            .get(&self.target.node)
+            .map(|speaker| speaker.macs.clone());
+        Test {
+            ip,
+            port: self.target.port,
+            announcer: announcer.unwrap_or_default(),
+        }
     }
 
     /// The first speaker lists only addresses that have answered.
@@ -256,7 +262,7 @@ impl Reachability {
             self.extra.pop_first();
             let address = self.addresses.get(&ip);
             if let Some(address) = address.filter(|address| address.is_tested_here()) {
-                return Some(address.test(ip));
+                return Some(address.test(ip, &self.speakers));
             }
         }
         if now < self.next_at {
@@ -266,7 +272,7 @@ impl Reachability {
         let following = self.addresses.range((after, Unbounded));
         let mut following = following.chain(&self.addresses);
         let (ip, address) = following.find(|(_, address)| address.is_tested_here())?;
-        let test = address.test(*ip);
+        let test = address.test(*ip, &self.speakers);
         self.last = Some(*ip);
         self.next_at += self.interval();
         if self.next_at + MAX_DELAY < now {

@@ -220,6 +220,8 @@ pub struct ConfigSource {
     pub uid: Arc<str>,
     /// `data.config`.
     pub config: Option<Arc<str>>,
+    /// Without `data.config`: the first other keys of `data`, one of which may be meant as `config`.
+    pub other_keys: Vec<String>,
     /// `data.ferrolb` ([`SETTINGS_KEY`]). Empty if only the ConfigMap exists.
     pub settings: Option<Arc<str>>,
     /// The custom resources, and Secrets that they may refer to. `None`: the API server has no definitions of them.

@@ -22,7 +22,7 @@ fn check(source: &str, ip: &str, frame: &[u8]) {
         interfaces: [1].into(),
     };
     let mut client = Client::new(0);
-    client.start(now, Test { ip, port: Some(80) }, source);
+    client.start(now, Test { ip, port: Some(80), announcer: Default::default() }, source);
     let Some(Output::Send { frame: request, .. }) = client.poll_output() else {
         panic!("no request");
     };

@@ -220,7 +220,17 @@ fn closest_pods(service: &Value, pods: &[Value], elsewhere: Option<&String>) -> 
     let closest = pods.max_by_key(|(_, labels)| {
         let is_value = |value: &&String| labels.values().any(|label| label == *value);
         let keys = selector.keys().filter(|key| labels.contains_key(*key));
-        (selector.values().filter(is_value).count(), keys.count())
+        // For example, `keycloak-0` resembles `keycloak`.
+        let similar = selector.iter().filter(|(key, wanted)| {
+            labels
+                .get(*key)
+                .is_some_and(|value| value.contains(*wanted) || wanted.contains(value))
+        });
+        (
+            selector.values().filter(is_value).count(),
+            keys.count(),
+            similar.count(),
+        )
     });
     let instead = match (elsewhere, closest) {
         (Some(namespace), _) => {

@@ -71,7 +71,7 @@ impl Cluster {
             );
             add(
                 "Deployment",
-                "controller",
+                &self.workload("controller"),
                 Description::error("no-controller", message, advice),
             );
         }
@@ -109,12 +109,25 @@ impl Cluster {
             );
             add(
                 "DaemonSet",
-                "speaker",
+                &self.workload("speaker"),
                 Description::error("no-speaker", message, "see the Events of the DaemonSet"),
             );
             problems.extend(refusal);
         }
         problems
+    }
+
+    /// The name of a component's Deployment or DaemonSet. Charts give both the same prefix, which the names of the pods show.
+    pub(super) fn workload(&self, component: &str) -> String {
+        let prefix = self.components.iter().find_map(|other| {
+            let name = if other.pod.is_speaker {
+                "speaker"
+            } else {
+                "controller"
+            };
+            other.pod.name.rsplit_once(name)
+        });
+        format!("{}{component}", prefix.map_or("", |(prefix, _)| prefix))
     }
 
     /// Whether the namespace refuses the speakers.

@@ -60,7 +60,7 @@ impl Preflight {
                         Description::warning(
                             "slow-failover",
                             message,
-                            "apply manifests/dead-nodes.yaml",
+                            "apply manifests/dead-nodes.yaml, which needs Kubernetes 1.30 or later",
                         ),
                     );
                     break;

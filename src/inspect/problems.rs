@@ -127,7 +127,7 @@ impl Cluster {
             config_map
         } else {
             // The metrics do not say which custom resource is at fault.
-            object("Deployment", &self.namespace, "controller")
+            object("Deployment", &self.namespace, &self.workload("controller"))
         };
         let reason = Reason::new(reason::ConfigRefused { error, result });
         Some(Problem { about, reason })

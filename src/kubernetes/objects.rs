@@ -187,11 +187,18 @@ pub(crate) fn node(node: Node) -> view::Node {
 pub(crate) fn config_source(map: ConfigMap) -> view::ConfigSource {
     let key = key(&map);
     let mut data = map.data.unwrap_or_default();
+    let config = data.remove("config");
+    let settings = data.remove(view::SETTINGS_KEY).unwrap_or_default();
     view::ConfigSource {
         key,
         uid: map.metadata.uid.unwrap_or_default().into(),
-        config: data.remove("config").map(Into::into),
-        settings: Some(data.remove(view::SETTINGS_KEY).unwrap_or_default().into()),
+        other_keys: data
+            .into_keys()
+            .filter(|_| config.is_none())
+            .take(MAX_NAMES)
+            .collect(),
+        config: config.map(Into::into),
+        settings: Some(settings.into()),
         ..view::ConfigSource::default()
     }
 }

@@ -65,6 +65,7 @@ pub(super) async fn read(server: &Server, place: &ConfigOrigin) -> Option<Config
         config: text("config"),
         settings: text("settings"),
         resources: stored["resources"].as_array().cloned().map(Arc::new),
+        other_keys: Vec::new(),
         has_lost_definitions: stored["hasLostDefinitions"] == true,
     })
 }

@@ -24,7 +24,11 @@ fn test(tester: &mut (Tester, Reports), tap: &Tap, from: Mac, to: Mac) -> Outcom
     };
     let (tester, reports) = tester;
     let ip = VIP.parse().unwrap();
-    tester.send(Test { ip, port: None });
+    tester.send(Test {
+        ip,
+        port: None,
+        announcer: Default::default(),
+    });
     loop {
         tap.send(&answer.frame());
         if let Ok((tested, outcome)) = reports.try_recv() {

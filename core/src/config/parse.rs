@@ -124,7 +124,12 @@ pub(super) fn parse_source(source: &ConfigSource) -> Result<Config, ConfigError>
         (None, None) => {
             let message = format!("ConfigMap {} has no key `config`", source.key);
             let error = Diagnostic::new("no-config-key", "", Default::default(), message);
-            Err(ConfigError::new(error, Vec::new(), 0))
+            let help = match &source.other_keys[..] {
+                [] => "put the configuration into data.config".to_owned(),
+                [key] => format!("rename the key {key:?} to \"config\""),
+                keys => format!("rename one of the keys {keys:?} to \"config\""),
+            };
+            Err(ConfigError::new(error.help(help), Vec::new(), 0))
         }
     }
 }

@@ -220,7 +220,7 @@ impl Display for NodeReason {
             Self::NoSpeaker => "speaker not ready",
             Self::NoEndpoint => "no ready endpoint",
             Self::NotSelected => "not selected by an advertisement",
-            Self::Excluded => "excluded by label",
+            Self::Excluded => "excluded by label node.kubernetes.io/exclude-from-external-load-balancers",
             Self::NoNetwork => "network unavailable",
             Self::Drained => "drained",
             Self::OtherHost => "another node has the address",

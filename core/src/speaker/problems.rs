@@ -269,7 +269,20 @@ impl Speaker {
             let mut problems: Vec<Problem> = services.take(MAX_EVENTS).map(problem).collect();
             // Without a Service, other hosts may use the address.
             if problems.is_empty() && !matches!(found, Found::AddressConflict { .. }) {
-                problems.push(self.of_this_node(reason));
+                problems.push(self.of_this_node(reason.clone()));
+            }
+            // Users look at the Service first, and every node reports this, so only the announcing one adds the Service.
+            if let Found::StrictArpOff { addresses, .. } = found {
+                let affected = self.load_balancers().filter(|(_, service)| {
+                    service.is_local
+                        && service.owner.as_ref() == Some(&self.params.node_name)
+                        && service.addresses.iter().any(|ip| addresses.contains(ip))
+                });
+                problems.extend(
+                    affected
+                        .take(MAX_EVENTS)
+                        .map(|(key, service)| problem(service.reference(key))),
+                );
             }
             problems
         })

@@ -22,11 +22,13 @@ pub const PORTS: std::ops::RangeInclusive<u16> = 61_000..=65_535;
 /// For each of the two answers. A lost packet costs a repetition of the test.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Test {
     pub ip: IpAddr,
     /// `None`: only ARP or NDP.
     pub port: Option<u16>,
+    /// The MAC addresses of the announcing node, or empty if they are unknown.
+    pub announcer: BTreeSet<MacAddr>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,7 +39,7 @@ pub enum Outcome {
     /// No reply to the SYN.
     NoConnection,
     Refused,
-    /// This host has no interface in a network with the address.
+    /// This node has no interface in the IP's subnet, or the connection went to another device than the announcing node.
     NotTested,
 }
 
@@ -74,9 +76,23 @@ pub enum Output {
 struct Pending {
     source: Source,
     port: Option<u16>,
+    announcer: BTreeSet<MacAddr>,
     /// Ours, and the other end, when its MAC address is known.
     connection: Option<(Endpoint, Endpoint)>,
     deadline: Instant,
+}
+
+impl Pending {
+    /// A connection that another device rejects says nothing about the Service. The announcing node reports that IP conflict.
+    fn verdict(&self, outcome: Outcome) -> Outcome {
+        let is_other_device = self.connection.is_some_and(|(_, there)| {
+            !self.announcer.is_empty() && !self.announcer.contains(&there.mac)
+        });
+        match outcome {
+            Outcome::Refused | Outcome::NoConnection if is_other_device => Outcome::NotTested,
+            outcome => outcome,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -106,6 +122,7 @@ impl Client {
         let pending = Pending {
             source,
             port: test.port,
+            announcer: test.announcer,
             connection: None,
             deadline: now + TIMEOUT,
         };
@@ -183,7 +200,10 @@ impl Client {
     }
 
     fn finish(&mut self, ip: IpAddr, outcome: Outcome) {
-        self.pending.remove(&ip);
+        let outcome = self
+            .pending
+            .remove(&ip)
+            .map_or(outcome, |pending| pending.verdict(outcome));
         self.outputs.push_back(Output::Done(ip, outcome));
     }
 
@@ -197,7 +217,8 @@ impl Client {
                 Some(_) => Outcome::NoConnection,
                 None => Outcome::NoNeighbour,
             };
-            self.outputs.push_back(Output::Done(ip, outcome));
+            self.outputs
+                .push_back(Output::Done(ip, late.verdict(outcome)));
         }
     }
 

@@ -91,8 +91,9 @@ pub(crate) fn why_not_ready(pod: &Value) -> Option<String> {
         .and_then(|container| {
             let (name, state) = (container["name"].as_str()?, &container["state"]);
             let state = describe(&state["waiting"]).or_else(|| describe(&state["terminated"]));
-            let state = state
-                .unwrap_or_else(|| "it runs, but has not finished or passed its probes".to_owned());
+            let state = state.unwrap_or_else(|| {
+                "the container runs, but has not passed its readiness probe".to_owned()
+            });
             Some(format!("container {name}: {state}"))
         });
     let conditions = [condition("PodScheduled"), ready].into_iter().flatten();

@@ -124,7 +124,8 @@ pub(super) fn read(objects: &[NodeRef<'_>], validation: &mut Validation) {
     let silent = all
         .pools
         .iter()
-        .filter(|pool| !announced.contains(pool.name));
+        // An object with an error may be the advertisement.
+        .filter(|pool| validation.errors.is_empty() && !announced.contains(pool.name));
     for Resource { place, name, .. } in silent {
         let message = format!("no L2Advertisement or BGPAdvertisement selects pool {name:?}");
         let warning = place.error("no-advertisement", place.root.id, message);

@@ -155,6 +155,6 @@ pub(super) fn defined<'a>(names: impl Iterator<Item = &'a str>) -> String {
     names.truncate(MAX_NAMES);
     match names.as_slice() {
         [] => "none are defined".to_owned(),
-        names => format!("defined are {}{more}", names.join(", ")),
+        names => format!("use one of: {}{more}", names.join(", ")),
     }
 }

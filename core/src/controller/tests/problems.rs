@@ -298,6 +298,26 @@ fn pending_service_names_a_config_map_with_another_name() {
 }
 
 #[test]
+fn event_names_the_key_that_should_be_config() {
+    let mut fixture = Fixture::default();
+    let source = ConfigSource {
+        key: ObjectKey::new("metallb-system", "config"),
+        settings: Some("".into()),
+        other_keys: vec!["config.yaml".to_owned()],
+        ..ConfigSource::default()
+    };
+    fixture.apply(Change::Config(source.into()));
+    fixture.apply(Change::Synced(Kind::Services));
+    fixture.pass(20);
+    let warnings = warnings(&mut fixture);
+    let advice = "rename the key \"config.yaml\" to \"config\"";
+    assert!(
+        warnings.iter().any(|warning| warning.contains(advice)),
+        "{warnings:?}"
+    );
+}
+
+#[test]
 fn address_without_announcement_has_a_warning() {
     let none = json!({});
     let other_pool = json!({"ipAddressPools": ["defualt"]});

@@ -86,6 +86,24 @@ fn problems_of_the_network_last_until_they_are_solved() {
 }
 
 #[test]
+fn service_with_policy_local_gets_the_event_about_strict_arp() {
+    let mut host = Host::running();
+    host.handle(endpoints("web", &["a"]));
+    host.handle(local("web", &["10.0.1.1"]));
+    host.handle(Event::Layer2(vec![layer2::Problem::StrictArpOff {
+        addresses: vec![ip("10.0.1.1")],
+        interfaces: vec!["eth0".to_owned()],
+    }]));
+    assert_problems(
+        &host,
+        &[
+            "Node a strict-arp-off",
+            "Service default/web strict-arp-off",
+        ],
+    );
+}
+
+#[test]
 fn only_node_may_use_its_own_address() {
     let mut host = Host::running();
     host.handle(endpoints("web", &["a"]));

@@ -13,6 +13,7 @@ struct Lan {
     now: Instant,
     source: Source,
     ip: IpAddr,
+    announcer: BTreeSet<MacAddr>,
 }
 
 impl Lan {
@@ -28,11 +29,16 @@ impl Lan {
                 interfaces: [3, 4].into(),
             },
             ip: ip.parse().unwrap(),
+            announcer: [SERVER].into(),
         }
     }
 
     fn start(&mut self, port: Option<u16>) -> Vec<u8> {
-        let test = Test { ip: self.ip, port };
+        let test = Test {
+            ip: self.ip,
+            port,
+            announcer: self.announcer.clone(),
+        };
         self.client.start(self.now, test, self.source.clone());
         self.sent()
     }
@@ -129,6 +135,7 @@ fn names_the_step_that_failed() {
         let test = Test {
             ip: lan.ip,
             port: None,
+            announcer: BTreeSet::new(),
         };
         let source = Source {
             ip: if lan.ip.is_ipv4() { "::1" } else { "10.0.0.1" }
@@ -219,5 +226,27 @@ proptest! {
         let request = lan.start(Some(80));
         let syn = lan.resolve(&request).encode().unwrap();
         lan.client.receive(lan.now, 3, &[&syn[..24], &frame].concat());
+    }
+}
+
+#[test]
+fn failure_of_another_device_is_not_blamed_on_the_service() {
+    let other = MacAddr(2, 0, 0, 0, 0, 0x77);
+    for (announcer, refused, silent) in [
+        ([other].into(), Outcome::NotTested, Outcome::NotTested),
+        (BTreeSet::new(), Outcome::Refused, Outcome::NoConnection),
+    ] {
+        let mut lan = Lan {
+            announcer,
+            ..Lan::new("10.0.0.1", "10.0.0.9")
+        };
+        let request = lan.start(Some(80));
+        let syn = lan.resolve(&request);
+        lan.answer(&syn, RST | ACK);
+        assert_eq!(lan.done(), refused);
+        let request = lan.start(Some(80));
+        lan.resolve(&request);
+        lan.wait();
+        assert_eq!(lan.done(), silent);
     }
 }
