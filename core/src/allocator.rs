@@ -41,7 +41,7 @@ pub(crate) struct Sharing {
     pub(crate) key: String,
     /// The selector as `k=v,k=v` with externalTrafficPolicy Local, empty with Cluster.
     pub(crate) backend: String,
-    /// Whether it can share addresses without a key, in pools with [`Pool::share_ports`].
+    /// Whether the Service can share addresses without a key, in pools with [`Pool::share_ports`].
     pub(crate) by_ports: bool,
     /// Services with the same address must have different ports.
     pub(crate) ports: Vec<Port>,
@@ -54,7 +54,7 @@ pub(crate) struct Allocator {
     services: BTreeMap<ObjectKey, Assignment>,
     /// The Services with each address, sorted.
     holders: BTreeMap<IpAddr, Vec<ObjectKey>>,
-    /// What uses an IP outside of Services.
+    /// The owners of IPs that are in use outside of Services.
     pub(crate) owners: BTreeMap<IpAddr, IpOwner>,
     /// With IPVS, a Service's IP is local on every node, so that the other nodes no longer reach its real owner.
     pub(crate) has_ipvs_on_several_nodes: bool,
@@ -63,7 +63,7 @@ pub(crate) struct Allocator {
     /// Empty if a released address is free like all others.
     remembered: Remembered,
     remembers: bool,
-    /// By sharing key and backend key. Without a key, those that share by their ports.
+    /// The groups by sharing key and backend key. An empty sharing key stands for the Services that share by their ports.
     groups: BTreeMap<(String, String), Group>,
     released: BTreeSet<IpAddr>,
 }
@@ -83,7 +83,7 @@ struct Group {
 }
 
 impl Group {
-    /// The addresses where no Service uses one of these ports. Both can be many, so this looks at each port only once.
+    /// The addresses where no Service uses one of these ports. There can be many addresses and ports, so each port is visited only once.
     fn open(&self, ports: &[Port]) -> BTreeSet<IpAddr> {
         let users = ports.iter().filter_map(|port| self.ports.get(port));
         let users: Vec<_> = users.collect();
@@ -396,7 +396,7 @@ impl Allocator {
         } else {
             return self.check_ports(ip, sharing);
         };
-        // One more shows that there are others.
+        // One extra name lets the message show that there are more Services.
         let holders = self.others(ip, &sharing.service).take(MAX_NAMES + 1);
         Err(Reason::new(reason::AddressInUse {
             service: sharing.service.clone(),

@@ -1,6 +1,6 @@
 //! The configuration model. A [`Config`] is always valid.
 //!
-//! [`parse`] reads the 0.12 ConfigMap and the custom resources. [`live`] decides which configuration is in force.
+//! [`parse`] reads the 0.12 ConfigMap and the custom resources. [`live`] decides which configuration is active.
 
 use ferrolb_compat::Format;
 use std::fmt;
@@ -33,7 +33,7 @@ pub struct Config {
     pub l2_advertisements: Vec<L2Advertisement>,
     /// Where two advertisements of a pool result in the same route, the later one wins in native mode.
     pub bgp_advertisements: Vec<BgpAdvertisement>,
-    /// Why some of the first advertisements select no pool. For messages.
+    /// For messages: why an advertisement selects no pool, for the first few such advertisements.
     pub idle_advertisements: Vec<String>,
     /// Community aliases. Only needed to write the configuration: advertisements hold the numbers.
     pub communities: Vec<Community>,
@@ -126,7 +126,7 @@ pub struct Pool {
     pub share_ports: bool,
     /// Reserves the pool for some Services.
     pub allocation: Option<ServiceAllocation>,
-    /// Services keep its addresses for a while, and no other gets one.
+    /// Whether the pool was recently deleted. Services keep its addresses for a while, but no new ones are assigned.
     pub is_deleted: bool,
 }
 
@@ -240,7 +240,7 @@ pub struct Peer {
     pub peer_asn: u32,
     /// Unspecified for the router on `interface`.
     pub peer_address: IpAddr,
-    /// Of a peer without an address.
+    /// The interface of a peer that is configured without an address (unnumbered BGP).
     pub interface: Option<Arc<str>>,
     /// The VRF on the nodes in which the peer is reached.
     pub vrf: Option<Arc<str>>,
@@ -267,7 +267,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Its address or interface.
+    /// The peer's address or interface.
     pub(crate) fn place(&self) -> String {
         match &self.interface {
             Some(interface) => interface.to_string(),
@@ -292,7 +292,7 @@ pub struct InvalidPeer {
     pub name: String,
     /// See [`Selector::any`].
     pub node_selectors: Vec<Selector>,
-    /// Names the resource.
+    /// The error, which names the resource.
     pub error: Diagnostic,
 }
 
@@ -381,7 +381,7 @@ pub struct BfdProfile {
     pub receive_interval: Option<u32>,
     pub transmit_interval: Option<u32>,
     pub detect_multiplier: Option<u32>,
-    /// Has no effect, as `echo_mode`.
+    /// Has no effect, like `echo_mode`.
     pub echo_interval: Option<u32>,
     pub echo_mode: bool,
     pub passive_mode: bool,

@@ -59,7 +59,7 @@ pub enum Effect {
 pub struct Stats {
     pub pools: Vec<PoolUsage>,
     pub config_loaded: bool,
-    /// The newest ConfigMap is invalid, deleted, or waits for addresses to be released.
+    /// The newest ConfigMap is invalid, deleted, or cannot be applied until addresses are released.
     pub config_stale: bool,
     pub updates: u64,
     pub update_errors: u64,
@@ -80,14 +80,14 @@ pub struct Controller {
     /// The labels of namespaces.
     namespaces: BTreeMap<Arc<str>, Labels>,
     infrastructure: Infrastructure,
-    /// With the node of the pods.
+    /// The pod CIDRs, each with its node.
     pod_networks: BTreeMap<IpNet, Arc<str>>,
     /// See [`Controller::with_probes`].
     uses_probes: bool,
     probes: Probes,
     /// Whether the initial list of Services is complete.
     is_synced: bool,
-    /// Whether another controller decides.
+    /// Whether another controller is the leader.
     is_follower: bool,
     /// Whether Services are processed.
     is_running: bool,
@@ -104,7 +104,7 @@ impl Controller {
         }
     }
 
-    /// Where the configuration is, for messages.
+    /// Sets the namespace of the configuration, which messages mention.
     pub fn of_namespace(self, name: &str) -> Self {
         Self {
             namespace: Some(name.into()),
@@ -158,7 +158,7 @@ impl Controller {
         }
     }
 
-    /// To call every second, before [`Controller::reconcile`].
+    /// Advances the time. Call this every second, before [`Controller::reconcile`].
     pub fn pass_time(&mut self, now: Instant) {
         let was_settled = self.config.is_settled();
         self.config.pass_time(now);
@@ -178,7 +178,7 @@ impl Controller {
         if !self.is_synced || self.config.is_changing {
             return false;
         }
-        // Addresses that it lacks may have been released.
+        // Addresses that the new configuration lacks may have been released in the meantime.
         self.update_config();
         if !self.config.loaded() || self.is_follower {
             return false;
@@ -256,7 +256,7 @@ impl Controller {
             .collect()
     }
 
-    /// Lets another controller decide, or takes over from it. Only the statuses of Services count then, not what was decided here.
+    /// Makes this controller a follower or the leader. After such a change, only the statuses of Services count, not earlier local decisions.
     pub fn set_follower(&mut self, is_follower: bool) {
         self.is_follower = is_follower;
         if !std::mem::take(&mut self.is_running) {
@@ -289,7 +289,7 @@ impl Controller {
         }
     }
 
-    /// `error`: why the API server refused the last status write of a Service.
+    /// Records the result of a Service's last status write. `error` is why the API server rejected the write.
     pub fn status_written(&mut self, service: &ObjectKey, error: Option<String>) {
         if let Some(tracked) = self.services.get_mut(service) {
             tracked.refused = error;
@@ -319,12 +319,12 @@ impl Controller {
         self.config.state()
     }
 
-    /// The configuration in force.
+    /// The active configuration.
     pub fn config(&self) -> Option<&Config> {
         self.config.current.as_deref()
     }
 
-    /// What programs that start continue with.
+    /// The source of the configuration that newly started components continue with.
     pub fn source_in_force(&self) -> Option<&Arc<ConfigSource>> {
         self.config.in_force.as_ref()
     }
@@ -352,7 +352,7 @@ impl Controller {
         Some((self.config.refused()?, self.config.error()?))
     }
 
-    /// What users need to correct now.
+    /// The current problems that users need to fix.
     pub fn problems(&self) -> impl Iterator<Item = Problem> + use<> {
         if self.is_follower {
             return Vec::new().into_iter();
@@ -405,11 +405,11 @@ impl Controller {
         );
     }
 
-    /// Assigns the addresses that the Services show.
+    /// Assigns the addresses that are in the statuses of the Services.
     fn adopt_addresses(&self, allocator: &mut Allocator) {
         let format = self.config.format();
         let is_changing = format.reassign_addresses() && !self.config.is_settled();
-        // If a Service of another class shows the same address as one of ours, ours gets it.
+        // If a Service of another class has the same address in its status as a Service of our class, ours gets the address.
         for is_ours in [true, false] {
             for tracked in self.services.values() {
                 let service = request::interpret(&tracked.service, format);

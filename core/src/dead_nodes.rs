@@ -1,4 +1,4 @@
-//! Decides whose pods leave their Services because the other nodes find the node dead. Kubernetes itself needs 40 to 50 s.
+//! Decides which pods to mark NotReady because other nodes report their node as dead. Kubernetes itself needs 40 to 50 s.
 //!
 //! A wrong decision interrupts Services, so nothing changes when in doubt.
 
@@ -15,29 +15,30 @@ mod services;
 
 pub use services::{Endpoint, Services, Slice};
 
-/// How many other nodes monitor each one. This limits pings and reports in large clusters.
+/// How many other nodes monitor each node. This limits pings and reports in large clusters.
 const MONITORS: usize = 15;
 
-/// To a single other node, a dead node looks the same as a broken link.
+/// The minimum number of reports: to a single monitor, a dead node looks the same as a broken link.
 const MIN_REPORTS: usize = 2;
 
 /// How long to wait for reports of other nodes: if the network fails, speakers find several nodes dead, one after the other.
 const SETTLE: Duration = Duration::from_millis(100);
 
-/// How often the pods of a dead node are compared.
+/// How often the pods of a dead node are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often speakers repeat a report, and how long it counts.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 pub const REPORT_VALIDITY: Duration = Duration::from_secs(30);
 
-/// The first and the longest pause for a node after a false alarm, in seconds.
+/// The initial and the maximum hold-down for a node after a false alarm, in seconds.
 const PAUSES: (u64, u64) = (300, 12 * 3600);
 
 /// The hold-down halves with every so many seconds without a false alarm. Otherwise a nightly VM snapshot would raise it to the maximum.
 const HOLD_DOWN_HALF_LIFE: u64 = 3600;
 
-/// By then, the kubelet has corrected the status of its pods, or Kubernetes has found the node dead, too.
+/// The maximum duration of a failover. By then, the kubelet has corrected the status of its pods, or Kubernetes has detected the node
+/// failure too.
 const LONGEST_FAILOVER: Duration = Duration::from_secs(180);
 
 /// The nodes with a speaker, in the order of their hashes: each is monitored by those that follow it, which are rarely in the same rack.
@@ -54,12 +55,12 @@ impl FromIterator<Arc<str>> for Ring {
 }
 
 impl Ring {
-    /// The nodes that monitor this one.
+    /// The nodes that monitor `node`.
     pub fn monitors_of(&self, node: &str) -> impl Iterator<Item = &Arc<str>> {
         self.neighbours(node, 1)
     }
 
-    /// The nodes that this one monitors.
+    /// The nodes that `node` monitors.
     pub fn monitored_by(&self, node: &str) -> impl Iterator<Item = &Arc<str>> {
         self.neighbours(node, self.0.len().saturating_sub(1))
     }
@@ -79,28 +80,29 @@ pub struct Pod {
     pub uid: Arc<str>,
     pub resource_version: Arc<str>,
     pub is_ready: bool,
-    /// Whether it is not ready because a controller has marked it so.
+    /// Whether the pod is NotReady because a FerroLB controller has marked it.
     pub is_marked: bool,
-    /// Whether a label keeps it in its Services.
+    /// Whether a label exempts the pod from being marked NotReady.
     pub is_excluded: bool,
 }
 
-/// The controller that leads.
+/// The controller that is the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leader {
-    /// Whether it is this one.
+    /// Whether this controller is the leader.
     pub is_self: bool,
-    /// Where it runs, if that is known.
+    /// The leader's node, if known.
     pub node: Option<Arc<str>>,
-    /// When it last renewed its Lease, by its own clock.
+    /// When the leader last renewed its Lease, by its own clock.
     pub renewed: i64,
 }
 
-/// After its pods were marked, a node is left to Kubernetes for a while, unless Kubernetes finds it dead, too.
+/// A hold-down: after a node's pods were marked NotReady, the node is left to Kubernetes for a while. The hold-down does not apply if
+/// Kubernetes confirms the failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Pause {
-    /// When the first pod was marked, in seconds since 1970.
+    /// When the first pod was marked NotReady, as Unix time in seconds.
     since: u64,
     seconds: u64,
     are_pods_back: bool,
@@ -117,7 +119,7 @@ impl Pause {
     }
 }
 
-/// By node.
+/// The hold-downs by node name.
 pub type Pauses = BTreeMap<String, Pause>;
 
 /// A node that is probably dead, whose pods are marked as not ready.
@@ -125,9 +127,9 @@ pub type Pauses = BTreeMap<String, Pause>;
 struct Failover {
     node: Arc<str>,
     since: Instant,
-    /// What [`Leader::renewed`] was then.
+    /// The value of [`Leader::renewed`] when the node was reported.
     renewed: i64,
-    /// Since a pod was marked, perhaps by another controller.
+    /// The hold-down, set once a pod was marked NotReady, perhaps by another controller.
     pause: Option<Pause>,
     /// By UID, the pods that are not ready, with the last version of those that were marked.
     not_ready: BTreeMap<Arc<str>, Arc<str>>,
@@ -146,16 +148,16 @@ impl Failover {
 #[derive(Debug, Default)]
 pub struct DeadNodes {
     speakers: Ring,
-    /// The nodes that each speaker finds dead, and until when that counts.
+    /// The nodes that each speaker reports as dead, and when that report expires.
     reports: BTreeMap<Arc<str>, (BTreeSet<Arc<str>>, Instant)>,
     leader: Leader,
-    /// The next one, until it has lasted for [`SETTLE`].
+    /// The next failover, until its reports have lasted for [`SETTLE`].
     suspect: Option<Failover>,
     current: Option<Failover>,
-    /// Reported nodes that Kubernetes finds dead, too. It has marked their pods.
+    /// Reported nodes whose failure Kubernetes has confirmed. Kubernetes has marked their pods NotReady.
     confirmed: BTreeSet<Arc<str>>,
     pauses: Pauses,
-    /// Now, in seconds since 1970.
+    /// The current Unix time in seconds.
     time: u64,
 }
 
@@ -175,7 +177,7 @@ impl DeadNodes {
         self.forget_confirmed();
     }
 
-    /// What the Lease of the controllers says. `pauses` is `None` if there is no Lease.
+    /// Records the content of the controllers' Lease. `pauses` holds the hold-downs, or `None` if there is no Lease.
     pub fn observe(&mut self, time: u64, leader: Leader, pauses: Option<Pauses>) {
         self.time = time;
         self.leader = leader;
@@ -199,12 +201,12 @@ impl DeadNodes {
         });
     }
 
-    /// What the Lease of the controllers should say.
+    /// The hold-downs to store in the controllers' Lease.
     pub fn pauses(&self) -> &Pauses {
         &self.pauses
     }
 
-    /// When to look again, if there is something to do.
+    /// The delay until the next check, if there is something to do.
     pub fn pause(&self, now: Instant) -> Option<Duration> {
         if let (None, Some(suspect)) = (&self.current, &self.suspect) {
             return Some((suspect.since + SETTLE).saturating_duration_since(now));
@@ -213,13 +215,13 @@ impl DeadNodes {
         is_active.then_some(CHECK_INTERVAL)
     }
 
-    /// This controller may not decide.
+    /// Abandons any failover, because this controller is not allowed to decide.
     pub fn stop(&mut self) {
         self.current = None;
         self.suspect = None;
     }
 
-    /// The node whose pods must be compared now: see [`DeadNodes::check`].
+    /// The node whose pods must be checked now: see [`DeadNodes::check`].
     pub fn current(&mut self, now: Instant) -> Option<Arc<str>> {
         self.reports.retain(|_, (_, until)| now < *until);
         self.forget_confirmed();
@@ -236,7 +238,8 @@ impl DeadNodes {
             let mut pauses = self.pauses.iter();
             let unfinished = pauses.find(|(_, pause)| self.is_unfinished(pause));
             if let (Some(_), Some((node, pause))) = (&found, unfinished) {
-                // Another controller has marked pods. Those of one node must be back before others leave.
+                // Another controller has marked pods NotReady. The pods of that node must be ready again before those of another node are
+                // marked.
                 self.current = Some(failover(node.as_str().into(), Some(*pause)));
             } else if self.suspect.as_ref().map(|suspect| &suspect.node) != found.as_ref() {
                 self.suspect = found.map(|node| failover(node, None));
@@ -251,7 +254,7 @@ impl DeadNodes {
         current.map(|current| current.node.clone())
     }
 
-    /// The only node that is reported, if enough others do. Several at once are rather the fault of the network.
+    /// The only reported node, if enough monitors report it. Several reported nodes at once more likely indicate a network failure.
     fn find(&self) -> Option<Arc<str>> {
         let mut open = self.reported().into_iter().filter(|node| {
             let is_confirmed = self.confirmed.contains(node);
@@ -283,8 +286,8 @@ impl DeadNodes {
         !pause.are_pods_back && self.time < pause.since + LONGEST_FAILOVER.as_secs()
     }
 
-    /// Whether this controller decides about a node. The one that leads does, except about its own node, which is alive if it has renewed
-    /// its Lease since the report.
+    /// Whether this controller decides about a node. The leader decides, except about its own node, which counts as alive if the leader has
+    /// renewed its Lease since the report.
     fn decides(&self, node: &str, renewed: i64) -> bool {
         if self.leader.node.as_deref() == Some(node) {
             !self.leader.is_self && self.leader.renewed == renewed
@@ -293,7 +296,7 @@ impl DeadNodes {
         }
     }
 
-    /// How many of its monitors find a node dead.
+    /// How many of a node's monitors report it as dead.
     fn reports_of(&self, node: &str) -> usize {
         let monitors = self.speakers.monitors_of(node);
         let reports = monitors.filter_map(|monitor| self.reports.get(monitor));
@@ -305,7 +308,7 @@ impl DeadNodes {
         reports >= MIN_REPORTS && 2 * reports > self.speakers.monitors_of(node).count()
     }
 
-    /// Returns which pods of the current node to mark as not ready. `is_node_ready` is what Kubernetes thinks.
+    /// Returns which pods of the current node to mark as not ready. `is_node_ready` is the node's readiness according to Kubernetes.
     pub fn check(
         &mut self,
         now: Instant,
@@ -323,7 +326,7 @@ impl DeadNodes {
             return Vec::new();
         }
         let is_recovering = pods.iter().any(|pod| pod.is_marked);
-        // Another controller has marked pods, and none is now.
+        // Another controller has marked pods NotReady, and none of them is still marked.
         let are_all_back =
             current.pause.is_some() && current.not_ready.is_empty() && !is_recovering;
         if (are_all_back || pods.iter().any(|pod| current.has_returned(pod)))

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use ferrolb_compat::go::quote::quote;
 
-/// To choose one of several nodes for an address.
+/// The address as a number, used to choose one of several nodes for it.
 pub(crate) fn bits(ip: IpAddr) -> u128 {
     match ip {
         IpAddr::V4(ip) => ip.to_bits().into(),

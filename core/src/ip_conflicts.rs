@@ -19,7 +19,7 @@ use std::sync::Arc;
 use ferrolb_protocols::layer2::MacAddr;
 use ipnet::IpNet;
 
-/// Who has replied to a probe.
+/// The kind of device that has replied to a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reply {
     /// A device that is not a node.
@@ -40,7 +40,7 @@ impl Reply {
     }
 }
 
-/// What uses an IP outside of Services.
+/// The owner of an IP that is in use outside of Services.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IpOwner {
     Node(Arc<str>),
@@ -48,12 +48,12 @@ pub enum IpOwner {
     ApiServer,
     ControlPlaneEndpoint,
     BgpPeer,
-    /// A probe has found it.
+    /// An owner that has replied to a probe.
     Probed(Reply),
 }
 
 impl IpOwner {
-    /// Whether the cluster depends on the IP. A Service gets it on request, or if its pool has nothing else.
+    /// Whether the cluster depends on the IP. A Service gets such an IP on request, or if its pool has no other IPs.
     pub(crate) fn is_infrastructure(&self) -> bool {
         !matches!(self, Self::Probed(_))
     }
@@ -76,7 +76,7 @@ impl fmt::Display for IpOwner {
 /// The IPs that the leader wants to assign.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ProbeRequest {
-    /// Random, so that a new leader does not take a report to its predecessor for its own.
+    /// Random, so that a new leader does not mistake a report for its predecessor for its own.
     pub id: u32,
     pub ips: BTreeSet<IpAddr>,
 }
@@ -87,7 +87,7 @@ pub struct Prober {
     pub node: Arc<str>,
     /// The [`ProbeRequest::id`] that the report is for.
     pub request: Option<u32>,
-    /// The other IPs of that request are free.
+    /// The replies by IP. The other IPs of that request are free.
     pub replies: BTreeMap<IpAddr, Reply>,
 }
 

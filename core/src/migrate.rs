@@ -108,7 +108,7 @@ impl FromStr for Release {
 }
 
 impl BgpType {
-    /// Native if it supports the configuration.
+    /// The BGP implementation for a configuration: native if native mode supports it.
     pub fn of(config: &Config) -> Self {
         let has_keepalive_time =
             |peer: &crate::config::Peer| peer.keepalive_time != peer.hold_time / 3;

@@ -1,10 +1,10 @@
-//! Tests whether the addresses that layer 2 announces can be reached: which ones this speaker tests, when, and what the results mean.
+//! Reachability probes for the addresses that layer 2 announces: which addresses this speaker probes, when, and what the results mean.
 //!
-//! Each address is tested once in [`ROUND`] by a speaker on another node than the one that announces it, which must be in the network of the
-//! address. If it does not answer, this speaker lists it in its memberlist metadata. Then a second one tests it, too, and reports the problem if it gets no answer either. With two
-//! nodes there is no second one, and the first reports it.
+//! Each address is probed once per [`ROUND`] by a speaker that is in the address's subnet, but not on the announcing node. If there is no
+//! reply, that speaker lists the address in its memberlist metadata. A second speaker then probes the address too, and reports the problem
+//! if it gets no reply either. With two nodes there is no second speaker, and the first one reports the problem.
 //!
-//! If an address has never answered, the first speaker only warns, because a firewall or a network policy may forbid the test.
+//! If an address has never replied, the first speaker only warns, because a firewall or a network policy may block the probe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -23,26 +23,26 @@ use crate::view::ObjectReference;
 #[cfg(test)]
 mod tests;
 
-/// Leaves time for repetitions within a minute.
+/// The interval between probes of an address. It leaves time for retries within a minute.
 const ROUND: Duration = Duration::from_secs(50);
 
-/// With thousands of addresses, several are tested together, because each wake-up costs more than a test.
+/// With thousands of addresses, several are probed per tick, because each wake-up costs more than a probe.
 const TICK: Duration = Duration::from_millis(500);
 
 /// A process that was stalled for longer does not catch up.
 const MAX_DELAY: Duration = Duration::from_secs(1);
 
-/// So many tests in a row must fail.
+/// Failed probes in a row before an address counts as unreachable.
 const ATTEMPTS: u32 = 3;
 const RETRY: Duration = Duration::from_secs(2);
 
-/// Before the first answer. Pods without a readiness probe are ready before they listen.
+/// The retry interval before an address's first reply. Pods without a readiness probe are ready before they listen.
 const FIRST_RETRY: Duration = Duration::from_secs(15);
 
 /// When another node has taken over an address, clients and routers need a moment to learn it.
 const SETTLE: Duration = Duration::from_secs(10);
 
-/// At most this many addresses fit into the metadata. If there are more, they take turns.
+/// At most this many addresses fit into the metadata. If there are more, the list rotates.
 const MAX_LISTED: usize = 4;
 const LISTED: Duration = Duration::from_secs(30);
 
@@ -52,17 +52,17 @@ pub struct Target {
     pub service: ObjectReference,
     /// The node that announces it.
     pub node: Arc<str>,
-    /// The TCP port to connect to. `None`: only ARP or NDP are tested.
+    /// The TCP port to connect to. `None`: only ARP or NDP probes are sent.
     pub port: Option<u16>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
     None,
-    /// Tests the address, and no other node can.
+    /// This speaker probes the address, and no other node can.
     Alone,
     First,
-    /// Tests it if the first gets no answer.
+    /// This speaker probes the address if the first speaker gets no reply.
     Second,
 }
 
@@ -70,16 +70,16 @@ enum Role {
 struct Address {
     target: Target,
     role: Role,
-    /// Whether the first speaker gets no answer.
+    /// Whether the first speaker has listed the address because it gets no reply.
     is_listed: bool,
-    /// Failures do not count before.
+    /// Failures before this time do not count.
     settled_at: Instant,
     is_tested: bool,
-    /// In seconds since 1970.
+    /// The Unix time of the last reply, in seconds.
     last_answer: Option<u64>,
-    /// In a row.
+    /// Failed probes in a row.
     failures: u32,
-    /// Of the last failure.
+    /// The outcome of the last failed probe.
     why: Outcome,
 }
 
@@ -103,7 +103,7 @@ impl Address {
         }
     }
 
-    /// The first speaker lists only addresses that have answered.
+    /// The first speaker lists only addresses that have replied before.
     fn has_answered(&self) -> bool {
         self.last_answer.is_some() || self.role == Role::Second
     }
@@ -124,11 +124,11 @@ pub struct Reachability {
     /// What all speakers report about themselves.
     speakers: BTreeMap<Arc<str>, Metadata>,
     addresses: BTreeMap<IpAddr, Address>,
-    /// How many of them this speaker tests, one after the other.
+    /// How many of the addresses this speaker probes, one after the other.
     tested_here: u32,
     last: Option<IpAddr>,
     next_at: Instant,
-    /// Tests outside the order.
+    /// Probes that are scheduled outside the regular round.
     extra: BTreeSet<(Instant, IpAddr)>,
     polled_at: Instant,
     started: Instant,
@@ -156,7 +156,7 @@ impl Reachability {
         }
     }
 
-    /// Sets what all speakers report about themselves. `None`: they are unknown.
+    /// Sets what all speakers report about themselves. `None`: the speakers are unknown.
     pub fn set_speakers(&mut self, now: Instant, speakers: Option<&BTreeMap<Arc<str>, Metadata>>) {
         let speakers = speakers.cloned().unwrap_or_default();
         if self.speakers != speakers {
@@ -206,7 +206,7 @@ impl Reachability {
         others.map(|(ip, _)| *ip).collect()
     }
 
-    /// Decides which addresses this speaker tests.
+    /// Decides which addresses this speaker probes.
     fn assign(&mut self, now: Instant) {
         let others = self.speakers.iter().filter(|(node, _)| **node != self.node);
         let listed = others.flat_map(|(_, metadata)| metadata.silent.iter().flatten());
@@ -222,7 +222,7 @@ impl Reachability {
             .clone()
             .filter_map(|(_, metadata)| metadata.networks.as_ref());
         let networks: BTreeSet<&IpNet> = networks.flat_map(|networks| networks.0.keys()).collect();
-        // Addresses in the same networks have the same testers.
+        // Addresses in the same subnets are probed by the same speakers.
         let mut known = BTreeMap::new();
         for (ip, address) in &mut self.addresses {
             let around = networks.iter().filter(|subnet| subnet.contains(ip));
@@ -253,7 +253,7 @@ impl Reachability {
         ROUND / self.tested_here.max(1)
     }
 
-    /// The next test, if one is due.
+    /// The next probe, if one is due.
     pub fn poll(&mut self, now: Instant) -> Option<Test> {
         self.polled_at = now;
         while let Some((at, ip)) = self.extra.first().copied()
@@ -288,7 +288,7 @@ impl Reachability {
         Some(first.max(self.polled_at + TICK))
     }
 
-    /// Handles the result of a test. `time` is in seconds since 1970.
+    /// Handles the result of a probe. `time` is the Unix time in seconds.
     pub fn tested(&mut self, now: Instant, time: u64, ip: IpAddr, outcome: Outcome) {
         let Some(address) = self.addresses.get_mut(&ip) else {
             return;
@@ -313,7 +313,7 @@ impl Reachability {
         }
     }
 
-    /// The addresses that a second speaker shall test now. `None`: this one tests none.
+    /// The addresses that a second speaker should probe now. `None`: this speaker probes no addresses.
     pub fn listed(&self, now: Instant) -> Option<BTreeSet<IpAddr>> {
         let failed = self.failed().filter(|(_, address)| address.needs_second());
         let count = failed.clone().count();
@@ -343,7 +343,7 @@ impl Reachability {
         })
     }
 
-    /// The addresses that were tested, and when they answered last, in seconds since 1970; 0: never.
+    /// The probed addresses, each with the Unix time of its last reply in seconds, or 0 if it has never replied.
     pub fn answers(&self) -> impl Iterator<Item = (IpAddr, u64)> + '_ {
         self.addresses.iter().filter_map(|(ip, address)| {
             let never = (address.is_tested && address.role != Role::None).then_some(0);

@@ -10,7 +10,7 @@ use crate::view::ObjectKey;
 pub struct Placement {
     pub services: Vec<ObjectKey>,
     pub owner: Arc<str>,
-    /// The nodes that can announce it as well as the owner.
+    /// The other nodes that are as fit to announce the address as its owner.
     pub candidates: Vec<Arc<str>>,
 }
 

@@ -84,7 +84,7 @@ pub struct Speaker {
     /// Whether all speakers let the addresses of drained nodes move. MetalLB's do not.
     can_drain: bool,
     missing_interfaces: BTreeSet<String>,
-    /// The networks in which clients reach this node.
+    /// The subnets in which clients reach this node.
     own_networks: BTreeMap<IpNet, Return>,
     hold_down: HoldDown,
     reboot: Option<RebootHoldDown>,
@@ -213,7 +213,7 @@ impl Speaker {
             .pop_front()
             .or_else(|| self.reports.pop_front());
         if effect.is_none() {
-            // The failure of a node may have filled them with thousands.
+            // A node failure may have grown the queues to thousands of entries.
             (self.commands, self.reports) = Default::default();
         }
         effect
@@ -237,7 +237,7 @@ impl Speaker {
         })
     }
 
-    /// The addresses that this or another node announces by layer 2. Without IPs with a conflict, where a reply would prove nothing.
+    /// The addresses that this or another node announces by layer 2. Excludes IPs with a conflict, for which a reply would prove nothing.
     pub fn targets(&self) -> impl Iterator<Item = (IpAddr, Target)> + '_ {
         let is_running = self.phase == Phase::Running && self.config.loaded();
         let services = self.services.iter().filter(move |_| is_running);
@@ -410,7 +410,7 @@ impl Speaker {
     }
 
     fn shut_down(&mut self) {
-        // The BFD sessions stay until the program exits, so that they outlast the BGP sessions.
+        // The BFD sessions stay until the process exits, so that they outlast the BGP sessions.
         self.close_bgp();
         self.phase = Phase::Stopped;
         let services = self
@@ -464,18 +464,18 @@ impl Speaker {
         services.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Whether the configuration says that nodes keep their addresses.
+    /// Whether sticky ownership is configured.
     fn keeps_addresses(&self) -> bool {
         self.config()
             .is_some_and(|config| config.settings.layer2.is_sticky)
     }
 
-    /// Sets the time in seconds, from any beginning that is the same for all speakers.
+    /// Sets the time in seconds, from any epoch that is the same for all speakers.
     pub fn set_time(&mut self, seconds: u32) {
         self.election.ownership.set_time(seconds);
     }
 
-    /// What this node holds, if it keeps its addresses.
+    /// The addresses that this node holds, if sticky ownership is configured.
     pub fn held(&self) -> Option<Held> {
         self.keeps_addresses()
             .then(|| self.election.ownership.held())

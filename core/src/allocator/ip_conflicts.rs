@@ -53,7 +53,7 @@ impl Allocator {
             .map(|(ip, owner)| (*ip, owner))
     }
 
-    /// The first owners that keep Services from IPs of a pool.
+    /// The first IPs of a pool that Services cannot get because they have an owner, each with that owner.
     pub(super) fn owners_of(&self, pool: &Pool, family: IpFamily) -> Vec<(IpAddr, IpOwner)> {
         pool.addresses
             .iter()
@@ -65,7 +65,7 @@ impl Allocator {
             .collect()
     }
 
-    /// Whether Services get a pool's infrastructure IPs without a request, because it has nothing else, as on a machine with one IP.
+    /// Whether Services get a pool's infrastructure IPs without a request, because the pool has no other IPs, as on a machine with one IP.
     pub(super) fn assigns_infrastructure(&self, pool: &Pool, family: IpFamily) -> bool {
         let is_all_infrastructure = |cidr: &IpNet| {
             let host_bits = u32::from(cidr.max_prefix_len() - cidr.prefix_len());
@@ -99,7 +99,7 @@ impl Allocator {
             .find(|ip| !(self.holders.contains_key(ip) || pool.avoid_buggy_ips && is_buggy(*ip)))
     }
 
-    /// Like [`Allocator::find`], but also accepts an IP for which a node has replied. For when no other IP is free.
+    /// Like [`Allocator::find`], but also accepts an IP for which a node has replied. Used when no other IP is free.
     pub(crate) fn find_last_resort(
         &self,
         pools: &[&Pool],

@@ -45,7 +45,7 @@ impl PoolUsage {
         usage
     }
 
-    /// That of the address family.
+    /// The usage of the address family of `ip`.
     fn family(&mut self, ip: IpAddr) -> &mut Usage {
         match ip {
             IpAddr::V4(_) => &mut self.v4,

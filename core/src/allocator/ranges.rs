@@ -4,7 +4,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use ipnet::IpNet;
 
-/// A set of addresses, stored as the first address of each range of members, and of each range of others that follows.
+/// A set of addresses, stored as range boundaries: the first address of each range in the set, and of each gap that follows.
 #[derive(Debug, Default)]
 pub(super) struct Ranges(BTreeMap<IpAddr, bool>);
 
@@ -52,7 +52,7 @@ pub(super) fn is_buggy(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V4(ip) if matches!(ip.octets(), [.., 0 | 255]))
 }
 
-/// IPv6 addresses follow those of IPv4, as in their order.
+/// The next address. As in the ordering of `IpAddr`, the IPv6 addresses follow the last IPv4 address.
 fn next(ip: IpAddr) -> Option<IpAddr> {
     match ip {
         IpAddr::V4(Ipv4Addr::BROADCAST) => Some(Ipv6Addr::UNSPECIFIED.into()),

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use super::ranges::is_buggy;
 use crate::view::ObjectKey;
 
-/// Older ones are forgotten.
+/// The maximum number of Services whose released addresses are remembered. The oldest entries are dropped.
 const MAX_SERVICES: usize = 10_000;
 
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub(super) struct Remembered {
 }
 
 impl Remembered {
-    /// Returns addresses that are free like all others now.
+    /// Remembers the addresses that a Service has released. Returns the addresses that are no longer remembered as a result.
     pub(super) fn add(
         &mut self,
         service: &ObjectKey,

@@ -1,7 +1,7 @@
-//! Which configuration is in force.
+//! Tracks which configuration is active.
 //!
 //! Controller and speaker each own a [`LiveConfig`], which takes snapshots of all objects, and the time. An invalid or deleted configuration
-//! changes nothing. A valid one waits until the program has decided whether it may replace the present one.
+//! changes nothing. A valid one waits until the component has decided whether it may replace the active configuration.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,28 +17,28 @@ use crate::view::{ConfigSnapshot, ConfigSource, ObjectKey, ObjectReference};
 
 const NOT_FOUND: &str = "there is neither the ConfigMap nor any custom resource";
 
-/// What a program knows of the configuration.
+/// The state of the configuration in the controller or a speaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// There has never been one.
+    /// There has never been a configuration.
     None,
-    /// The newest one is in force.
+    /// The newest configuration is active.
     Valid,
-    /// The newest one is invalid, refused or deleted; an earlier one is in force.
+    /// The newest configuration is invalid, rejected or deleted; an earlier one stays active.
     Kept,
-    /// The same, but no earlier one is known. Also while nothing is known yet.
+    /// The newest configuration cannot be used, and no earlier one is known. Also the state before anything has been read.
     Refused,
 }
 
 impl State {
-    /// Whether the program may take part: join the other speakers, announce, assign addresses, and report that it is ready. Otherwise those
-    /// that know an earlier configuration keep the addresses, and an update stops at this program.
+    /// Whether the component may start: join the other speakers, announce, assign addresses, and report that it is ready. Otherwise the
+    /// instances that have an earlier configuration keep the addresses, and a rolling update stops at this pod.
     pub const fn may_start(self) -> bool {
         !matches!(self, Self::Refused)
     }
 }
 
-/// Why a program does not use a valid configuration: the path of the error, as for [`ConfigSource::object`], and its text.
+/// Why a component rejects a valid configuration: the path of the error, as for [`ConfigSource::object`], and its text.
 pub(crate) type Refusal = (String, String);
 
 #[derive(Debug, Clone, Default)]
@@ -50,12 +50,12 @@ pub(crate) struct LiveConfig {
     source: Option<Arc<ConfigSource>>,
     /// Why the newest configuration is not used, and the object with the error.
     refused: Option<(Option<ObjectReference>, String)>,
-    /// A valid configuration that is not in force. Also one in force with an error in a BGPPeer, because the labels of nodes can change.
+    /// A valid configuration that is not active yet. An active one with an invalid BGPPeer stays here too, because node labels can change.
     candidate: Option<(Arc<Config>, Arc<ConfigSource>)>,
-    /// Whether the program has decided about the candidate.
+    /// Whether the component has accepted or rejected the candidate.
     is_decided: bool,
     pub(crate) current: Option<Arc<Config>>,
-    /// Where the last configuration without any error comes from. Programs that start continue with it.
+    /// The source of the last active configuration without any error. Components that start later continue with it.
     pub(crate) in_force: Option<Arc<ConfigSource>>,
     pub(crate) errors: u64,
 }
@@ -70,7 +70,7 @@ impl LiveConfig {
         }
     }
 
-    /// Deletions take effect some time later: to call every second.
+    /// Applies deletions whose delay has expired. Call this every second.
     pub(crate) fn pass_time(&mut self, now: Instant) {
         if self.sources.pass_time(now) {
             self.read();
@@ -85,7 +85,7 @@ impl LiveConfig {
         }
         self.source.clone_from(&source);
         self.refused = None;
-        // One that was not decided about is the last valid one, whatever follows.
+        // An undecided candidate is the last valid configuration, so it is kept even if the next one is invalid.
         self.candidate.take_if(|_| self.is_decided);
         if let Some(source) = source {
             match parse_source(&source) {
@@ -100,7 +100,7 @@ impl LiveConfig {
             }
         }
         if self.source().is_none() {
-            // At the start, that is the stored one.
+            // At startup, the last configuration is the stored one.
             let last = self.in_force.as_ref().or(self.source.as_ref());
             let object = last.map(|source| {
                 source
@@ -111,13 +111,14 @@ impl LiveConfig {
         }
     }
 
-    /// The configuration to decide about. If the Services are unknown, as before the start, only the first one.
+    /// The configuration to accept or reject. While the Services are unknown, as before startup, only an initial configuration is returned.
     pub(crate) fn candidate(&self, knows_services: bool) -> Option<Arc<Config>> {
         let (config, _) = self.candidate.as_ref()?;
         (knows_services || self.current.is_none()).then(|| config.clone())
     }
 
-    /// Decides whether the candidate may replace the present configuration, and returns whether it does. Any is better than none.
+    /// Decides whether the candidate replaces the active configuration, and returns whether it does. If no configuration is active, any
+    /// candidate is accepted.
     pub(crate) fn decide(&mut self, answer: Result<(), Refusal>) -> bool {
         self.decide_with_error(answer, None)
     }
@@ -142,7 +143,7 @@ impl LiveConfig {
                 peers = config.peers.len(),
                 "configuration loaded"
             );
-            // A program that starts with an invalid peer would do without it, while others keep their session.
+            // A component that started with an invalid peer would have no session with it, while running speakers keep theirs.
             if config.invalid_peers.is_empty() {
                 self.in_force = Some(source.clone());
                 self.candidate = None;
@@ -150,7 +151,7 @@ impl LiveConfig {
             self.sources.in_use = Some(config.format);
             self.current = Some(config);
         }
-        // A newer one may be invalid.
+        // The candidate may be older than the newest configuration, whose error must stay.
         if self.source() == Some(&*source) {
             match answer.err().or(peer_error) {
                 None => self.refused = None,
@@ -216,7 +217,7 @@ impl LiveConfig {
         self.refused.as_ref().map(|(_, error)| &**error)
     }
 
-    /// The object with the error. If all were deleted, one of the last.
+    /// The object with the error. If all objects were deleted, one of those that existed last.
     pub(crate) fn refused(&self) -> Option<&ObjectReference> {
         self.refused.as_ref()?.0.as_ref()
     }
@@ -231,7 +232,7 @@ impl LiveConfig {
         }
     }
 
-    /// While there is no configuration: a ConfigMap that only has another name, and the right name.
+    /// While there is no configuration: a ConfigMap that is only ignored because of its name, and the expected name.
     pub(crate) fn misnamed(&self) -> Option<(&ObjectReference, &str)> {
         let newest = &self.sources.newest;
         let found = newest.misnamed.as_ref().filter(|_| self.source().is_none());
@@ -251,7 +252,8 @@ impl LiveConfig {
         self.sources.is_settled && self.source().is_some()
     }
 
-    /// `None` unless custom resources are the configuration, or there has been none. As with MetalLB, that is valid.
+    /// The status of the configuration. `None` unless custom resources are the configuration, or there has never been a configuration. As
+    /// in MetalLB, having no configuration is valid.
     pub(crate) fn status(&self) -> Option<ResourceStatus> {
         let error = match self.source() {
             Some(source) if source.resources.is_some() => self.error(),

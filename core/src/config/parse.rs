@@ -94,7 +94,7 @@ pub fn validate_resources(objects: &[NodeRef<'_>], settings: Option<&str>) -> Va
 /// Parses the custom resources together with `data.ferrolb`, if it exists.
 ///
 /// # Errors
-/// One of them is not valid, except for BGPPeers: see [`Config::invalid_peers`].
+/// A resource or the settings are invalid, except for BGPPeers: see [`Config::invalid_peers`].
 pub fn parse_resources(objects: &[Value], settings: Option<&str>) -> Result<Config, ConfigError> {
     validate_values(objects, settings).result()
 }
@@ -235,7 +235,7 @@ fn valid<T>(result: Result<T, Diagnostic>, errors: &mut Vec<Diagnostic>) -> Opti
     result.map_err(|error| errors.push(error)).ok()
 }
 
-/// How custom resources write a field of the ConfigMap.
+/// The name that a field of the ConfigMap has in custom resources.
 fn in_resources(name: &str) -> String {
     let mut parts = name.split('-');
     let first = parts.next().unwrap_or_default().to_owned();
@@ -258,7 +258,7 @@ impl Scope<'_> {
     fn error(&self, code: &'static str, node: NodeId, message: impl Into<String>) -> Diagnostic {
         let document = self.root.document;
         let mut path = document.path(self.root.id, node);
-        // A missing field has no place of its own, but the code names it.
+        // A missing field has no location in the text, but the error code identifies the field.
         let missing = match code {
             "no-addresses" => Some("addresses"),
             "invalid-peer-address" => Some("peer-address"),
@@ -280,7 +280,7 @@ impl Scope<'_> {
         error
     }
 
-    /// Adds the object to an error with a path in it.
+    /// Adds the object's name to an error whose path is relative to that object.
     fn locate(&self, error: &mut Diagnostic) {
         if !self.object.is_empty() {
             error.field = std::mem::replace(&mut error.path, self.object.as_str().into());

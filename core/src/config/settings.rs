@@ -18,7 +18,7 @@ pub struct Settings {
     pub layer2: Layer2Settings,
     /// Whether to detect failed speakers faster than HashiCorp's memberlist does.
     pub fast_detection: bool,
-    /// Whether the pods of a dead node leave their Services before Kubernetes finds out.
+    /// Whether the pods of a dead node are marked NotReady, and so removed from their Services, before Kubernetes detects the failure.
     pub dead_nodes: bool,
     /// How long a node keeps its IPs although it has the condition `NetworkUnavailable`.
     pub network_hold_down: Option<Duration>,
@@ -26,7 +26,7 @@ pub struct Settings {
     pub reboot_hold_down: Option<Duration>,
     /// Whether Services avoid IPs that nodes and other devices use.
     pub detects_conflicts: bool,
-    /// Whether a Service that is created again gets its address back, and others get it last.
+    /// Whether a recreated Service gets its previous address back, and other Services get that address last.
     pub remember_released: bool,
     /// The fields that this release does not know, which have no effect.
     pub unknown: Vec<String>,
@@ -54,7 +54,7 @@ pub struct BgpSettings {
     pub general: PeerSettings,
     /// The combination of address and port is unique.
     pub peers: Vec<PeerEntry>,
-    /// Whether routers get to know how many pods a node has.
+    /// Whether routes tell the routers how many pods of the Service a node has.
     pub weight_by_pods: bool,
 }
 
@@ -105,11 +105,11 @@ pub struct Layer2Settings {
     pub refresh_interval: Option<Duration>,
     /// Whether a node keeps an address as long as it can announce it, instead of the node that the hash chooses.
     pub is_sticky: bool,
-    /// Whether nodes that clients do not reach come last.
+    /// Whether nodes that clients cannot reach rank last in the election.
     pub prefers_reachable: bool,
-    /// Whether to answer ping for announced addresses.
+    /// Whether to reply to ICMP echo requests for announced addresses.
     pub answers_ping: bool,
-    /// Whether speakers test the addresses of other nodes.
+    /// Whether speakers send reachability probes to the addresses that other nodes announce.
     pub tests_addresses: bool,
 }
 

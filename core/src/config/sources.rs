@@ -1,8 +1,8 @@
-//! Which objects are the configuration, now and after some of them were deleted.
+//! Determines which objects make up the configuration, also while some of them are being deleted.
 //!
 //! Tools delete objects and create them again: `kubectl replace --force`, Helm, Argo CD. So a deletion takes effect after
 //! [`DELETION_DELAY`], and until then everything stays as it is. If there are both the ConfigMap of MetalLB 0.12 and the custom resources
-//! of later releases, those that are in use apply until all of them are deleted.
+//! of later releases, the format in use applies until all of its objects are deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -25,7 +25,7 @@ pub const SETTLE_TIME: Duration = Duration::from_secs(10);
 impl Evidence {
     /// Whether an address is from the pool that its Service names. The annotation alone proves nothing: users copy it between clusters.
     fn names_pool(&self, resources: &[Value]) -> bool {
-        // Others may be invalid.
+        // Only the pools are parsed, because other resources may be invalid.
         let pools = resources.iter().filter(|resource| is_pool(resource));
         let pools = pools.filter_map(|pool| parse_resources(std::slice::from_ref(pool), None).ok());
         let pools: Vec<_> = pools.flat_map(|config| config.pools).collect();
@@ -44,12 +44,12 @@ struct Deletion {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Sources {
-    /// The format of the configuration in force.
+    /// The format of the active configuration.
     pub(super) in_use: Option<Format>,
     pub(super) newest: ConfigSnapshot,
-    /// Also has what was deleted a moment ago.
+    /// The newest objects, plus the recently deleted ones.
     kept: ConfigSource,
-    /// `None` until the next [`Sources::pass_time`].
+    /// When the objects last changed. `None` until the next [`Sources::pass_time`].
     changed_at: Option<Instant>,
     /// The objects that only `kept` has: by kind and name, or `None` for the ConfigMap.
     deletions: BTreeMap<Option<[String; 2]>, Deletion>,
@@ -119,8 +119,8 @@ impl Sources {
         std::mem::replace(&mut self.kept, next) != self.kept
     }
 
-    /// Starts the delay of each new deletion. A tool deletes its objects one after the other, so those of the last [`SETTLE_TIME`] take
-    /// effect together with it. Older ones are not postponed.
+    /// Starts the delay of each new deletion. A tool deletes its objects one after the other, so the deletions of the last [`SETTLE_TIME`]
+    /// take effect together with the new one. Older ones are not postponed.
     fn update_deletions(&mut self, now: Instant) {
         let (kept, newest) = (&self.kept, &self.newest.source);
         let existing: BTreeSet<_> = newest.resources().iter().map(key).collect();
@@ -251,12 +251,12 @@ fn with_deleted(newest: &ConfigSource, earlier: &ConfigSource) -> ConfigSource {
     all
 }
 
-/// The field of the metadata of a pool that was deleted a moment ago.
+/// The metadata field that marks a recently deleted pool.
 pub(super) const DELETED: &str = "deletionTimestamp";
 
 const POOL: &str = RESOURCE_KINDS[0];
 
-/// Its kind, or that which replaces it. `None` for a Secret.
+/// The kind of a resource, or the kind that supersedes it. `None` for a Secret.
 fn role(resource: &Value) -> Option<&'static str> {
     let kind = resource.get("kind")?;
     let kind = RESOURCE_KINDS.into_iter().find(|name| kind == name)?;

@@ -8,7 +8,7 @@ use crate::reason::{self, Problem, Reason};
 use crate::view::ObjectKey;
 
 impl Controller {
-    /// Uses the newest valid configuration, if it may replace the present one.
+    /// Activates the newest valid configuration, if it may replace the active one.
     pub(super) fn update_config(&mut self) {
         let Some(config) = self.config.candidate(self.is_synced) else {
             return;
@@ -22,7 +22,7 @@ impl Controller {
         }
     }
 
-    /// Not if it is a ConfigMap that lacks assigned addresses.
+    /// Rejects a ConfigMap whose pools lack assigned addresses.
     fn may_replace(&self, config: &Config) -> Result<(), Refusal> {
         if config.format.reassign_addresses() {
             return Ok(());
@@ -37,7 +37,7 @@ impl Controller {
         let allocator = if self.is_running {
             &self.allocator
         } else {
-            // Decides as the leader: the next one must not use another configuration.
+            // A follower decides as the leader would, so that the next leader uses the same configuration.
             leader.replace_pools(self.config().map_or(&[], |config| &config.pools));
             self.adopt_addresses(&mut leader);
             &leader

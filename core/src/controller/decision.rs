@@ -19,13 +19,13 @@ use crate::view::{KubernetesEvent, Labels, Service};
 pub(super) struct Decision {
     /// What a Service without an address waits for, if another Service can release it.
     pub(super) waits_for: Option<WaitsFor>,
-    /// About released IPs.
+    /// The Event about released IPs.
     pub(super) event: Option<KubernetesEvent>,
     /// Whether the Service got new IPs.
     pub(super) has_new_ips: bool,
     /// Whether the Service lost IPs.
     pub(super) has_changed: bool,
-    /// What the user needs to correct.
+    /// The problems that the user needs to fix.
     pub(super) problems: Vec<Reason>,
 }
 
@@ -72,12 +72,12 @@ fn assign_again(
 pub(super) struct Decider<'a> {
     pub(super) allocator: &'a mut Allocator,
     pub(super) service: &'a Service,
-    /// The labels of its namespace.
+    /// The labels of the Service's namespace.
     pub(super) namespace: &'a Labels,
     pub(super) format: Format,
     /// Whether the Service has our load balancer class.
     pub(super) is_ours: bool,
-    /// Whether the pool of its address may come back.
+    /// Whether the configuration is still changing, so that the pool of the Service's address may come back.
     pub(super) is_changing: bool,
     pub(super) decision: Decision,
 }
@@ -124,7 +124,7 @@ impl Decider<'_> {
             Ok(family) => family,
             Err(error) => {
                 let mut pools = addresses.iter().map(|ip| self.allocator.pool_of(*ip));
-                // Another load balancer's, such as the addresses of all nodes.
+                // The addresses come from another load balancer, for example one that lists the IPs of all nodes.
                 if !self.is_changing && pools.all(|pool| pool.is_none()) {
                     return self.replace("notAllowedByConfig", Some(error.to_string()));
                 }
@@ -164,7 +164,7 @@ impl Decider<'_> {
         Some(self.add_family(addresses, &families))
     }
 
-    /// The conflict with an external device or with `ferrolb vip`, if one of them has one of these IPs.
+    /// The IP conflict with an external device or with `ferrolb vip`, if either uses one of these IPs.
     fn taken(&self, addresses: &[IpAddr], result: Taken) -> Option<Reason> {
         addresses
             .iter()
@@ -180,7 +180,7 @@ impl Decider<'_> {
             })
     }
 
-    /// Adds an address of the other family if the Service prefers both, has one, and the pool has another.
+    /// Adds an address of the other family if the Service prefers dual-stack, has only one address, and its pool has one available.
     fn add_family(&mut self, addresses: Vec<IpAddr>, families: &[IpFamily]) -> Vec<IpAddr> {
         let ([ip], [_, others @ ..]) = (&addresses[..], families) else {
             return addresses;
@@ -203,7 +203,7 @@ impl Decider<'_> {
     /// Checks whether the Service has the requested addresses. Returns the reason if not.
     fn mismatch(&mut self, addresses: &[IpAddr]) -> Option<&'static str> {
         let requested = request::addresses(self.service);
-        // In 0.12, requested addresses take precedence over the pool. It releases them if the pool differs, and assigns them again.
+        // In 0.12, requested addresses take precedence over the pool. MetalLB releases them if the pool differs, and assigns them again.
         let pool_counts = self.format.match_requested_pool() || !matches!(requested, Ok(Some(_)));
         let pool = request::pool(self.service).filter(|_| pool_counts);
         if pool.is_some() && self.allocator.pool(&self.service.key) != pool {
@@ -346,7 +346,7 @@ impl Decider<'_> {
                     .collect(),
             ],
         };
-        // Also if it is in a later pool.
+        // The Service's previous addresses are preferred even if they are in a later pool.
         if let Some((addresses, pool)) = self.allocator.remembered(sharing)
             && IpFamily::of_all(addresses).ok().as_ref() == families.first()
             && groups
@@ -399,7 +399,7 @@ impl Decider<'_> {
         allocation.allows(namespace, &self.service.labels)
     }
 
-    /// Refuses a pool that is reserved for other Services.
+    /// Rejects a pool that is reserved for other Services.
     fn check_reservation(&self, pool: Option<&Pool>) -> Result<(), Reason> {
         let allocation = pool.and_then(|pool| pool.allocation.as_ref());
         match allocation

@@ -14,7 +14,7 @@ use crate::ip_conflicts::{IpOwner, Records, Update};
 use crate::reason::{self, Problem, Reason, Taken};
 use crate::view::{Node, ObjectKey};
 
-/// The IPs that the cluster depends on, as far as the API server tells.
+/// The IPs that the cluster depends on, according to the API server.
 #[derive(Debug, Default)]
 pub(super) struct Infrastructure {
     pub(super) nodes: BTreeMap<Arc<str>, Vec<IpAddr>>,
@@ -34,7 +34,7 @@ impl Controller {
 
     /// Ends probes that have timed out and starts the next ones. Returns what the ConfigMap of conflicts still lacks.
     ///
-    /// To call after [`Controller::reconcile`], and at [`Controller::probe_deadline`].
+    /// Call this after [`Controller::reconcile`], and at [`Controller::probe_deadline`].
     pub fn poll_probes(&mut self, now: Instant, random: impl FnOnce() -> u32) -> Update {
         let unprobed = self.probes.time_out(now);
         self.resume(&unprobed);
@@ -87,7 +87,7 @@ impl Controller {
             .is_none_or(|config| config.settings.detects_conflicts)
     }
 
-    /// What uses IPs outside of Services. Where several owners are known, the later one in this list counts.
+    /// The owners of IPs that are in use outside of Services. Where several owners are known, the later one in this list counts.
     fn owners(&self) -> BTreeMap<IpAddr, IpOwner> {
         let Infrastructure {
             nodes,
@@ -113,7 +113,7 @@ impl Controller {
         owners
     }
 
-    /// Tells the allocator what uses which IP, and moves the reservations that are affected.
+    /// Passes the owners of IPs to the allocator, and moves the affected reservations to other IPs.
     pub(super) fn update_owners(&mut self) {
         let nodes = &self.infrastructure.nodes;
         let records = self.probes.records.as_ref();
@@ -127,7 +127,7 @@ impl Controller {
             .iter()
             .flat_map(|ip| self.allocator.holders(*ip).map(|key| (key.clone(), *ip)))
             .collect();
-        // All of them first, or one would follow another Service with the same sharing key back onto the IP.
+        // Cancel all reservations first. Otherwise a Service would follow another one with the same sharing key back onto the IP.
         let moved: BTreeSet<&ObjectKey> = holders
             .keys()
             .filter(|key| self.cancel_reservation(key))

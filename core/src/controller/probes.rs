@@ -1,4 +1,4 @@
-//! The leader's probes of reserved IPs: which ones wait, the request that is under way, and what probes have found.
+//! The leader's probes of reserved IPs: the pending IPs, the request in flight, and the results.
 //!
 //! Nothing here knows about Services. [`super::ip_conflicts`] decides which IPs need a probe, and what follows from the results.
 
@@ -18,7 +18,7 @@ const BATCH: usize = 1024;
 /// may still reply, and so may a switch that suppresses ARP.
 const CLEARANCE: Duration = Duration::from_secs(60);
 
-/// How long a reply counts that is not stored in the ConfigMap.
+/// How long a reply stays valid if it is not stored in the ConfigMap.
 const REPLY_LIFETIME: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,11 +50,11 @@ impl<T> Expiring<T> {
 pub(super) struct Probes {
     /// `None`: the ConfigMap does not exist, so speakers cannot report.
     pub(super) records: Option<Box<Records>>,
-    /// Until when IPs wait for the first speaker of a new installation.
+    /// The deadline for the first speaker of a new installation to appear. IPs wait for a probe until then.
     pub(super) speaker_deadline: Option<Instant>,
     /// The reserved IPs without a result.
     pub(super) pending: BTreeMap<IpAddr, Probe>,
-    /// The request under way, and its deadline.
+    /// The request in flight, and its deadline.
     request: Option<(ProbeRequest, Instant)>,
     /// The IPs that need no probe for a while, or only a [`Probe::VipOnly`].
     cleared: BTreeMap<IpAddr, Expiring<Option<Probe>>>,
@@ -62,7 +62,7 @@ pub(super) struct Probes {
 }
 
 impl Probes {
-    /// Forgets the work of a leader. The next one probes again.
+    /// Discards the leader's probe state. The next leader probes again.
     pub(super) fn reset(&mut self) {
         *self = Self {
             records: self.records.take(),
@@ -112,7 +112,7 @@ impl Probes {
         records.is_some_and(|records| records.taken.contains_key(&ip))
     }
 
-    /// Whether a speaker can probe an IP, or one that may is about to start.
+    /// Whether a speaker can probe an IP, or a speaker that might be able to is about to start.
     pub(super) fn can_probe(&self, ip: IpAddr) -> bool {
         self.records.as_ref().is_some_and(|records| {
             self.speaker_deadline.is_some() || records.prober_of(ip).is_some()
@@ -127,13 +127,13 @@ impl Probes {
         self.cleared.get(&ip).map(|cleared| cleared.value)
     }
 
-    /// Notes that a Service has given up an IP. One that this leader did not assign itself may be the VIP.
+    /// Records that a Service has released an IP. An IP that this leader did not assign itself may be the control plane VIP.
     pub(super) fn release(&mut self, ip: IpAddr, was_assigned_here: bool) {
         let remaining = (!was_assigned_here).then_some(Probe::VipOnly);
         self.cleared.insert(ip, Expiring::new(remaining));
     }
 
-    /// Who has replied, by the ConfigMap and by this leader's probes. Later items are more precise.
+    /// The probe replies from the ConfigMap and from this leader's probes. Later items are more precise.
     pub(super) fn replies(&self) -> impl Iterator<Item = (IpAddr, Reply)> {
         let stored = self.records.iter().flat_map(|records| &records.taken);
         let found = self
@@ -157,7 +157,7 @@ impl Probes {
         self.replies.len() < count
     }
 
-    /// Ends the waits that have lasted too long, and returns their IPs.
+    /// Stops waiting for probes whose deadline has passed, and returns their IPs.
     pub(super) fn time_out(&mut self, now: Instant) -> Vec<IpAddr> {
         if self.speaker_deadline.take_if(|end| *end <= now).is_some() {
             return self.give_up_without_prober();
@@ -202,7 +202,7 @@ impl Probes {
         affected
     }
 
-    /// Starts the next request, unless one is under way.
+    /// Starts the next request, unless one is in flight.
     pub(super) fn start_request(&mut self, now: Instant, id: impl FnOnce() -> u32) {
         let is_open = |request: &ProbeRequest| {
             let mut ips = request.ips.iter();
@@ -221,7 +221,7 @@ impl Probes {
             .or(request.map(|(_, deadline)| *deadline))
     }
 
-    /// What the ConfigMap still lacks.
+    /// The changes that still have to be written to the ConfigMap.
     pub(super) fn update(&self) -> Update {
         let Some(records) = &self.records else {
             return Update::default();

@@ -91,7 +91,7 @@ impl Controller {
         Some((addresses, decision))
     }
 
-    /// What does not work as the user expects, although it does not keep the Service from its IPs.
+    /// The problems that do not keep a Service from getting its IPs, but make it behave differently than the user expects.
     fn warnings(&self, key: &ObjectKey) -> Vec<Reason> {
         let mut found = Vec::new();
         let (Some(tracked), Some(config)) = (self.services.get(key), self.config()) else {
@@ -115,7 +115,7 @@ impl Controller {
         found.extend(warnings::one_family(config, service, pool, addresses));
         found.extend(self.pod_networks.iter().find_map(|(network, node)| {
             let address = *addresses.iter().find(|ip| network.contains(*ip))?;
-            // Calico ignores `podCIDRs`. If one contains a node, the pods cannot really be there.
+            // Calico ignores `podCIDRs`. If a pod CIDR contains a node's IP, the pods cannot really be using that CIDR.
             let mut node_ips = self.infrastructure.nodes.values().flatten();
             let node = node.clone();
             (!node_ips.any(|ip| network.contains(ip)))

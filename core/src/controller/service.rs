@@ -12,19 +12,19 @@ pub(super) struct TrackedService {
     pub(super) written: Option<StatusWrite>,
     /// The IPs for the next status write, while some of them wait for a probe.
     pub(super) reserved: Option<Box<[IpAddr]>>,
-    /// Whether this leader has assigned its IPs, and has not only found them in the status.
+    /// Whether this leader has assigned the Service's IPs, as opposed to finding them in the status.
     pub(super) was_assigned_here: bool,
-    /// What the user needs to correct.
+    /// The problems that the user needs to fix.
     pub(super) problems: Vec<Reason>,
-    /// The error of the last status write, if the API server refused it.
+    /// The error of the last status write, if the API server rejected it.
     pub(super) refused: Option<String>,
-    /// The pool of an annotation that only shows it, if a user has written that.
+    /// The pool in the informational annotation `ip-allocated-from-pool`, if a user has set that annotation.
     pub(super) claimed_pool: Option<String>,
-    /// How often another program has changed the status since it last stayed as it should be, and to which addresses.
+    /// How often another controller has overwritten the status since it was last stable, and with which addresses.
     pub(super) replaced: (u32, Vec<String>),
 }
 
-/// Another program may set a status for a moment, for example while it is being removed.
+/// Overwrites after which a conflict is reported. Another controller may set a status briefly, for example while it is being uninstalled.
 pub(super) const MAX_REPLACEMENTS: u32 = 3;
 
 impl TrackedService {
@@ -43,7 +43,7 @@ impl TrackedService {
         if before.ingress != now.ingress {
             self.reserved = None;
         }
-        // At the start, it is ours if there is an address.
+        // When a Service is first seen with an address, the annotation is assumed to be ours.
         if now.allocated_from != before.allocated_from && (!is_new || now.ingress.is_empty()) {
             self.claimed_pool.clone_from(&now.allocated_from);
         }

@@ -22,7 +22,7 @@ pub(super) enum WaitsFor {
 }
 
 impl WaitsFor {
-    /// What Services with a use for a released address wait for.
+    /// The wait conditions that a released address satisfies.
     pub(super) fn any_of((ip, pool): (IpAddr, &Pool)) -> impl Iterator<Item = Self> {
         let address = [false, true].map(|is_ours| Self::Address { ip, is_ours });
         let any = pool.auto_assign.then_some(Self::AnyPool);
@@ -34,7 +34,7 @@ impl WaitsFor {
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     services: BTreeMap<ObjectKey, WaitsFor>,
-    /// Those to retry, and the last one that was.
+    /// The Services to retry, and the last one that was retried.
     retries: BTreeSet<(WaitsFor, ObjectKey)>,
     last: Option<(WaitsFor, ObjectKey)>,
 }
@@ -60,7 +60,7 @@ impl Waiting {
             .extend(helped.map(|(key, waits_for)| (waits_for.clone(), key.clone())));
     }
 
-    /// The next Service to retry. Those that wait for one address come first, the others take turns.
+    /// The next Service to retry. Services that wait for a specific address come first, the others take turns.
     pub(super) fn next(&mut self) -> Option<ObjectKey> {
         let mut next = self.retries.first()?.clone();
         if !matches!(next.0, WaitsFor::Address { .. }) {

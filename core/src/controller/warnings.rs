@@ -76,7 +76,7 @@ pub(super) fn ignored_annotations(
     label.map(|name| Reason::new(reason::LabelIgnored(excerpt(name))))
 }
 
-/// A request of a Service that is not of type LoadBalancer.
+/// The warning for a Service that requests an address or pool but is not of type LoadBalancer.
 pub(super) fn request_without_effect(service: &Service, format: Format) -> Option<Reason> {
     let service = request::interpret(service, format);
     let name = if service.annotation_ips.is_some() {
@@ -103,7 +103,8 @@ pub(super) fn external_ip(config: &Config, service: &Service) -> Option<Reason> 
         .map(|ip| Reason::new(reason::ExternalIp(*ip)))
 }
 
-/// The family that a Service prefers to have, too. Without such addresses in any pool, the network has none.
+/// The warning for a Service that prefers dual-stack but has only one family. If no pool has the other family, the network is assumed not
+/// to have it either.
 pub(super) fn one_family(
     config: &Config,
     service: &Service,

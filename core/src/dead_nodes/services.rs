@@ -1,4 +1,4 @@
-//! Which pods clients can do without: those whose Services have others.
+//! Finds the pods that can safely be marked NotReady, because their Services have other ready pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use crate::view::ObjectKey;
 /// A pod in an EndpointSlice.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Its name. It is in the namespace of the Service.
+    /// The pod's name. The pod is in the namespace of the Service.
     pub pod: Arc<str>,
     pub node: Arc<str>,
     pub is_ready: bool,
@@ -44,7 +44,8 @@ impl Services {
         }
     }
 
-    /// The pods on a node that can leave: each has a Service, and all its Services have another ready pod on a node that is not reported.
+    /// The pods on a node that can be marked NotReady: each has a Service, and all its Services have another ready pod on a node that is
+    /// not reported.
     pub(super) fn replaceable(
         &self,
         node: &str,

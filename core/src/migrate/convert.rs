@@ -113,7 +113,7 @@ impl Checks<'_> {
         accepted
     }
 
-    /// Removes pools without addresses, which newer releases refuse. 0.12 accepts `192.0.2.1-2001:db8::1`, which contains none.
+    /// Removes pools without addresses, which newer releases reject. 0.12 accepts `192.0.2.1-2001:db8::1`, which contains none.
     fn empty_pools(&mut self) {
         let config = &mut self.config;
         let empty = config
@@ -227,7 +227,7 @@ impl Checks<'_> {
         }
     }
 
-    /// The advertisements without those that result in the same route: newer releases refuse or order them differently.
+    /// The advertisements without those that result in the same route: newer releases reject or order them differently.
     fn merged_advertisements(&mut self) -> Vec<BgpAdvertisement> {
         let target = self.options.target;
         let mut merged: Vec<BgpAdvertisement> = Vec::new();

@@ -40,7 +40,7 @@ fn replace(name: &mut String, new_names: &BTreeMap<String, String>) {
     }
 }
 
-/// New names for those that are not valid.
+/// New names for the invalid names.
 fn new_names<'a>(names: impl Iterator<Item = &'a String>) -> BTreeMap<String, String> {
     let (valid, invalid): (Vec<&String>, Vec<&String>) = names.partition(|name| is_subdomain(name));
     let mut used: HashSet<String> = valid.into_iter().cloned().collect();

@@ -101,7 +101,7 @@ pub(super) fn old_fields(value: Value) -> Value {
                 name == "autoAssign" && *value == false || !is_default(value)
             })
             .map(|(name, value)| match &*name {
-                // Their keys are labels and aliases.
+                // The keys of these maps are labels and aliases, which must not be renamed.
                 "matchLabels" | "bgp-communities" => (old_name(&name).to_owned(), value),
                 _ => (old_name(&name).to_owned(), old_fields(value)),
             })

@@ -160,7 +160,7 @@ pub(super) fn write_peer(peer: &Peer) -> Value {
     let keepalive_time = (peer.keepalive_time != peer.hold_time / 3).then_some(peer.keepalive_time);
     let mut node_selectors: Vec<Value> = Vec::new();
     for selector in peer.node_selectors.iter().map(write_selector) {
-        // Newer releases refuse repetitions.
+        // Newer releases reject duplicate selectors.
         if !node_selectors.contains(&selector) {
             node_selectors.push(selector);
         }

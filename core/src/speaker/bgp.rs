@@ -1,7 +1,7 @@
 //! The BGP peers of this node, and the routes that it advertises to all of them.
 //!
 //! Commands are sent in this order: removed peers, routes, added peers. A new session therefore starts with a complete table. When the
-//! program exits, it closes the sessions without withdrawing routes.
+//! process exits, it closes the sessions without withdrawing routes.
 //!
 //! Peers with the same address share a BFD session. If it goes down, their BGP sessions are closed. As in FRR, BGP does not wait for
 //! BFD to come up. The BFD session of a removed peer stays until the peer has received the NOTIFICATION: otherwise FRR detects a
@@ -107,7 +107,7 @@ impl Speaker {
         self.update_sessions();
     }
 
-    /// The sessions that are down.
+    /// The reasons for the sessions that are down.
     pub(super) fn failed_sessions(&self) -> impl Iterator<Item = Reason> + '_ {
         self.bgp.peers.current.iter().filter_map(|peer| {
             Some(Reason::new(reason::BgpSessionDown {
@@ -118,7 +118,7 @@ impl Speaker {
         })
     }
 
-    /// A failed BFD session closes the BGP sessions of its peers. A new one opens them without delay.
+    /// A failed BFD session closes the BGP sessions of its peers. A BFD session that comes up reopens them without delay.
     pub(super) fn bfd_report(&mut self, report: &bfd::Report) {
         match report {
             bfd::Report::Up(peer) => self.bgp.peers.bfd_up.insert(peer.clone()),
@@ -157,7 +157,7 @@ impl Speaker {
         }
     }
 
-    /// Returns whether they have changed.
+    /// Sets the labels of this node. Returns whether they have changed.
     pub(super) fn set_node_labels(&mut self, labels: &Labels) -> bool {
         if self.bgp.node_labels == *labels {
             return false;

@@ -13,9 +13,9 @@ use ferrolb_protocols::layer2::Command;
 pub(super) struct Claims<K, V, S> {
     /// The values that Services need for each key, sorted, with the numbers of Services.
     pub(super) needed: BTreeMap<K, Vec<(V, i32)>>,
-    /// What the protocol does for each key.
+    /// What was last sent to the protocol for each key.
     sent: BTreeMap<K, S>,
-    /// The keys for which that may have changed.
+    /// The keys whose needed values may have changed.
     touched: BTreeSet<K>,
 }
 
@@ -52,7 +52,7 @@ impl<K: Ord + Copy, V: Ord + Clone, S: PartialEq + Clone> Claims<K, V, S> {
         self.touched.extend(self.needed.keys());
     }
 
-    /// Returns what the protocol must do now instead; `None`: nothing for this key. `result` is what follows from the values that Services
+    /// Returns the new state for each changed key; `None`: the key is withdrawn. `result` derives that state from the values that Services
     /// need.
     pub(super) fn take_changes(
         &mut self,

@@ -17,7 +17,7 @@ impl Speaker {
         let services = self.load_balancers();
         let mut services = services.filter(|(_, service)| !service.has_other_class);
         match self.config.state() {
-            // There must have been one.
+            // Services have addresses, so there must have been a configuration.
             State::None if services.any(|(_, service)| !service.addresses.is_empty()) => {
                 State::Refused
             }
@@ -25,7 +25,7 @@ impl Speaker {
         }
     }
 
-    /// Uses the newest valid configuration, if it may replace the present one.
+    /// Activates the newest valid configuration, if it may replace the active one.
     pub(super) fn update_config(&mut self) {
         let knows_services = self.phase == Phase::Running;
         let Some(config) = self.config.candidate(knows_services) else {
@@ -75,7 +75,7 @@ impl Speaker {
             .map(|peer| (format!("BGPPeer {}", peer.name), peer.error.to_string()))
     }
 
-    /// Not if it lacks addresses of a Service.
+    /// Rejects a configuration whose pools lack addresses of a Service.
     fn may_replace(&self, config: &Config, pools: &mut Pools) -> Result<(), Refusal> {
         // Another load balancer can keep the address of its Service.
         let services = self.load_balancers();

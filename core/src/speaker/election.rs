@@ -12,23 +12,23 @@
 //! 3. The nodes with a ready endpoint, regardless of the policy. 0.12 without memberlist does not announce these Services.
 //!    Endpoints can name nodes that do not exist; without memberlist, all Nodes are known, and such nodes come last too.
 //!
-//! With custom resources, only nodes that the advertisements select are candidates, and nodes with a preference come first. Nodes
-//! that are excluded from external load balancers or have no network are not candidates. kubeadm and Talos exclude all control plane
-//! nodes, so these are candidates nevertheless while no other node has a live speaker. Nodes without any of the advertisements' interfaces come last:
-//! if there is no other, the elected one reports the error.
+//! With custom resources, only nodes that the advertisements select are candidates, and nodes with a preference come first. Nodes that are
+//! excluded from external load balancers or have no network are not candidates. kubeadm and Talos exclude all control plane nodes, so these
+//! are candidates nevertheless while no other node has a live speaker. Nodes without any of the advertisements' interfaces come last: if
+//! there is no other, the elected one reports the error.
 //!
 //! With sticky ownership, the node that has held the address longest precedes the hash: see [`Ownership`].
 //!
-//! Nodes that clients do not reach come after all others, if all speakers report how clients reach them: the cable to the clients may be
-//! broken while the nodes reach each other by another network. The same applies to the condition `NetworkUnavailable` with the ConfigMap.
+//! Nodes that clients cannot reach come after all others, if all speakers report how clients reach them: the link to the clients may be
+//! down while the nodes reach each other by another network. The same applies to the condition `NetworkUnavailable` with the ConfigMap.
 //!
 //! Drained nodes come last, too, if all speakers know how to drain: their addresses move, unless no other node can announce them.
 //!
 //! This speaker always counts as live, although its own pod becomes Ready only after its start.
 //!
-//! While a change propagates, two nodes may announce the same address. Both forward the traffic, and clients keep using the one in
-//! their neighbour cache. As in 0.12, the first IP of a dual-stack Service decides for both. If another Service shares only the second
-//! one, two nodes may announce it.
+//! While a change propagates, two nodes may announce the same address. Both forward the traffic, and clients keep using the one in their
+//! neighbour cache. As in 0.12, the first IP of a dual-stack Service decides for both. If another Service shares only the second IP, two
+//! nodes may announce it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,7 +52,7 @@ use crate::view::{Labels, Node};
 /// Whether a node lacks interfaces, and its weight.
 type Preference = (bool, Reverse<u32>);
 
-/// What decides between the nodes that can announce a Service, the most important first. The lowest one announces.
+/// The election criteria of a node for a Service, the most important first. The node with the lowest rank announces.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     handicaps: Handicaps,
@@ -65,13 +65,13 @@ struct Rank {
 pub(super) struct Election {
     pub(super) this_node: Arc<str>,
     pub(super) health: HealthSignals,
-    /// The nodes with these addresses, by the Nodes and by memberlist.
+    /// Node names by IP: one map from the Node objects, and one from memberlist.
     hosts: [BTreeMap<IpAddr, Arc<str>>; 2],
-    /// Whether conflict detection is off, so that any node may announce the IP of another one.
+    /// Whether conflict detection is off, so that any node may announce the IP of another node.
     pub(super) ignores_node_ips: bool,
     pub(super) ownership: Ownership,
     ignore_exclude_label: bool,
-    /// Whether control plane nodes ignore the label, because all nodes with a live speaker have it.
+    /// Whether control plane nodes ignore the exclude-from-external-load-balancers label, because all nodes with a live speaker have it.
     needs_control_plane: bool,
 }
 
@@ -161,7 +161,7 @@ impl Election {
         self.hosts.iter().any(|hosts| hosts.contains_key(&ip))
     }
 
-    /// Whether another node has one of these addresses. It would no longer be reachable if this one announced it.
+    /// Whether another node has one of these addresses. That node would become unreachable if `node` announced the address.
     pub(super) fn is_of_other(&self, node: &Arc<str>, addresses: &[IpAddr]) -> bool {
         if self.ignores_node_ips {
             return false;
@@ -219,7 +219,7 @@ impl Election {
             || self.needs_control_plane && self.has_label(node, &LABELS_CONTROL_PLANE)
     }
 
-    /// Decides whether control plane nodes ignore the label. Returns whether that has changed.
+    /// Decides whether control plane nodes ignore the exclude-from-external-load-balancers label. Returns whether that has changed.
     pub(super) fn update_control_plane(&mut self) -> bool {
         let needs_control_plane = self.health.selects_nodes
             && match self.health.live() {
@@ -230,7 +230,7 @@ impl Election {
         std::mem::replace(&mut self.needs_control_plane, needs_control_plane) != needs_control_plane
     }
 
-    /// Whether this node announces although it has the label, without being told to.
+    /// Whether this node announces despite the exclude-from-external-load-balancers label, without being configured to ignore it.
     pub(super) fn is_needed_although_excluded(&self) -> bool {
         !self.ignore_exclude_label
             && self.has_exclude_label(&self.this_node)
@@ -278,7 +278,7 @@ impl Election {
             .ok_or(NodeReason::NotSelected)
     }
 
-    /// Where a node stands in the election for a Service, or why it cannot announce it.
+    /// The rank of a node in the election for a Service, or why the node cannot announce the Service.
     fn rank(&self, node: &Arc<str>, state: ServiceState<'_>) -> Result<Rank, NodeReason> {
         let addresses = &state.service.addresses;
         let ip = addresses[0];
@@ -286,7 +286,7 @@ impl Election {
         if health.has_speaker == Some(false) {
             return Err(NodeReason::NoSpeaker);
         }
-        // Without a list of speakers, those with an endpoint count.
+        // Without a list of speakers, the nodes with an endpoint are the candidates.
         let needs_endpoint = state.service.is_local || health.has_speaker.is_none();
         if needs_endpoint && !state.endpoints.is_on(node) {
             return Err(NodeReason::NoEndpoint);
@@ -310,7 +310,7 @@ impl Election {
         })
     }
 
-    /// Those of these nodes that can announce a Service. The lowest does.
+    /// The given nodes that can announce a Service, with their ranks. The lowest rank wins.
     fn able<'a>(
         &self,
         nodes: impl IntoIterator<Item = &'a Arc<str>>,
@@ -361,7 +361,7 @@ impl Election {
         order.into_values().cloned().collect()
     }
 
-    /// Why nodes cannot announce a Service, or come last. Those with an endpoint come first.
+    /// Why nodes cannot announce a Service, or rank last. Nodes with an endpoint are listed first.
     pub(super) fn why_none(&self, state: ServiceState<'_>) -> Vec<(Arc<str>, NodeReason)> {
         let ready = &state.endpoints.nodes;
         let others = self.health.live().into_iter().flatten();
@@ -392,7 +392,7 @@ impl Election {
             .collect()
     }
 
-    /// Whether this speaker reports a problem of all nodes with an address.
+    /// Whether this speaker is the one that reports an address's problem that affects all nodes.
     pub(super) fn is_reporter(&self, ip: IpAddr) -> bool {
         let Some(live) = self.health.live().filter(|_| !self.this_node.is_empty()) else {
             return true;

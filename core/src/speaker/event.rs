@@ -1,4 +1,4 @@
-//! What a speaker is given, and what it asks for.
+//! The speaker's inputs (parameters and events) and outputs (effects).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -18,7 +18,7 @@ pub struct Params {
     /// This node, as in `spec.nodeName`. Empty for an observer, which announces nothing and reports the problems of all nodes.
     pub node_name: Arc<str>,
     pub bgp_type: BgpType,
-    /// Ignore Services with another `spec.loadBalancerClass`. `None`: ignore those with any if the configuration says so.
+    /// Ignore Services with another `spec.loadBalancerClass`. `None`: ignore Services with any class if the configuration says so.
     pub load_balancer_class: Option<String>,
     /// Announce also from nodes with [`LABEL_EXCLUDED_NODE`](ferrolb_compat::names::LABEL_EXCLUDED_NODE).
     pub ignore_exclude_label: bool,
@@ -27,7 +27,7 @@ pub struct Params {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     Change(Change),
-    /// To send every second.
+    /// The current time. Send this every second.
     Time(Instant),
     /// The nodes whose speakers are memberlist members. `None` if no other speaker has responded.
     Members(Option<BTreeMap<Arc<str>, Metadata>>),
@@ -35,17 +35,17 @@ pub enum Event {
     Hosts(BTreeMap<IpAddr, Arc<str>>),
     /// This node's IPs, MAC addresses and default gateways.
     LocalNetwork(l2::interfaces::LocalNetwork),
-    /// To send every ten seconds: IPs with a conflict are probed again.
+    /// Probes the IPs with a conflict again. Send this every ten seconds.
     ProbeAgain,
     /// The results of [`Effect::Probe`].
     Probed(Vec<(IpAddr, ProbeResult)>),
-    /// A device replies for all IPs of a subnet. To send once.
+    /// A device replies for all IPs of a subnet (proxy ARP). Send this once.
     ProxyArp(IpNet, l2::MacAddr),
     /// Whether all connections of an [`Effect::CheckForwarding`] have succeeded.
     ForwardingChecked(bool),
     /// What an observer knows of the speakers: their addresses, networks and BGP sessions.
     Observed(BTreeMap<Arc<str>, Metadata>),
-    /// This node is drained, or no longer.
+    /// The drain state of this node has changed.
     Drain(Drain),
     /// All objects were received, and the speaker can start to announce.
     Start,
@@ -55,7 +55,7 @@ pub enum Event {
     Layer2(Vec<l2::Problem>),
     /// The interfaces of L2Advertisements that this node does not have.
     MissingInterfaces(BTreeSet<String>),
-    /// Closes the BGP sessions before the program exits. Layer 2 announcements continue.
+    /// Closes the BGP sessions before the process exits. Layer 2 announcements continue.
     CloseBgp,
     /// Withdraws all announcements.
     Shutdown,
@@ -95,11 +95,11 @@ pub struct Announcement {
 pub enum Drain {
     #[default]
     No,
-    /// Routers prefer other nodes, and the other speakers begin to answer.
+    /// Routers prefer other nodes, and the other speakers start replying to ARP and NDP.
     Begun,
-    /// Does not answer for addresses that others answer for.
+    /// This node no longer replies for addresses that other nodes have taken over.
     Layer2,
-    /// Has withdrawn all routes that others announce.
+    /// This node has withdrawn all routes that other nodes announce.
     Done,
 }
 
@@ -107,7 +107,7 @@ pub enum Drain {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Stats {
     pub config_loaded: bool,
-    /// The newest ConfigMap is invalid, deleted, or waits for addresses to be released.
+    /// The newest ConfigMap is invalid, deleted, or cannot be applied until addresses are released.
     pub config_stale: bool,
     pub updates: u64,
     pub update_errors: u64,

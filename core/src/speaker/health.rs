@@ -18,13 +18,13 @@ pub(super) type Nodes = BTreeSet<Arc<str>>;
 /// How fit a node is to announce one IP.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct NodeHealth {
-    /// Whether its speaker is live. `None`: there is no list of speakers.
+    /// Whether the node's speaker is live. `None`: there is no list of speakers.
     pub(super) has_speaker: Option<bool>,
     pub(super) has_no_network: bool,
     pub(super) handicaps: Handicaps,
 }
 
-/// What puts a live node behind others, the most important first. The lowest value is the healthiest.
+/// The conditions that rank a live node behind others, the most important first. The lowest value is the healthiest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Handicaps {
     /// How clients reach the node in the IP's subnet.
@@ -49,7 +49,7 @@ pub(super) struct HealthSignals {
     knows_networks: bool,
     /// Whether all speakers apply a hold-down to the condition `NetworkUnavailable`.
     has_hold_down: bool,
-    /// The nodes that shall announce nothing that another one can announce.
+    /// The drained nodes, which announce nothing that another node can announce.
     pub(super) drained: Nodes,
     /// `None`: the Node was deleted. With memberlist and the ConfigMap, only this node is known.
     pub(super) objects: BTreeMap<Arc<str>, Option<Node>>,
@@ -77,7 +77,7 @@ impl HealthSignals {
         }
     }
 
-    /// Replaces the members. Returns whether these are the first, and the members before.
+    /// Replaces the members. Returns whether this is the first member list, and the previous members.
     pub(super) fn set_members(&mut self, members: Option<Nodes>) -> (bool, Option<Nodes>) {
         let members = members.map(|nodes| self.with_this_node(nodes));
         let is_first = !std::mem::replace(&mut self.has_memberlist, true);
@@ -92,7 +92,8 @@ impl HealthSignals {
         self.members.is_some()
     }
 
-    /// Returns the list before. An empty list counts as none: no pod is Ready yet, or the configured labels match no pod.
+    /// Replaces the nodes with a Ready speaker pod, and returns the previous list. An empty list counts as none: no pod is Ready yet, or
+    /// the configured labels match no pod.
     pub(super) fn set_ready_pods(&mut self, nodes: Option<Nodes>) -> Option<Nodes> {
         let nodes = nodes
             .filter(|nodes| !nodes.is_empty())
@@ -106,7 +107,7 @@ impl HealthSignals {
         self.members().is_none_or(|members| 2 * members.len() < all)
     }
 
-    /// Sets what the speakers report about themselves. Returns whether their interfaces or networks have changed.
+    /// Sets what the speakers report about themselves. Returns whether their interfaces or subnets have changed.
     pub(super) fn set_speakers(&mut self, speakers: BTreeMap<Arc<str>, Metadata>) -> bool {
         let before = std::mem::replace(&mut self.speakers, speakers);
         self.knows_networks = self
@@ -133,7 +134,7 @@ impl HealthSignals {
         speaker?.networks.as_ref()
     }
 
-    /// Whether clients reach another node in a network.
+    /// Whether clients reach another node in a subnet.
     pub(super) fn has_other_in(&self, network: &IpNet) -> bool {
         let mut others = self.speakers.keys().filter(|node| **node != self.this_node);
         others.any(|node| {

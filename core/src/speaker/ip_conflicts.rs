@@ -2,7 +2,7 @@
 //!
 //! If an external device or `ferrolb vip` replies, this speaker does not announce the IP, and probes again until the owner is gone. Only
 //! IPs that are assigned while the speaker runs count as new. Takeovers and restarts never wait, and a device that appears later changes
-//! nothing, because anybody on the network can forge its replies.
+//! nothing, because any device on the network can forge its replies.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,10 +19,10 @@ use crate::reason::{self, Reason, Taken};
 /// reboots is away for minutes.
 pub(super) const MAX_UNANSWERED: u8 = 30;
 
-/// The same for an IP that a Service requests: its user has probably just switched the previous owner off.
+/// The same limit for an IP that a Service requests explicitly: the user has probably just shut down the previous owner.
 const MAX_UNANSWERED_IF_REQUESTED: u8 = 2;
 
-/// For how many of these intervals an IP needs no probe, after the controller's probe or after a Service has released it.
+/// For how many of the ten-second probe intervals an IP needs no probe, after the controller's probe or after a Service has released it.
 const CLEARANCE: u8 = 7;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl NewIps {
             .any(|ip| matches!(self.states.get(ip), Some(State::New | State::Probing)))
     }
 
-    /// Who else has replied for an IP.
+    /// The other device that has replied for an IP.
     pub(super) fn owner(&self, ip: IpAddr) -> Option<Reply> {
         match self.states.get(&ip)? {
             State::Conflict { owner, .. } => Some(*owner),
@@ -107,7 +107,8 @@ impl Speaker {
         }
     }
 
-    /// Starts the probes for a Service's new IPs if this speaker is about to announce them. `is_ready`: some speaker is.
+    /// Starts the probes for a Service's new IPs if this speaker is about to announce them. `is_ready`: some speaker is about to announce
+    /// them.
     pub(super) fn probe_new_ips(&mut self, addresses: &[IpAddr], is_planned: bool, is_ready: bool) {
         for ip in addresses {
             if self.new_ips.states.get(ip) != Some(&State::New) {

@@ -38,7 +38,7 @@ impl Speaker {
         self.update_drained();
     }
 
-    /// What the other speakers need to know of this one. `None`: there is no configuration yet.
+    /// The metadata that this speaker gossips to the other speakers. `None`: there is no configuration yet.
     pub fn metadata(&self, now: Instant) -> Option<Metadata> {
         let settings = &self.config()?.settings;
         Some(Metadata {
@@ -55,7 +55,7 @@ impl Speaker {
         })
     }
 
-    /// What an observer knows from the metrics of the speakers.
+    /// Sets the speakers' metadata that an observer has read from their metrics.
     pub(super) fn set_observed(&mut self, speakers: BTreeMap<Arc<str>, Metadata>) {
         let held = speakers.iter();
         let held = held.filter_map(|(node, metadata)| Some((node.clone(), metadata.held.clone()?)));

@@ -1,4 +1,4 @@
-//! In which networks clients reach this node.
+//! Tracks the subnets in which clients can reach this node.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -8,17 +8,17 @@ use ipnet::IpNet;
 
 use super::Speaker;
 
-/// A network that comes back counts after this time, so that a loose cable does not move addresses many times a second.
+/// A subnet that comes back counts only after this delay, so that a flapping link does not move addresses many times a second.
 const DEBOUNCE: Duration = Duration::from_secs(1);
 
 /// By then, switches with spanning tree forward packets (IEEE 802.1D: after two forward delays of 15 s).
 const SETTLED: Duration = Duration::from_secs(35);
 
-/// From when on a network that came back counts, and from when on it counts in full. `None`: it was there at the start.
+/// When a subnet that came back starts to count, and when it counts in full. `None`: the subnet has been reachable since startup.
 pub(super) type Return = Option<(Instant, Instant)>;
 
 impl Speaker {
-    /// Sets the networks in which clients reach this node.
+    /// Sets the subnets in which clients reach this node.
     pub fn set_networks(&mut self, now: Instant, networks: &BTreeSet<IpNet>) {
         let known = |network: &IpNet| {
             let known = self.own_networks.iter();
@@ -40,7 +40,7 @@ impl Speaker {
         self.own_networks = networks.collect();
     }
 
-    /// What the other speakers need to know about the networks of this node, if they are to prefer nodes that clients reach.
+    /// The subnets of this node to gossip to the other speakers, if the election prefers nodes that clients can reach.
     pub fn networks(&self, now: Instant) -> Option<Networks> {
         let config = self.config()?;
         if !config.settings.layer2.prefers_reachable {
@@ -61,7 +61,7 @@ impl Speaker {
         Some(Networks(networks.collect()))
     }
 
-    /// Whether layer 2 announces addresses of a network.
+    /// Whether layer 2 announces addresses of a subnet.
     pub(super) fn announces_in(&self, network: &IpNet) -> bool {
         self.config().is_some_and(|config| {
             let pools = config.pools.iter();
@@ -74,7 +74,7 @@ impl Speaker {
         })
     }
 
-    /// What all speakers know about the networks of this node. `None`: they do not care.
+    /// The subnets of this node as all speakers know them. `None`: the election ignores subnets.
     pub fn known_networks(&self) -> Option<&Networks> {
         self.election.health.networks_of(&self.params.node_name)
     }

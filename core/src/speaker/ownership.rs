@@ -3,8 +3,9 @@
 //! A node numbers each address that it takes: with the time in seconds, or one more than the highest number it has received. So the lowest
 //! number belongs to the node that has announced an address longest, also if clocks differ. Speakers exchange their numbers by memberlist.
 //!
-//! A node that sees fewer than half of the speakers, or none since its start, was cut off. Other nodes announce its addresses, and clients use them, so its
-//! numbers come after all others when it returns. If all nodes were cut off, as when a switch fails, the order stays.
+//! A node that sees fewer than half of the speakers, or none since its start, is partitioned. Other nodes announce its addresses, and
+//! clients use them, so its numbers come after all others when it returns. If all nodes were partitioned, as when a switch fails, the order
+//! stays.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,54 +13,54 @@ use std::sync::Arc;
 
 use ferrolb_protocols::memberlist::Held;
 
-/// Marks the numbers of a node that was cut off.
+/// Marks the numbers of a node that was partitioned.
 const CUT_OFF: u32 = 1 << 31;
 
 /// Comes after all numbers, for a node without one.
 const NO_CLAIM: u32 = u32::MAX;
 
-/// By then, a node that was cut off knows what the others hold. It keeps the rest like any other node.
+/// Seconds after which a node that was partitioned knows what the others hold. It then keeps its remaining addresses like any other node.
 const RECOVERY: u32 = 5;
 
-/// Leaves room for lower numbers, which addresses get that move by request.
+/// The first number. Lower numbers are left for addresses that are moved on request.
 const FIRST: u32 = 1 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Ownership {
-    /// Whether all speakers keep their addresses. Otherwise the hash decides alone.
+    /// Whether all speakers use sticky ownership. Otherwise only the hash decides.
     is_active: bool,
     own: BTreeMap<IpAddr, Own>,
     others: BTreeMap<Arc<str>, Arc<Held>>,
     requests: BTreeMap<IpAddr, Requests>,
     highest: u32,
-    /// In seconds.
+    /// The current time in seconds.
     time: u32,
     is_cut_off: bool,
-    /// When that was the last time.
+    /// When this node was last partitioned.
     cut_off_at: u32,
 }
 
 #[derive(Debug)]
 struct Own {
-    /// With [`CUT_OFF`] if this node was.
+    /// Includes [`CUT_OFF`] if this node was partitioned.
     number: u32,
     /// The Services that share the address.
     services: usize,
 }
 
-/// The number of Services with an address, and of those that ask this node to take it. It moves only if all do: they can belong to
-/// different users, whose connections break.
+/// The number of Services with an address, and how many of them request this node. The address moves only if all of them do: they can
+/// belong to different users, whose connections would break.
 #[derive(Debug, Default)]
 struct Requests {
     services: i32,
     moves: i32,
 }
 
-/// The addresses of a Service, and whether it asks this node to take them.
+/// The addresses of a Service, and whether the Service requests that they move to this node.
 pub(super) type Request<'a> = (&'a [IpAddr], bool);
 
 impl Ownership {
-    /// Replaces what the other speakers hold. `None`: not all speakers keep their addresses. Returns the addresses that may have another
+    /// Replaces what the other speakers hold. `None`: not all speakers use sticky ownership. Returns the addresses that may have another
     /// owner now, or `None` for all.
     pub(super) fn set_others(
         &mut self,
@@ -128,7 +129,7 @@ impl Ownership {
             .map_or(0, |requests| requests.services)
     }
 
-    /// Whether all Services with these addresses ask this node to take them.
+    /// Whether all Services with these addresses request that they move to this node.
     fn may_move(&self, addresses: &[IpAddr]) -> bool {
         let is_requested = |ip| {
             let requests = self.requests.get(ip);

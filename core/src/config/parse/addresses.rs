@@ -13,10 +13,10 @@ use crate::config::error::Diagnostic;
 /// Limits memory: a range may become 254 CIDRs.
 pub(super) const MAX_CIDRS: usize = 1 << 18;
 
-/// How many addresses a range can have whose ends were exchanged.
+/// The largest reversed range for which the error suggests swapping its start and end.
 const MAX_REVERSED: u128 = 1 << 16;
 
-/// How variables of templates begin.
+/// The characters that start a template variable.
 const VARIABLE: [char; 2] = ['$', '{'];
 
 /// Why an item is invalid, and how to fix it.
@@ -61,7 +61,7 @@ fn parse_text(text: &str) -> Result<Vec<IpNet>, Cause> {
     };
     if first.is_ipv4() == last.is_ipv4() && first > last {
         let reason = format!("start IP {start} is after the end IP {end}");
-        // Otherwise one of them has another mistake.
+        // If the swapped range would be huge, the mistake is more likely in one of the two addresses.
         let is_plausible = to_number(first) - to_number(last) <= MAX_REVERSED;
         return Err((reason, is_plausible.then(|| format!("write {end}-{start}"))));
     }
@@ -100,7 +100,7 @@ pub fn request_help(text: &str, is_list: bool) -> String {
     if text.contains(VARIABLE) {
         return "a variable was not replaced".to_owned();
     }
-    // Without quotes, brackets and prefix lengths, and with other separators.
+    // Strips quotes, brackets and prefix lengths, and accepts other separators.
     let is_valid = |c: char| c.is_alphanumeric() || ".:/".contains(c);
     let parts = text.split(|c| !is_valid(c)).filter(|part| !part.is_empty());
     let ips = parts.map(|part| part.split('/').next().and_then(parse_ip));
@@ -188,9 +188,9 @@ fn cause(text: &str) -> Cause {
 /// The addresses of all pools. They do not overlap.
 #[derive(Debug, Default)]
 pub(super) struct Networks {
-    /// By first address: the last one, and the index in `items`.
+    /// Maps the first address of each CIDR to its last address and its index in `items`.
     cidrs: BTreeMap<IpAddr, (IpAddr, usize)>,
-    /// As written, with their pools.
+    /// The items as written, each with its pool.
     items: Vec<(String, String)>,
 }
 

@@ -187,7 +187,7 @@ impl Rules<'_> {
         raw: &raw::BgpAdvertisement,
         pools: &[String],
     ) -> Result<()> {
-        // An invalid pool is reported, and has no lengths.
+        // An invalid pool has already been reported, and has no prefix lengths.
         let pools: Vec<_> = pools
             .iter()
             .filter_map(|name| Some((&**name, self.pools.get(name)?)))

@@ -58,7 +58,7 @@ pub(super) fn read(objects: &[NodeRef<'_>], validation: &mut Validation) {
                 let selectors = selectors::parse_all(place, &spec.node_selectors);
                 rules.config.invalid_peers.push(InvalidPeer {
                     name: (*name).to_owned(),
-                    // Without valid selectors it may be for any node.
+                    // Without valid selectors, the peer may apply to any node.
                     node_selectors: selectors.unwrap_or_default(),
                     error,
                 });
@@ -86,7 +86,7 @@ pub(super) fn read(objects: &[NodeRef<'_>], validation: &mut Validation) {
         let advertisement = valid(advertisement, &mut rules.errors);
         rules.config.l2_advertisements.extend(advertisement);
     }
-    // Those with errors may only be in the second list.
+    // Peers with errors may only be in `invalid_peers`.
     let peers = all.peers.iter().map(|peer| peer.name.to_owned());
     let invalid_peers = rules.config.invalid_peers.iter();
     let invalid_peers = invalid_peers.map(|peer| peer.name.clone());
@@ -159,7 +159,7 @@ fn l2_advertisement(
 
 /// Finds the pools of advertisements.
 struct PoolNames<'d> {
-    /// With their labels.
+    /// The names of all pools, with their labels.
     all: Vec<(&'d str, Labels)>,
     indices: BTreeMap<&'d str, usize>,
 }
@@ -179,7 +179,7 @@ impl<'d> PoolNames<'d> {
         Self { all, indices }
     }
 
-    /// The pools that an advertisement selects by name or label; without either, all. A pool that does not exist is no error: it
+    /// The pools that an advertisement selects by name or label; all pools if it has neither. A pool that does not exist is not an error: it
     /// may be created later.
     fn select(
         &self,

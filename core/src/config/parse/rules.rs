@@ -30,7 +30,7 @@ pub(super) struct Rules<'d> {
     pub(super) config: Config,
     pub(super) errors: Vec<Diagnostic>,
     pub(super) warnings: Vec<Diagnostic>,
-    /// Names, also of those with errors.
+    /// The names of the BFD profiles, including invalid ones.
     pub(super) bfd_profiles: BTreeSet<&'d str>,
     /// Passwords, or the reason for a missing one, by name of the Secret.
     pub(super) secrets: HashMap<&'d str, std::result::Result<String, &'static str>>,
@@ -53,7 +53,7 @@ impl Rules<'_> {
         let config = &self.config;
         if config.peers.is_empty()
             && config.invalid_peers.is_empty()
-            // One may be that of a peer.
+            // One of the errors may be that of a peer.
             && self.errors.is_empty()
             && !config.bgp_advertisements.is_empty()
         {
@@ -148,7 +148,7 @@ pub(super) fn texts(field: &Field<Vec<Field<String>>>) -> Vec<String> {
     field.value.iter().map(|text| text.value.clone()).collect()
 }
 
-/// For errors about an unknown name. There can be thousands of both, so the names must be sorted already.
+/// Lists the defined names in an error about an unknown name. There can be thousands of errors and names, so `names` must be sorted.
 pub(super) fn defined<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let mut names: Vec<&str> = names.take(MAX_NAMES + 1).collect();
     let more = if names.len() > MAX_NAMES { ", ..." } else { "" };

@@ -33,7 +33,7 @@ const GRACEFUL_RESTART: RangeInclusive<Duration> =
 const GRACEFUL_SHUTDOWN: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(1);
 /// RFC 5082: 255 hops would accept every packet.
 const MAX_HOPS: u8 = 254;
-/// Most AS paths have fewer than 10 numbers, and some networks refuse long ones.
+/// Most AS paths have fewer than 10 numbers, and some networks reject long ones.
 const MAX_PREPEND: u8 = 10;
 const REFRESH_INTERVAL: RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_secs(3600);
@@ -131,7 +131,7 @@ const SECTIONS: [(&str, &[Names]); 8] = [
     ("failover.", FailoverSection::FIELDS),
 ];
 
-/// `config` is that of `data.config`, or `None` if that is invalid.
+/// `config` is the parsed `data.config`, or `None` if that is invalid.
 pub(super) fn parse(
     document: &Document,
     config: Option<&mut Config>,
@@ -212,8 +212,8 @@ pub(super) fn parse(
     }
 }
 
-/// `None` if there are errors. Fields of later releases are none, so that users can go back to this one. But a misspelt `dead-nodes: false` must not
-/// switch that on.
+/// Returns `None` if there are errors. Fields of later releases are not errors, so that users can roll back to this release. But a misspelt
+/// `dead-nodes: false` must not leave that feature enabled.
 fn read(root: NodeRef<'_>, validation: &mut Validation) -> Option<SettingsFile> {
     let Decoded {
         value,
@@ -287,7 +287,7 @@ fn parse_bgp(
     settings
 }
 
-/// `settings` are the general ones and the previous entries.
+/// `settings` holds the general settings and the previous peer entries.
 fn parse_peer(
     place: &Scope<'_>,
     raw: &PeerSection,
@@ -384,7 +384,7 @@ fn duration(
 /// Returns `None` for 0, which disables the feature.
 fn parse_duration(text: &str, range: RangeInclusive<Duration>) -> Result<Option<Duration>, String> {
     let duration = match GoDuration::parse(text) {
-        // The format of MetalLB's fields. humantime refuses some of its values, such as `.5s`.
+        // The format of MetalLB's fields. humantime rejects some of its values, such as `.5s`.
         Ok(duration) => u64::try_from(duration.0).ok().map(Duration::from_nanos),
         Err(_) => {
             let duration = humantime::parse_duration(text);
@@ -427,7 +427,7 @@ pub(super) fn interface_pattern(place: &Scope<'_>, entry: &Field<String>) -> Opt
 /// Linux' limit for TCP MD5, in bytes.
 const MAX_PASSWORD: usize = 80;
 
-/// Warns of peers that never get a session, or not as they are written.
+/// Warns of peers whose session can never be established, or does not behave as configured.
 pub(super) fn doubtful_peers(config: &Config) -> impl Iterator<Item = Diagnostic> {
     let warning = |code, message| Diagnostic::new(code, "", Default::default(), message);
     config.peers.iter().filter_map(move |peer| {

@@ -101,7 +101,7 @@ fn params(peer: &Peer, settings: &PeerSettings, node_name: &str) -> Params {
     }
 }
 
-/// Upstream: the checksum's octets, the lowest first. Quagga and FRR before 7.5 refuse 224.0.0.0 and above.
+/// As upstream, the CRC-32 of the node name, lowest octet first. Quagga and FRR before 7.5 reject 224.0.0.0 and above.
 fn fallback_router_id(node_name: &str) -> Ipv4Addr {
     let id = crc32fast::hash(node_name.as_bytes()).swap_bytes();
     Ipv4Addr::from_bits(if id < 0xe000_0000 {
@@ -150,9 +150,9 @@ fn bfd_params(profile: &BfdProfile, settings: &PeerSettings, format: Format) -> 
 pub(crate) struct CurrentPeer {
     pub(crate) id: PeerId,
     pub(crate) desired: DesiredPeer,
-    /// The families whose routes it carries, or why it is down.
+    /// The families whose routes the session carries, or why it is down.
     pub(crate) session: Result<Families, SessionError>,
-    /// Whether it was up since the peer was configured.
+    /// Whether the session has been up since the peer was configured.
     pub(crate) was_up: bool,
 }
 
@@ -251,7 +251,7 @@ impl Peers {
         [before_routes, after_routes]
     }
 
-    /// The BFD sessions of all peers. Those with the same address share one, with the profile of the first.
+    /// The BFD sessions of all peers. Peers with the same address share a session, with the profile of the first peer.
     fn bfd_sessions(&self) -> BTreeMap<bfd::Peer, bfd::Params> {
         let closing = self.closing.iter().map(|(_, bfd)| bfd);
         let last_first = self.current.iter().rev();

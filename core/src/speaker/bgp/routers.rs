@@ -1,6 +1,7 @@
 //! Which peers have the route to an address, and why others do not.
 //!
-//! Speakers report to each other which of their sessions are established. MetalLB's do not, so their peers count as if they had the route.
+//! Speakers report to each other which of their sessions are established. MetalLB's speakers do not, so their peers count as if they had
+//! the route.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -24,7 +25,7 @@ pub(crate) struct Routers<'a> {
     state: ServiceState<'a>,
 }
 
-/// Why routers do not have a route, for Services that differ in nothing else than the address: there may be thousands.
+/// Caches why routers do not have a route, for Services that differ only in their address: there may be thousands.
 pub(crate) type RouteCache<'a> = BTreeMap<Conditions<'a>, Option<Reason>>;
 
 /// All that decides whether routers have the route to an address.
@@ -33,7 +34,7 @@ pub(crate) struct Conditions<'a> {
     pool: *const Pool,
     family: IpFamily,
     has_layer2: bool,
-    /// `None`: no advertisement selects Services by them.
+    /// The Service's labels. `None`: no advertisement selects Services by label.
     labels: Option<&'a Labels>,
     /// The nodes with an endpoint, if externalTrafficPolicy is Local.
     endpoints: Option<&'a [Arc<str>]>,
@@ -100,7 +101,7 @@ impl Speaker {
 }
 
 impl<'a> Routers<'a> {
-    /// Those that select the Service.
+    /// The advertisements that select the Service.
     fn advertisements(&self) -> impl Iterator<Item = &'a Arc<Advertisement>> {
         let ServiceState { service, pool, .. } = self.state;
         let all = pool.bgp.iter();
@@ -135,7 +136,7 @@ impl<'a> Routers<'a> {
         }
     }
 
-    /// The families that a peer gets from a node, none while the session is down. `None`: it gets nothing from there.
+    /// The families that a peer gets from a node, none while the session is down. `None`: the node does not advertise to the peer.
     fn carried(&self, node: &Arc<str>, peer: &Peer) -> Option<Families> {
         self.advertises(node, Some(peer)).ok()?;
         match self.speaker.sessions_of(node) {
@@ -200,7 +201,7 @@ impl<'a> Routers<'a> {
     /// Why no router has the route to one of the addresses, if that is so.
     pub(crate) fn why_none(&self, known: &mut RouteCache<'a>) -> Option<Reason> {
         if self.config.peers.is_empty() && self.config.invalid_peers.is_empty() {
-            // The controller reports it.
+            // The controller reports that there are no peers.
             return None;
         }
         let ServiceState { service, pool, .. } = self.state;
@@ -249,11 +250,11 @@ impl<'a> Routers<'a> {
                 (peer.name.clone(), why)
             }))
             .collect();
-        // What is closest to a route comes first.
+        // The peers that are closest to having a route come first.
         peers.sort_by(|(_, one), (_, other)| one.cmp(other));
         peers.dedup();
         if let Some((_, PeerReason::Down(_) | PeerReason::NoFamily(_))) = peers.first() {
-            // The advertisements name a peer that would do, so the others are not the cause.
+            // The advertisements name a suitable peer, so the other peers are not the cause.
             peers.retain(|(_, why)| *why != PeerReason::NotNamed);
         }
         peers.truncate(MAX_NAMES + 1);
@@ -302,7 +303,7 @@ impl<'a> Routers<'a> {
 }
 
 impl Peer {
-    /// Its name, or its address in the 0.12 format.
+    /// The peer's name, or its address in the 0.12 format.
     fn label(&self) -> String {
         if self.name.is_empty() {
             self.key().to_string()

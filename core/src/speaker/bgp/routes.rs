@@ -7,7 +7,7 @@
 //! * FRR mode uses all communities and the highest LOCAL_PREF that is not 0, as MetalLB's route-maps do. So does native mode with
 //!   custom resources, as MetalLB 0.16.
 //!
-//! They are always of the same pool, because an aggregate is never larger than a CIDR of its pool.
+//! Such advertisements always belong to the same pool, because an aggregate is never larger than a CIDR of its pool.
 
 use ferrolb_compat::Format;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,10 +27,10 @@ const FRR_LOCAL_PREF: u32 = 100;
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Advertisement {
     position: u32,
-    /// Whether it is combined with other advertisements of the same route.
+    /// Whether this advertisement is combined with other advertisements of the same route.
     is_merged: bool,
     attributes: Arc<Attributes>,
-    /// Without the names of the pools.
+    /// The advertisement as configured, without the names of the pools.
     pub(crate) configured: BgpAdvertisement,
 }
 
@@ -114,7 +114,7 @@ pub(crate) struct Routes {
 #[derive(Debug, Default)]
 struct Recipients {
     peers: Vec<NamedPeer>,
-    /// Whether routers shall prefer those of other nodes (RFC 8326).
+    /// Whether routers should prefer the routes of other nodes (RFC 8326).
     is_leaving: bool,
 }
 
@@ -212,7 +212,7 @@ impl Recipients {
         if self.is_leaving {
             Arc::make_mut(&mut attributes).prefer_others();
         }
-        // A Service without a number uses the pods of all nodes.
+        // A Service without a pod count uses the pods of all nodes.
         let pods = candidates.iter().map(|(_, pods)| *pods);
         if pods.clone().min() > Some(0) {
             Arc::make_mut(&mut attributes).bandwidth = pods.max().unwrap_or_default();
