@@ -2,14 +2,14 @@
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Format {
-    /// MetalLB 0.12's, with fields like `peer-address`.
+    /// MetalLB 0.12's ConfigMap, with fields like `peer-address`.
     #[default]
     ConfigMap,
     /// The custom resources of later releases, with fields like `peerAddress`.
     Resources,
 }
 
-/// Defines what only the configuration in custom resources does.
+/// Defines the behaviours that apply only if the configuration is in custom resources.
 macro_rules! only_resources {
     ($($(#[doc = $doc:literal])+ $name:ident)+) => {
         impl Format {$(

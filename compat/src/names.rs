@@ -4,14 +4,14 @@
 
 /// Annotation of a Service: the node that takes its address, if it can. Only with sticky ownership. FerroLB only.
 pub const ANNOTATION_MOVE_TO: &str = "ferrolb.io/move-to";
-/// Annotation of a Service that is announced without endpoints if it is `true`. FerroLB only.
+/// Annotation of a Service: if `true`, the Service is announced even without endpoints. FerroLB only.
 pub const ANNOTATION_WITHOUT_ENDPOINTS: &str = "ferrolb.io/announce-without-endpoints";
 
 /// With the value `false`, reachability probes do not connect to the Service.
 pub const ANNOTATION_REACHABILITY_PROBE: &str = "ferrolb.io/reachability-probe";
 /// Annotation of a Node whose addresses move to other nodes. FerroLB only.
 pub const ANNOTATION_DRAIN: &str = "ferrolb.io/drain";
-/// Label of a pod that stays in its Services when its node is found dead, if it is `false`. FerroLB only.
+/// Label of a pod: if `false`, the pod is not marked NotReady when its node is found dead. FerroLB only.
 pub const LABEL_DEAD_NODE_FAILOVER: &str = "ferrolb.io/dead-node-failover";
 /// The prefix of MetalLB 0.12's annotations.
 pub const ANNOTATION_PREFIX: &str = "metallb.universe.tf/";
@@ -25,7 +25,7 @@ pub const ANNOTATION_ALLOW_SHARED_IP: &str = "metallb.universe.tf/allow-shared-i
 /// Annotation of a Service: the pool that its addresses are from. Written from 0.13.8 on.
 pub const ANNOTATION_ALLOCATED_FROM_POOL: &str = "metallb.io/ip-allocated-from-pool";
 
-/// The Secret with the configuration in force. FerroLB only.
+/// The Secret with the active configuration. FerroLB only.
 pub const STORED_CONFIGURATION: &str = "ferrolb-configuration";
 
 /// Nodes with this label announce nothing in later releases.

@@ -57,7 +57,7 @@ record! {
 }
 
 record! {
-    /// Also a BGPPeer.
+    /// A peer in the ConfigMap, or a BGPPeer.
     pub struct Peer {
         "my-asn" | "myASN" => my_asn: u32,
         "peer-asn" | "peerASN" => peer_asn: u32,
@@ -110,7 +110,7 @@ record! {
 }
 
 record! {
-    /// Also an AddressPool of 0.13, or an IPAddressPool, which has neither a protocol nor advertisements.
+    /// A pool in the ConfigMap, an AddressPool of 0.13, or an IPAddressPool, which has neither a protocol nor advertisements.
     pub struct AddressPool {
         /// `layer2` or `bgp`.
         "protocol" => protocol: String,
@@ -136,7 +136,7 @@ record! {
 }
 
 record! {
-    /// Also a BGPAdvertisement.
+    /// A BGP advertisement in the ConfigMap, or a BGPAdvertisement.
     pub struct BgpAdvertisement {
         "" | "ipAddressPools" => ip_address_pools: Vec<Field<String>>,
         "" | "ipAddressPoolSelectors" => ip_address_pool_selectors: Vec<LabelSelector>,

@@ -46,7 +46,7 @@ pub struct Node {
     pub content: Content,
     /// The collection that contains the node, not an alias of it.
     parent: Option<NodeId>,
-    /// Its place there.
+    /// The node's index in its parent.
     index: Option<usize>,
 }
 
@@ -105,7 +105,7 @@ impl Document {
         }
     }
 
-    /// A key that a mapping below the root has twice, which kubectl refuses.
+    /// A duplicate key in a mapping below the root, which kubectl rejects.
     pub fn duplicate_key(&self) -> Option<Diagnostic> {
         let mut below_root = self.nodes.iter().filter(|node| node.parent.is_some());
         below_root.find_map(|node| {

@@ -7,7 +7,7 @@ use crate::view::ObjectKey;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResourceStatus {
-    /// `ConfigurationState` of this program: the error if the configuration is not used.
+    /// `ConfigurationState` of this component: the error if the configuration is not used.
     Configuration(Option<String>),
     /// The status of an `IPAddressPool`.
     Pool(PoolUsage),

@@ -54,7 +54,7 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// What other load balancers call an annotation of MetalLB, and its name without prefix.
+/// Annotations of other load balancers, each with the name of MetalLB's equivalent without its prefix.
 pub const FOREIGN_ANNOTATIONS: [(&str, &str); 9] = [
     ("eip.openelb.kubesphere.io/v1alpha1", "loadBalancerIPs"),
     ("eip.openelb.kubesphere.io/v1alpha2", "address-pool"),
@@ -90,17 +90,17 @@ pub struct Service {
     pub resource_version: Arc<str>,
     pub labels: Labels,
     /// Annotations `metallb.io/address-pool`, `loadBalancerIPs` and `allow-shared-ip`, without the prefix. Only used with custom
-    /// resources, where they precede those of `metallb.universe.tf`.
+    /// resources, where they take precedence over those of `metallb.universe.tf`.
     pub new_annotations: BTreeMap<String, String>,
-    /// Whether it is announced without endpoints.
+    /// Whether the Service is announced without endpoints.
     pub needs_no_endpoint: bool,
-    /// The node that shall announce it by layer 2 from now on, if it can.
+    /// The node that should announce the Service by layer 2 from now on, if that node can.
     pub move_to: Option<Arc<str>>,
     /// Annotation `ip-allocated-from-pool`, which shows the pool of the addresses. Some users mistake it for a request.
     pub allocated_from: Option<String>,
     /// Whether kube-vip has put the address on a node.
     pub is_on_kube_vip: bool,
-    /// The first names of annotations that begin like MetalLB's and have no meaning, and of [`FOREIGN_ANNOTATIONS`] unless ours is set, too.
+    /// The first few unknown annotations that look like MetalLB's, and those in [`FOREIGN_ANNOTATIONS`] whose MetalLB equivalent is not set.
     pub unknown_annotations: Vec<String>,
     /// Whether `spec.ipFamilyPolicy` is `PreferDualStack`.
     pub prefers_dual_stack: bool,
@@ -110,17 +110,17 @@ pub struct Service {
     pub cluster_ips: Vec<String>,
     /// `spec.loadBalancerIP`, or empty.
     pub load_balancer_ip: String,
-    /// `spec.externalIPs`, which another program announces.
+    /// `spec.externalIPs`, which FerroLB does not announce.
     pub external_ips: Vec<IpAddr>,
     /// Whether `spec.externalTrafficPolicy` is `Local`.
     pub local_traffic_policy: bool,
     /// Whether `spec.loadBalancerSourceRanges` allows only some clients.
     pub has_source_ranges: bool,
-    /// Whether an annotation tells the speakers not to connect to it.
+    /// Whether an annotation disables the TCP connections of reachability probes for the Service.
     pub declines_probes: bool,
     pub selector: BTreeMap<String, String>,
     pub ports: Vec<Port>,
-    /// Of the ports. One can be empty.
+    /// The names of the ports. A name can be empty.
     pub port_names: Vec<String>,
     /// Annotation `metallb.universe.tf/address-pool`.
     pub annotation_pool: Option<String>,
@@ -146,7 +146,7 @@ pub struct Endpoints {
     pub service: ObjectKey,
     /// One entry per address and subset or slice: an address may occur several times.
     pub endpoints: Vec<Endpoint>,
-    /// The names of their ports, if they are known.
+    /// The names of the endpoints' ports, if they are known.
     pub port_names: Option<PortNames>,
 }
 
@@ -174,11 +174,11 @@ impl FromIterator<String> for PortNames {
 pub struct Endpoint {
     pub address: Arc<str>,
     pub node: Option<Arc<str>>,
-    /// Whether it is ready (an absent condition counts as ready).
+    /// Whether the endpoint is ready (an absent condition counts as ready).
     pub ready: bool,
-    /// Whether it is ready, or terminating but still serving.
+    /// Whether the endpoint is ready, or terminating but still serving.
     pub serving: bool,
-    /// The ready endpoints of its node for which it stands, or 1.
+    /// The number of ready endpoints on the same node that this entry represents, or 1.
     pub pods: u16,
 }
 
@@ -189,7 +189,7 @@ pub struct Node {
     /// Condition `Ready` is `True` (absent counts as ready).
     pub ready: bool,
     pub network: NetworkCondition,
-    /// Whether it shall announce nothing that another node can announce.
+    /// Whether the node is drained, and so announces nothing that another node can announce.
     pub is_drained: bool,
     pub addresses: Vec<IpAddr>,
     /// `spec.podCIDRs`.
@@ -224,22 +224,22 @@ pub struct ConfigSource {
     pub other_keys: Vec<String>,
     /// `data.ferrolb` ([`SETTINGS_KEY`]). Empty if only the ConfigMap exists.
     pub settings: Option<Arc<str>>,
-    /// The custom resources, and Secrets that they may refer to. `None`: the API server has no definitions of them.
+    /// The custom resources, and Secrets that they may refer to. `None`: the CRDs are not installed.
     pub resources: Option<Arc<Vec<Value>>>,
-    /// Whether the definitions of the resources in use were deleted, and there has been no pool since. Then all resources stay.
+    /// Whether the CRDs were deleted while in use, and no pool has existed since. In that case, all custom resources are kept.
     pub has_lost_definitions: bool,
 }
 
-/// What tells which format was in use before this program started, the strongest first.
+/// Evidence of which configuration format was in use before this process started, the strongest first.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Evidence {
-    /// Whether a program has used the custom resources, if that is known.
+    /// Whether a controller or speaker has used the custom resources, if that is known.
     pub uses_resources: Option<bool>,
-    /// There is a ConfigurationState, which only programs that use the custom resources write.
+    /// There is a ConfigurationState, which only components that use the custom resources write.
     pub has_state: bool,
     /// The addresses of the Services that this load balancer handles, each with the pool in the annotation that MetalLB writes since 0.13.9.
     pub addresses: Vec<(IpAddr, Option<String>)>,
-    /// The program was started without `--config`, as by the manifests of MetalLB 0.13 and later.
+    /// This process was started without `--config`, as by the manifests of MetalLB 0.13 and later.
     pub prefers_resources: bool,
 }
 
@@ -248,7 +248,7 @@ pub struct Evidence {
 pub struct ConfigSnapshot {
     pub source: ConfigSource,
     pub evidence: Evidence,
-    /// While there is no configuration: a ConfigMap that only has another name. Only the controller needs it.
+    /// While there is no configuration: a ConfigMap that is only ignored because of its name. Only the controller needs it.
     pub misnamed: Option<ObjectReference>,
     /// Whether more changes follow at once. Addresses of deleted pools must not be assigned until then.
     pub is_changing: bool,
@@ -315,7 +315,7 @@ impl Service {
         ObjectReference::new("Service", &self.key, &self.uid)
     }
 
-    /// Whether it must get certain IPs or none.
+    /// Whether the Service requests specific IPs, and so accepts no others.
     pub(crate) fn requests_ip(&self) -> bool {
         !self.load_balancer_ip.is_empty()
             || self.annotation_ips.is_some()
@@ -343,7 +343,7 @@ impl ConfigSource {
         !self.resources().is_empty()
     }
 
-    /// Empty without their definitions.
+    /// The custom resources. Empty if the CRDs are not installed.
     pub fn resources(&self) -> &[Value] {
         self.resources.as_ref().map_or(&[], |all| all)
     }
@@ -362,7 +362,7 @@ impl ConfigSource {
         found.unwrap_or_else(|| self.config_map())
     }
 
-    /// The custom resource that stands for all: a pool, if there is one.
+    /// The custom resource that represents the whole configuration: a pool, if there is one.
     pub(crate) fn first_resource(&self) -> Option<ObjectReference> {
         let objects = self
             .resources()
@@ -398,9 +398,9 @@ pub struct StatusWrite {
     pub addresses: Vec<IpAddr>,
     /// The annotation `metallb.io/ip-allocated-from-pool`. Empty removes it, `None` leaves it as it is.
     pub pool: Option<String>,
-    /// If another program replaces our addresses again and again: how often since that was noticed. Such writes wait.
+    /// How often another controller has overwritten our addresses since the conflict was detected. Such writes are delayed.
     pub replaced: u32,
-    /// To record when the addresses are written: another controller may decide in the meantime.
+    /// The Event to record once the addresses are written. Until then, another controller may still decide differently.
     pub event: Option<KubernetesEvent>,
 }
 
@@ -420,7 +420,7 @@ pub enum Kind {
 /// A change of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// All that configures the load balancer, whenever it has changed.
+    /// All configuration objects, whenever any of them has changed.
     Config(ConfigSnapshot),
     /// A Service of any type.
     Service(Box<Service>),

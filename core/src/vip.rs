@@ -32,7 +32,7 @@ const FAILED_CHECKS: u32 = 2;
 /// How long the owner stays if no API server is ready. etcd elects a leader in one to two seconds.
 const NONE_READY: Duration = Duration::from_secs(5);
 
-/// Within this time, a node that was declared dead by mistake is a member again.
+/// Within this time, a node that was declared dead by mistake rejoins memberlist.
 const FALSE_ALARM: Duration = Duration::from_millis(500);
 
 /// How long memberlist takes at most to find the other nodes after a partition.
@@ -50,7 +50,7 @@ const LONGEST_BACKOFF: Duration = Duration::from_secs(320);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Check {
     Ready,
-    /// The API server runs, but neither it nor etcd tells whether it is ready.
+    /// The API server runs, but neither it nor etcd reports whether the API server is ready.
     Unknown,
     /// Includes a timeout.
     NotReady,
@@ -58,7 +58,7 @@ pub enum Check {
     Stopped,
 }
 
-/// A higher one is the better owner.
+/// The readiness of a node's API server. A node with a higher value is the better owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Readiness {
     #[default]
@@ -88,8 +88,8 @@ impl Member {
         Self { readiness, claim }
     }
 
-    /// Of two nodes with a claim, the higher one is the owner. [`Readiness::Unknown`] counts as ready here, because members of earlier
-    /// releases must come to the same result.
+    /// Of two nodes with a claim, the one with the higher precedence is the owner. [`Readiness::Unknown`] counts as ready here, because
+    /// members of earlier releases must come to the same result.
     fn precedence(self, name: &Name) -> (bool, Option<u32>, &Name) {
         (self.readiness != Readiness::NotReady, self.claim, name)
     }
@@ -124,7 +124,7 @@ enum Vacancy {
     MaybePartitioned,
 }
 
-/// This node's own API server.
+/// The health of this node's own API server.
 #[derive(Debug, Default)]
 struct Health {
     readiness: Readiness,
@@ -149,7 +149,7 @@ pub struct Election {
     name: Name,
     state: State,
     health: Health,
-    /// The other members. `None`: memberlist still looks for them.
+    /// The other members. `None`: memberlist is still joining.
     others: Option<BTreeMap<Name, Member>>,
     history: History,
 }
@@ -172,7 +172,7 @@ impl Election {
         matches!(self.state, State::Provisional { .. } | State::Owner { .. })
     }
 
-    /// Whether this node is the owner, and no longer expects the last one to return.
+    /// Whether this node is the owner, and no longer expects the previous owner to return.
     pub fn is_confirmed_owner(&self) -> bool {
         matches!(self.state, State::Owner { .. })
     }
@@ -181,7 +181,7 @@ impl Election {
         self.health.readiness
     }
 
-    /// The node that serves the VIP, as far as this one knows.
+    /// The node that serves the VIP, as far as this node knows.
     pub fn owner(&self) -> Option<&Name> {
         self.history.owner.as_ref()
     }
@@ -263,7 +263,7 @@ impl Election {
             return;
         }
         let has_vanished = self.observe(now);
-        // An owner that steps down can be a candidate at once, and a candidate whose turn has come an owner.
+        // An owner that steps down can be a candidate at once, and a candidate whose turn has come can be the owner at once.
         self.state = self.next_as_owner(now);
         self.state = self.next_as_candidate(now);
         if let State::Provisional { claim, .. } | State::Owner { claim } = self.state {
@@ -381,7 +381,7 @@ impl Election {
         start + NEXT_CANDIDATE * u32::try_from(ahead).unwrap_or(u32::MAX)
     }
 
-    /// Notes the present owner, and lengthens the backoff if the VIP was taken from a node that still served it.
+    /// Records the current owner, and lengthens the backoff if the VIP was taken from a node that still served it.
     fn record_owner(&mut self, now: Instant, has_vanished: bool) {
         let rival = self.rival().map(|(name, _)| name.clone());
         let was_served = rival.is_some() && !has_vanished;
@@ -389,7 +389,7 @@ impl Election {
         let history = &mut self.history;
         let before = std::mem::replace(&mut history.owner, owner);
         if before.is_some() && before != history.owner && was_served {
-            // After a quiet time as long as the backoff, the next one is short again.
+            // After a quiet period as long as the backoff, the backoff is reset.
             let recent = history
                 .last_move
                 .filter(|(at, backoff)| now < *at + 2 * *backoff);

@@ -15,13 +15,13 @@ pub mod wire;
 /// Identifies a session. All BGP sessions with the same peer address in one VRF share it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Peer {
-    /// Unspecified for the router on `interface`: the session then waits for its first packet.
+    /// Unspecified for the router on `interface`: the session then waits for that router's first packet.
     pub address: IpAddr,
     pub source: Option<IpAddr>,
-    /// Only for link-local peers and those without an address.
+    /// Only for link-local peers and peers without an address.
     pub interface: Option<Arc<str>>,
     pub vrf: Option<Arc<str>>,
-    /// Whether it is several hops away. `None`: if it is outside the networks of this host.
+    /// Whether the peer is several hops away. `None`: multihop if the peer is outside the subnets of this node.
     pub multihop: Option<bool>,
 }
 
@@ -69,7 +69,7 @@ impl Default for Params {
     }
 }
 
-/// The latest one of a session is always delivered.
+/// A report about a session. The latest report of each session is always delivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Report {
     Up(Peer),

@@ -41,9 +41,9 @@ pub enum Command {
     SetRouteByPeer(IpNet, Arc<BTreeMap<PeerId, Arc<Attributes>>>),
     /// Closes the session without a NOTIFICATION (RFC 5882 §4.3).
     BfdDown(PeerId),
-    /// Connects at once if there is no session: the peer can be reached again.
+    /// Connects at once if there is no session: the peer is reachable again.
     BfdUp(PeerId),
-    /// Closes all sessions because the program exits.
+    /// Closes all sessions because the process exits.
     Shutdown,
 }
 
@@ -53,11 +53,11 @@ pub struct Params {
     pub my_asn: u32,
     /// 0 accepts any AS other than `my_asn`: RFC 7607 reserves it.
     pub peer_asn: u32,
-    /// Unspecified for the router on `interface`, whose address its router advertisements tell.
+    /// Unspecified for the router on `interface`, whose address is learned from its router advertisements.
     pub peer_address: IpAddr,
     pub peer_port: u16,
     pub source_address: Option<IpAddr>,
-    /// Only for link-local peers and those without an address.
+    /// Only for link-local peers and peers without an address.
     pub interface: Option<Arc<str>>,
     /// The VRF device that the session is bound to.
     pub vrf: Option<Arc<str>>,
@@ -139,7 +139,7 @@ pub struct Attributes {
 }
 
 impl Attributes {
-    /// Asks routers to prefer the routes of other nodes, which come to an end here (RFC 8326 §4.1).
+    /// Makes routers prefer the routes of other nodes, because this node's routes are about to be withdrawn (RFC 8326 §4.1).
     pub fn prefer_others(&mut self) {
         const GRACEFUL_SHUTDOWN: u32 = 0xffff_0000;
         let communities = self.communities.iter().copied();
@@ -184,7 +184,7 @@ impl Families {
     }
 }
 
-/// The sessions of a node. One that is down carries nothing.
+/// The sessions of a node. A session that is down carries no address family.
 pub type Sessions = BTreeMap<PeerKey, Families>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! The network interfaces of this host, as all protocols see them.
+//! The network interfaces of this node, as all protocols see them.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,25 +13,25 @@ pub struct Interface {
     /// `None` if it is not an Ethernet interface.
     pub mac: Option<MacAddr>,
     pub is_up: bool,
-    /// How many times the carrier came up, or `None` without a carrier. Reveals that a cable was briefly unplugged.
+    /// How many times the carrier came up, or `None` without a carrier. Reveals that the link was briefly down.
     pub carrier: Option<u32>,
     pub is_loopback: bool,
     /// ARP needs broadcast.
     pub has_broadcast: bool,
     pub no_arp: bool,
-    /// Whether it belongs to a bridge or bond, which receives its packets. Members of a VRF receive their own.
+    /// Whether the interface belongs to a bridge or bond, which receives its packets. Members of a VRF receive their own.
     pub is_port: bool,
     /// Whether the interface is a port of a bond.
     pub is_bond_port: bool,
     /// The index of the VRF device that the interface belongs to, or that it is.
     pub vrf: Option<u32>,
-    /// Whether it is a virtual cable to another network namespace.
+    /// Whether the interface is a virtual link, such as a veth, to another network namespace.
     pub leads_to_namespace: bool,
     /// In Linux' order: the newest IPv6 address first.
     pub addresses: Vec<InterfaceAddress>,
     /// Whether an IPv6 link-local address has passed duplicate address detection.
     pub has_link_local: bool,
-    /// Whether the kernel answers ARP requests for all addresses of the host on this interface (`arp_ignore` is 0).
+    /// Whether the kernel replies to ARP requests for all addresses of the node on this interface (`arp_ignore` is 0).
     pub answers_for_host: bool,
 }
 
@@ -43,7 +43,7 @@ pub struct InterfaceAddress {
 }
 
 impl Interface {
-    /// The networks of its addresses, without link-local ones.
+    /// The subnets of the interface's addresses, without link-local ones.
     pub fn networks(&self) -> BTreeSet<IpNet> {
         let is_link_local = |ip| match ip {
             IpAddr::V4(ip) => ip.is_link_local(),
@@ -53,7 +53,7 @@ impl Interface {
         networks.map(|net| net.trunc()).collect()
     }
 
-    /// Its own IP in the smallest of its subnets that contains another IP. A primary IP comes before one that keepalived or a hosting
+    /// The interface's own IP in the smallest of its subnets that contains `ip`. A primary IP comes before one that keepalived or a hosting
     /// provider has added, and that may move to another node.
     pub fn address_near(&self, ip: IpAddr) -> Option<IpNet> {
         self.addresses
@@ -63,7 +63,7 @@ impl Interface {
             .map(|own| own.net)
     }
 
-    /// The addresses in networks that can have other hosts.
+    /// The addresses in subnets that can contain other devices.
     fn shared(&self) -> impl Iterator<Item = IpNet> {
         let nets = self.addresses.iter().map(|address| address.net);
         nets.filter(|net| net.prefix_len() < net.max_prefix_len())

@@ -4,10 +4,10 @@
 //! | --- | --- |
 //! | [`packet`] | replies to received packets; the formats are in [`arp`] and [`ndp`] |
 //! | [`echo`] | replies to ping |
-//! | [`client`] | tests whether an address can be reached; its connections are in [`tcp`] |
+//! | [`client`] | reachability probes; their TCP segments are in [`tcp`] |
 //! | [`gratuitous`] | schedule of gratuitous packets |
 //! | [`conflict`] | address conflict detection |
-//! | [`interfaces`] | selection of interfaces, and checks of this host's settings |
+//! | [`interfaces`] | selection of interfaces, and checks of this node's settings |
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -38,15 +38,15 @@ pub enum Command {
     Withdraw(IpAddr),
     /// Announces only on interfaces with these names, or on all interfaces if the list is empty.
     UseInterfaces(Vec<String>),
-    /// Announces each address again once in this time; `None`: never.
+    /// Announces each address again at this interval; `None`: never.
     RefreshEvery(Option<Duration>),
-    /// Whether to answer ping for announced addresses. It does until told otherwise.
+    /// Whether to reply to ping for announced addresses. Enabled until this command disables it.
     AnswerPing(bool),
     /// The addresses that are announced by BGP, for which only ping is answered.
     Routed(BTreeSet<IpAddr>),
-    /// The addresses that other nodes announce, which this host must not have.
+    /// The addresses that other nodes announce, which this node must not have.
     Elsewhere(BTreeSet<IpAddr>),
-    /// Other nodes start to announce our addresses, because the speaker exits. Keeps answering requests, but no longer reports
+    /// Other nodes start to announce our addresses, because the speaker exits. This node keeps replying to requests, but no longer reports
     /// conflicts.
     HandOver,
 }
@@ -92,25 +92,25 @@ pub struct Counters {
 /// A problem that the operator has to solve.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Problem {
-    /// Another host uses an announced address.
+    /// Another device uses an announced address.
     AddressConflict {
         address: IpAddr,
         mac: MacAddr,
         interface: String,
     },
-    /// An announced address is configured on this host, so that its kernel answers as well.
+    /// An announced address is configured on this node, so that its kernel replies as well.
     AddressOnHost { address: IpAddr, interface: String },
-    /// kube-proxy uses IPVS without strict ARP, so that every node answers for these addresses.
+    /// kube-proxy uses IPVS without strict ARP, so that every node replies to ARP for these addresses.
     StrictArpOff {
         addresses: Vec<IpAddr>,
         interfaces: Vec<String>,
     },
-    /// An interface that is up has no link, so that clients in its networks do not reach this host there.
+    /// An interface that is up has no link, so that clients in its subnets cannot reach this node there.
     NoCarrier {
         interface: String,
         networks: BTreeSet<IpNet>,
     },
-    /// A client asks for an address on an interface where the kernel's reverse path filter drops its packets.
+    /// A client sends requests for an address on an interface where the kernel's reverse path filter drops its packets.
     RequestsDropped {
         address: IpAddr,
         client: IpAddr,
@@ -123,7 +123,7 @@ pub enum Problem {
 }
 
 impl Problem {
-    /// The address that it is about, if it is only one.
+    /// The address that the problem is about, if there is exactly one.
     pub fn address(&self) -> Option<IpAddr> {
         match self {
             Self::AddressConflict { address, .. }

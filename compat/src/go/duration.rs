@@ -27,7 +27,7 @@ impl GoDuration {
             .ok_or_else(|| "must be a duration such as 90s, 1m30s or 1500ms".to_owned())
     }
 
-    /// Cut towards zero.
+    /// The duration in seconds, truncated towards zero.
     pub fn whole_seconds(self) -> i64 {
         self.0 / SECOND.cast_signed()
     }

@@ -45,7 +45,7 @@ pub struct Parsed {
     pub rest: Vec<String>,
 }
 
-/// Both texts belong on stderr.
+/// Why the process must exit instead of running. The text of both variants goes to stderr.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stop {
     /// The usage text was requested: exit code 0.

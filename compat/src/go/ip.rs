@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-/// Parses an address. An IPv4-mapped IPv6 address becomes an IPv4 address; zones are refused.
+/// Parses an address. An IPv4-mapped IPv6 address becomes an IPv4 address; zones are rejected.
 ///
 /// ```
 /// use ferrolb_compat::go::ip::parse_ip;
@@ -11,7 +11,7 @@ use std::net::IpAddr;
 /// assert_eq!(parse_ip("fe80::1%eth0"), None);
 /// ```
 pub fn parse_ip(text: &str) -> Option<IpAddr> {
-    // The standard library refuses zones and leading zeros as Go does.
+    // The standard library rejects zones and leading zeros as Go does.
     text.parse::<IpAddr>().ok().map(|ip| ip.to_canonical())
 }
 

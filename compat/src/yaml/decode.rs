@@ -1,6 +1,6 @@
 //! Decodes a [`Document`] into the types of a schema, like yaml.v2's `UnmarshalStrict`.
 //!
-//! All type errors are reported at once. Merge keys (`<<`) apply where they stand: one that comes after a field replaces it.
+//! All type errors are reported at once. Merge keys (`<<`) apply at their position: a merge key that comes after a field replaces it.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write as _;
@@ -12,7 +12,7 @@ use crate::{Format, shorten};
 
 /// Further errors are only counted.
 const MAX_ERRORS: usize = 200;
-/// Merge keys inside merged mappings.
+/// The maximum nesting of merge keys inside merged mappings.
 const MAX_MERGE_DEPTH: u32 = 64;
 /// Limits the memory that aliases can multiply. A document costs one per byte of text, and more per value and record.
 pub(super) const MAX_COST: usize = 64 << 20;
@@ -154,7 +154,7 @@ impl<'d> Decoder<'d> {
         }
     }
 
-    /// Visits the pairs of a mapping, with merged mappings where they stand.
+    /// Visits the pairs of a mapping, with merged mappings at the position of their merge key.
     fn pairs(&mut self, pairs: &'d [(NodeId, NodeId)], visit: &mut Visitor<'_, 'd>) {
         let mut known = HashSet::new();
         for &(key, value) in pairs {
@@ -251,7 +251,7 @@ impl Decode for String {
             Some((value, _))
                 if decoder.format == Format::Resources && value != ScalarValue::Text =>
             {
-                // Kubernetes refuses it. The value can be a password.
+                // Kubernetes rejects such a value. The message omits the value, because it can be a password.
                 let message = "expected text, found a number or a boolean";
                 decoder.error("wrong-type", id, message, Some("write it in quotes"));
             }
@@ -275,7 +275,7 @@ impl Decode for String {
     }
 }
 
-/// Some templates do that with a text where they expect a list.
+/// Help for a list of single characters, which some templates produce if they get a string instead of a list.
 pub const SPLIT_TEXT: &str = "a template has split a text into characters: give it a list";
 
 impl Decode for bool {

@@ -4,7 +4,7 @@ use granit_parser::Marker;
 
 use crate::shorten;
 
-/// Of a message, which can quote a text of the user: a whole file, if a script went wrong.
+/// The maximum length of a message. A message can quote user input, which may be a whole file if a script went wrong.
 const MAX_LENGTH: usize = 1_000;
 
 /// A position in a text, starting at 1. 0 if unknown.

@@ -1,4 +1,4 @@
-//! Writes YAML that every Kubernetes client reads the same way, with quotes around what YAML 1.1 takes for a number or a boolean.
+//! Writes YAML that every Kubernetes client reads the same way, with quotes around what YAML 1.1 interprets as a number or a boolean.
 
 use serde_json::Value;
 use serde_saphyr::{ser_options, to_string_with_options};

@@ -163,7 +163,7 @@ fn attach(document: &mut Document, open: &mut [Open], node: Subtree) {
         },
         Content::Scalar(..) => return,
     };
-    // An alias leaves it as it is.
+    // An alias does not change the index of the node that it refers to.
     document.nodes[node.id].index.get_or_insert(index);
 }
 

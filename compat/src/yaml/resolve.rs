@@ -50,7 +50,7 @@ fn parse_int(text: &str) -> Option<i128> {
     Some(if negative { -value } else { value })
 }
 
-/// Decimal numbers with a point or an exponent, cut towards zero.
+/// Decimal numbers with a point or an exponent, truncated towards zero.
 fn parse_float(text: &str) -> Option<i128> {
     let is_decimal = |c: char| c.is_ascii_digit() || matches!(c, '+' | '-' | '.' | 'e' | 'E');
     if !text.chars().all(is_decimal) {

@@ -35,7 +35,7 @@ pub(super) fn syntax_error(text: &str, error: &ScanError) -> Diagnostic {
         ErrorKind::BlockSequenceEntryNotAllowed => {
             diagnostic(message).help("begin the list on the next line")
         }
-        // The parser takes this key for an item of the list.
+        // The parser mistakes this key for an item of the list.
         ErrorKind::InvalidColonPlacement => {
             diagnostic("unclosed bracket before this line".to_owned()).help("close it")
         }
@@ -90,7 +90,7 @@ impl<'t> Line<'t> {
     }
 }
 
-/// Explains `-item` and `key:value`, which the parser takes for texts. The value can be a password.
+/// Explains `-item` and `key:value`, which the parser reads as plain strings. The value can be a password.
 fn missing_blank(text: &str, error: Position) -> Option<Diagnostic> {
     let lines = text.lines().map(str::trim_start).zip(1..);
     let lines: Vec<_> = lines.take(error.line).collect();
@@ -130,7 +130,7 @@ fn wrong_indentation(text: &str, error: Position) -> Option<Diagnostic> {
     let mut others = Vec::new();
     for other in lines.filter_map(Line::new) {
         let start = other.dash.unwrap_or(other.column);
-        // Otherwise it is in a collection that has ended.
+        // Otherwise the line is in a collection that has ended.
         if start > outer {
             continue;
         }

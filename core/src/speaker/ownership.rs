@@ -166,7 +166,7 @@ impl Ownership {
         time.max(self.highest + 1).min(CUT_OFF - 2)
     }
 
-    /// The address has one more Service that this node announces, with all these addresses.
+    /// Counts one more Service that this node announces with `ip`. `all` are the addresses of that Service.
     pub(super) fn take(&mut self, ip: IpAddr, all: &[IpAddr]) {
         let before_others = self.before_others(ip).filter(|_| self.may_move(all));
         let number = before_others.unwrap_or_else(|| {
@@ -180,7 +180,7 @@ impl Ownership {
         self.own.entry(ip).or_insert(new).services += 1;
     }
 
-    /// The address has one Service less that this node announces.
+    /// Counts one Service less that this node announces with `ip`.
     pub(super) fn release(&mut self, ip: IpAddr) {
         if let Some(own) = self.own.get_mut(&ip) {
             own.services -= 1;

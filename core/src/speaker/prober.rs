@@ -1,7 +1,8 @@
 //! This speaker's part in the controller's conflict detection. [`crate::ip_conflicts`] has the overview.
 //!
-//! Every second, the speaker registers for those of its subnets that have no live prober. For these subnets it answers the controller's
-//! requests, and removes the entries of devices that are gone. Only one speaker per subnet writes, because each write reaches all speakers.
+//! Every second, the speaker registers for those of its subnets that have no live prober. For these subnets it handles the controller's
+//! probe requests, and removes the entries of devices that are gone. Only one speaker per subnet writes, because each write reaches all
+//! speakers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,11 +21,12 @@ use crate::view::KubernetesEvent;
 /// for clusters in which each node has subnets of its own.
 const MAX_SUBNETS_WITHOUT_POOL: usize = 16;
 
-/// After another speaker has taken over a subnet from this one, this one takes over none for so long. Otherwise two speakers that do not
-/// see each other in memberlist would replace each other every second.
+/// How long this speaker takes over no subnet after another speaker has taken one over from it. Otherwise two speakers that do not see each
+/// other in memberlist would replace each other every second.
 const TAKEOVER_BACKOFF: Duration = Duration::from_secs(60);
 
-/// More than the nodes of real clusters have in the subnets of pools, and little enough for the 512 bytes of gossip metadata.
+/// The maximum number of gossiped MAC addresses: more than the nodes of real clusters have in the subnets of pools, and few enough for the
+/// 512 bytes of gossip metadata.
 const MAX_GOSSIPED_MACS: usize = 8;
 
 /// The work on one request of the controller.
@@ -46,7 +48,7 @@ pub(super) struct ProberState {
     subnets: BTreeSet<IpNet>,
     no_takeover_until: Option<Instant>,
     report: Option<Report>,
-    /// Probes without a reply in a row, for the entries in this speaker's subnets.
+    /// Unanswered probes in a row, for each conflict entry in this speaker's subnets.
     unanswered: BTreeMap<IpAddr, u8>,
 }
 
@@ -61,7 +63,7 @@ impl Speaker {
     pub(super) fn set_conflict_records(&mut self, records: Option<Box<Records>>) {
         let prober = &mut self.prober;
         prober.records = records;
-        // Another speaker may have been faster.
+        // Another speaker may have registered first.
         prober.registrations = Update::default();
         let Some(records) = &prober.records else {
             return;
@@ -80,7 +82,7 @@ impl Speaker {
         self.start_report();
     }
 
-    /// Starts the probes of a request that this speaker has not answered yet.
+    /// Starts the probes of a request that this speaker has not reported on yet.
     fn start_report(&mut self) {
         let Some(records) = &self.prober.records else {
             return;
@@ -109,7 +111,7 @@ impl Speaker {
         });
     }
 
-    /// Registers for the subnets that need a prober, and gives up those that this node has left. To call every second.
+    /// Registers for the subnets that need a prober, and gives up those that this node has left. Call this every second.
     pub(super) fn update_registrations(&mut self, now: Instant) {
         let Some(records) = &self.prober.records else {
             return;
@@ -158,7 +160,7 @@ impl Speaker {
         }
         update.ipvs_node = match (&records.ipvs_node, self.local.has_ipvs) {
             (Some(node), false) if node == this_node => Some(None),
-            // Only a deleted Node does not count for the controller, so a takeover is never urgent.
+            // The controller ignores a prober only if its Node is deleted, so a takeover is never urgent.
             (Some(node), true) if is_dead(node) && self.election.is_first_live_node() => {
                 Some(Some(this_node.clone()))
             }
@@ -169,7 +171,7 @@ impl Speaker {
         self.prober.subnets = registered;
     }
 
-    /// The subnets of this node in which other devices can be.
+    /// The subnets of this node that may contain other devices.
     fn subnets_to_probe(&self) -> impl Iterator<Item = IpNet> {
         let node = self.election.health.object(&self.params.node_name);
         let pod_networks = node.map_or(&[][..], |node| &node.pod_networks);
@@ -224,7 +226,7 @@ impl Speaker {
         }
     }
 
-    /// What the ConfigMap of conflicts still lacks from this speaker.
+    /// The changes that this speaker still has to write to the ConfigMap of IP conflicts.
     pub fn conflict_update(&self) -> Update {
         let prober = &self.prober;
         if prober.records.is_none() {

@@ -16,7 +16,7 @@ use crate::reason::{self, ConfigLocation, EndpointReason, NodeReason, Problem, R
 use crate::text::MAX_NAMES;
 use crate::view::{ObjectKey, ObjectReference};
 
-/// Services can share an address. At most this many get an Event about it.
+/// The maximum number of Services that get an Event about the same shared address.
 const MAX_EVENTS: usize = 20;
 
 /// What decides where a Service is announced.
@@ -27,23 +27,23 @@ pub struct Explanation {
     pub routers: Vec<(String, Vec<Arc<str>>)>,
     /// Whether externalTrafficPolicy is Local.
     pub is_local: bool,
-    /// The BGP peers that its advertisements name.
+    /// The BGP peers that the Service's advertisements name.
     pub peers: Vec<PeerKey>,
     /// Whether an endpoint is ready, perhaps outside the cluster.
     pub has_endpoint: bool,
     /// The nodes with a ready endpoint.
     pub endpoints: Vec<Arc<str>>,
-    /// The nodes that can announce it by layer 2. The first one does.
+    /// The nodes that can announce the Service by layer 2, the elected node first.
     pub candidates: Vec<Arc<str>>,
     pub others: Vec<(Arc<str>, NodeReason)>,
 }
 
 impl Speaker {
-    /// What users need to correct now.
+    /// The current problems that users need to fix.
     pub fn problems(&self) -> impl Iterator<Item = Problem> + '_ {
         let is_running = self.phase == Phase::Running && self.config.loaded();
         let refused = self.config.refused().cloned().map(ConfigLocation::Rejected);
-        // Everything else of a configuration with an invalid peer is in use.
+        // If only a peer is invalid, the rest of the configuration is active.
         let is_only_peer = self
             .config
             .refused()
@@ -96,7 +96,8 @@ impl Speaker {
         }
         let state = match self.pools.state_of(entry) {
             Ok(state) => state,
-            // Like MetalLB 0.12, a speaker with the ConfigMap announces any class, but another load balancer's IPs are no problem.
+            // Like MetalLB 0.12, a speaker with the ConfigMap announces any class, but another load balancer's IPs are not reported as a
+            // problem.
             Err((_, reason)) => return reason.filter(|_| !service.has_other_class),
         };
         let (pool, endpoints) = (state.pool, state.endpoints);
@@ -139,12 +140,12 @@ impl Speaker {
         let state = self.pools.state_of(entry).ok()?;
         let is_reporter = self.election.is_reporter(state.service.addresses[0]);
         self.routers(state)
-            // Which routers have the route by the last valid settings of a peer is not calculated.
+            // Routes are not computed for peers that run with their last valid settings.
             .filter(|_| is_reporter && self.bgp.last_valid.is_empty())?
             .why_none(known)
     }
 
-    /// What decides where a Service is announced. `None`: it has no address, or the configuration does not allow it.
+    /// What decides where a Service is announced. `None`: the Service has no address, or the configuration does not allow its address.
     pub fn explain(&self, key: &ObjectKey) -> Option<Explanation> {
         let entry = self.services.get(key)?;
         let state = self.pools.state_of(entry).ok()?;
@@ -191,7 +192,7 @@ impl Speaker {
         }))
     }
 
-    /// Many hosts do not connect to the first and the last address of their network.
+    /// Many clients do not connect to the first or last address of their subnet (the network and broadcast addresses).
     fn network_address(&self, announced: &Announced) -> Option<Reason> {
         let is_layer2 = matches!(announced.how, How::Layer2(_));
         let mut networks = self.own_networks.keys().filter(|_| is_layer2);
@@ -208,10 +209,10 @@ impl Speaker {
         })
     }
 
-    /// Hosts ask only for addresses of their own network, unless they have a route to others on this link.
+    /// Clients send ARP and NDP requests only for addresses in their own subnet, unless they have an on-link route to others.
     fn outside_networks(&self, service: &LoadBalancer) -> Option<Reason> {
         let announced = service.announced[Protocol::Layer2 as usize].as_ref()?;
-        // Routers know the way.
+        // With BGP, routers have a route to the address.
         let is_routed = service.announced[Protocol::Bgp as usize].is_some();
         let networks = self.own_networks.keys();
         let is_outside =
@@ -229,7 +230,7 @@ impl Speaker {
         }))
     }
 
-    /// Hosts do not ask a router for addresses of their own network.
+    /// Clients resolve addresses in their own subnet by ARP or NDP, and do not send those packets to a router.
     fn routed_in_network(&self, entry: &Entry) -> Option<Reason> {
         let state = self.pools.state_of(entry).ok()?;
         let (service, pool) = (state.service, state.pool);
@@ -246,13 +247,13 @@ impl Speaker {
             .then_some(Reason::new(reason::RoutedInNetwork { address, network }))
     }
 
-    /// What layer 2 has found on this host and its network.
+    /// The problems that layer 2 has detected on this node and its network.
     fn detected(&self) -> impl Iterator<Item = Problem> + '_ {
         let is_alone = self.election.is_alone();
         let is_problem = move |found: &&Found| match found {
-            // The only node may use its own address for Services.
+            // In a single-node cluster, Services may use the node's own address.
             Found::AddressOnHost { .. } => !is_alone,
-            // Clients use the networks of the pools.
+            // Only the subnets of pools matter to clients.
             Found::NoCarrier { networks, .. } => {
                 networks.iter().any(|subnet| self.announces_in(subnet))
             }
@@ -267,7 +268,7 @@ impl Speaker {
                 reason: reason.clone(),
             };
             let mut problems: Vec<Problem> = services.take(MAX_EVENTS).map(problem).collect();
-            // Without a Service, other hosts may use the address.
+            // Without a Service, other devices may use the address.
             if problems.is_empty() && !matches!(found, Found::AddressConflict { .. }) {
                 problems.push(self.of_this_node(reason.clone()));
             }

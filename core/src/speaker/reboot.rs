@@ -17,11 +17,11 @@ use crate::view::{ObjectKey, Service};
 /// Exists while the node ranks last.
 #[derive(Debug, Default)]
 pub(super) struct RebootHoldDown {
-    /// `None` until the first tick after the start.
+    /// When the hold-down started. `None` until the first tick after startup.
     since: Option<Instant>,
     /// The cluster IP and a TCP port of each Service.
     targets: BTreeMap<ObjectKey, SocketAddr>,
-    /// The Services take turns, because some may be broken.
+    /// The Service that was checked last. Checks rotate through the Services, because some may be broken.
     last_checked: Option<ObjectKey>,
 }
 
@@ -37,7 +37,7 @@ impl RebootHoldDown {
 }
 
 impl Speaker {
-    /// Tells a new speaker that its node has just booted. The caller must then answer each [`Effect::CheckForwarding`].
+    /// Tells a new speaker that its node has just booted. The caller must then report the result of each [`Effect::CheckForwarding`].
     pub fn after_reboot(mut self) -> Self {
         self.reboot = Some(RebootHoldDown::default());
         self

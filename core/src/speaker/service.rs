@@ -18,7 +18,7 @@ use crate::view::{Endpoint, Labels, ObjectKey, ObjectReference, PortNames};
 pub(super) struct Entry {
     /// The Service, if it has type LoadBalancer.
     pub(super) service: Option<Box<LoadBalancer>>,
-    /// Of the endpoints, if they are known.
+    /// The port names of the endpoints, if known.
     pub(super) port_names: Option<PortNames>,
     pub(super) endpoints: Endpoints,
 }
@@ -26,30 +26,30 @@ pub(super) struct Entry {
 #[derive(Debug, Default)]
 pub(super) struct LoadBalancer {
     pub(super) uid: Arc<str>,
-    /// Whether another load balancer should handle it.
+    /// Whether another load balancer should handle the Service.
     pub(super) has_other_class: bool,
     /// Whether externalTrafficPolicy is Local.
     pub(super) is_local: bool,
     pub(super) has_selector: bool,
     pub(super) requests_ip: bool,
-    /// Whether it is announced without endpoints, for example because a proxy in the network of the nodes serves it.
+    /// Whether the Service is announced without endpoints, for example because a proxy in the network of the nodes serves it.
     pub(super) needs_no_endpoint: bool,
-    /// The addresses in its status. Empty if one is invalid.
+    /// The addresses in the Service's status. Empty if one is invalid.
     pub(super) addresses: Arc<[IpAddr]>,
     /// An entry that is not an address, for example one with only a host name.
     pub(super) invalid_address: Option<Box<str>>,
     pub(super) port_names: Vec<String>,
     /// See [`crate::view::Service::open_port`].
     pub(super) open_port: Option<u16>,
-    /// Advertisements select Services by them.
+    /// The Service's labels, by which advertisements select it.
     pub(super) labels: Labels,
-    /// Whether it asks this node to take its addresses.
+    /// Whether the Service requests that its addresses move to this node.
     pub(super) is_moved: bool,
-    /// The node that announces it by layer 2.
+    /// The node that announces the Service by layer 2.
     pub(super) owner: Option<Arc<str>>,
-    /// The address that this node holds for it.
+    /// The address that this node holds for the Service.
     pub(super) held: Option<IpAddr>,
-    /// Since when the number of pods differs from what routers know.
+    /// Since when the number of pods has differed from the advertised number.
     pub(super) differs_since: Option<Instant>,
     /// What this speaker announces, by [`Protocol`].
     pub(super) announced: [Option<Announced>; 2],
@@ -91,11 +91,11 @@ pub(super) struct Announced {
     pub(super) how: How,
 }
 
-/// What a Service's advertisements ask of a protocol.
+/// How a protocol announces a Service, according to the Service's advertisements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum How {
     Layer2(Interfaces),
-    /// With the number of pods that routers know, see [`super::weights`]; 0: none.
+    /// With the number of pods that is advertised to routers, see [`super::weights`]; 0: none.
     Bgp(Arc<[Arc<Advertisement>]>, u16),
 }
 
@@ -108,13 +108,13 @@ impl How {
     }
 }
 
-/// Endpoints may arrive before the configuration, so this is what each rule results in.
+/// Endpoints may arrive before the configuration, so this holds the readiness under the rules of each configuration format.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Endpoints {
     /// Whether there are pods, ready or not.
     pub(super) exist: bool,
     ready: Readiness,
-    /// With [`Format::serving_endpoints`], if that makes a difference.
+    /// The readiness with [`Format::serving_endpoints`], if that makes a difference.
     serving: Option<Box<Readiness>>,
 }
 
@@ -158,7 +158,7 @@ impl Endpoints {
     }
 }
 
-/// Of a Service that needs no endpoint.
+/// The readiness of a Service that needs no endpoint.
 pub(super) static EVERYWHERE: LazyLock<Readiness> = LazyLock::new(|| Readiness {
     any: true,
     any_for_bgp: true,

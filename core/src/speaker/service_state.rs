@@ -1,4 +1,4 @@
-//! What a Service means to this speaker. Announcements, elections, problems and explanations all begin here.
+//! Combines a Service with its pool and endpoints. Announcements, elections, problems and explanations all begin here.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -32,7 +32,7 @@ pub(super) struct Pool {
 }
 
 impl Pool {
-    /// Whether it has advertisements of this protocol.
+    /// Whether the pool has advertisements of this protocol.
     pub(super) fn uses(&self, protocol: Protocol) -> bool {
         match protocol {
             Protocol::Layer2 => !self.layer2.is_empty(),
@@ -50,13 +50,13 @@ impl Pool {
 /// A Service that this speaker is responsible for, with addresses that the configuration allows.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ServiceState<'a> {
-    /// It has at least one address. The first one decides the election.
+    /// The Service, which has at least one address. The first address decides the election.
     pub(super) service: &'a LoadBalancer,
     pub(super) pool: &'a Pool,
     pub(super) endpoints: &'a Readiness,
 }
 
-/// Why this speaker has nothing to do for a Service: in upstream's words, if it has some, and what the user needs to correct.
+/// Why this speaker ignores a Service: upstream's reason string, if there is one, and the problem that the user needs to fix.
 pub(super) type Ignored = (&'static str, Option<Reason>);
 
 impl Pools {
@@ -94,7 +94,7 @@ impl Pools {
     }
 
     pub(super) fn state_of<'a>(&'a self, entry: &'a Entry) -> Result<ServiceState<'a>, Ignored> {
-        // Or it has another type.
+        // The Service has no address, or is not of type LoadBalancer.
         let no_address = ("noIPAllocated", None);
         let Some(service) = &entry.service else {
             return Err(no_address);

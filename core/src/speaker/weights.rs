@@ -1,7 +1,7 @@
-//! How many pods this node has for a Service, so that routers send it as many connections as they can serve.
+//! How many pods this node has for a Service, so that routers send the node a matching share of connections.
 //!
-//! Only with externalTrafficPolicy Local: otherwise the node passes connections on to all pods. Routers distribute connections again after
-//! a change, which breaks some, so they hear of it late.
+//! Only with externalTrafficPolicy Local: otherwise the node passes connections on to all pods. Routers rehash connections after a change,
+//! which breaks some of them, so changes are advertised with a delay.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use super::service::{Announced, How, LoadBalancer, Readiness};
 use super::{Phase, Speaker};
 use crate::config::Protocol;
 
-/// How long the number must differ by a quarter at least.
+/// How long the number of pods must differ by at least a quarter before the new number is advertised.
 const DELAY: Duration = Duration::from_secs(60);
 
 impl Speaker {
@@ -27,7 +27,8 @@ impl Speaker {
         known.unwrap_or(endpoints.local_for_bgp)
     }
 
-    /// Tells routers the numbers that have differed for long enough. Follow with an event, which sends the routes.
+    /// Advertises the pod counts that have differed for long enough. The routes are only sent with the next event, so the caller must pass
+    /// one.
     pub fn update_weights(&mut self, now: Instant) {
         if self.phase != Phase::Running || !self.weighs_by_pods() {
             return;
@@ -58,7 +59,7 @@ impl Speaker {
 }
 
 impl LoadBalancer {
-    /// The number of pods that routers know.
+    /// The number of pods that is advertised to routers.
     fn known_pods(&self) -> Option<u16> {
         match self.announced[Protocol::Bgp as usize].as_ref()?.how {
             How::Bgp(_, pods) if pods > 0 => Some(pods),

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-/// Three times what a cluster of 5,000 nodes has. Further connections are not replicated.
+/// Three times as many connections as a cluster of 5,000 nodes has. Further connections are not replicated.
 pub const MAX_CONNECTIONS: usize = 65_536;
 
 const REFRESH: Duration = Duration::from_secs(20);
@@ -21,7 +21,7 @@ const LIFETIME: Duration = Duration::from_secs(45);
 /// How long a new owner repeats the tickle ACKs. A client may miss the first gratuitous ARP, which is repeated for as long.
 const TICKLE_TIME: Duration = Duration::from_secs(5);
 
-/// MessagePack never uses this byte, so that no member takes a message for one of memberlist's.
+/// MessagePack never uses this byte, so that no member mistakes such a message for one of memberlist's.
 const MAGIC: u8 = 0xc1;
 
 /// With encryption and headers, a message fits into IPv6's smallest MTU.
@@ -68,7 +68,7 @@ fn record_length(vip: IpAddr) -> usize {
     octets(vip).len() + 4
 }
 
-/// The owner's side.
+/// The owner's side of the replication.
 #[derive(Debug)]
 pub struct Publisher {
     vip: IpAddr,

@@ -29,7 +29,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(1);
 /// AdminDown is repeated because packets may be lost …
 const ADMIN_DOWN_PACKETS: u8 = 3;
 
-/// … but sent once if the peer requires a longer interval, because the program has one second to exit.
+/// … but sent once if the peer requires a longer interval, because the process has one second to exit.
 const MAX_ADMIN_DOWN_INTERVAL: Duration = Duration::from_millis(400);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -190,7 +190,7 @@ impl Session {
             your_discriminator: self.remote.map(|remote| remote.my_discriminator),
             desired_min_tx: self.poll.advertised.desired_min_tx,
             required_min_rx: self.poll.advertised.required_min_rx,
-            // The peer's echo packets are addressed to itself (RFC 5881 §4), and the kernel returns them only if it forwards.
+            // The peer's echo packets are addressed to itself (RFC 5881 §4), and the kernel returns them only if IP forwarding is enabled.
             required_min_echo_rx: Duration::ZERO,
         }
     }

@@ -86,7 +86,7 @@ impl RibOut {
         }
     }
 
-    /// Sends the routes again whose next hop has changed, and withdraws those that have none any longer.
+    /// Resends the routes whose next hop has changed, and withdraws those that no longer have a next hop.
     pub fn update_next_hops(&mut self, session: Session) {
         self.session = Some(session);
         for table in &mut self.tables {
@@ -130,7 +130,7 @@ impl RibOut {
         tables.find_map(|table| table.poll_message(&session, self.graceful_shutdown))
     }
 
-    /// Whose routes can be sent in this session.
+    /// The address families whose routes can be sent in this session.
     pub const fn families(&self) -> Families {
         Families {
             ipv4: self.tables[0].can_send(),
@@ -312,7 +312,7 @@ impl Table {
             self.phase = Phase::RefreshBegin;
             self.send_all();
         } else {
-            // RFC 7313 §4: no BoRR before End-of-RIB. However often the peer asks, one more refresh follows.
+            // RFC 7313 §4: no BoRR before End-of-RIB. However often the peer requests a refresh, only one more refresh follows.
             self.refresh_again = self.phase != Phase::RefreshBegin;
         }
     }

@@ -41,13 +41,14 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// RFC 9687 §3.2: the send hold time is this or twice the hold time, whichever is longer.
 pub const MIN_SEND_HOLD_TIME: Duration = Duration::from_secs(8 * 60);
 
-/// A router that was away has no routes for this time after it is back. Upstream: 120 s.
+/// The maximum backoff between connection attempts. A router that was down has no routes for up to this long after it is back. Upstream:
+/// 120 s.
 const LONGEST_DELAY: Duration = Duration::from_secs(10);
 
 pub const STABLE: Duration = Duration::from_secs(60);
 
 /// The longest delay between connection attempts while the peer may keep the routes of the last session (RFC 4724). FRR 10.4.2 and
-/// later refuse a neighbour of a `listen range` for the whole restart time, and then remove its routes.
+/// later reject a neighbour of a `listen range` for the whole restart time, and then remove its routes.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 
 /// The peer may notice the end of the last session this much later than we do: upstream's default hold time.
@@ -83,13 +84,13 @@ pub enum Input {
     Reconfigure(Arc<Params>),
     /// The peer was removed from the configuration.
     Stop,
-    /// The program exits.
+    /// The process exits.
     Shutdown,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
-    /// Connect to the peer. Answered by [`Input::Connected`] or [`Input::ConnectFailed`].
+    /// Connect to the peer. The result is [`Input::Connected`] or [`Input::ConnectFailed`].
     Connect(Arc<Params>),
     Transmit(Vec<u8>),
     Close(Close),
@@ -97,7 +98,7 @@ pub enum Output {
     Up(Families),
     /// A session ended, or could not be established.
     Down(SessionError),
-    /// The peer does not accept the address family of some routes. Answer with [`Session::log_unsupported_family`], unless another
+    /// The peer does not accept the address family of some routes. The caller then calls [`Session::log_unsupported_family`], unless another
     /// session with the same router advertises them.
     UnsupportedFamily,
     /// The last output after [`Input::Stop`] or [`Input::Shutdown`].
@@ -154,7 +155,7 @@ pub struct Stats {
 }
 
 impl Stats {
-    /// The sum of two sessions; up if both are.
+    /// The sum of two sessions; it counts as up if both sessions are up.
     pub const fn add(&self, other: &Self) -> Self {
         Self {
             up: self.up && other.up,
@@ -199,7 +200,7 @@ pub struct Session {
     established_at: Option<Instant>,
     /// When the current connection attempt began. The delay until the next one counts from then.
     connecting_since: Option<Instant>,
-    /// The peer has refused the last OPEN because of them. The next one has none.
+    /// The peer has rejected the last OPEN because of its capabilities, so the next OPEN has none.
     capabilities_refused: bool,
     /// Until then the peer may keep the routes of the last session.
     restarting_until: Option<Instant>,

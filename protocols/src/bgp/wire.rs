@@ -24,7 +24,7 @@ use super::Families;
 pub const HEADER: usize = 19;
 
 /// The longest message that we send, and the longest OPEN: RFC 4271 §4. Other messages that we receive may have up to 65,535 octets
-/// (RFC 8654). We send none of those: FRR before 10.7 refuses them if it has `timers delayopen`, although it offers to receive them.
+/// (RFC 8654). We send none of those: FRR before 10.7 rejects them if it has `timers delayopen`, although it offers to receive them.
 pub const MAX_MESSAGE: usize = 4096;
 
 const MARKER: [u8; 16] = [0xff; 16];
@@ -218,7 +218,7 @@ pub fn frame(buffer: &[u8]) -> Result<Option<usize>, Error> {
 ///
 /// # Errors
 ///
-/// The message is malformed. After a malformed NOTIFICATION none may be sent (RFC 4271 §6.4).
+/// The message is malformed. After a malformed NOTIFICATION no NOTIFICATION may be sent (RFC 4271 §6.4).
 pub fn decode(message: &[u8], context: &Context) -> Result<Message, Error> {
     let length = u16::try_from(message.len()).unwrap_or(u16::MAX);
     let (header, body) = message
@@ -256,7 +256,7 @@ fn take_u8<'a>(octets: &mut &'a [u8]) -> Option<&'a [u8]> {
     octets.split_off(..usize::from(*length))
 }
 
-/// The same with a length in two octets.
+/// Like `take_u8`, with a length in two octets.
 fn take_u16<'a>(octets: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = octets.try_get_u16().ok()?;
     octets.split_off(..usize::from(length))

@@ -73,7 +73,8 @@ impl Arp {
         Self::broadcast(REQUEST, sender, (MacAddr::zero(), ip))
     }
 
-    /// A request of a test, which does not count as one of a client. Hosts ignore the target MAC address, which is usually zero.
+    /// A request for a speaker's probe, marked so that it is not counted as a client's request. The mark is in the target MAC address,
+    /// which receivers ignore and which is usually zero.
     pub fn test(ip: Ipv4Addr, sender: Host) -> Self {
         Self::broadcast(REQUEST, sender, (sender.0, ip))
     }

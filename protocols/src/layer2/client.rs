@@ -1,6 +1,6 @@
-//! Tests addresses as clients use them: an ARP or NDP request, then a TCP SYN, and a reset after its answer.
+//! Reachability probes that act like a client: an ARP or NDP request, then a TCP SYN, and a reset after the reply.
 //!
-//! The kernel of a node cannot do that: kube-proxy would answer for every address.
+//! The kernel of a node cannot do that: kube-proxy would intercept the connection for every address.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ mod tests;
 /// Our TCP ports. By default, Linux uses lower ones for its connections.
 pub const PORTS: std::ops::RangeInclusive<u16> = 61_000..=65_535;
 
-/// For each of the two answers. A lost packet costs a repetition of the test.
+/// The timeout for each of the two replies. After a lost packet, the whole probe has to be repeated.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,12 +49,12 @@ pub struct Source {
     pub interface: u32,
     pub mac: MacAddr,
     pub ip: IpAddr,
-    /// The interfaces in the same network, where answers can arrive: Linux answers ARP for its addresses on all of them.
+    /// The interfaces in the same subnet, where replies can arrive: Linux replies to ARP for its addresses on all of them.
     pub interfaces: BTreeSet<u32>,
 }
 
 impl Source {
-    /// An ARP or NDP request for an address; `None`: it has another address family.
+    /// An ARP or NDP request for an address; `None`: the target is of another address family than the source.
     pub fn request(&self, target: IpAddr) -> Option<Vec<u8>> {
         match (target, self.ip) {
             (IpAddr::V4(target), IpAddr::V4(ip)) => {
@@ -77,7 +77,7 @@ struct Pending {
     source: Source,
     port: Option<u16>,
     announcer: BTreeSet<MacAddr>,
-    /// Ours, and the other end, when its MAC address is known.
+    /// Our end of the connection and the remote end, once the remote MAC address is known.
     connection: Option<(Endpoint, Endpoint)>,
     deadline: Instant,
 }
@@ -99,12 +99,12 @@ impl Pending {
 pub struct Client {
     pending: BTreeMap<IpAddr, Pending>,
     outputs: VecDeque<Output>,
-    /// Each connection has another port: otherwise, kube-proxy would send all to the same pod.
+    /// Each connection has another port: otherwise, kube-proxy would send all connections to the same pod.
     next_port: u16,
 }
 
 impl Client {
-    /// The first of [`PORTS`] is chosen by `random`, so that a restart does not repeat the last ones.
+    /// The first of [`PORTS`] is chosen by `random`, so that a restart does not repeat the most recently used ports.
     pub fn new(random: u16) -> Self {
         let count = PORTS.end() - PORTS.start() + 1;
         Self {
@@ -173,14 +173,14 @@ impl Client {
         let Some((interface, (here, there))) = connection else {
             return;
         };
-        // The answer can come from another MAC address.
+        // The reply can come from another MAC address.
         let is_answer = (segment.source.port, segment.destination.port) == (there.port, here.port)
             && segment.destination.ip == here.ip
             && segment.acknowledgment == sequence(here).wrapping_add(1);
         if is_answer && segment.flags & RST != 0 {
             self.finish(ip, Outcome::Refused);
         } else if is_answer && segment.flags & (SYN | ACK) == SYN | ACK {
-            // The kernel does the same, unless a firewall hides the answer from it.
+            // The kernel also sends a reset, unless a firewall drops the reply first.
             self.send(interface, (here, there), segment.acknowledgment, RST);
             self.finish(ip, Outcome::Answered);
         }
@@ -207,7 +207,7 @@ impl Client {
         self.outputs.push_back(Output::Done(ip, outcome));
     }
 
-    /// Ends the tests whose time is over.
+    /// Ends the probes that have timed out.
     pub fn tick(&mut self, now: Instant) {
         for (ip, late) in self
             .pending
@@ -231,7 +231,7 @@ impl Client {
     }
 }
 
-/// Differs between connections, so that an answer to an earlier one does not count.
+/// Differs between connections, so that a reply to an earlier connection does not count.
 fn sequence(here: Endpoint) -> u32 {
     u32::from(here.port) << 16
 }

@@ -1,9 +1,9 @@
-//! Detects other hosts that claim an announced address (RFC 5227 §2.4, RFC 4862 §5.4.4).
+//! Detects other devices that claim an announced address (RFC 5227 §2.4, RFC 4862 §5.4.4).
 //!
-//! Conflicts are reported, but do not affect which node announces an address, because any host on the LAN can forge a claim.
+//! Conflicts are reported, but do not affect which node announces an address, because any device on the LAN can forge a claim.
 //!
-//! When an address moves between speakers, both briefly claim it. A claim is therefore a conflict only if the other host repeats
-//! it, and probes make that host respond.
+//! When an address moves between speakers, both briefly claim it. A claim is therefore a conflict only if the other device repeats
+//! it, and probes make that device respond.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ use super::ResponderId;
 #[cfg(test)]
 mod tests;
 
-/// Further claims are ignored, so that a host that claims every address cannot flood the log.
+/// Further claims are ignored, so that a device that claims every address cannot flood the log.
 const MAX_CLAIMS: usize = 256;
 
 /// A claim is a conflict if it is repeated after this time. Moving an address takes 0.25 s.
@@ -68,7 +68,7 @@ pub struct Conflicts {
 }
 
 impl Conflicts {
-    /// Handles a claim to an announced address by another host. Returns whether it is a new conflict.
+    /// Handles a claim to an announced address by another device. Returns whether it is a new conflict.
     pub fn claim(
         &mut self,
         now: Instant,

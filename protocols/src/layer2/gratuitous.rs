@@ -3,7 +3,7 @@
 //! Like MetalLB 0.12, announces a new address immediately and then every 1.1 s for 5 s, each time with an ARP request and a reply.
 //! If there are thousands of new addresses, the first packets of all addresses are sent before any reply or repetition.
 //!
-//! On request, also refreshes all addresses forever, for switches and routers that forget them.
+//! If configured, the scheduler also refreshes all addresses forever, for switches and routers that forget them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,7 +22,7 @@ mod tests;
 const INTERVAL: Duration = Duration::from_millis(1100);
 const ROUNDS: u8 = 5;
 
-/// The third round starts with a probe for other hosts with the address. By then, the previous speaker has withdrawn it.
+/// The third round starts with a probe for other devices with the address. By then, the previous speaker has withdrawn it.
 const PROBE_ROUND: u8 = 2;
 
 /// The size of a small network card's transmit ring.
@@ -34,7 +34,7 @@ const TICK: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PacketKind {
-    /// Detects other hosts with the address.
+    /// Detects other devices with the address.
     Probe,
     /// ARP: a request, as in RFC 5227 §2.3. NDP: an advertisement.
     Announcement,
@@ -193,7 +193,7 @@ impl GratuitousScheduler {
         self.responders.remove(&responder);
     }
 
-    /// Announces each address again once in this time.
+    /// Announces each address again at this interval.
     pub fn refresh_every(&mut self, now: Instant, interval: Option<Duration>) {
         self.refresh = interval.map(|interval| Refresh {
             interval,
@@ -224,7 +224,7 @@ impl GratuitousScheduler {
                 .map(|responder| announcement(responder, *ip))
                 .collect();
             let count = u32::try_from(self.announced.len()).unwrap_or(u32::MAX);
-            // After a pause, the addresses that were due are not sent together.
+            // After a stall, the overdue addresses are not sent in a burst.
             refresh.due = (refresh.due + refresh.interval / count).max(now);
         }
     }

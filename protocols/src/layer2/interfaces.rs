@@ -1,4 +1,4 @@
-//! Selects the interfaces to announce on, and detects settings that make the kernel answer for announced addresses.
+//! Selects the interfaces to announce on, and detects settings that make the kernel reply for announced addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -65,13 +65,13 @@ impl LocalNetwork {
 }
 
 impl Interface {
-    /// Whether only pods are behind it. They send everything to their node, and have no use for announcements.
+    /// Whether only pods are behind the interface. Pods send all traffic to their node, and need no announcements.
     pub fn is_of_cni_plugin(&self) -> bool {
         let has_prefix = |prefix: &&str| self.name.starts_with(prefix);
         CNI_DEVICES.iter().any(has_prefix) || self.is_of_pod() && POD_DEVICES.iter().any(has_prefix)
     }
 
-    /// Whether a pod is at the other end. Nodes that are containers have such interfaces too, but with a network.
+    /// Whether a pod is at the other end. Nodes that are containers have such interfaces too, but with a subnet.
     pub fn is_of_pod(&self) -> bool {
         self.leads_to_namespace && self.networks().is_empty()
     }
@@ -108,7 +108,7 @@ pub fn responders<'a>(
     responders
 }
 
-/// The networks in which other hosts reach this one, by the index of the interface.
+/// The subnets in which other devices reach this node, by interface index.
 pub fn networks<'a>(
     interfaces: impl Iterator<Item = &'a Interface>,
 ) -> BTreeMap<u32, BTreeSet<IpNet>> {
@@ -122,7 +122,7 @@ pub fn networks<'a>(
     networks.collect()
 }
 
-/// The interfaces whose cable is unplugged or broken. `networks`: those that each interface has, or had last.
+/// The interfaces whose link is down. `networks`: the subnets that each interface has, or had last.
 pub fn without_carrier<'a>(
     interfaces: impl Iterator<Item = &'a Interface>,
     networks: &BTreeMap<u32, BTreeSet<IpNet>>,
@@ -140,7 +140,8 @@ pub fn without_carrier<'a>(
         })
 }
 
-/// The addresses of other nodes that this host has on an interface to other hosts, as kube-vip leaves them behind.
+/// The addresses that other nodes announce, but that are configured on an external interface of this node. kube-vip leaves such addresses
+/// behind.
 pub fn foreign_addresses(interfaces: &[Interface], elsewhere: &BTreeSet<IpAddr>) -> Vec<Problem> {
     let all = interfaces.iter().flat_map(|interface| {
         let addresses = interface.addresses.iter();
@@ -154,7 +155,7 @@ pub fn foreign_addresses(interfaces: &[Interface], elsewhere: &BTreeSet<IpAddr>)
         .collect()
 }
 
-/// The announced addresses for which this host's kernel also answers.
+/// The announced addresses for which this node's kernel also replies.
 pub fn host_problems(
     interfaces: &[Interface],
     is_announced: impl Fn(&IpAddr) -> bool,

@@ -70,7 +70,7 @@ fn icmp<'a>(packet: &ip::Packet<'a>) -> Option<Icmp<'a>> {
 /// A valid neighbour solicitation or advertisement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Message {
-    /// Otherwise it is an advertisement.
+    /// Whether the message is a solicitation. Otherwise it is an advertisement.
     pub is_solicitation: bool,
     pub source_mac: MacAddr,
     pub destination_mac: MacAddr,
@@ -79,7 +79,7 @@ pub struct Message {
     pub target: Ipv6Addr,
     /// The option with the link-layer address of the source (solicitation) or target (advertisement).
     pub link_layer: Option<MacAddr>,
-    /// Whether it is a solicitation by [`test()`].
+    /// Whether the message is a solicitation made by [`test()`].
     pub is_test: bool,
 }
 
@@ -149,7 +149,7 @@ fn link_layer_option(mut options: &[u8], wanted: u8) -> Option<Option<MacAddr>> 
 pub(super) fn reply(solicitation: &Message, mac: MacAddr) -> Option<Vec<u8>> {
     let target = solicitation.target;
     if solicitation.source.is_unspecified() {
-        // Duplicate address detection. RFC 4861 §7.2.4: answer to all nodes, without the Solicited flag.
+        // Duplicate address detection. RFC 4861 §7.2.4: reply to all nodes, without the Solicited flag.
         return Some(gratuitous(target, mac));
     }
     // The option is optional in unicast solicitations (§7.2.2), which neighbour unreachability detection uses. MetalLB 0.12
@@ -200,7 +200,7 @@ pub fn probe(target: Ipv6Addr, mac: MacAddr) -> Vec<u8> {
     solicitation(target, (mac, Ipv6Addr::UNSPECIFIED), &[])
 }
 
-/// A solicitation of a test, which does not count as one of a client.
+/// A solicitation for a speaker's probe, marked so that it is not counted as a client's request.
 pub fn test(target: Ipv6Addr, sender: (MacAddr, Ipv6Addr)) -> Vec<u8> {
     solicitation(target, sender, &[SOURCE_LINK_LAYER, NONCE])
 }

@@ -11,8 +11,8 @@ use super::ndp::{self, Message};
 #[cfg(test)]
 mod tests;
 
-/// Tells the reply of `ferrolb vip` to a speaker's probe from that of the node's kernel, which has the same MAC address. It is in the
-/// padding of an ARP reply, and in the Nonce option of a neighbour advertisement. Other hosts ignore both.
+/// Distinguishes the reply of `ferrolb vip` to a speaker's probe from that of the node's kernel, which has the same MAC address. The mark
+/// is in the padding of an ARP reply, and in the Nonce option of a neighbour advertisement. Other devices ignore both.
 const VIP_MARK: [u8; 6] = *b"FLBVIP";
 
 /// Whether a reply to a probe is from `ferrolb vip`.
@@ -34,7 +34,7 @@ impl Packet {
         arp().or_else(|| Message::decode(frame).map(Self::Ndp))
     }
 
-    /// The MAC address of the host that sent it.
+    /// The MAC address of the packet's sender.
     pub fn sender(&self) -> MacAddr {
         match self {
             Self::Arp(arp) => arp.sender.0,
@@ -42,7 +42,7 @@ impl Packet {
         }
     }
 
-    /// Whether a speaker sent it to test an address.
+    /// Whether a speaker sent the packet to probe an address.
     pub fn is_test(&self) -> bool {
         match self {
             Self::Arp(arp) => arp.is_test(),
@@ -50,8 +50,8 @@ impl Packet {
         }
     }
 
-    /// If the packet is a request, returns the requested address and the reply that it is at `mac`. The caller passes no frames for
-    /// other hosts.
+    /// If the packet is a request, returns the requested address and a reply that resolves it to `mac`. The caller passes no frames for
+    /// other devices.
     pub fn answer(&self, mac: MacAddr) -> Option<(IpAddr, Vec<u8>)> {
         match self {
             Self::Arp(request) => {

@@ -225,7 +225,7 @@ impl Memberlist {
         }
     }
 
-    /// The node does not answer heartbeats.
+    /// Declares a node dead because it does not ack heartbeats.
     pub(super) fn declare_dead(&mut self, name: &Name, silence: Duration) {
         let Some(member) = self.members.others.get(name) else {
             return;

@@ -187,7 +187,7 @@ impl Memberlist {
                 suspicion.since = now;
             }
         }
-        // Other nodes may have declared this one dead.
+        // Other nodes may have declared this node dead.
         self.push_pull.next_sync = now;
     }
 
@@ -255,7 +255,7 @@ impl Memberlist {
             Status::Members(known) => Some(known),
             Status::Joining | Status::Isolated => None,
         };
-        // Until then, speakers may still answer for the first time.
+        // Until then, speakers may still respond for the first time.
         let joins_until = self.push_pull.first_join_until.filter(|at| *at > now);
         if known.is_none() {
             // Otherwise, this speaker would take addresses that the others hold.
@@ -265,7 +265,7 @@ impl Memberlist {
                 return;
             }
         }
-        // Others change while a new speaker joins.
+        // The other speakers are in the middle of changes while a new speaker joins.
         let is_visible = |member: &&Member| {
             let is_known = |known: &BTreeMap<_, _>| known.contains_key(&member.node.name);
             member.visible_at <= now || known.is_none_or(is_known)
@@ -303,7 +303,7 @@ impl Memberlist {
             own.incarnation += 1;
             self.members_changed = true;
             self.broadcast_own();
-            // Addresses may depend on it, and gossip takes several rounds in a large cluster.
+            // Address ownership may depend on this change, and gossip takes several rounds in a large cluster.
             self.members
                 .send_to_all(&Message::Alive(self.members.own.clone()));
         }

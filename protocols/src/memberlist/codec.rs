@@ -26,11 +26,11 @@ const MAX_DATAGRAM: usize = 64 << 10;
 pub(super) const MAX_STREAM: usize = 1 << 20;
 const MAX_DECOMPRESSED: usize = 4 << 20;
 
-/// MetalLB always compresses streams. Without a key, others have to be read again from the start for each segment.
+/// MetalLB always compresses streams. Without a key, uncompressed streams have to be parsed again from the start for each segment.
 const MAX_UNCOMPRESSED: usize = 64 << 10;
 
-/// Puts encoded messages into one datagram, not yet encrypted. The caller keeps to [`MAX_PACKET`], so that there are fewer than 128,
-/// which memberlist before 0.3 misreads.
+/// Puts encoded messages into one datagram, not yet encrypted. The caller stays within [`MAX_PACKET`], so there are fewer than 128 parts.
+/// memberlist before 0.3 misreads datagrams with more.
 pub fn encode_datagram(parts: &[Vec<u8>]) -> Vec<u8> {
     if let [part] = parts {
         return part.clone();
@@ -113,7 +113,7 @@ pub fn encode_stream(message: &Message, key: Option<&Key>, nonce: Nonce) -> Vec<
 
 /// The message at the start of a stream; `None` if more bytes are needed.
 ///
-/// The sender waits for an answer without closing its side, so the end of the message follows from its content alone.
+/// The sender waits for a response without closing its side, so the end of the message follows from its content alone.
 pub fn decode_stream(bytes: &[u8], key: Option<&mut Key>) -> Result<Option<Message>, DecodeError> {
     if bytes.len() > MAX_STREAM {
         return Err(DecodeError::TooLarge);

@@ -1,4 +1,4 @@
-//! What a node is given, and what it asks for.
+//! The inputs and outputs of a node's state machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ pub enum Input {
         from: SocketAddr,
         messages: Vec<Message>,
     },
-    /// A ping on a stream was answered.
+    /// A ping on a stream was acked.
     StreamAck { seq_no: u32 },
     /// The result of a push/pull started by [`Output::Dial`].
     PushPulled {
@@ -32,9 +32,9 @@ pub enum Input {
     },
     /// The addresses of all speakers, or `None` if unknown. The node joins those that are not members.
     Peers(Option<BTreeSet<SocketAddr>>),
-    /// What this node tells the others about itself.
+    /// The metadata that this node gossips about itself.
     Metadata(Metadata),
-    /// Answered by [`Output::Left`].
+    /// Leaves the cluster. Completion is reported by [`Output::Left`].
     Leave,
 }
 
@@ -48,7 +48,7 @@ pub enum Output {
         request: Message,
         deadline: Instant,
     },
-    /// Which nodes are members has changed.
+    /// The set of members has changed.
     Status(Status),
     /// The other nodes were notified, or a second has passed.
     Left,

@@ -22,7 +22,7 @@ use crate::random::Random;
 
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// While a speaker does not respond.
+/// The heartbeat interval while a speaker does not respond.
 pub(super) const URGENT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Indirect pings start after this time without an ack: two pings and the time for a response.
@@ -36,19 +36,19 @@ pub(super) const RELAY_TIMEOUT: Duration = Duration::from_millis(150);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(80);
 
-/// A check without a result ends after this time: the helpers may be dead as well.
+/// A check without a result ends after this time: the nodes that relay the indirect pings may be dead as well.
 const MAX_CHECK_DURATION: Duration = Duration::from_millis(700);
 
-/// Declares the other one of two speakers dead after this time without an ack.
+/// With only two speakers, the peer is declared dead after this time without an ack.
 const TWO_NODE_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// Pause between checks. If an indirect ping succeeds, only the direct path has failed.
+/// The backoff between checks. If an indirect ping succeeds, only the direct path has failed.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// A later ack counts as lost in the path quality.
+/// An ack that takes longer than this counts as lost in the path quality.
 const SLOW: Duration = Duration::from_millis(100);
 
-/// Later acks are ignored.
+/// Acks that take longer than this are ignored.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Heartbeats are used if the path had this many acks, and if this many of 1000 recent pings were acked.
@@ -168,7 +168,7 @@ impl Watch {
         self.sent.push_back((seq_no, now));
     }
 
-    /// If the speaker is dead, returns for how long it has not answered.
+    /// If the speaker is dead, returns for how long it has not acked.
     fn continue_check(&mut self, members: &mut Members) -> Option<Duration> {
         let now = members.now;
         let silence = self.silence(now);
@@ -246,7 +246,7 @@ impl Heartbeats {
         }
     }
 
-    /// Whether the node does not answer this one's heartbeats, as far as is known.
+    /// Whether the node is known not to ack this node's heartbeats.
     pub(super) fn is_silent(&self, name: &Name, now: Instant) -> bool {
         let mut watches = self
             .watched
@@ -294,7 +294,7 @@ impl Heartbeats {
         self.receive_answer(from, seq_no, true);
     }
 
-    /// The answer of a helper: whether it has reached the node.
+    /// Records the result of an indirect ping: whether the helper has reached the node.
     pub(super) fn receive_answer(&mut self, from: SocketAddr, seq_no: u32, reached: bool) {
         let checks = self
             .watched
@@ -314,7 +314,7 @@ impl Heartbeats {
         self.last_seq_no
     }
 
-    /// Returns the speakers that are dead, and for how long they have not answered.
+    /// Returns the speakers that are dead, and for how long they have not acked.
     pub(super) fn tick(&mut self, members: &mut Members) -> Vec<(Name, Duration)> {
         let now = members.now;
         let mut dead = Vec::new();

@@ -15,18 +15,18 @@ use super::metadata::Metadata;
 #[cfg(test)]
 mod tests;
 
-/// Of one speaker: limits memory if messages are forged.
+/// The maximum number of addresses of one speaker. Limits memory if messages are forged.
 const MAX_ADDRESSES: usize = 100_000;
 
-/// More than any live speaker takes to answer.
+/// Longer than any live speaker takes to respond.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// As many fit into a datagram beside the longest name of a node.
+/// The number of changes that fit into a datagram together with the longest node name.
 const MAX_CHANGES: usize = 20;
 
-/// Another speaker that keeps its addresses.
+/// Another speaker that uses sticky ownership.
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) address: SocketAddr,
@@ -37,7 +37,7 @@ pub(super) struct Peer {
 #[derive(Debug)]
 struct State {
     peer: Peer,
-    /// The version of our addresses that it has confirmed.
+    /// The version of our addresses that the peer has confirmed.
     confirmed: Option<u64>,
     send_at: Instant,
     received: u64,
@@ -60,10 +60,10 @@ impl State {
 #[derive(Debug)]
 pub(super) struct Sharing {
     pub(super) process: u32,
-    /// `None`: this speaker does not keep its addresses.
+    /// The addresses that this speaker holds. `None`: it does not use sticky ownership.
     own: Option<Arc<Held>>,
     version: u64,
-    /// The last change of each address, by the version since which it is so.
+    /// The last change of each address, keyed by the version that made the change.
     changes: BTreeMap<u64, IpAddr>,
     others: BTreeMap<Name, State>,
     wait_until: Option<Instant>,
@@ -74,7 +74,7 @@ impl Sharing {
         Self {
             process,
             own,
-            // 0 confirms nothing.
+            // Versions start at 1, because a confirmation of version 0 confirms nothing.
             version: 1,
             changes: BTreeMap::new(),
             others: BTreeMap::new(),
@@ -82,7 +82,7 @@ impl Sharing {
         }
     }
 
-    /// Whether this speaker keeps its addresses.
+    /// Whether this speaker uses sticky ownership.
     pub(super) fn is_on(&self) -> bool {
         self.own.is_some()
     }
@@ -92,7 +92,7 @@ impl Sharing {
             return;
         }
         if self.own.is_none() && own.is_some() {
-            // The others may not have noticed that it was off.
+            // The other speakers may not have noticed that sticky ownership was off.
             self.process = self.process.wrapping_add(1);
         }
         let before = std::mem::replace(&mut self.own, own).unwrap_or_default();
@@ -131,7 +131,7 @@ impl Sharing {
         self.set_peers(members.now, peers.collect());
     }
 
-    /// Replaces the other speakers that keep their addresses.
+    /// Replaces the other speakers that use sticky ownership.
     fn set_peers(&mut self, now: Instant, peers: BTreeMap<Name, Peer>) {
         let mut before = std::mem::take(&mut self.others);
         let state = |(name, peer): (Name, Peer)| {
@@ -171,7 +171,7 @@ impl Sharing {
             .unwrap_or_default()
     }
 
-    /// Returns whether the addresses of a speaker have changed, and the answer.
+    /// Returns whether the addresses of a speaker have changed, and the response.
     pub(super) fn receive(
         &mut self,
         now: Instant,
@@ -196,7 +196,7 @@ impl Sharing {
                 latest,
                 addresses,
             } => {
-                // A late packet, or one that a host has recorded and sent again, must not move addresses back.
+                // A late packet, or one that an attacker has replayed, must not move addresses back.
                 if message.process != other.peer.process || latest < other.received {
                     return (false, None);
                 }
@@ -259,7 +259,7 @@ impl Sharing {
                 messages.push((other.peer.address, changes));
             }
             if other.held.is_none() {
-                // It may have sent its addresses before this speaker forgot it.
+                // The peer may have sent its addresses before this speaker forgot the peer.
                 messages.push((other.peer.address, other.confirm(own_name)));
             }
         }

@@ -1,4 +1,4 @@
-//! The nodes of a cluster, as one of them knows them.
+//! The local view of the cluster's nodes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -22,11 +22,11 @@ pub struct Member {
     pub state: State,
     pub(super) changed: Instant,
     pub(super) suspicion: Option<Suspicion>,
-    /// When it starts to count as a member.
+    /// When the node starts to count as a member.
     pub(super) visible_at: Instant,
-    /// Heartbeats do not declare it dead before this time.
+    /// Heartbeats do not declare the node dead before this time.
     pub(super) trusted_until: Instant,
-    /// Whether it did not answer heartbeats when it was declared dead.
+    /// Whether the node had stopped acking heartbeats when it was declared dead.
     pub(super) was_silent: bool,
 }
 
@@ -36,7 +36,7 @@ impl Member {
     }
 }
 
-/// What all parts of [`super::Memberlist`] use.
+/// The state that all parts of [`super::Memberlist`] share.
 #[derive(Debug)]
 pub(super) struct Members {
     pub(super) now: Instant,

@@ -15,7 +15,7 @@ use super::error::DecodeError;
 /// The versions in MetalLB's messages: protocol 1 to 5 are supported, 2 is used.
 const VERSIONS: [u8; 6] = [1, 5, 2, 0, 0, 0];
 
-/// More than any cluster has.
+/// More node records than any cluster has.
 const MAX_RECORDS: usize = 10_000;
 
 /// memberlist's limit for the metadata of a node.
@@ -59,7 +59,7 @@ pub enum State {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
     pub node: Name,
-    /// The claim is outdated if the node has a higher one.
+    /// The claim is outdated if the node has a higher incarnation number.
     pub incarnation: u32,
     pub from: Name,
 }
@@ -71,7 +71,7 @@ pub type Held = BTreeMap<IpAddr, u32>;
 pub struct HeldMessage {
     /// The sender.
     pub(super) node: String,
-    /// Of the speaker that holds the addresses.
+    /// The process number of the speaker that holds the addresses.
     pub(super) process: u32,
     pub(super) content: Content,
 }
@@ -102,11 +102,11 @@ pub enum Message {
         /// Whether to respond with a nack if there is no ack.
         nack: bool,
     },
-    /// Answers a ping.
+    /// The response to a ping.
     Ack { seq_no: u32 },
-    /// The node of an indirect ping has not answered in time.
+    /// The target of an indirect ping has not acked in time.
     Nack { seq_no: u32 },
-    /// The node does not answer pings.
+    /// The node does not ack pings.
     Suspect(Claim),
     /// The node has failed or left.
     Dead(Claim),

@@ -23,31 +23,31 @@ pub enum PodNetwork {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Metadata {
-    /// Whether it sends and answers heartbeats.
+    /// Whether the speaker sends and acks heartbeats.
     pub fast_detection: bool,
-    /// Whether it hands its addresses over before maintenance, and lets those of a drained node move.
+    /// Whether the speaker hands its addresses over before maintenance, and lets those of a drained node move.
     pub can_drain: bool,
     pub is_drained: bool,
-    /// Only for `ferrolb vip`: its API server runs, but may not be ready.
+    /// Only for `ferrolb vip`: the node's API server runs, but may not be ready.
     pub is_unsure: bool,
     /// `None`: this speaker applies no hold-down, so that no other speaker may apply one either.
     pub pod_network: Option<PodNetwork>,
     /// The interfaces that an L2Advertisement names and this node does not have.
     pub missing_interfaces: BTreeSet<String>,
-    /// Those with addresses of pools. `None`: it does not matter to this speaker how clients reach a node.
+    /// The node's subnets that contain addresses of pools. `None`: this speaker ignores how clients reach a node.
     pub networks: Option<Networks>,
-    /// The addresses that it holds. `None`: the hash decides which node announces an address.
+    /// The addresses that the speaker holds. `None`: the hash decides which node announces an address.
     pub held: Option<Arc<Held>>,
-    /// A few addresses of other nodes that do not answer it. `None`: it does not test them.
+    /// A few addresses of other nodes that do not reply to this speaker's reachability probes. `None`: the speaker does not probe.
     pub silent: Option<BTreeSet<IpAddr>>,
-    /// Its BGP sessions. `None`: there are no peers, or too many to report.
+    /// The speaker's BGP sessions. `None`: there are no peers, or too many to report.
     pub sessions: Option<Sessions>,
-    /// Those with which its node can reply for IPs of pools.
+    /// The MAC addresses with which the speaker's node can reply for IPs of pools.
     pub macs: BTreeSet<MacAddr>,
 }
 
 impl Metadata {
-    /// `process` tells the processes of a node apart.
+    /// Encodes the metadata. `process` distinguishes successive speaker processes on a node.
     pub(super) fn encode(&self, process: u32) -> Vec<u8> {
         if *self == Self::default() {
             return Vec::new();
@@ -75,7 +75,7 @@ impl Metadata {
         if let Some(networks) = &self.networks {
             let mut networks = networks.encode();
             if text.len() + " networks=".len() + networks.len() > MAX_META {
-                // A part would make the node come last for the other addresses.
+                // A truncated list of subnets would rank the node last for the addresses in the omitted ones.
                 networks = Networks::everywhere(Reach::Yes).encode();
             }
             text = format!("{text} networks={networks}");
@@ -106,7 +106,7 @@ impl Metadata {
         text.into_bytes()
     }
 
-    /// Without the addresses, which do not fit.
+    /// Decodes the metadata. It does not include the held addresses, which do not fit.
     pub(super) fn decode(bytes: &[u8]) -> Self {
         let mut words = std::str::from_utf8(bytes).unwrap_or_default().split(' ');
         if words.next() != Some(PREFIX) {
@@ -128,7 +128,7 @@ impl Metadata {
                 }
                 ("mac", mac) => metadata.macs.extend(mac.parse::<MacAddr>()),
                 ("networks", all) => metadata.networks = Some(Networks::decode(all)),
-                // Others are those of a later release.
+                // Unknown words come from a later release.
                 _ => {
                     if let Some(name) = word.strip_prefix('-') {
                         metadata.missing_interfaces.insert(name.to_owned());
@@ -148,7 +148,7 @@ impl Metadata {
         metadata
     }
 
-    /// The process of a speaker that keeps its addresses.
+    /// The process number of a speaker that uses sticky ownership.
     pub(super) fn process(bytes: &[u8]) -> Option<u32> {
         let text = std::str::from_utf8(bytes).ok()?.strip_prefix(PREFIX)?;
         let process = text

@@ -194,7 +194,7 @@ impl Prober {
         });
     }
 
-    /// Passes the answer on if another node has asked for the ping.
+    /// Forwards the ack if another node has requested the ping.
     pub(super) fn receive_ack(&mut self, members: &mut Members, seq_no: u32) {
         if self.receive_stream_ack(seq_no).is_none()
             && let Some(index) = self.relays.iter().position(|relay| relay.seq_no == seq_no)
@@ -244,7 +244,7 @@ impl Prober {
         self.relays.push(relay);
     }
 
-    /// Forgets heartbeats of other nodes, which no longer wait for them.
+    /// Drops the heartbeats relayed for other nodes, which no longer wait for the result.
     pub(super) fn drop_urgent_relays(&mut self) {
         self.relays
             .retain(|relay| !is_heartbeat(relay.their_seq_no));

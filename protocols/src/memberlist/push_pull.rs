@@ -57,7 +57,7 @@ impl PushPull {
         self.peers.as_ref().is_some_and(BTreeSet::is_empty)
     }
 
-    /// Returns whether they have changed, or are still unknown.
+    /// Sets the addresses of the other speakers. Returns whether they have changed, or are still unknown.
     pub(super) fn set_peers(
         &mut self,
         members: &Members,
@@ -93,7 +93,7 @@ impl PushPull {
         }
     }
 
-    /// A random member, periodically.
+    /// A random member for the periodic push/pull, if one is due.
     fn next_partner(&mut self, members: &mut Members) -> Option<SocketAddr> {
         if self.next_sync > members.now {
             return None;
@@ -104,7 +104,7 @@ impl PushPull {
         may_start.then(|| live[members.random.index(live.len())])
     }
 
-    /// Speakers that are not members.
+    /// The speakers that are not members, if an attempt to join them is due.
     fn next_missing(&mut self, members: &mut Members) -> Vec<SocketAddr> {
         let is_due = self.next_join <= members.now;
         let Some(peers) = self.peers.as_ref().filter(|_| is_due) else {

@@ -13,7 +13,7 @@ pub const EVERYWHERE: [IpNet; 2] = [
     IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::UNSPECIFIED, 0)),
 ];
 
-/// The best one first.
+/// How well clients reach a node, the best value first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
     Yes,
@@ -24,12 +24,12 @@ pub enum Reach {
     NoNetwork,
 }
 
-/// How clients reach a node in the networks of its interfaces.
+/// How clients reach a node in the subnets of its interfaces.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Networks(pub BTreeMap<IpNet, Reach>);
 
 impl Networks {
-    /// The same for all addresses.
+    /// The same reachability for all addresses.
     pub fn everywhere(reach: Reach) -> Self {
         Self(EVERYWHERE.map(|network| (network, reach)).into())
     }
@@ -50,7 +50,7 @@ impl Networks {
         networks.collect::<Vec<_>>().join(",")
     }
 
-    /// Skips what it does not know.
+    /// Skips entries that this release cannot parse.
     pub(super) fn decode(text: &str) -> Self {
         let network = |text: &str| {
             let (network, reach) = match text.as_bytes().first()? {

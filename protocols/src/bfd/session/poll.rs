@@ -20,9 +20,9 @@ enum Phase {
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Poll {
-    /// In our packets.
+    /// The intervals that our packets advertise.
     pub(super) advertised: Intervals,
-    /// For our timers.
+    /// The intervals that our timers use.
     pub(super) in_force: Intervals,
     phase: Phase,
 }

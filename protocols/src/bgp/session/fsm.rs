@@ -236,7 +236,7 @@ impl Session {
         }
     }
 
-    /// A session has ended, perhaps that of the program's last run.
+    /// A session has ended, perhaps that of the previous speaker process.
     fn begin_restart(&mut self) {
         let time = self.params.graceful_restart;
         self.restarting_until = time.map(|time| self.now + time + RESTART_MARGIN);
@@ -259,7 +259,7 @@ impl Session {
         };
         let delay = self.random.jitter(delay);
         self.attempts = self.attempts.saturating_add(1);
-        // A router that is away can take seconds to fail, and is still tried at least every 10 s.
+        // An attempt to reach a router that is down can take seconds to fail. Attempts still start at least every 10 s.
         let since = self.connecting_since.take().unwrap_or(self.now);
         self.timers
             .insert(Timer::ConnectRetry, self.now.max(since + delay));
@@ -269,7 +269,7 @@ impl Session {
 
     pub(super) fn tick(&mut self) {
         for timer in self.timers.keys().copied().collect::<Vec<_>>() {
-            // The previous timer may have stopped or restarted it.
+            // The previous timer's handler may have stopped or restarted this timer.
             if self.timers.get(&timer).is_some_and(|at| *at <= self.now) {
                 self.timers.remove(&timer);
                 self.expired(timer);
@@ -371,7 +371,7 @@ impl Session {
             match result {
                 Ok(message) => self.handle_message(message),
                 Err((error, message)) => {
-                    // RFC 4271 §6.4: no answer to a malformed NOTIFICATION.
+                    // RFC 4271 §6.4: no NOTIFICATION is sent in reply to a malformed NOTIFICATION.
                     let answer = (kind_of(message) != Some(kind::NOTIFICATION))
                         .then(|| error.notification(message));
                     self.fail((&error).into(), answer, Close::Flush);

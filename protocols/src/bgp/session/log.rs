@@ -17,10 +17,10 @@ const PEER_DECONFIGURED: (u8, u8) = (code::CEASE, 3);
 const CONNECTION_REJECTED: (u8, u8) = (code::CEASE, 5);
 const HARD_RESET: (u8, u8) = (code::CEASE, 9);
 
-/// The same failure is logged once in this time above level debug.
+/// A repeated failure is logged above debug level only once per this interval.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
-/// After a session FRR refuses new connections for some milliseconds.
+/// After a session has closed, FRR refuses new connections for some milliseconds.
 const EXPECTED_FAILURES: Duration = Duration::from_secs(2);
 
 /// How long to wait for a session that carries the other address family before routes are reported as not advertised.

@@ -18,7 +18,7 @@ pub struct Local {
 }
 
 impl Local {
-    /// Like upstream: the configured one, the local IPv4 address, the interface's, or one derived from the node name.
+    /// Like upstream: the configured router ID, the local IPv4 address, the interface's IPv4 address, or an ID derived from the node name.
     fn router_id(&self, params: &Params) -> Ipv4Addr {
         params
             .router_id
@@ -80,7 +80,7 @@ impl Local {
     }
 
     fn others(&self) -> impl DoubleEndedIterator<Item = &InterfaceAddress> {
-        // Only a peer on this host gets a loopback address as the next hop. The node's IP would not work there: BIRD rejects a local IP
+        // Only a peer on this node gets a loopback address as the next hop. The node's IP would not work there: BIRD rejects a local IP
         // as a next hop, and Calico then installs the route as `unreachable`, which cuts the node's own processes off from the Service.
         let is_here = self.address.is_loopback();
         let interface = self.interface.iter();
@@ -144,7 +144,7 @@ impl Negotiated {
     }
 }
 
-/// `restarted`: no session with this peer was established since the program started (RFC 4724 §4.1).
+/// `restarted`: no session with this peer was established since the process started (RFC 4724 §4.1).
 pub(super) fn our_open(params: &Params, local: &Local, restarted: bool) -> Open {
     let seconds = |time: Duration| u16::try_from(time.as_secs()).unwrap_or(u16::MAX);
     let capabilities = Capabilities {

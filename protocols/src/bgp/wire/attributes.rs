@@ -28,7 +28,7 @@ const AS_SEQUENCE: u8 = 2;
 /// RFC 10005: the transitive and the non-transitive type. Both are sent, because FRR 10.3 to 10.5.1 and Junos ignore the second, and other
 /// routers know only that one.
 const LINK_BANDWIDTH: [[u8; 2]; 2] = [[0x00, 0x04], [0x40, 0x04]];
-/// The community has octets in a second.
+/// One Mbit/s in the community's unit, octets per second.
 const MEGABIT: f32 = 125_000.0;
 
 /// Encodes the attributes of a route, in ascending order. `next_hop` is `None` if it is in MP_REACH_NLRI.

@@ -50,7 +50,7 @@ impl Notification {
         Self::new(code::CEASE, subcode as u8)
     }
 
-    /// RFC 8538 §3.1: a Hard Reset that contains this one, for peers that would keep the routes otherwise.
+    /// RFC 8538 §3.1: a Hard Reset that contains this NOTIFICATION, for peers that would keep the routes otherwise.
     pub fn into_hard_reset(self) -> Self {
         let mut reset = Self::cease(Cease::HardReset);
         reset.data = vec![self.code, self.subcode];

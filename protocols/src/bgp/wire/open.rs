@@ -14,7 +14,7 @@ const VERSION: u8 = 4;
 /// RFC 5492 §4: the optional parameter that contains capabilities.
 const CAPABILITIES: u8 = 2;
 
-/// RFC 9072 §2: stands before parameters whose lengths have two octets.
+/// RFC 9072 §2: precedes parameters whose lengths have two octets.
 const EXTENDED: u8 = 255;
 
 const MULTI_PROTOCOL: u8 = 1;
@@ -212,7 +212,7 @@ impl Capabilities {
             out.extend_from_slice(&field.to_be_bytes());
             for family in &self.families {
                 let [high, low] = family.afi.to_be_bytes();
-                // The Forwarding State bit: the kernel forwards packets while this program restarts.
+                // The Forwarding State bit: the kernel forwards packets while the speaker restarts.
                 out.extend_from_slice(&[high, low, family.safi, 0x80]);
             }
         }
