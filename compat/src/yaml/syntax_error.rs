@@ -130,7 +130,7 @@ fn wrong_indentation(text: &str, error: Position) -> Option<Diagnostic> {
     let mut others = Vec::new();
     for other in lines.filter_map(Line::new) {
         let start = other.dash.unwrap_or(other.column);
-        // Otherwise the line is in a collection that has ended.
+        // Skips lines that belong to a collection that has already ended.
         if start > outer {
             continue;
         }

@@ -160,7 +160,7 @@ impl Speaker {
         }
         update.ipvs_node = match (&records.ipvs_node, self.local.has_ipvs) {
             (Some(node), false) if node == this_node => Some(None),
-            // The controller ignores a prober only if its Node is deleted, so a takeover is never urgent.
+            // The controller ignores the IPVS entry only if its Node is deleted, so a takeover is never urgent.
             (Some(node), true) if is_dead(node) && self.election.is_first_live_node() => {
                 Some(Some(this_node.clone()))
             }

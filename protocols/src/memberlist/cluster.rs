@@ -265,7 +265,7 @@ impl Memberlist {
                 return;
             }
         }
-        // The other speakers are in the middle of changes while a new speaker joins.
+        // A speaker that has just joined becomes visible after a delay, unless it was already reported or this is the first status.
         let is_visible = |member: &&Member| {
             let is_known = |known: &BTreeMap<_, _>| known.contains_key(&member.node.name);
             member.visible_at <= now || known.is_none_or(is_known)

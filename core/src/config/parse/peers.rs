@@ -91,7 +91,7 @@ impl Rules<'_> {
             graceful_restart: raw.enable_graceful_restart.value,
             is_dual_stack: self.config.format == Format::ConfigMap
                 || raw.dual_stack_address_family.value
-                // A peer on an interface gets routes of both families.
+                // An unnumbered peer gets routes of both families, because neither family is that of the session.
                 || interface.is_some(),
             interface,
             vrf: vrf(place, &raw.vrf)?,
