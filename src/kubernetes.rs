@@ -59,10 +59,10 @@ pub use observe::{LoggedError, Observer, Pod};
 use status::Pending;
 use watch::{FirstList, ObjectChanges, Watch};
 
-/// Changes that may wait for the receiver; a Service takes about 0.5 KiB.
+/// Capacity of the channel of changes. A queued Service takes about 0.5 KiB.
 const CHANGES: usize = 1024;
 
-/// How long a controller that starts waits for the IPs that Services must not get.
+/// How long a starting controller waits for the IPs of nodes and of the control plane, which it must not assign to Services.
 const OWNERS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Selects the objects that a speaker watches besides Services.
@@ -83,15 +83,15 @@ struct Inner {
     statuses: value::Sender<Vec<ResourceStatus>>,
     /// The configuration to store.
     kept: value::Sender<Option<Arc<ConfigSource>>>,
-    /// The name of the Secret for it.
+    /// The name of the Secret that stores the active configuration.
     stored: String,
-    /// Of a controller.
+    /// This controller's role in the leader election. Speakers do not use it.
     role: value::Sender<Role>,
     /// The nodes that this speaker finds dead.
     dead_nodes: value::Sender<BTreeSet<Arc<str>>>,
-    /// What the ConfigMap of IP conflicts still lacks.
+    /// Updates that the ConfigMap of IP conflicts does not contain yet.
     conflicts: value::Sender<Update>,
-    /// Whether controllers mark the pods of dead nodes.
+    /// Whether controllers mark the pods of dead nodes NotReady.
     marks_dead: value::Sender<bool>,
 }
 
@@ -187,8 +187,8 @@ impl Kubernetes {
         (Self(Arc::new(client)), changes)
     }
 
-    /// MetalLB's speakers with `METALLB_BGP_TYPE=frr-k8s` leave an object for each node, for which the pods of frr-k8s keep BGP sessions.
-    /// Deletes that of a node.
+    /// Deletes the FRRConfiguration of a node. MetalLB's speakers with `METALLB_BGP_TYPE=frr-k8s` leave one behind for each node, and the
+    /// frr-k8s pods keep its BGP sessions open.
     pub async fn delete_frr_configuration(&self, namespace: &str, node: &str) {
         let (group, kind) = ("frrk8s.metallb.io", "FRRConfiguration");
         let resource = resource(group, "v1beta1", kind, "frrconfigurations");
@@ -200,7 +200,7 @@ impl Kubernetes {
                 event = "frrConfigurationDeleted",
                 "deleted this node's FRRConfiguration, frr-k8s closes its BGP sessions"
             ),
-            // MetalLB's manifests without frr-k8s do not permit it.
+            // The object does not exist, or MetalLB was installed without frr-k8s, so that its RBAC does not permit the deletion.
             Err(error) if matches!(status_code(&error), Some(403 | 404)) => {}
             Err(error) => {
                 let error = cannot(format!("delete FRRConfiguration {namespace}/{name}"))(error);
@@ -253,7 +253,7 @@ fn publish<T: PartialEq>(sender: &value::Sender<T>, new: T) {
     });
 }
 
-/// The name of an object that only programs with this class use. The chart's Role has the same.
+/// The name of an object that only the components with this `loadBalancerClass` use. The chart's Role uses the same name.
 fn name_for_class(name: &str, class: &str) -> String {
     let class = class.to_ascii_lowercase();
     let words = class.split(|c: char| !c.is_ascii_alphanumeric());
@@ -281,15 +281,15 @@ struct Tasks {
 }
 
 impl Tasks {
-    /// Speakers need only Services of type LoadBalancer. One that changes its type is reported as deleted.
+    /// Speakers need only Services of type LoadBalancer. A Service that changes its type is reported as deleted.
     fn watch_load_balancers(&self) {
         let watch = self.services(Some("spec.type=LoadBalancer"));
         let deleted = Change::ServiceDeleted;
         self.watch(watch, Some(Kind::Services), deleted, service_changed);
     }
 
-    /// The controller needs all Services, to clean up those that are no longer of type LoadBalancer. Before it assigns an IP, it must
-    /// know the `owners` of other IPs.
+    /// The controller needs all Services, to clean up those that are no longer of type LoadBalancer. Before it assigns an IP, it waits for
+    /// `owners`, the first lists of the IPs that are in use by something other than Services.
     fn watch_services(&self, pending: Arc<Pending>, owners: Vec<FirstList>) {
         let (watch, sender) = (self.services(None), self.sender.clone());
         let mut services = ObjectChanges::new(Some(Kind::Services), Change::ServiceDeleted);
@@ -317,7 +317,7 @@ impl Tasks {
         watch
     }
 
-    /// The controller needs the addresses of all nodes. MetalLB's roles do not permit it to read them.
+    /// The controller needs the addresses of all nodes. MetalLB's RBAC does not permit it to read Nodes.
     fn watch_all_nodes(&self) -> FirstList {
         let config = watch::config().page_size(100);
         let nodes = Api::all(self.server.client.clone());
@@ -356,7 +356,7 @@ impl Tasks {
                 let config = watch::config().fields(&format!("metadata.name={own}"));
                 let changed = |node| {
                     let mut node = objects::node(node);
-                    // The other speakers do not know it, and all must elect the same node.
+                    // The other speakers do not see this node's readiness, and all speakers must elect the same node.
                     node.ready = true;
                     Change::Node(node)
                 };

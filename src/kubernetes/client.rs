@@ -1,7 +1,7 @@
 //! The connection to the API server.
 //!
-//! Every task of a process shares one [`Server`]: it logs once when the API server becomes unreachable and once when it
-//! answers again, which also ends the pauses of all tasks that wait for it.
+//! Every task of a process shares one [`Server`]: it logs once when the API server becomes unreachable and once when it responds again,
+//! which also ends the backoff of all tasks that wait for it.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -32,26 +32,27 @@ use tower::{BoxError, Layer as _, ServiceExt as _};
 
 use crate::process::system;
 
-/// A connection is closed if its other end acknowledges nothing for this long. A busy API server does, because its kernel answers; a dead
-/// one does not, and the Service `kubernetes` has others.
+/// A connection is closed if the peer acknowledges nothing for this long. The kernel of a busy API server still sends TCP ACKs. A dead API
+/// server does not, and the Service `kubernetes` has other endpoints to connect to.
 const POD_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The same outside of the cluster, where the connection can be worse.
+/// The same timeout for clients outside the cluster, whose connection can be less reliable.
 const REMOTE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Limit for a whole response; for a watch, for its headers. The API server itself gives up after 60 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An API server that has just started answers 403 until it has loaded its roles: after this time, or when it has accepted a list.
+/// An API server that has just started returns 403 until it has loaded its RBAC rules. They count as loaded after this time, or as soon as
+/// it has accepted a list request.
 const LOADING_ROLES: Duration = Duration::from_secs(10);
 
-/// How often to connect until the API server answers for the first time.
+/// The interval between connection attempts until the API server first responds.
 const CONNECT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The first and the longest pause between attempts. Each is lengthened at random by up to as much again.
+/// The initial and the maximum backoff between attempts. Random jitter adds up to 100%.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
 
-/// The pause after a request that is forbidden, perhaps only until the API server has loaded its roles.
+/// The delay before retrying a 403 response, which may only mean that the API server has not loaded its RBAC rules yet.
 pub(super) const FORBIDDEN_PAUSE: Duration = Duration::from_millis(200);
 
 /// How often a request that keeps being rejected is logged.
@@ -147,7 +148,7 @@ struct Link {
 }
 
 impl Server {
-    /// Connects, or fails if the API server does not answer.
+    /// Connects, or fails if the API server does not respond.
     pub(super) async fn connect(
         credentials: Credentials<'_>,
         namespace: Option<&str>,
@@ -158,7 +159,7 @@ impl Server {
         Ok(server)
     }
 
-    /// Connects, and waits until the API server answers. Fails only without credentials.
+    /// Connects, and waits until the API server responds. Fails only without credentials.
     pub(super) async fn wait(
         credentials: Credentials<'_>,
         namespace: &str,
@@ -175,7 +176,7 @@ impl Server {
         }
     }
 
-    /// `namespace` is that of the load balancer, and by default that of the credentials.
+    /// `namespace` is the load balancer's namespace. It defaults to the namespace of the credentials.
     async fn new(
         credentials: Credentials<'_>,
         namespace: Option<&str>,
@@ -216,7 +217,7 @@ impl Server {
         Ok(())
     }
 
-    /// Whether the account lacks a permission, not just until the API server has loaded its roles.
+    /// Whether the error means that RBAC denies the request, as opposed to a 403 from an API server that is still loading its RBAC rules.
     pub(super) fn is_forbidden(&self, error: &kube::Error) -> bool {
         let is_ready = |since: Instant| {
             self.link.has_loaded_roles.load(Ordering::Relaxed) || since.elapsed() >= LOADING_ROLES
@@ -225,7 +226,7 @@ impl Server {
             && matches!(*self.link.state.borrow(), State::Connected(since) if is_ready(since))
     }
 
-    /// The API server has accepted a request that needs a role.
+    /// Records that the API server has accepted a request that needs an RBAC permission, so its RBAC rules are loaded.
     pub(super) fn has_loaded_roles(&self) {
         self.link.has_loaded_roles.store(true, Ordering::Relaxed);
     }
@@ -278,7 +279,7 @@ impl Server {
         let mut backoff = Backoff::default();
         loop {
             match request().await {
-                // With the roles of 0.12, this is one of the first requests, and the start must not wait for long.
+                // With MetalLB 0.12's RBAC, one of the first requests is forbidden. A short fixed delay keeps it from slowing the startup.
                 Err(error) if status_code(&error) == Some(403) && !self.is_forbidden(&error) => {
                     tokio::time::sleep(FORBIDDEN_PAUSE).await;
                 }
@@ -291,11 +292,11 @@ impl Server {
         }
     }
 
-    /// Waits before a failed request is sent again, at most until an unreachable API server answers.
+    /// Backs off before a failed request is retried. The wait ends early when an unreachable API server responds again.
     pub(super) async fn pause(&self, backoff: &mut Backoff, error: &kube::Error) {
         let mut state = self.link.state.subscribe();
         let current = *state.borrow();
-        // A restarted API server rejects requests for a moment; the pauses must not have grown during its outage.
+        // A restarted API server rejects requests for a moment, so reset the backoff that has grown during its outage.
         if backoff.state.replace(current) != Some(current) {
             backoff.last = Duration::ZERO;
         }
@@ -443,8 +444,8 @@ fn observed(http: Http, link: &Arc<Link>) -> Http {
     }))
 }
 
-/// Replaces plain text by a `Status` with the header `Retry-After`, because kube reads only the body. The API server answers like that
-/// when too many requests wait.
+/// Replaces plain text by a `Status` with the header `Retry-After`, because kube reads only the body. The API server sends such responses
+/// when too many requests are queued.
 fn with_retry_after(parts: &Parts, body: Bytes) -> Bytes {
     let header = parts.headers.get(RETRY_AFTER);
     let seconds = header.and_then(|header| header.to_str().ok()?.parse::<u32>().ok());
@@ -459,7 +460,7 @@ fn with_retry_after(parts: &Parts, body: Bytes) -> Bytes {
     }
 }
 
-/// The pause that the API server asks for.
+/// The delay that the API server requests with `Retry-After`.
 pub(super) fn retry_after(error: &kube::Error) -> Duration {
     let details = match error {
         kube::Error::Api(status) => status.details.as_ref(),
@@ -469,12 +470,12 @@ pub(super) fn retry_after(error: &kube::Error) -> Duration {
     Duration::from_secs(seconds.min(60).into())
 }
 
-/// The pauses between attempts, each twice as long as the last.
+/// Exponential backoff: each delay is twice as long as the previous one.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
-    /// Without its random part.
+    /// The previous delay, without jitter.
     last: Duration,
-    /// The state of the API server during the last pause.
+    /// The state of the API server during the last delay.
     state: Option<State>,
 }
 

@@ -1,5 +1,5 @@
-//! Reads all objects that configure the load balancer: the ConfigMap, MetalLB's custom resources, and their Secrets. What follows from them
-//! is decided in [`ferrolb_core::config`].
+//! Reads all objects that configure the load balancer: the ConfigMap, MetalLB's custom resources, and their Secrets. They are interpreted
+//! in [`ferrolb_core::config`].
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use super::watch::{self, Watch};
 use super::{Tasks, name_for_class, secrets};
 use crate::cluster::{Change, Kind};
 
-/// The resources that configure MetalLB 0.13 and later.
+/// The custom resources that configure MetalLB 0.13 and later.
 pub(crate) const RESOURCES: [(&str, &str, &str); 7] = [
     ("v1beta1", "IPAddressPool", "ipaddresspools"),
     ("v1beta1", "AddressPool", "addresspools"),
@@ -44,10 +44,10 @@ const CONFIG_MAPS: &str = "configmaps";
 /// `kubectl apply` writes several resources one after another: the snapshot is taken when nothing has changed for this long.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Objects that never stop changing must not hold back the configuration.
+/// The longest debounce delay, so that objects that never stop changing cannot hold back the configuration.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 
-/// How often to look for missing definitions, with and without a configuration in the ConfigMap.
+/// How often to look for missing CRDs, with and without a configuration in the ConfigMap.
 const RARE_SEARCH: Duration = Duration::from_secs(600);
 const SEARCH: Duration = Duration::from_secs(10);
 
@@ -58,7 +58,7 @@ pub(super) struct AllNodes {
 }
 
 impl AllNodes {
-    /// `are_watched`: from the beginning.
+    /// `are_watched` says whether all Nodes are watched from startup.
     pub(super) fn new(are_watched: bool) -> Self {
         let state = || SetOnce::new_with(are_watched.then_some(()));
         Self {
@@ -94,7 +94,7 @@ pub(super) async fn run(tasks: Tasks, place: ConfigOrigin, nodes: Arc<AllNodes>)
     );
 }
 
-/// Collects what is known, with a watch that never ends for each kind of object, and sends snapshots of it.
+/// Collects the configuration objects, with one permanent watch for each kind, and sends snapshots of them.
 #[derive(Clone, Copy)]
 struct Reader<'a> {
     server: &'a Server,
@@ -105,7 +105,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Looks for definitions until all exist: they can be installed one by one, and permissions can be granted later.
+    /// Looks for CRDs until all exist: they can be installed one by one, and permissions can be granted later.
     async fn search_definitions(self) {
         let mut is_logged = false;
         let mut known = self.known.subscribe();
@@ -135,7 +135,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The plural names of the resources that the API server has, if the account may read them. Releases of MetalLB differ in them.
+    /// The plural names of the custom resources that the API server serves, if RBAC permits reading them. The set differs between MetalLB
+    /// releases.
     async fn find_resources(self) -> kube::Result<HashSet<String>> {
         let mut served = HashSet::new();
         for version in ["metallb.io/v1beta1", "metallb.io/v1beta2"] {
@@ -146,7 +147,7 @@ impl Reader<'_> {
             }
         }
         if served.contains(POOLS) {
-            // RBAC does not tell resources that do not exist from those that are forbidden, so this comes second.
+            // RBAC returns 403 whether or not a resource exists, so the permission is checked after API discovery.
             let (version, kind, plural) = RESOURCES[0];
             let pools = self.api(&resource("metallb.io", version, kind, plural));
             pools.list_metadata(&ListParams::default().limit(1)).await?;
@@ -161,7 +162,7 @@ impl Reader<'_> {
             .await;
     }
 
-    /// Waits until other definitions are back that were deleted together with this one. Without end if it exists.
+    /// If the CRD `plural` was deleted, waits until one of the CRDs deleted with it is back. Never returns if the CRD exists.
     async fn until_found(self, plural: &str) {
         let mut known = self.known.subscribe();
         let is_missing = |known: &ConfigObjects| known.missing.contains(plural);
@@ -223,7 +224,7 @@ impl Reader<'_> {
     /// Sends all objects whenever some have changed.
     async fn publish(self) {
         let mut known = self.known.subscribe();
-        // Programs that start continue with the configuration that was in force.
+        // A starting controller or speaker continues with the stored configuration, which was the active one before.
         if let Some(source) = secrets::read(self.server, self.place).await {
             let uses_resources = Some(source.resources.is_some());
             self.known
@@ -269,7 +270,7 @@ impl Reader<'_> {
         snapshot
     }
 
-    /// Looks for a ConfigMap that only has another name than ours.
+    /// Looks for a ConfigMap that contains a MetalLB configuration but does not have the expected name.
     async fn find_misnamed(self) -> Option<ObjectReference> {
         let ours = &self.place.config_map;
         let api = Api::namespaced(self.server.client.clone(), ours.namespace());
@@ -292,7 +293,7 @@ impl Reader<'_> {
         let _ = self.changes.send(Change::Config(snapshot)).await;
     }
 
-    /// Reads what tells whether the ConfigMap or the custom resources were in use.
+    /// Reads the objects that show whether the ConfigMap or the custom resources were the active configuration.
     async fn read_evidence(self) -> Evidence {
         let (server, all) = (self.server, ListParams::default());
         let states = self.api(&api_resource(CONFIGURATION));
@@ -329,7 +330,7 @@ pub(super) fn namespace(namespace: Namespace) -> Change {
 fn manifest(resource: &ApiResource, object: &DynamicObject) -> Value {
     let (metadata, data) = (&object.metadata, &object.data);
     json!({
-        // The API server leaves out both in lists of Secrets.
+        // The API server leaves out `apiVersion` and `kind` in lists of Secrets.
         "apiVersion": resource.api_version,
         "kind": resource.kind,
         "metadata": {
@@ -346,20 +347,20 @@ fn manifest(resource: &ApiResource, object: &DynamicObject) -> Value {
 
 type Manifests = BTreeMap<ObjectKey, Value>;
 
-/// What is known of the configuration.
+/// The configuration objects that have been read so far.
 #[derive(Debug, Default)]
 struct ConfigObjects {
     /// The ConfigMap, the custom resources and the Secrets, by the plural name of their kind.
     objects: BTreeMap<String, Manifests>,
-    /// The plural names of the resources that the API server has, and that this account may read.
+    /// The plural names of the custom resources that the API server serves and that this ServiceAccount may read.
     definitions: Option<HashSet<String>>,
-    /// Those that were deleted. As soon as one is back, all are read again.
+    /// The plural names of deleted CRDs. As soon as one of these CRDs is back, all of them are read again.
     missing: HashSet<String>,
     evidence: Evidence,
 }
 
 impl ConfigObjects {
-    /// `None` before the first search.
+    /// Whether the CRD exists, or `None` before the first API discovery.
     fn defines(&self, plural: &str) -> Option<bool> {
         Some(self.definitions.as_ref()?.contains(plural))
     }
@@ -374,11 +375,11 @@ impl ConfigObjects {
         }
         match &mut self.definitions {
             Some(all) if objects.is_ok() => drop(all.insert(plural.to_owned())),
-            // Without a definition of pools, there is no configuration at all.
+            // Without the IPAddressPool CRD, the custom resources are not a configuration at all.
             Some(all) if is_deleted && plural == POOLS => drop(all.remove(plural)),
             _ => {}
         }
-        // What is known stays while it cannot be read.
+        // Keep the cached objects while they cannot be read.
         let known = self.objects.entry(plural.to_owned()).or_default();
         if let Ok(objects) = objects {
             *known = objects;
@@ -391,7 +392,8 @@ impl ConfigObjects {
             && maps.any(|(_, map)| map["data"]["config"].is_string())
     }
 
-    /// All resources, with the Secrets that they name: `None` if they are not all known yet, `Some(None)` if there are no definitions of them.
+    /// All custom resources and the Secrets that they reference. Returns `None` until all have been read, and `Some(None)` if the CRDs are
+    /// not installed.
     fn resources(&self) -> Option<Option<Vec<Value>>> {
         if !self.defines(POOLS)? {
             return Some(None);
@@ -402,7 +404,7 @@ impl ConfigObjects {
                 all.extend(self.objects.get(plural)?.values().cloned());
             }
         }
-        // Others belong to other applications.
+        // Secrets that no BGPPeer references belong to other applications.
         let is_used = |secret: &&Value| {
             let name = &secret["metadata"]["name"];
             let mut resources = all.iter();
@@ -413,7 +415,7 @@ impl ConfigObjects {
         Some(Some([all, used].concat()))
     }
 
-    /// `None`: not all objects are known yet.
+    /// Returns `None` until all objects have been read.
     fn snapshot(&self, place: &ConfigOrigin) -> Option<ConfigSnapshot> {
         let map = self.objects.get(CONFIG_MAPS)?.values().next();
         let map = map.and_then(|map| ConfigMap::deserialize(map).ok());
@@ -437,16 +439,16 @@ impl ConfigObjects {
 #[derive(Clone)]
 pub(super) struct ConfigOrigin {
     pub(super) config_map: ObjectKey,
-    /// Whether the program was started with `--config`.
+    /// Whether the process was started with `--config`.
     pub(super) has_flag: bool,
-    /// Of the Services that this load balancer handles.
+    /// The `loadBalancerClass` of the Services that this load balancer handles.
     pub(super) load_balancer_class: Option<String>,
-    /// Then namespaces matter, and ConfigMaps with other names.
+    /// Only the controller watches namespaces and looks for misnamed ConfigMaps.
     pub(super) is_controller: bool,
 }
 
 impl ConfigOrigin {
-    /// The name of the Secret with the configuration in force.
+    /// The name of the Secret that stores the active configuration.
     pub(super) fn stored(&self) -> String {
         let class = self.load_balancer_class.as_deref();
         class.map_or(STORED_CONFIGURATION.to_owned(), |class| {

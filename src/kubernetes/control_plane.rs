@@ -1,4 +1,4 @@
-//! Finds the IPs of the control plane, which the controller does not give to Services by chance.
+//! Finds the IPs of the control plane, so that the controller does not assign them to Services by accident.
 //!
 //! MetalLB's RBAC permits neither of these reads, and only kubeadm publishes a control plane endpoint. Both are therefore optional.
 

@@ -1,7 +1,7 @@
-//! Speakers report the nodes that they find dead. A controller marks the pods of a dead node as not ready, as Kubernetes does later: the one
-//! that leads or, if that was on the dead node, the others.
+//! Fast failover for pods on dead nodes. Speakers report the nodes that they detect as dead, and a controller marks the pods of such a node
+//! NotReady, as Kubernetes would do later. The leader does this or, if the leader was on the dead node, the standby controllers.
 //!
-//! MetalLB's roles permit neither. Then everything is left to Kubernetes.
+//! MetalLB's RBAC permits neither the reports nor the pod updates. With that RBAC, dead nodes are left to Kubernetes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,13 +34,13 @@ mod report;
 
 pub(super) use report::report;
 
-/// The nodes that a speaker finds dead, separated by spaces.
+/// Annotation of a speaker's Lease: the nodes that the speaker detects as dead, separated by spaces.
 const ANNOTATION: &str = "ferrolb.io/dead-nodes";
 
-/// Annotation of the controllers' Lease: the nodes that they leave to Kubernetes.
+/// Annotation of the controllers' Lease: the nodes for which fast failover is suspended and left to Kubernetes.
 const PAUSES: &str = "ferrolb.io/failover-pauses";
 
-/// What the name of a speaker's Lease has before its node. The role depends on it.
+/// A speaker's Lease is named with this prefix and the node name. The RBAC depends on that name.
 const PREFIX: &str = "ferrolb-speaker-";
 
 /// Selects the Leases with reports.
@@ -49,22 +49,23 @@ const LABEL: (&str, &str) = ("ferrolb.io/reports", "dead-nodes");
 /// How often to list our own pods while a speaker reports a dead node. In a large cluster, the list has several megabytes.
 const LIST_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The first and the longest pause before looking again whether there is permission.
+/// The initial and the maximum backoff between checks for a missing RBAC permission.
 const PERMISSION_PAUSES: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
 
-/// Pods that are marked at the same time.
+/// The number of pods that are marked NotReady concurrently.
 const WRITES: usize = 32;
 
-/// Kubernetes limits the name of a pod, but not that in an endpoint's `targetRef`. A longer one names no pod, and is not kept in memory.
+/// Kubernetes limits the length of a pod name, but not of the name in an endpoint's `targetRef`. A longer name cannot refer to a pod, and
+/// is not kept in memory.
 const MAX_POD_NAME: usize = 253;
 
-/// The reason of a pod's condition `Ready`.
+/// The `reason` in the `Ready` condition of a pod that a controller has marked NotReady.
 const MARK: &str = "NodeDead";
 
 /// A speaker, and the nodes that it finds dead.
 type Report = (Arc<str>, BTreeSet<Arc<str>>);
 
-/// Reads the reports. Only changes count: one that existed before can be of a speaker that has died since.
+/// Reads the dead-node reports. Only changes count, because a report that already existed may come from a speaker that has since died.
 #[derive(Default)]
 struct Reports {
     versions: BTreeMap<Arc<str>, Option<String>>,
@@ -105,7 +106,7 @@ impl Kubernetes {
         let mut refusals = 0;
         let refused = || {
             refusals += 1;
-            // An API server that has just started knows no roles.
+            // Log only the second denial: an API server that has just started has not loaded its RBAC rules yet.
             if refusals == 2 {
                 tracing::info!(
                     event = "deadNodesIgnored",
@@ -163,7 +164,7 @@ impl Kubernetes {
         loop {
             match watch.next().await {
                 Ok(event) => handle_slices(event, &mut listed, services),
-                // The permission was withdrawn, or Kubernetes has only older versions of them.
+                // The permission was revoked, or Kubernetes serves only older API versions of EndpointSlices.
                 Err(_) => {
                     services.send_replace(Services::Unknown);
                     watch.list_again();
@@ -172,7 +173,7 @@ impl Kubernetes {
         }
     }
 
-    /// Waits until this account has a permission. Each refusal calls `refused`.
+    /// Waits until this ServiceAccount has an RBAC permission. Calls `refused` after each denial.
     async fn wait_for_permission(&self, attributes: &Value, mut refused: impl FnMut()) {
         let mut pause = PERMISSION_PAUSES.0;
         loop {
@@ -187,7 +188,7 @@ impl Kubernetes {
     }
 
     async fn mark(&self, pod: Pod, node: Arc<str>) -> (Pod, kube::Result<()>) {
-        // A newer version may be of the kubelet, which is alive then.
+        // The patch is conditional on the version: a newer one may come from the kubelet, which means that the node is alive.
         let metadata = json!({"uid": &*pod.uid, "resourceVersion": &*pod.resource_version});
         let condition = json!({
             "type": "Ready",
@@ -212,7 +213,7 @@ impl Kubernetes {
         let (name, params) = (lease.name_any(), PostParams::default());
         let leases: Api<Lease> = Api::default_namespaced(self.0.server.client.clone());
         match leases.replace(&name, &params, &lease).await {
-            // Renewed since: the next check stores them.
+            // The Lease was renewed in the meantime. The next check stores the annotation.
             Err(error) if status_code(&error) == Some(409) => Ok(()),
             stored => stored.map(drop),
         }
@@ -225,7 +226,7 @@ impl Kubernetes {
             "other nodes cannot reach a node, marking its pods as not ready"
         );
         self.record(KubernetesEvent {
-            // As the kubelet's Events about a Node.
+            // The same object reference as in the kubelet's Events about a Node.
             about: ObjectReference {
                 kind: "Node",
                 key: ObjectKey::new("", node),
@@ -239,7 +240,7 @@ impl Kubernetes {
     }
 }
 
-/// Decides whose pods to mark.
+/// Decides which nodes' pods to mark NotReady.
 struct Marker<'a> {
     kubernetes: &'a Kubernetes,
     class: Option<String>,
@@ -286,7 +287,7 @@ impl Marker<'_> {
 
     fn may_decide(&self) -> bool {
         let role = *self.kubernetes.0.role.borrow();
-        // One that leads and may not write has lost the API server.
+        // A leader that may not write has lost its connection to the API server.
         *self.kubernetes.0.marks_dead.borrow() && (role == Role::Follower || role.may_write())
     }
 
@@ -323,7 +324,7 @@ impl Marker<'_> {
     async fn list_programs(&mut self) -> kube::Result<()> {
         let client = self.kubernetes.0.server.client.clone();
         let ours: Api<v1::Pod> = Api::default_namespaced(client);
-        // From the API server's cache.
+        // `match_any` lets the API server respond from its cache.
         let ours = ours.list(&ListParams::default().match_any()).await?;
         let speakers = ours.iter().filter_map(|pod| node_of(pod, "speaker"));
         self.state.set_speakers(speakers);
@@ -334,7 +335,7 @@ impl Marker<'_> {
         Ok(())
     }
 
-    /// Marks the pods of a dead node that are still ready.
+    /// Marks the pods of a dead node NotReady if they are still Ready.
     async fn compare(&mut self, node: &Arc<str>) -> kube::Result<()> {
         let kubernetes = self.kubernetes;
         let nodes: Api<v1::Node> = Api::all(kubernetes.0.server.client.clone());
@@ -361,7 +362,7 @@ impl Marker<'_> {
                         kubernetes.record_dead(node);
                     }
                 }
-                // Deleted, or changed: it is compared again.
+                // The pod was deleted or has changed. The next comparison sees its new state.
                 Err(error) if matches!(status_code(&error), Some(404 | 409)) => {}
                 Err(error) => result = Err(error),
             }
@@ -370,7 +371,7 @@ impl Marker<'_> {
     }
 }
 
-/// A list replaces what is known when it is complete.
+/// Applies a watch event. A relist replaces the cached EndpointSlices only when it is complete.
 fn handle_slices(
     event: Event<EndpointSlice>,
     listed: &mut BTreeMap<ObjectKey, Slice>,
@@ -390,7 +391,7 @@ fn handle_slices(
     }
 }
 
-/// The pods in an EndpointSlice. Those that users write can have addresses that are no pods, which a mark does not change.
+/// The pods in an EndpointSlice. User-managed slices can contain addresses that are not pods, which marking pods NotReady does not affect.
 fn read_slice(slice: &EndpointSlice) -> Option<Slice> {
     let service = slice.labels().get(LABEL_SERVICE)?;
     let service = ObjectKey::new(key(slice).namespace(), service);
@@ -404,7 +405,7 @@ fn read_slice(slice: &EndpointSlice) -> Option<Slice> {
         Some(Endpoint {
             pod: name.into(),
             node: endpoint.node_name.as_deref()?.into(),
-            // Services with `publishNotReadyAddresses` say that all pods are ready, but not that they serve.
+            // With `publishNotReadyAddresses`, every endpoint is `ready`, but `serving` still shows the pod's real state.
             is_ready: conditions.ready != Some(false)
                 && conditions.serving != Some(false)
                 && conditions.terminating != Some(true),
@@ -414,7 +415,7 @@ fn read_slice(slice: &EndpointSlice) -> Option<Slice> {
     Some(Slice { service, endpoints })
 }
 
-/// The pauses in the Lease of the controllers.
+/// The suspensions of fast failover that are stored in the controllers' Lease.
 fn pauses(lease: &Lease) -> Pauses {
     let text = lease.annotations().get(PAUSES);
     text.and_then(|text| serde_json::from_str(text).ok())

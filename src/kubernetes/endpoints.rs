@@ -19,11 +19,11 @@ use super::objects::{Endpoints, key, reduce, resource};
 use super::watch::{self, DeletionTracker, Watch, send_all};
 use crate::cluster::{Change, Kind};
 
-/// How often to check whether another source can be used.
+/// How often to check whether another API version of EndpointSlices has become readable.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The pause before the endpoints of a Service are merged again, for each thousand of them. Merging takes about a tenth of that. A tenant
-/// can create hundreds of thousands.
+/// The delay before the endpoints of a Service are merged again, per thousand endpoints. Merging takes about a tenth of that. A tenant can
+/// create hundreds of thousands of endpoints.
 const PAUSE_PER_THOUSAND: Duration = Duration::from_millis(10);
 
 /// The label of an EndpointSlice with the name of its Service.
@@ -147,7 +147,7 @@ struct Slice {
 struct Slices {
     /// Sorted by key. Most Services have one, for which a `BTreeMap` would take 800 bytes.
     objects: Vec<Slice>,
-    /// When they can be merged again.
+    /// The earliest time at which the slices may be merged again.
     merge_at: Option<Instant>,
 }
 
@@ -197,7 +197,7 @@ impl ServiceEndpoints {
             let next = self.changed.iter().filter_map(merge_at).min();
             tokio::select! {
                 biased;
-                // What is known stays while the objects cannot be read.
+                // Keep the cached endpoints while the objects cannot be read.
                 event = events.next() => if let Some(Ok(event)) = event {
                     self.handle(event, are_slices, &mut batch);
                 },
@@ -249,7 +249,8 @@ impl ServiceEndpoints {
         }
     }
 
-    /// Merges the endpoints of the changed Services, except for those that were merged shortly before. A list has no such pauses.
+    /// Merges the endpoints of the changed Services, except for those that were merged shortly before. That rate limit does not apply after
+    /// a list.
     fn merge(&mut self, is_listed: bool, changes: &mut Vec<Change>) {
         let now = Instant::now();
         for service in std::mem::take(&mut self.changed) {

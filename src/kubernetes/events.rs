@@ -18,7 +18,7 @@ use super::client::{Server, status_code};
 
 mod aggregate;
 
-/// Events that can wait; each takes about 300 bytes. Further ones are dropped.
+/// Capacity of the Event queue. Each Event takes about 300 bytes. Events that do not fit are dropped.
 const QUEUE: usize = 16_384;
 
 /// If this many Events wait, each is sent only after a delay: when a node fails, announcing its thousands of addresses
@@ -42,7 +42,7 @@ pub fn events_dropped() -> u64 {
 pub(super) struct Events(mpsc::Sender<Queued>);
 
 impl Events {
-    /// Starts the task that sends; it ends when this is dropped.
+    /// Starts the task that sends Events. The task exits when the returned value is dropped.
     pub(super) fn start(server: Server, source: EventSource) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE);
         tokio::spawn(send_all(server, source, waiting));

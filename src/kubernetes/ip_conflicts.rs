@@ -58,7 +58,7 @@ struct StoredProber {
     node: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     request: Option<u32>,
-    /// Such as `device 02:00:00:00:00:01`.
+    /// What replied to the probe for each IP, such as `device 02:00:00:00:00:01`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     replies: BTreeMap<IpAddr, String>,
 }
@@ -219,7 +219,7 @@ pub(super) async fn write(tasks: Tasks, codec: Codec, mut updates: value::Receiv
 }
 
 impl Kubernetes {
-    /// Creates the ConfigMap again whenever it was deleted, and says once if RBAC rules out probes before the assignment.
+    /// Creates the ConfigMap again whenever it was deleted, and logs once if RBAC does not allow probing IPs before they are assigned.
     pub async fn keep_conflict_records(self) {
         let server = &self.0.server;
         let may_patch = json!({

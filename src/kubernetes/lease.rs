@@ -1,7 +1,8 @@
-//! Decides which controller writes, because two of them can give one address to two Services.
+//! Leader election. Only one controller may write, because two could assign the same IP to two Services.
 //!
-//! First, those of an older revision of the Deployment: MetalLB and the first releases of FerroLB know no Lease. Then the holder of the
-//! Lease. MetalLB's roles do not permit Leases; there, the only replica of the newest revision writes.
+//! Controllers of an older revision of the Deployment take precedence, because MetalLB and the first releases of FerroLB use no Lease.
+//! After them, the holder of the Lease writes. MetalLB's RBAC does not permit Leases; with that RBAC, the only replica of the newest
+//! revision writes.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::cluster::WriteError;
 /// The Lease of controllers without a `loadBalancerClass`.
 const NAME: &str = "ferrolb-controller";
 
-/// How often the holder renews the Lease, and the others look at it.
+/// How often the holder renews the Lease, and the standby controllers read it.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long an attempt to renew the Lease may take: longer while the API server is slow. If the Lease was not renewed for twice this
@@ -32,27 +33,28 @@ const RENEW_DEADLINES: (Duration, Duration) = (Duration::from_secs(2), Duration:
 /// The holder stops writing this long before another controller can take the Lease.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// A Deployment does not count pods that are terminating: how long the kubelet needs to end one.
+/// How long the kubelet needs to stop a pod. A Deployment's status does not count terminating pods, which may still be running.
 const TERMINATION: Duration = Duration::from_secs(2);
 
-/// The longest pause before asking again for a Lease without permission: roles can be loaded or granted later.
+/// The maximum backoff before a forbidden Lease request is retried. RBAC rules can be loaded or granted later.
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 /// What this controller may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Another controller decides.
+    /// Another controller is the leader.
     Follower,
     Leader {
-        /// Differs if another controller has decided in the meantime.
+        /// The leadership term. It changes if another controller has been the leader in the meantime.
         term: i32,
-        /// Until when it may write. If the Lease is not renewed in time, as in an outage of the API server, nothing may be written.
+        /// The time until which the leader may write. If the Lease is not renewed in time, as in an outage of the API server, nothing may
+        /// be written.
         until: Option<Instant>,
     },
 }
 
 impl Role {
-    /// Without a Lease.
+    /// The role of a controller that runs without a Lease.
     pub const ALONE: Self = Self::Leader {
         term: 0,
         until: None,
@@ -100,7 +102,7 @@ impl Kubernetes {
         loop {
             let begun = Instant::now();
             let end = begun + 2 * deadline - MARGIN;
-            // A shorter Lease may be written although the answer is lost.
+            // The API server may store a shorter Lease duration even if its response is lost.
             role.send_if_modified(|role| match role {
                 Role::Leader { until, .. } if *until > Some(end) => {
                     *until = Some(end);
@@ -116,7 +118,7 @@ impl Kubernetes {
                     publish(role, term.map_or(Role::Follower, leader));
                     deadline = (2 * begun.elapsed()).clamp(RENEW_DEADLINES.0, RENEW_DEADLINES.1);
                 }
-                // Another controller has written it, or this one with a request that took too long.
+                // Another controller has updated the Lease, or an earlier request of this controller did after it had timed out.
                 Ok(Err(error)) if status_code(&error) == Some(409) => {}
                 Ok(Err(error)) => {
                     server.log_rejection("renew the Lease", &error);
@@ -134,7 +136,7 @@ impl Kubernetes {
         }
     }
 
-    /// Waits until this controller may write. Fails if another controller has decided since this term.
+    /// Waits until this controller may write. Fails if another controller has been the leader since `term`.
     pub(super) async fn confirm(&self, term: Option<i32>) -> Result<(), WriteError> {
         let mut role = self.role();
         let is_decided = |role: &Role| role.may_write() || *role == Role::Follower;
@@ -188,7 +190,8 @@ fn has_older_pods(deployment: &Deployment, identity: &str) -> bool {
             && newest_replica_set(&status).is_none_or(|name| identity.starts_with(name))
 }
 
-/// An update that never becomes available keeps a pod of the older revision, which is replaced if it ends.
+/// The name of the newest ReplicaSet. A rollout that never becomes available keeps a pod of the older revision, and replaces that pod if it
+/// exits.
 fn newest_replica_set(status: &DeploymentStatus) -> Option<&str> {
     let mut conditions = status.conditions.iter().flatten();
     let progressing = conditions.find(|condition| condition.type_ == "Progressing")?;
@@ -201,19 +204,20 @@ fn deployment(identity: &str) -> Option<&str> {
     identity.rsplitn(3, '-').nth(2)
 }
 
-/// The pod of the controller that holds a Lease, if it knows its name.
+/// The pod name of the controller that holds a Lease, if the holder identity contains it.
 pub(super) fn pod_of_holder(lease: &Lease) -> Option<&str> {
     let identity = lease.spec.as_ref()?.holder_identity.as_deref()?;
     identity.rsplit_once('_').map(|(pod, _)| pod)
 }
 
-/// The Lease of this class, and that of controllers without a class. Others use it if they may not use their own, as with our manifests.
+/// The names of the Lease for this class and of the common Lease for controllers without a class. A controller with a class falls back to
+/// the common Lease if RBAC forbids its own, as with our manifests.
 fn names(class: Option<&str>) -> impl Iterator<Item = String> {
     let class = class.map(|class| name_for_class(NAME, class));
     class.into_iter().chain([NAME.to_owned()])
 }
 
-/// Takes or renews one of these Leases for this time.
+/// Acquires or renews one of these Leases for `duration`.
 async fn attempt(mut locks: &mut [Lock], duration: Duration) -> kube::Result<Term> {
     while let [lock, others @ ..] = std::mem::take(&mut locks) {
         if let Some(term) = lock.attempt(duration, others.first_mut()).await? {
@@ -232,13 +236,13 @@ struct Lock {
     server: Server,
     leases: Api<Lease>,
     name: String,
-    /// The name of this process.
+    /// The holder identity of this process.
     identity: String,
-    /// What another controller has written, and when it was first seen: clocks can differ.
+    /// The Lease spec that another controller has written, and the local time at which it was first seen, because clocks can differ.
     other: Option<(LeaseSpec, Instant)>,
-    /// Whether this account has had permission.
+    /// Whether RBAC has ever allowed this ServiceAccount to use the Lease.
     is_in_use: bool,
-    /// Without permission, when to ask again, and the last pause.
+    /// While RBAC forbids the Lease: the time of the next attempt, and the current backoff.
     ask_at: Instant,
     pause: Duration,
 }
@@ -257,7 +261,7 @@ impl Lock {
         }
     }
 
-    /// `None`: this account may not use the Lease.
+    /// Tries to acquire or renew the Lease. Returns `None` if RBAC forbids using it.
     async fn attempt(
         &mut self,
         duration: Duration,
@@ -323,7 +327,7 @@ impl Lock {
         if holder.is_empty() || holder == self.identity {
             return None;
         }
-        // Not the version: the annotations do not renew it.
+        // Compare the spec, not the resource version: a change of the annotations does not renew the Lease.
         let since = match &self.other {
             Some((seen, since)) if seen == spec => *since,
             _ => Instant::now(),

@@ -148,7 +148,7 @@ pub(crate) fn service(service: Service) -> view::Service {
     }
 }
 
-/// Only of the API server: without `status`, a node would seem healthy.
+/// Converts a Node. Use it only for objects from the API server: without `status`, a node would seem healthy.
 pub(crate) fn node(node: Node) -> view::Node {
     let drain = node.annotations().get(names::ANNOTATION_DRAIN);
     let is_drained = drain.is_some_and(|value| value != "false");
@@ -177,7 +177,7 @@ pub(crate) fn node(node: Node) -> view::Node {
         labels: node.metadata.labels.unwrap_or_default(),
         ready: condition("Ready").is_none_or(|ready| ready.status == "True"),
         network,
-        // One can be a name.
+        // A node address can be a hostname.
         addresses: addresses
             .filter_map(|address| address.address.parse().ok())
             .collect(),
@@ -203,7 +203,7 @@ pub(crate) fn config_source(map: ConfigMap) -> view::ConfigSource {
     }
 }
 
-/// The node where a program of ours should run, if this is its pod.
+/// The node of `pod`, if it is a pod of the component `program` (the controller or the speaker).
 pub(crate) fn node_of(pod: &Pod, program: &str) -> Option<Arc<str>> {
     let spec = pod.spec.as_ref()?;
     let is_ours = spec
@@ -295,10 +295,10 @@ impl Resource for Endpoints {
 #[derive(Deserialize)]
 struct AllEndpoints {
     metadata: ObjectMeta,
-    /// EndpointSlice.
+    /// The fields of an EndpointSlice.
     endpoints: Option<Vec<SliceEndpoint>>,
     ports: Option<Vec<EndpointPort>>,
-    /// Endpoints.
+    /// The field of an Endpoints object.
     subsets: Option<Vec<EndpointSubset>>,
 }
 
@@ -320,7 +320,8 @@ impl From<AllEndpoints> for Endpoints {
         let slice_ports = object.ports.into_iter().flatten().map(|port| port.name);
         let names = ports.chain(slice_ports).map(Option::unwrap_or_default);
         let names: Vec<String> = names.collect();
-        // Kubernetes writes none if the pods have no port of the Service. Others mean all ports.
+        // Kubernetes' EndpointSlice controller writes no ports if the pods have none of the Service's ports. In slices from other writers,
+        // no ports means all ports.
         let labels = object.metadata.labels.iter().flatten();
         let mut writers = labels.filter(|(key, _)| key.ends_with("/managed-by"));
         let is_complete = writers.any(|(_, name)| name.starts_with("endpointslice-controller"));
@@ -363,18 +364,18 @@ impl From<AllEndpoints> for Endpoints {
     }
 }
 
-/// Keeps one endpoint for each node, because no decision depends on more: a ready one, or else one that serves. If there is neither, one
-/// stands for all.
+/// Keeps one endpoint for each node, because no decision depends on more: a ready endpoint, or else a serving one. If there is neither, a
+/// single placeholder represents all endpoints.
 ///
-/// Upstream: for BGP, an address that is ready in one subset and not in another is not ready. Where a node has no other
-/// ready address, both entries are kept.
+/// Upstream: for BGP, an address that is ready in one subset and not in another is not ready. Where a node has no other ready address, both
+/// entries are kept.
 pub(crate) fn reduce<'a>(
     all: impl IntoIterator<Item = &'a view::Endpoint> + Clone,
 ) -> Vec<view::Endpoint> {
     let not_ready = all.clone().into_iter().filter(|endpoint| !endpoint.ready);
     let not_ready: HashSet<&str> = not_ready.map(|endpoint| &*endpoint.address).collect();
-    // Of each node the best endpoint, whether its address is not ready elsewhere, and the number of ready ones by address family: pods can
-    // have an address of each.
+    // For each node: the best endpoint, whether its address is not ready elsewhere, and the number of ready endpoints by IP family, because
+    // a pod can have an address of each family.
     let mut nodes = BTreeMap::new();
     let serving = all.clone().into_iter().filter(|endpoint| endpoint.serving);
     for endpoint in serving {
@@ -402,7 +403,7 @@ pub(crate) fn reduce<'a>(
         endpoints.extend(is_contested.then(|| endpoint(false)));
     }
     if endpoints.is_empty() && all.into_iter().next().is_some() {
-        // There are pods.
+        // The placeholder shows that the Service has pods.
         endpoints.push(view::Endpoint::default());
     }
     endpoints.shrink_to_fit();

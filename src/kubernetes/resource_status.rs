@@ -1,7 +1,7 @@
-//! Writes the resources in which MetalLB 0.16 shows its state.
+//! Writes the custom resources in which MetalLB 0.16 shows its state.
 //!
-//! Announcements and Services come first: the objects are written one after another at a steady rate, each with its newest state.
-//! An object is only written again if its state has changed, or if it was deleted.
+//! Announcements and Services come first: the objects are written one after another at a steady rate, each with its newest state. An object
+//! is only written again if its state has changed, or if it was deleted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,10 +27,10 @@ use crate::process::system;
 /// Changes within this time are written together.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
-/// The pause after each object.
+/// The delay after each object is written.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often to look for new definitions and for deleted objects.
+/// How often to look for new CRDs and for deleted objects.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The kind of a resource, and its plural name.
@@ -48,27 +48,27 @@ type Key = (Kind, String);
 #[derive(Debug, Clone, Default)]
 struct Object {
     uid: String,
-    /// Whether its owner is this pod. Kubernetes deletes the objects of other pods with them.
+    /// Whether this pod owns the object. Kubernetes garbage-collects the objects of other pods when those pods are deleted.
     is_ours: bool,
-    /// `None`: written by an earlier process.
+    /// The status last written, or `None` if an earlier process wrote the object.
     status: Option<ResourceStatus>,
 }
 
-/// The program whose state is written.
+/// Writes the status resources of one component: the controller or a speaker.
 pub(super) struct Writer {
     pub(super) server: Server,
-    /// `None`: the controller.
+    /// The speaker's node, or `None` for the controller.
     pub(super) node: Option<String>,
     /// The name of this pod, if known.
     pub(super) pod: Option<String>,
 }
 
-/// What is known of the API server.
+/// What this component has discovered from the API server.
 #[derive(Default)]
 struct Discovered {
-    /// The kinds that this program can write.
+    /// The kinds that this component can write.
     kinds: Vec<Kind>,
-    /// This pod.
+    /// The owner reference to this pod.
     owners: Option<Vec<OwnerReference>>,
     objects: BTreeMap<Key, Object>,
 }
@@ -79,7 +79,7 @@ impl Writer {
         self,
         mut statuses: value::Receiver<Vec<ResourceStatus>>,
     ) -> Option<()> {
-        // Empty with the ConfigMap: MetalLB 0.12's RBAC does not permit these requests.
+        // There are no statuses while the ConfigMap is the configuration: MetalLB 0.12's RBAC does not permit these requests.
         statuses.wait_for(|all| !all.is_empty()).await.ok()?;
         let mut known = Discovered::default();
         let mut check_at = Instant::now();
@@ -115,7 +115,7 @@ impl Writer {
                         .log_rejection(&format!("write {}", key.0.1), &error);
                     let code = status_code(&error);
                     if code == Some(404) {
-                        // Somebody has deleted it: create it again.
+                        // The object was deleted externally, so create it again.
                         known.objects.remove(key);
                     }
                     if !self.server.is_permanent(&error) || matches!(code, Some(404 | 409)) {
@@ -169,7 +169,7 @@ impl Writer {
         }
     }
 
-    /// Waits until another program changes the status of an IPAddressPool.
+    /// Waits until another process changes the status of an IPAddressPool.
     async fn pool_changed(&self, known: &Discovered) {
         if !known.kinds.contains(&POOL) {
             return std::future::pending().await;
@@ -187,7 +187,7 @@ impl Writer {
         }
     }
 
-    /// Finds the kinds that can be written, and the objects of this program.
+    /// Finds the kinds that can be written, and the objects of this component.
     async fn check(&self, known: &mut Discovered) -> kube::Result<()> {
         let client = &self.server.client;
         let served = match client.list_api_group_resources("metallb.io/v1beta1").await {
@@ -205,7 +205,7 @@ impl Writer {
             let owner = found.first().and_then(|pod| pod.owner_ref(&()));
             known.owners = owner.map(|owner| vec![owner]);
         }
-        // Both are in MetalLB since 0.15.
+        // MetalLB 0.15 added both the status of IPAddressPools and ServiceBGPStatus, so the second implies the first.
         let has_status = self.node.is_none() && is_served(BGP);
         known.kinds = Vec::from_iter(has_status.then_some(POOL));
         let mut objects = BTreeMap::new();
@@ -233,7 +233,7 @@ impl Writer {
         Ok(())
     }
 
-    /// The kinds of objects that this program creates, and the label that only those of this program have.
+    /// The kinds of objects that this component creates, each with the label that selects only this component's objects.
     fn labels(&self) -> Vec<(Kind, String)> {
         match &self.node {
             None => vec![(
@@ -262,7 +262,7 @@ impl Writer {
             }
             ResourceStatus::Configuration(_) => (CONFIGURATION, format!("speaker-{node}")),
             ResourceStatus::Pool(usage) => (POOL, usage.name.clone()),
-            // Without the node: only one may announce it.
+            // The name does not contain the node, because only one node may announce the Service.
             ResourceStatus::Layer2(service, _) => (LAYER2, format!("l2-{}", dotted(service))),
             ResourceStatus::Bgp(service, _) => {
                 let name = format!("bgp-{}.{node}", dotted(service));
@@ -290,7 +290,7 @@ impl Writer {
             if let Some(before) = before
                 && *kind != POOL
             {
-                // Another node may have replaced it.
+                // Delete by UID, because another node may have replaced the object.
                 delete(&api, name, Some(before.uid.clone())).await?;
             }
             known.objects.remove(key);
@@ -324,7 +324,7 @@ impl Writer {
             let params = PatchParams::apply(self.reconciler());
             let written = api.patch_status(name, &params, &patch).await?;
             if written.uid().as_ref() != Some(&uid) {
-                // Another node has replaced it, and may delete it: create it again.
+                // Another node has replaced the object and may delete it, so create it again.
                 known.objects.remove(key);
                 return Ok(());
             }
@@ -397,7 +397,7 @@ impl Writer {
         }
     }
 
-    /// What MetalLB calls the part of the program that writes these objects.
+    /// MetalLB's name for the reconciler that writes these objects.
     fn reconciler(&self) -> &'static str {
         match self.node {
             None => "poolReconciler",

@@ -1,4 +1,4 @@
-//! What the API server makes of an object: it refuses values that do not fit the definition, drops unknown fields, and adds default values.
+//! Emulates the API server's schema validation: rejects values that do not match the schema, prunes unknown fields, and applies defaults.
 
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex, PoisonError};
@@ -8,7 +8,7 @@ use regex::Regex;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-/// By kind and `apiVersion`.
+/// The schemas by kind and `apiVersion`.
 static SCHEMAS: LazyLock<BTreeMap<(String, String), Value>> = LazyLock::new(|| {
     let text = include_str!("schema/kubernetes.yaml");
     let built_in: BTreeMap<String, Value> = serde_yaml::from_str(text).unwrap_or_default();
@@ -36,7 +36,7 @@ static SCHEMAS: LazyLock<BTreeMap<(String, String), Value>> = LazyLock::new(|| {
     schemas
 });
 
-/// Why the API server refuses an object, or kubectl if the field is unknown.
+/// Why the API server rejects an object, or kubectl if the field is unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Violation {
     /// [`UNKNOWN_FIELD`], `wrong-type`, `missing-field` or `invalid-value`.
@@ -46,7 +46,7 @@ pub(crate) struct Violation {
     pub message: String,
 }
 
-/// The API server only warns, but kubectl refuses the object.
+/// The API server only warns, but kubectl rejects the object.
 pub(crate) const UNKNOWN_FIELD: &str = "unknown-field";
 
 /// Changes an object as the API server does. `None`: objects of this kind are not known here.
@@ -72,7 +72,7 @@ pub(crate) fn admit(object: &mut Value) -> Option<Vec<Violation>> {
                 format!("unknown field {name:?} here: it belongs directly below `{parent}`");
         }
     }
-    // The only rule in the definitions that is not a part of the schema.
+    // The only validation rule in the CRDs that is not part of the OpenAPI schema.
     let spec = &object["spec"];
     let has_asn = spec["peerASN"].as_u64() > Some(0);
     if key.0 == "BGPPeer" && key.1.ends_with("v1beta2") && has_asn != spec["dynamicASN"].is_null() {
@@ -86,7 +86,7 @@ pub(crate) fn admit(object: &mut Value) -> Option<Vec<Violation>> {
 }
 
 fn matches(pattern: &str, text: &str) -> bool {
-    /// Thousands of objects have the same.
+    /// A cache of compiled patterns, because thousands of objects are checked against the same ones.
     static PATTERNS: Mutex<BTreeMap<String, Option<Regex>>> = Mutex::new(BTreeMap::new());
     let mut patterns = PATTERNS.lock().unwrap_or_else(PoisonError::into_inner);
     let known = patterns.entry(pattern.to_owned());

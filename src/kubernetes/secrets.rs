@@ -1,8 +1,8 @@
-//! The Secrets that the controller creates: the key of memberlist, and the configuration in force. Its Deployment owns them.
+//! The Secrets that the controller creates: the memberlist key and the active configuration. The controller's Deployment owns them.
 //!
-//! Programs that start continue with the configuration in force, whatever has happened to the ConfigMap or the custom resources since. It is a
-//! Secret, because the ConfigMap can contain passwords of BGP peers. It names the revision of the Deployment: if another one ran since, such as
-//! MetalLB, it does not count.
+//! A starting controller or speaker continues with the stored configuration, whatever has happened to the ConfigMap or the custom resources
+//! since. It is stored in a Secret because the ConfigMap can contain passwords of BGP peers. The Secret records the revision of the
+//! Deployment, and is ignored if another revision, such as MetalLB, has run since.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,11 +26,11 @@ use super::configuration::ConfigOrigin;
 /// The field of the Secret.
 const FIELD: &str = "configuration.json";
 
-/// The version of its format.
+/// The version of the stored configuration's format.
 const VERSION: u64 = 1;
 
-/// How often to look for a new revision of the Deployment, or whether the Secret was deleted. Two revisions can follow soon after each other,
-/// and the last configuration counts only for the next one.
+/// How often to look for a new revision of the Deployment, or whether the Secret was deleted. Two revisions can follow soon after each
+/// other, and the stored configuration is valid only up to the next revision.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How often to look for a missing permission.
@@ -38,7 +38,8 @@ const RARE_CHECK: Duration = Duration::from_secs(600);
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
 
-/// The Secret, its content, and the present revision of its Deployment, unless another program may have run there since.
+/// The Secret, its content, and the current revision of its Deployment, unless other software, such as MetalLB, may have run in that
+/// Deployment since.
 async fn read_valid(server: &Server, namespace: &str, name: &str) -> Option<(Secret, Value, u64)> {
     let secrets: Api<Secret> = Api::namespaced(server.client.clone(), namespace);
     let operation = "read the stored configuration";
@@ -55,7 +56,7 @@ async fn read_valid(server: &Server, namespace: &str, name: &str) -> Option<(Sec
     is_valid.then_some((secret, stored, present))
 }
 
-/// Reads the configuration that was in force before this program started, if it is known.
+/// Reads the configuration that was active before this process started, if it was stored.
 pub(super) async fn read(server: &Server, place: &ConfigOrigin) -> Option<ConfigSource> {
     let (_, stored, _) = read_valid(server, place.config_map.namespace(), &place.stored()).await?;
     let text = |name: &str| stored[name].as_str().map(Arc::from);
@@ -109,7 +110,7 @@ impl Kubernetes {
         }
     }
 
-    /// Records that FerroLB runs in this revision, too. The next update can begin before one of its controllers leads.
+    /// Records that FerroLB runs in this revision, too. The next rollout can start before a controller of this revision is the leader.
     async fn confirm_revision(&self) {
         let (server, name) = (&self.0.server, &self.0.stored);
         let found = read_valid(server, server.client.default_namespace(), name).await;
@@ -119,7 +120,7 @@ impl Kubernetes {
             stored["revision"] = json!(revision);
             let data = ByteString(stored.to_string().into_bytes());
             secret.data = Some([(FIELD.to_owned(), data)].into());
-            // If it fails, the leader stores it.
+            // If the update fails, the leader stores the revision later.
             let _ = self
                 .secrets()
                 .replace(name, &PostParams::default(), &secret)
@@ -130,7 +131,7 @@ impl Kubernetes {
     /// Returns false if this account may not read and update the Secret.
     async fn store(&self, deployment: &str) -> kube::Result<bool> {
         let source = self.0.kept.borrow().clone();
-        // Since then, another controller decides.
+        // Another controller has become the leader in the meantime.
         let Some(source) = source else {
             return Ok(true);
         };
@@ -145,7 +146,7 @@ impl Kubernetes {
         let new = owned_secret(name, &deployment, [(FIELD.to_owned(), data)].into());
         let params = PostParams::default();
         if let Some(mut secret) = found {
-            // Without an owner, as after a restore from a backup, it does not count.
+            // A Secret without an owner, as after a restore from a backup, is ignored on startup.
             let owners = new.metadata.owner_references;
             if secret.data != new.data || secret.metadata.owner_references != owners {
                 (secret.data, secret.metadata.owner_references) = (new.data, owners);
@@ -153,7 +154,7 @@ impl Kubernetes {
             }
             return Ok(true);
         }
-        // One that cannot be updated would keep an old configuration.
+        // Check the permission first: a Secret that cannot be updated would keep an outdated configuration.
         let update = json!({
             "verb": "update",
             "resource": "secrets",
@@ -195,7 +196,7 @@ impl Kubernetes {
             let secret = owned_secret(name, &self.deployment(deployment).await?, data);
             match self.secrets().create(&PostParams::default(), &secret).await {
                 Ok(_) => return Ok(true),
-                // Another controller has created it, with another key.
+                // Another controller has created the Secret, with a different key.
                 Err(error) if status_code(&error) == Some(409) => {}
                 Err(error) => return Err(cannot("create the secret")(error)),
             }

@@ -48,7 +48,7 @@ pub(super) async fn run(
                 listed.ok().map(speakers)
             }
         };
-        // What is known stays without permission.
+        // Keep the last reported speakers if RBAC forbids the list.
         let is_new = found.is_some() && reported.as_ref() != Some(&found);
         if is_new || reported.is_none() {
             let (nodes, addresses) = found.clone().unzip();

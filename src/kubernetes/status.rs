@@ -1,4 +1,4 @@
-//! Writes the addresses of Services to their status.
+//! Writes the load balancer IPs of Services to their status.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -53,8 +53,9 @@ impl Pending {
 }
 
 impl Kubernetes {
-    /// Sends nothing while this controller is not the leader. A write that has been sent continues: without it, a slow API server would never
-    /// complete any, and it rejects those of a leader that was replaced, because the next one has changed the Service.
+    /// Sends nothing while this controller is not the leader. A request in flight is not cancelled, because otherwise no write would ever
+    /// complete on a slow API server. The API server rejects the writes of a replaced leader, because the new leader has changed the
+    /// Service.
     pub(super) async fn write(&self, write: &StatusWrite) -> Result<(), WriteError> {
         let server = &self.0.server;
         let services = Api::namespaced(server.client.clone(), write.key.namespace());

@@ -21,17 +21,17 @@ pub(super) fn config() -> Config {
     Config::default().timeout(crate::process::system::random(300..=600))
 }
 
-/// Set as soon as all objects were sent, or the API server has refused to send them.
+/// Set as soon as the first list has been sent on, or the API server has rejected the list request.
 pub(super) type FirstList = Arc<SetOnce<()>>;
 
-/// The events of one kind of object, without end, whatever the API server answers.
+/// An endless stream of watch events for one kind of object, which continues after any error from the API server.
 pub(super) struct Watch<K> {
     server: Server,
     api: Api<K>,
     config: Config,
     /// Whether to read all objects if the API server does not support the field selector.
     pub(super) is_selector_optional: bool,
-    /// Whether it works without these objects, so that a missing permission is no news.
+    /// Whether FerroLB works without these objects, so that a missing RBAC permission is expected.
     pub(super) is_optional: bool,
     pub(super) known: FirstList,
     events: BoxStream<'static, watcher::Result<Event<K>>>,
@@ -86,7 +86,7 @@ where
             };
             let code = status_code(&error);
             match code {
-                // The API server no longer has the changes since this version, or the definition of the objects.
+                // The resource version has expired (410), or the CRD was deleted (404).
                 Some(404 | 410) => self.list_again(),
                 Some(400) if std::mem::take(&mut self.is_selector_optional) => {
                     self.config.field_selector = None;
@@ -100,7 +100,7 @@ where
                     self.server.log_rejection(&operation, &error);
                 }
             }
-            // During the pause, the API server may load its roles.
+            // Evaluate this before the backoff, during which the API server may load its RBAC rules.
             let is_refused = code == Some(404) || self.server.is_forbidden(&error);
             if is_refused && self.is_optional {
                 // With MetalLB's RBAC, the controller must not start later by the length of the backoff.
@@ -127,7 +127,7 @@ where
             let event = self.next().await;
             let is_listed = matches!(event, Ok(Event::InitDone));
             let is_refused = event.is_err();
-            // What is known stays while the objects cannot be read.
+            // Keep the cached objects while they cannot be read.
             if let Ok(event) = event {
                 handle(event, &mut batch);
                 send_all(changes, &mut batch, is_listed).await;
@@ -168,19 +168,19 @@ pub(super) fn release_memory() {
 #[derive(Debug, Default)]
 pub(super) struct DeletionTracker<Id> {
     existing: BTreeSet<Id>,
-    /// Those that the current list has not contained yet.
+    /// The known objects that the list in progress has not returned yet.
     missing: BTreeSet<Id>,
 }
 
 impl<Id: Ord> DeletionTracker<Id> {
-    /// Returns the objects that no longer exist. Those without an ID are ignored.
+    /// Returns the objects that no longer exist. Objects without an ID are ignored.
     pub(super) fn observe<K>(
         &mut self,
         event: &Event<K>,
         id: impl Fn(&K) -> Option<Id>,
     ) -> Vec<Id> {
         match event {
-            // After an interrupted list, also what it contained.
+            // After an interrupted list, the objects that it had returned also have to be seen again.
             Event::Init => self.missing.append(&mut self.existing),
             Event::InitApply(object) | Event::Apply(object) => {
                 if let Some(id) = id(object) {

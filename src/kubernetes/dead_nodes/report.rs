@@ -1,4 +1,4 @@
-//! A speaker reports the nodes that it finds dead by a Lease, which exists only as long.
+//! A speaker reports the nodes that it detects as dead in a Lease. The Lease exists only while there are such nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use super::super::client::{Server, retry_after, status_code};
 use super::super::objects::node_of;
 use super::{ANNOTATION, LABEL, PREFIX};
 
-/// The pause after a report that failed.
+/// The delay before a failed report is retried.
 const REPORT_RETRY: Duration = Duration::from_millis(250);
 
-/// How long after the first report to add the owner. Until then, the API server has more urgent work.
+/// How long after the first report to add the Lease's owner reference. Until then, the API server has more urgent work.
 const OWNER_DELAY: Duration = Duration::from_secs(2);
 
 /// How long the first attempts to write a report may take.
@@ -43,7 +43,7 @@ pub(in crate::kubernetes) async fn report(
     let mut has_reported = true;
     loop {
         let nodes = dead.borrow_and_update().clone();
-        // Not with the first report, which must not wait.
+        // Skip the owner lookup for the first report, which must not be delayed.
         let is_first = !has_reported;
         if !is_first && !nodes.is_empty() && owner.is_none() {
             owner = find_owner(&pods, &node).await.unwrap_or_default();
@@ -67,7 +67,7 @@ pub(in crate::kubernetes) async fn report(
                     has_reported = false;
                 }
                 Err(error) => {
-                    // Deleted by a user: the next attempt creates it.
+                    // After a 404, a user has deleted the Lease, and the next attempt creates it.
                     has_reported &= status_code(&error) != Some(404);
                     server.log_rejection("report a dead node", &error);
                     if !server.is_forbidden(&error) {
@@ -135,7 +135,7 @@ async fn write(
     let lease: Lease = serde_json::from_value(lease).map_err(kube::Error::SerdeError)?;
     if !has_reported {
         match leases.create(&PostParams::default(), &lease).await {
-            // From an earlier process.
+            // An earlier process has left the Lease behind.
             Err(error) if status_code(&error) == Some(409) => {}
             created => return created.map(|_| true),
         }

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 /// The number of different messages of one object and reason from which they are combined into one Event.
 const SIMILAR: usize = 10;
 
-/// A pause of this length ends a series of similar messages.
+/// A gap of this length ends a series of similar messages.
 const SERIES_PAUSE: SignedDuration = SignedDuration::from_secs(600);
 
 /// Events about one object that are sent without a delay.
@@ -30,7 +30,7 @@ const LONGEST_NAME: usize = 253;
 pub(super) struct Occurrence {
     pub(super) event: KubernetesEvent,
     pub(super) name: String,
-    /// Above 1, the Event of this name exists and is updated.
+    /// How often the Event has occurred. Above 1, an Event with this name already exists and is updated.
     pub(super) count: i32,
     pub(super) first: Timestamp,
     pub(super) last: Timestamp,
@@ -38,17 +38,17 @@ pub(super) struct Occurrence {
 
 #[derive(Default)]
 pub(super) struct Aggregator {
-    /// A hash table would double its memory at some time.
+    /// A `BTreeMap`, because a hash table would double its memory when it grows.
     objects: BTreeMap<ObjectReference, Object>,
     last_id: i128,
 }
 
 #[derive(Default)]
 struct Object {
-    /// The Events that count for the limit.
+    /// The number of Events that count towards the rate limit.
     used: f64,
     last: Timestamp,
-    /// By type and reason.
+    /// The series of similar Events, by type and reason.
     series: HashMap<(bool, &'static str), Series>,
 }
 
@@ -120,7 +120,7 @@ fn event_name(object: &str, id: i128) -> String {
     let id = format!(".{id:x}");
     let mut name = object.to_owned();
     truncate(&mut name, LONGEST_NAME - id.len());
-    // A label must not end with these.
+    // A DNS label must not end with a hyphen or a dot.
     name.trim_end_matches(['-', '.']).to_owned() + &id
 }
 

@@ -35,7 +35,7 @@ impl Pod {
         let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
         let why_not_ready = why_not_ready(pod);
         let mut ports = list(&container["ports"]).into_iter();
-        // The second one in the manifests of MetalLB 0.16, whose own speaker protects it.
+        // `metricshttps` is the name in the manifests of MetalLB 0.16, whose own speaker protects that port.
         let port =
             ports.find(|port| port["name"] == "monitoring" || port["name"] == "metricshttps");
         Some(Self {
@@ -65,13 +65,13 @@ impl Pod {
     }
 }
 
-/// Whether a container is that of a program. Bitnami's chart calls it `metallb-speaker`.
+/// Whether a container runs the component `program`. Bitnami's chart adds a prefix to the name, as in `metallb-speaker`.
 pub(super) fn is_program(container: &Value, program: &str) -> bool {
     let name = container["name"].as_str().unwrap_or_default();
     name.trim_start_matches("metallb-") == program
 }
 
-/// What the status of a pod gives as the cause. `None`: it is ready.
+/// Why a pod is not ready according to its status, or `None` if it is ready.
 pub(crate) fn why_not_ready(pod: &Value) -> Option<String> {
     let status = &pod["status"];
     let list = |name: &str| status[name].as_array().into_iter().flatten();
