@@ -18,7 +18,7 @@ pub(crate) mod thread;
 
 pub(crate) use sys::family;
 
-/// Only for values that are consistent after each step, even if a thread panicked.
+/// Locks a mutex and ignores poisoning. Use it only for values that are consistent after each step, even if a thread panicked.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

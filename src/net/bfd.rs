@@ -24,10 +24,10 @@ use listener::Listeners;
 use session::Io;
 use worker::Worker;
 
-/// How long the thread may take to end all sessions.
+/// How long the thread may take to close all sessions.
 const SHUTDOWN: Duration = Duration::from_secs(1);
 
-/// Dropping it ends all sessions with AdminDown, which takes up to a second.
+/// The handle of the BFD thread. Dropping it closes all sessions with AdminDown, which takes up to a second.
 #[derive(Debug)]
 pub struct Bfd {
     thread: Thread<Command>,
@@ -52,7 +52,7 @@ pub struct Stats {
 }
 
 impl Metrics {
-    /// By the labels `peer` and `vrf`. Sessions that share them are added up.
+    /// The session statistics by the labels `peer` and `vrf`. Sessions with the same labels are added up.
     pub fn peers(&self) -> BTreeMap<(String, Option<Arc<str>>), Stats> {
         let mut peers = BTreeMap::new();
         for (peer, stats) in &self.sessions {

@@ -1,6 +1,6 @@
 //! The BGP sessions: one task and one TCP connection for each peer.
 //!
-//! [`Bgp::send`] never blocks, and no route is lost. Send the routes before the peers when the program starts, so that End-of-RIB comes
+//! [`Bgp::send`] never blocks, and no route is lost. Send the routes before the peers when the process starts, so that End-of-RIB comes
 //! after all of them.
 
 use std::collections::BTreeMap;
@@ -26,10 +26,10 @@ mod unnumbered;
 
 pub use connect::Origin;
 
-/// Longest duration of [`Bgp::shutdown`]: a Pod has 2 s.
+/// Longest duration of [`Bgp::shutdown`]: the pod's termination grace period is 2 s.
 const SHUTDOWN: Duration = Duration::from_millis(1500);
 
-/// Dropping it aborts all connections.
+/// The handle of all BGP sessions. Dropping it aborts all connections.
 #[derive(Debug)]
 pub struct Bgp {
     wanted: Mutex<Wanted>,
@@ -37,12 +37,12 @@ pub struct Bgp {
     shared: Shared,
 }
 
-/// What each peer has a copy of.
+/// The handles that the task of each peer has a clone of.
 #[derive(Debug, Clone)]
 struct Shared {
-    /// The peers, and the connections that are being closed.
+    /// The tasks of the peers and of the connections that are being closed.
     tasks: TaskTracker,
-    /// Changes with the addresses of this host.
+    /// Signals each change of this node's IP addresses.
     interfaces: watch::Receiver<()>,
     reports: mpsc::UnboundedSender<Report>,
     metrics: Arc<Metrics>,
@@ -91,7 +91,7 @@ impl Wanted {
 }
 
 impl Bgp {
-    /// `interfaces` changes with the addresses of this host.
+    /// `interfaces` signals each change of this node's IP addresses.
     pub fn start(reports: mpsc::UnboundedSender<Report>, interfaces: watch::Receiver<()>) -> Self {
         Self {
             wanted: Mutex::default(),
@@ -188,7 +188,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// The numbers of peers with the same key are added up, because they share the labels of the metrics.
+    /// The statistics of peers with the same key are added up, because they share the labels of the metrics.
     pub fn peers(&self) -> BTreeMap<PeerKey, Stats> {
         let mut peers: BTreeMap<PeerKey, Stats> = BTreeMap::new();
         for peer in lock(&self.peers).values() {

@@ -10,7 +10,7 @@ use ferrolb_protocols::layer2::Protocol;
 use ferrolb_protocols::layer2::client::PORTS;
 use ferrolb_protocols::layer2::tcp::{RST, SYN};
 
-/// linux/filter.h: `SKF_AD_OFF + SKF_AD_PKTTYPE`. To us 0, broadcast 1, multicast 2, to another host 3.
+/// linux/filter.h: `SKF_AD_OFF + SKF_AD_PKTTYPE`. The values are 0 (to this node), 1 (broadcast), 2 (multicast) and 3 (to another device).
 const PACKET_TYPE: u32 = 0xffff_f000 + 4;
 /// linux/filter.h: `SKF_AD_OFF + SKF_AD_IFINDEX`.
 const INTERFACE: u32 = 0xffff_f000 + 8;
@@ -64,8 +64,8 @@ const fn offsets(protocol: Protocol) -> (u32, u32) {
     }
 }
 
-/// Passes ICMP echo requests to this host that arrive on Ethernet interfaces. All IP packets run through it, so the check that drops most
-/// comes first.
+/// Passes ICMP echo requests to this node that arrive on Ethernet interfaces. All IP packets run through this filter, so the check that
+/// drops the most comes first.
 pub(super) fn echo_requests(protocol: Protocol) -> Vec<SockFilter> {
     let (protocol_at, type_at) = offsets(protocol);
     let (icmp, request) = match protocol {
@@ -77,7 +77,8 @@ pub(super) fn echo_requests(protocol: Protocol) -> Vec<SockFilter> {
     compile([is_icmp, FROM_ETHERNET, TO_THIS_HOST, is_request], vec![])
 }
 
-/// Passes the answers that [`Client`](ferrolb_protocols::layer2::client::Client) waits for: ARP replies or neighbour advertisements to this host.
+/// Passes the replies that [`Client`](ferrolb_protocols::layer2::client::Client) waits for: ARP replies or neighbour advertisements to this
+/// node.
 pub(super) fn neighbours(protocol: Protocol) -> Vec<SockFilter> {
     match protocol {
         Protocol::Arp => compile([(BPF_H, 20, 2..=2), TO_THIS_HOST], vec![]),
@@ -85,7 +86,7 @@ pub(super) fn neighbours(protocol: Protocol) -> Vec<SockFilter> {
     }
 }
 
-/// The same for TCP segments to our ports with the flags SYN or RST.
+/// Passes TCP segments to the ports of the reachability probe that have the SYN or RST flag.
 pub(super) fn handshakes(protocol: Protocol) -> Vec<SockFilter> {
     let (protocol_at, tcp) = offsets(protocol);
     let is_tcp = (BPF_B, protocol_at, 6..=6);
@@ -99,8 +100,8 @@ pub(super) fn handshakes(protocol: Protocol) -> Vec<SockFilter> {
     compile(checks, has_flag)
 }
 
-/// Passes those that arrive on this interface. A socket on eth0 also receives frames for eth0.100, with the VLAN tag removed. If no
-/// interface has the tag, the packet type is "to another host".
+/// Passes the router advertisements that arrive on this interface. A socket on eth0 also receives frames for eth0.100, with the VLAN tag
+/// removed. If no interface has the tag, the packet type is "to another host".
 pub(super) fn router_advertisements(interface: u32) -> Vec<SockFilter> {
     let interface = (BPF_W, INTERFACE, interface..=interface);
     // Type: router advertisement.

@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 /// A speaker that starts later than this after the boot has only been restarted. The kubelet starts its pods within a minute or two.
 const BOOT_WINDOW: Duration = Duration::from_secs(300);
 
-/// kube-proxy picks an endpoint for each connection. Of so many, some almost certainly go to another node.
+/// The number of connections per check. kube-proxy picks an endpoint for each, so with this many, some almost certainly go to another node.
 const CONNECTIONS: usize = 8;
 
-/// The time of one check. A failed one takes all of it, which limits their rate.
+/// The timeout of one check. A failed check always takes this long, which limits the rate of checks.
 const CHECK_TIME: Duration = Duration::from_millis(500);
 
 const LOOPBACK_INDEX: u32 = 1;
@@ -33,7 +33,7 @@ fn network_age() -> io::Result<Duration> {
     let mut addresses = netlink.request(&request)?;
     while let Some(message) = addresses.recv() {
         let (header, attributes) = message?;
-        // The first one is 127.0.0.1.
+        // The first address is 127.0.0.1.
         if header.ifa_index == LOOPBACK_INDEX
             && let Ok(times) = attributes.get_cacheinfo()
         {

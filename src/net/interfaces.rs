@@ -1,4 +1,4 @@
-//! The interfaces of this host with their addresses, read by netlink in the calling thread's network namespace.
+//! The interfaces of this node with their addresses, read by netlink in the calling thread's network namespace.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,10 +18,11 @@ use nix::net::if_::if_nametoindex;
 
 use super::family;
 
-/// All interfaces of this host, sorted by index.
+/// All interfaces of this node, sorted by index.
 pub(crate) fn list() -> io::Result<Vec<Interface>> {
     let mut netlink = NetlinkSocket::new();
-    // Addresses first: they are removed after the link is lost, which must not look like a removal while there is a link.
+    // Read the addresses before the links. Addresses are removed after a link goes down, and that must not look like a removal on a link
+    // that is up.
     let mut addresses = Vec::new();
     let request = rt_addr::Request::new().op_getaddr_dump(&Ifaddrmsg::new());
     let mut reply = netlink.request(&request)?;
@@ -84,7 +85,7 @@ fn add_on_link_prefix(netlink: &mut NetlinkSocket, interface: &mut Interface) {
         if own.prefix_len() < own.max_prefix_len() {
             continue;
         }
-        // Not the next address, which may be another one of this host.
+        // Do not look up the adjacent address, which may also belong to this node.
         let neighbour = IpAddr::from(Ipv6Addr::from_bits(own.addr().to_bits() ^ 0x80));
         let mut header = Rtmsg::new();
         header.rtm_family = family(neighbour);
@@ -146,10 +147,10 @@ fn address(
     header: &Ifaddrmsg,
     attributes: &IterableAddrAttrs<'_>,
 ) -> Option<(InterfaceAddress, bool)> {
-    // On a point-to-point link, the second is the other end.
+    // On a point-to-point link, `IFA_ADDRESS` is the address of the other end.
     let ip = attributes.get_local().or_else(|_| attributes.get_address());
     let net = IpNet::new(ip.ok()?, header.ifa_prefixlen).ok()?;
-    // All 32 bits, of which the header has 8.
+    // The attribute has all 32 flag bits, and the header only 8.
     let flags = attributes.get_flags().unwrap_or(header.ifa_flags.into());
     // Linux has the same flag for temporary IPv6 addresses and for secondary IPv4 addresses.
     let unstable = IFA_F_SECONDARY | IFA_F_DEPRECATED | IFA_F_TENTATIVE | IFA_F_DADFAILED;

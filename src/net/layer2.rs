@@ -38,10 +38,10 @@ pub mod probe;
 mod responder;
 pub mod tester;
 
-/// Inputs that wait for the announcer. When it is full, commands wait, and claims of other hosts are dropped.
+/// Capacity of the announcer's input queue. When it is full, commands block, and other devices' claims to an IP are dropped.
 const QUEUE: usize = 4096;
 
-/// Withdrawn addresses keep their counters as long as there are no more than this.
+/// Withdrawn IPs keep their counters as long as no more than this many IPs are tracked.
 const REMEMBERED: usize = 4096;
 
 const FORBIDDEN: &str =
@@ -50,9 +50,9 @@ const FORBIDDEN: &str =
 #[derive(Debug)]
 enum Input {
     Command(Command),
-    /// The interfaces of this host, at start and after each change.
+    /// The interfaces of this node, at start and after each change.
     Interfaces(io::Result<Vec<Interface>>),
-    /// Another host claims an announced address.
+    /// Another device claims an announced IP.
     Claim(IpAddr, ResponderId, MacAddr),
     /// See [`dropped::find`].
     Dropped(Vec<Problem>),
@@ -64,19 +64,19 @@ type Interfaces = Arc<[String]>;
 
 #[derive(Debug, Default)]
 struct Address {
-    /// Where it is announced.
+    /// The interfaces on which the IP is announced, or `None` if it is withdrawn.
     interfaces: Option<Interfaces>,
     counters: Counters,
-    /// Since it is announced there.
+    /// The devices that have sent ARP requests for the IP since it was announced on these interfaces.
     askers: Askers,
 }
 
 /// What the threads share.
 #[derive(Debug)]
 struct Shared {
-    /// For ARP and neighbour discovery on all interfaces: nodes have hundreds, one for each pod.
+    /// The ARP socket and the NDP socket. Each serves all interfaces, because a node has hundreds, one for each pod.
     sockets: [Socket; 2],
-    /// For IPv4 and IPv6.
+    /// The sockets for ICMP echo requests over IPv4 and IPv6.
     pings: [Socket; 2],
     /// Locked for lookups and updates only, never during a system call.
     state: Mutex<State>,
@@ -90,11 +90,11 @@ struct Shared {
 struct State {
     addresses: BTreeMap<IpAddr, Address>,
     responders: BTreeMap<ResponderId, Arc<Responder>>,
-    /// Those of the responders, and of the ports of bonds: in balance-alb mode, a bond rewrites ARP replies to any of them.
+    /// The MAC addresses of the responders and of bond ports: in balance-alb mode, a bond rewrites ARP replies to use any of them.
     own_macs: BTreeSet<MacAddr>,
     /// See [`Layer2::mark_as_vip`].
     is_vip: bool,
-    /// The addresses of this host, for which its kernel answers. With kube-proxy in IPVS mode, they include those of Services.
+    /// The IPs configured on this node, for which its kernel replies. With kube-proxy in IPVS mode, they include the IPs of Services.
     on_host: HashSet<IpAddr>,
     /// The addresses that are announced by BGP.
     routed: BTreeSet<IpAddr>,
@@ -108,7 +108,7 @@ impl Shared {
         lock(&self.state)
     }
 
-    /// Updates the counters of an address that is announced on an interface; `false`: it is not.
+    /// Updates the counters of an IP if it is announced on `interface`, and returns whether it is.
     fn count(&self, ip: IpAddr, interface: &str, update: impl FnOnce(&mut Counters)) -> bool {
         let addresses = &mut self.state().addresses;
         let address = addresses.get_mut(&ip).filter(|address| {
@@ -125,7 +125,7 @@ impl Shared {
         self.state().responders.get(&id).cloned()
     }
 
-    /// Each packet socket can send all frames.
+    /// Sends a frame. Either packet socket can send frames of any protocol.
     fn send(&self, id: ResponderId, frame: &[u8]) -> io::Result<usize> {
         sys::send(&self.sockets[0], id.interface, frame)
     }
@@ -144,7 +144,7 @@ impl Shared {
     }
 }
 
-/// Dropping it stops all threads, so that the node no longer answers.
+/// The handle of the layer 2 threads. Dropping it stops them, so that the node no longer replies to ARP or NDP.
 #[derive(Debug)]
 pub struct Layer2 {
     shared: Arc<Shared>,
@@ -157,8 +157,7 @@ pub struct Layer2 {
 impl Layer2 {
     /// Announces on interfaces with the names in `only`, or on all if it is empty, except for those that match `excluded`.
     ///
-    /// # Errors
-    /// The capability `NET_RAW` is missing, or the kernel refused a socket.
+    /// # Errors The capability `NET_RAW` is missing, or a socket cannot be opened.
     pub fn start(only: Vec<String>, excluded: RegexSet) -> anyhow::Result<Self> {
         Self::open(only, excluded).map_err(|error| {
             let context = match error.kind() {
@@ -219,7 +218,7 @@ impl Layer2 {
             .collect()
     }
 
-    /// Whether a host has asked for an address since this one first announced it.
+    /// Whether an ARP request or neighbour solicitation for the IP has arrived since this node first announced it.
     pub fn is_requested(&self, ip: IpAddr) -> bool {
         let addresses = &self.shared.state().addresses;
         addresses
@@ -227,7 +226,7 @@ impl Layer2 {
             .is_some_and(|address| address.counters.requests_received > 0)
     }
 
-    /// The announced addresses for which no interface of this host has a network, sorted.
+    /// The announced IPs that are in none of this node's subnets, sorted.
     pub fn outside_networks(&self) -> Vec<IpAddr> {
         let Ok(interfaces) = with_clients() else {
             return Vec::new();
@@ -245,17 +244,17 @@ impl Layer2 {
         announced.filter(|ip| is_outside(*ip)).collect()
     }
 
-    /// The problems of now, which change with the host and its network.
+    /// The current layer 2 problems, which change with the node and its network.
     pub fn problems(&self) -> watch::Receiver<Vec<Problem>> {
         self.shared.problems.subscribe()
     }
 
-    /// The networks in which clients reach this host. All, until the interfaces are known.
+    /// The subnets in which clients can reach this node. Until the interfaces are known, they cover all addresses.
     pub fn networks(&self) -> watch::Receiver<BTreeSet<IpNet>> {
         self.shared.networks.subscribe()
     }
 
-    /// Changes with the interfaces of this host and their addresses.
+    /// Signals each change of this node's interfaces or their addresses.
     pub fn interfaces(&self) -> watch::Receiver<()> {
         self.shared.interfaces.subscribe()
     }
@@ -283,7 +282,7 @@ impl Drop for Layer2 {
     }
 }
 
-/// The interfaces in whose networks clients can be.
+/// The interfaces whose subnets can contain clients.
 fn with_clients() -> io::Result<Vec<Interface>> {
     let mut interfaces = interfaces::list()?;
     interfaces.retain(|interface| !interface.is_loopback && !interface.no_arp);

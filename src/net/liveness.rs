@@ -14,7 +14,7 @@ const KUBELET: u16 = 10250;
 pub enum Probe {
     /// An ICMP echo request.
     Ping,
-    /// A connection to the kubelet, which logs it. A refusal counts as a reply.
+    /// A TCP connection to the kubelet, which logs it. A refused connection counts as a reply.
     Connect,
 }
 
@@ -40,7 +40,7 @@ async fn ping(address: IpAddr) -> io::Result<()> {
     };
     let socket = Socket::new(domain, Type::RAW, Some(protocol))?;
     socket.set_nonblocking(true)?;
-    // From now on, the kernel passes on only packets of this host.
+    // After `connect`, the kernel delivers only packets from this address.
     socket.connect(&SocketAddr::new(address, 0).into())?;
     let socket = UdpSocket::from_std(socket.into())?;
     let id = crate::process::system::random(0..=u32::MAX).to_be_bytes();

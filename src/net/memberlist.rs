@@ -1,6 +1,6 @@
 //! The sockets of memberlist: UDP and TCP on the same port.
 //!
-//! They are served by a thread of their own, because the other members declare a speaker dead if it answers late.
+//! They are served by a thread of their own, because the other members declare a speaker dead if it replies late.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -42,7 +42,7 @@ pub struct Config {
     pub bind: SocketAddr,
     /// `None`: no encryption.
     pub key: Option<Key>,
-    /// Receives the application data of other members. If it is full, they are dropped.
+    /// Receives the application data of other members. Messages are dropped while the channel is full.
     pub user_messages: Option<mpsc::Sender<Vec<u8>>>,
 }
 
@@ -53,17 +53,17 @@ pub struct Counters {
     pub memberlist: memberlist::Counters,
 }
 
-/// The other nodes, also those that have failed or left shortly before.
+/// The IP and state of each other node, including nodes that have recently failed or left.
 pub type Hosts = BTreeMap<Name, (IpAddr, State)>;
 
-/// The hosts of all members.
+/// The IP and state of each member.
 pub fn hosts(list: &Memberlist) -> Hosts {
     let host =
         |member: &memberlist::Member| (member.node.name.clone(), (member.node.ip, member.state));
     list.members().map(host).collect()
 }
 
-/// Dropping it stops memberlist without a message to the other members.
+/// The handle of the memberlist thread. Dropping it stops memberlist without a message to the other members.
 #[derive(Debug)]
 pub struct Handle {
     address: SocketAddr,
@@ -106,7 +106,7 @@ impl Handle {
             .build()?;
         let (events, received) = mpsc::channel(64);
         let run = async move {
-            // Without a configuration, it leaves all decisions to the others.
+            // Until this speaker has a configuration, it leaves all decisions to the other speakers.
             let mut metadata = Metadata {
                 fast_detection: true,
                 can_drain: true,
@@ -140,7 +140,7 @@ impl Handle {
                 counters,
                 warnings: Warnings::default(),
             };
-            // Before the first status is published: without peers, this node would report that it is isolated.
+            // Handle the first input before the first status is published: without peers, this node would report that it is isolated.
             node.list.handle(Instant::now(), first);
             node.run(requested, received).await;
             std::io::Result::Ok(())
@@ -184,7 +184,7 @@ impl Handle {
         self.status.clone()
     }
 
-    /// Changes with the status.
+    /// The IPs and states of the other members, updated together with the status.
     pub fn hosts(&self) -> watch::Receiver<Hosts> {
         self.hosts.clone()
     }
@@ -258,7 +258,7 @@ impl Gossiper {
                 _ = self.socket.readable() => {}
                 () = sleep_until(deadline) => {}
             }
-            // Before the timers, because the answer that a deadline waits for may have arrived.
+            // Receive before running the timers, because the reply that a deadline waits for may have arrived.
             self.receive(&mut buffer);
             let now = Instant::now();
             if self.list.next_deadline().is_some_and(|at| at <= now) {
@@ -334,7 +334,7 @@ impl Gossiper {
         }
     }
 
-    /// The key as this member uses it.
+    /// The key, with the length that this member encrypts with.
     fn key_for(&self, member: SocketAddr) -> Option<Key> {
         let is_long = self.with_long_key.contains(&member.ip());
         self.key.as_ref().map(|key| key.with_length(is_long))

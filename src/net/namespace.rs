@@ -51,7 +51,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The kernel refuses it.
+    /// The kernel rejects the change of namespace.
     pub fn enter(&self) -> io::Result<()> {
         Ok(setns(&self.namespace, CloneFlags::CLONE_NEWNET)?)
     }

@@ -1,4 +1,5 @@
-//! Which way this host answers a client. If that is not the way of the request, the kernel or a firewall may drop one of them.
+//! Finds the route on which this node replies to a client. If routing is asymmetric, the kernel or a firewall may drop the request or the
+//! reply.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,17 +17,17 @@ use super::sys::family;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReturnPath {
-    /// Where requests arrive: the interface in the network of the Service's address, or else that of the BGP peer.
+    /// The interface on which requests arrive: the one in the subnet of the load balancer IP, or else the one towards the BGP peer.
     pub requests: Option<String>,
     /// The VRF of that interface.
     pub vrf: Option<String>,
     pub answers: String,
-    /// A router behind the interface of the requests, if the host has a route by it, or the client itself if it is in that subnet.
+    /// A gateway on the interface where requests arrive, if the node has a route through it, or the client itself if it is in that subnet.
     pub gateway: Option<IpAddr>,
-    /// Whether the kernel drops requests that arrive on another interface than the answers take.
+    /// Whether strict reverse path filtering drops requests that arrive on a different interface than the replies leave on.
     pub is_strict: bool,
-    /// The policy rules besides the kernel's own, as `ip rule` shows them. They can send answers another way: the kernel chooses the
-    /// route of a pod's answer by the pod's address, its interface and marks, which are not known here.
+    /// The policy rules besides the kernel's own, as `ip rule` shows them. They can route replies differently: the kernel chooses the route
+    /// of a pod's reply by the pod's address, its interface and marks, which are not known here.
     pub rules: Vec<String>,
 }
 
@@ -64,7 +65,7 @@ impl ReturnPath {
                 };
                 Some((interfaces.iter().find(leads_to_peer)?, *ip))
             });
-        // Requests can come from each of them.
+        // Requests can come from any of the BGP peers.
         let router = routers.min_by_key(|(interface, _)| interface.name != answers);
         let (requests, gateway) = match (near(address), router) {
             (Some(it), _) => (Some(it), gateway(&mut netlink, it.index, client)?),
@@ -103,22 +104,22 @@ pub(super) fn reverse_path_filter(interface: &str) -> u8 {
     read(interface).max(read("all"))
 }
 
-/// Whether the answers of pods can take another way than [`route_to`] finds.
+/// Whether the replies of pods can take a different route than [`route_to`] finds.
 pub(super) fn has_policy_rules(client: IpAddr) -> bool {
     !policy_rules(&mut NetlinkSocket::new(), client).is_ok_and(|rules| rules.is_empty())
 }
 
 pub(super) struct Route {
     pub(super) interface: String,
-    /// It may be that of another interface.
+    /// The preferred source IP, which may belong to another interface.
     pub(super) source: Option<IpAddr>,
     pub(super) gateway: Option<IpAddr>,
 }
 
 /// The default gateways for IPv4 and IPv6.
 pub(super) fn default_gateways() -> BTreeSet<IpAddr> {
-    // A lookup sends no packet, and is quicker than reading a large routing table. These are the addresses of the 6to4 relays, which
-    // RFC 7526 has retired, so that no host has a more specific route to them.
+    // A lookup sends no packet, and is quicker than reading a large routing table. These are the addresses of the 6to4 relays, which RFC
+    // 7526 has retired, so that no node has a more specific route to them.
     const REMOTE: [IpAddr; 2] = [
         IpAddr::V4(Ipv4Addr::new(192, 88, 99, 1)),
         IpAddr::V6(Ipv6Addr::new(0x2002, 0xc058, 0x6301, 0, 0, 0, 0, 0)),
@@ -129,12 +130,12 @@ pub(super) fn default_gateways() -> BTreeSet<IpAddr> {
         .collect()
 }
 
-/// The kernel's route to a host.
+/// The kernel's route to an IP.
 pub(super) fn route_to(client: IpAddr) -> io::Result<Route> {
     route_in(None, client)
 }
 
-/// The route to a host in the table of the VRF with this index, or in the main table.
+/// The route to an IP in the table of the VRF with this index, or in the main table.
 pub(super) fn route_in(vrf: Option<u32>, client: IpAddr) -> io::Result<Route> {
     let mut netlink = NetlinkSocket::new();
     let mut header = Rtmsg::new();
@@ -156,7 +157,7 @@ pub(super) fn route_in(vrf: Option<u32>, client: IpAddr) -> io::Result<Route> {
     })
 }
 
-/// A router that some route of the host uses on an interface.
+/// A gateway that one of this node's routes uses on an interface.
 fn gateway(
     netlink: &mut NetlinkSocket,
     interface: u32,
@@ -189,7 +190,7 @@ fn policy_rules(netlink: &mut NetlinkSocket, client: IpAddr) -> io::Result<Vec<S
     Ok(shown)
 }
 
-/// `None`: one of the kernel's own rules, for the tables local, main and default, and for those of VRFs.
+/// Formats a policy rule. Returns `None` for the kernel's own rules, for the tables local, main and default, and for those of VRFs.
 fn describe(header: &FibRuleHdr, attributes: IterableFibRuleAttrs<'_>) -> Option<String> {
     let (mut priority, mut table) = (0, u32::from(header.table));
     let mut text = String::new();

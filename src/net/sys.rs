@@ -28,7 +28,7 @@ pub(super) fn packet_socket(
     protocol: i32,
     filter: &[SockFilter],
 ) -> io::Result<Socket> {
-    // Without a protocol it receives nothing until it is bound.
+    // Without a protocol, the socket receives nothing until it is bound.
     let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking().cloexec(), None)?;
     socket.attach_filter(filter)?;
     // The kernel may allow less.
@@ -101,8 +101,8 @@ pub(super) fn set_promiscuous(socket: &Socket, interface: u32) -> io::Result<()>
     set_option(socket, libc::SOL_PACKET, option, &membership)
 }
 
-/// Asks for short time slices for the calling thread. Since Linux 6.12, a waking thread with a shorter slice runs before others.
-/// It needs no privilege, and older kernels ignore it. If it fails, only the latency on a busy node is longer.
+/// Requests short time slices for the calling thread. Since Linux 6.12, a waking thread with a shorter slice runs before others. It needs
+/// no privilege, and older kernels ignore it. If it fails, only the latency on a busy node is longer.
 #[expect(unsafe_code, reason = "sched_setattr")]
 pub(super) fn use_short_time_slices() {
     let size = u32::try_from(size_of::<libc::sched_attr>()).unwrap_or_default();

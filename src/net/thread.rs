@@ -11,7 +11,7 @@ use nix::poll::{PollFd, PollFlags, ppoll};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use nix::sys::time::TimeSpec;
 
-/// Dropping it ends the thread, and waits for that.
+/// The handle of a thread. Dropping it stops the thread and joins it.
 #[derive(Debug)]
 pub struct Thread<C> {
     commands: Option<Sender<C>>,
@@ -68,7 +68,7 @@ pub(crate) struct Commands<C> {
 }
 
 impl<C> Commands<C> {
-    /// Waits for a command, or until one of these is readable. Returns `false` when the time is over or a signal interrupts it.
+    /// Waits for a command, or until one of `files` is readable. Returns `false` on a timeout or if a signal interrupts the wait.
     pub(crate) fn wait<'f>(
         &'f self,
         files: impl Iterator<Item = BorrowedFd<'f>>,
@@ -83,7 +83,7 @@ impl<C> Commands<C> {
         ready.is_ok_and(|count| count > 0)
     }
 
-    /// The commands that have arrived. `None`: the thread must end.
+    /// Returns the commands that have arrived, or `None` if the thread must exit.
     pub(crate) fn take(&self) -> Option<Vec<C>> {
         let mut commands = Vec::new();
         loop {

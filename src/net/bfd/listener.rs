@@ -46,13 +46,13 @@ impl Binding {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Datagram {
-    /// The port and the VRF on which it was received.
+    /// The port and the VRF on which the datagram was received.
     pub(super) port: u16,
     pub(super) vrf: Option<Arc<str>>,
     pub(super) payload: Vec<u8>,
     pub(super) source: SocketAddr,
     pub(super) destination: IpAddr,
-    /// Index.
+    /// The index of the receiving interface.
     pub(super) interface: u32,
     pub(super) ttl: u8,
 }
@@ -71,7 +71,8 @@ impl Listener {
     fn open<'a>(binding: &Binding, others: impl Iterator<Item = &'a Self>) -> io::Result<Self> {
         let (address, vrf_index) = (binding.address, binding.vrf_index());
         let mut socket = open_socket(binding, Type::DGRAM)?;
-        // Only then: with this option on every socket, a bfdd that has the port would go unnoticed, and lose its packets.
+        // Set `SO_REUSEADDR` only if this process has other listeners on the port. If every socket had it, a bfdd that is bound to the port
+        // would go unnoticed and lose its packets.
         for other in others.filter(|other| !other.raw) {
             other.socket.set_reuse_address(true)?;
             socket.set_reuse_address(true)?;

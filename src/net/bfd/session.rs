@@ -28,7 +28,7 @@ const NETWORK_CONTROL: u32 = 0xc0;
 pub(super) struct PeerSession {
     pub(super) peer: Peer,
     pub(super) params: Params,
-    /// Whether packets may have passed routers.
+    /// Whether the peer is multihop, so that packets may have passed routers.
     is_far: bool,
     /// The port that the peer uses. Until its first packet, the one that FRR would use.
     pub(super) port: u16,
@@ -36,7 +36,7 @@ pub(super) struct PeerSession {
     socket: Option<Socket>,
     /// RFC 5881 §4: the same source port for all packets of a session.
     source_port: u16,
-    /// The address of a peer that is configured without one.
+    /// The discovered address of an unnumbered peer.
     found: Option<IpAddr>,
     /// The last error when sending, to log it once.
     error: Option<String>,
@@ -95,7 +95,8 @@ impl PeerSession {
         self.machine.state() == State::Up
     }
 
-    /// RFC 5881 §5 demands 255 for one hop. So do we on both ports if the peer is in a network of this host.
+    /// RFC 5881 §5 requires a TTL of 255 for single-hop sessions. FerroLB requires it on both ports if the peer is in a subnet of this
+    /// node.
     pub(super) fn minimum_ttl(&self, port: u16) -> u8 {
         match port {
             MULTIHOP_PORT if self.is_far => self.params.minimum_ttl,
@@ -103,7 +104,7 @@ impl PeerSession {
         }
     }
 
-    /// Handles a packet with a valid TTL. Routers choose the port by different rules, so the session follows until it is up.
+    /// Handles a packet with a valid TTL. Routers choose the port by different rules, so the session adopts the peer's port until it is up.
     pub(super) fn receive(
         &mut self,
         now: Instant,
@@ -230,7 +231,7 @@ impl PeerSession {
         socket
             .bind(&scoped(source, self.source_port, interface).into())
             .inspect_err(|error| {
-                // Another program has the port: the next attempt takes another one.
+                // Another process uses the source port, so the next attempt picks a different one.
                 if error.kind() == io::ErrorKind::AddrInUse {
                     self.source_port = rand::random_range(SOURCE_PORTS);
                 }
@@ -249,7 +250,7 @@ fn scoped(address: IpAddr, port: u16, interface: u32) -> SocketAddr {
     }
 }
 
-/// Whether a peer is in a subnet of this host.
+/// Whether a peer is in a subnet of this node.
 fn is_connected(peer: &Peer) -> bool {
     interfaces::list_in(peer.vrf.as_deref()).map_or(true, |all| {
         let mut addresses = all.iter().flat_map(|interface| &interface.addresses);

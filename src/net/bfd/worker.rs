@@ -41,7 +41,7 @@ impl Worker {
                 }
                 None => {}
             }
-            // Before the timers, because these packets may have arrived in time.
+            // Receive before running the timers, because queued packets may have arrived in time.
             self.receive(now);
             for session in &mut self.sessions {
                 session.tick(now, &mut self.io);
@@ -68,7 +68,7 @@ impl Worker {
     }
 
     fn apply(&mut self, now: Instant, commands: Vec<Command>) {
-        // Only the last one for each peer: a session that is removed and added again stays up.
+        // Apply only the last command for each peer: a session that is removed and added again stays up.
         let commands = commands.into_iter().map(|command| match command {
             Command::SetSession(peer, params) => (peer, Some(params)),
             Command::RemoveSession(peer) => (peer, None),
@@ -148,7 +148,7 @@ impl Worker {
     fn receive_control(&mut self, now: Instant, datagram: &Datagram) -> Result<(), &'static str> {
         let control = Control::decode(&datagram.payload)?;
         let (port, source) = (datagram.port, datagram.source.ip());
-        // RFC 5880 §6.3: by the discriminator; the first packets do not have it, so by the addresses.
+        // RFC 5880 §6.3: find the session by the discriminator, or by the addresses for the first packets, which do not have one.
         let session = self
             .sessions
             .iter_mut()

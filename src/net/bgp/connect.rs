@@ -34,7 +34,7 @@ const TCP_RTO_MAX_MS: libc::c_int = 44;
 /// A router that has restarted without closing the connection answers the next packet with a reset.
 const LONGEST_RETRANSMISSION: libc::c_int = 10_000;
 
-/// Of this thread's network namespace.
+/// The TCP socket tables of this thread's network namespace.
 const TCP_TABLES: [&str; 2] = ["/proc/thread-self/net/tcp", "/proc/thread-self/net/tcp6"];
 
 const MAX_PASSWORD: usize = libc::TCP_MD5SIG_MAXKEYLEN;
@@ -102,7 +102,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Blocks.
+    /// Looks up how this node reaches `peer`. This call blocks.
     pub fn find(peer: IpAddr, source: Option<IpAddr>, vrf: Option<&str>) -> Option<Self> {
         let is_link_local = matches!(peer, IpAddr::V6(ip) if ip.is_unicast_link_local());
         if peer.is_loopback() || peer.is_unspecified() || is_link_local {
@@ -124,7 +124,7 @@ impl Origin {
                 " through the gateway {gateway} on {interface}, so check that route and the one back"
             );
         }
-        // The kernel's list of sockets does not show their VRF, so a session of this speaker in another one would look the same.
+        // The kernel's list of sockets does not show their VRF, so a session of this speaker in another VRF would look the same.
         let has_other_daemon = vrf.is_none() && has_bgp_listener() && has_session(source, peer);
         if has_other_daemon {
             text += "; another BGP program on the node has a session with it, and a router accepts only one from an address";
@@ -145,7 +145,7 @@ impl Origin {
     }
 }
 
-/// Whether a program of this host listens on port 179, such as that of Calico. FerroLB does not.
+/// Whether a daemon on this node, such as Calico's, listens on port 179. FerroLB never does.
 fn has_bgp_listener() -> bool {
     TCP_TABLES.iter().any(|path| {
         let table = File::open(path).map(BufReader::new);
@@ -153,7 +153,7 @@ fn has_bgp_listener() -> bool {
             .into_iter()
             .flat_map(BufRead::lines)
             .map_while(Result::ok);
-        // The kernel lists them first, before what may be many thousand connections.
+        // The kernel lists listening sockets first, before what may be many thousands of connections.
         let mut listeners = sockets
             .skip(1)
             .take_while(|line| line.contains(":0000 0A "));
@@ -267,7 +267,7 @@ struct TcpMd5Sig {
     key: [u8; MAX_PASSWORD],
 }
 
-/// RFC 2385.
+/// Enables TCP MD5 signatures (RFC 2385).
 pub(super) fn set_md5_password(
     socket: &Socket,
     peer: SocketAddr,

@@ -17,7 +17,7 @@ const READ_BUFFER: usize = 16 * 1024;
 /// How long the peer may take to read the last messages and to close its side.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// For this long after a connection is opened, the router has as long to acknowledge what the node sends.
+/// The probation period of a new connection. During it, the router must acknowledge sent data within this same time.
 ///
 /// FRR turns on TTL security only after it has accepted a connection. It may have read the OPEN by then, and reply with a KEEPALIVE, so
 /// that a session looks established although none of the node's further packets arrive. It would stay so for the whole hold time.
@@ -32,7 +32,7 @@ pub(super) enum Link {
 }
 
 impl Link {
-    /// Waits until it is connected, or until an open connection is readable or writable: `None`.
+    /// Waits until a pending connection attempt completes. For an open connection, returns `None` when it is readable or writable.
     ///
     /// Cancel safe: nothing is read or written here.
     pub(super) async fn event(&mut self) -> Option<Connected> {
@@ -49,7 +49,7 @@ impl Link {
                 } else {
                     Interest::READABLE | Interest::WRITABLE
                 };
-                // Reading returns the same error.
+                // The error can be ignored, because the next read returns it too.
                 let _ = connection.stream.ready(interest).await;
                 None
             }
@@ -59,7 +59,7 @@ impl Link {
 
 pub(super) struct Connection {
     pub(super) stream: TcpStream,
-    /// Not written yet. The session limits how much is waiting.
+    /// Output that has not been written yet. The session limits its size.
     pub(super) buffer: BytesMut,
     /// When [`PROBATION`] ends. Afterwards, only the hold timer and BFD close a connection whose packets get lost.
     probation_ends: Option<Instant>,
@@ -112,8 +112,8 @@ impl Connection {
         }
     }
 
-    /// Writes the rest and waits until the peer closes its side. To close earlier might send a reset, and the peer would lose
-    /// our NOTIFICATION.
+    /// Writes the buffered output and waits until the peer closes its side. Closing earlier might send a reset, and the peer would lose our
+    /// NOTIFICATION.
     pub(super) async fn flush(mut self) {
         let close = async {
             self.stream.write_all(&self.buffer).await?;
@@ -125,7 +125,7 @@ impl Connection {
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, close).await;
     }
 
-    /// Discards the rest.
+    /// Resets the connection and discards the buffered output.
     pub(super) fn abort(self) {
         let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
     }

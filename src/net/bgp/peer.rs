@@ -20,13 +20,13 @@ pub(super) struct Peer {
     id: PeerId,
     session: Session,
     link: Link,
-    /// Of a peer without an address.
+    /// Router discovery, only for an unnumbered peer.
     discovery: Option<Discovery>,
-    /// Cancelled when the last connection is closed. The next one waits for it.
+    /// Cancelled when the previous connection is closed. The next connection attempt waits for that.
     closed: CancellationToken,
-    /// Of the last attempt to connect, until it has succeeded or failed.
+    /// The parameters of the connection attempt in progress, until it has succeeded or failed.
     attempt: Option<Arc<Params>>,
-    /// Found after each failed attempt, for the report of the next one.
+    /// How this node reaches the router. It is looked up after each failed attempt, for the report of the next failure.
     origin: Arc<Mutex<Option<Origin>>>,
     shared: Shared,
     ended: bool,
@@ -78,7 +78,7 @@ impl Peer {
                     }
                     None => self.read(),
                 },
-                // The router can be reached, as when BFD comes up.
+                // Discovery shows that the router is reachable, which is handled like BFD coming up.
                 Some(Ok(())) = router, if !matches!(self.link, Link::Open(_)) => {
                     self.handle(Input::BfdUp);
                 }
@@ -93,14 +93,14 @@ impl Peer {
                 self.handle(Input::Tick);
             }
             self.write();
-            // A peer that sends without pause must not occupy the runtime's thread.
+            // A peer that sends continuously must not occupy the runtime's thread.
             tokio::task::yield_now().await;
         }
         self.publish_state();
     }
 
     fn publish_state(&self) {
-        // Not if the peer was removed.
+        // A removed peer has no metrics to update.
         if let Some(state) = lock(&self.shared.metrics.peers).get_mut(&self.id) {
             state.stats = self.session.stats();
             let negotiated = self.session.negotiated();
@@ -220,7 +220,7 @@ impl Peer {
             }
             let (known, closed) = (self.origin.clone(), self.closed.clone());
             tokio::spawn(async move {
-                // Otherwise this connection looks like that of another program.
+                // Wait until our own connection is closed, or it would look like the session of another BGP daemon.
                 closed.cancelled().await;
                 spawn_blocking(move || {
                     let found = Origin::find(
@@ -256,7 +256,7 @@ impl Peer {
                 Ok(0) => return,
                 Ok(count) => self.handle(Input::Written(count)),
                 Err(reason) => {
-                    // The peer's NOTIFICATION may still be there.
+                    // The peer's NOTIFICATION may still be in the receive buffer.
                     while let Link::Open(connection) = &mut self.link {
                         match connection.read() {
                             Ok(octets) if !octets.is_empty() => {

@@ -1,6 +1,7 @@
 //! Finds the router on an interface without a configured address, as FRR does: both ends send router advertisements.
 //!
-//! FRR accepts a connection only from the sender of the last advertisement. Ours have no lifetime, so no host uses this node as a router.
+//! FRR accepts a connection only from the sender of the last advertisement. Ours have a router lifetime of zero, so no device uses this
+//! node as a router.
 
 use std::io::{self, Read as _};
 use std::net::{IpAddr, Ipv6Addr};
@@ -30,7 +31,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// How long a connection attempt waits for the first advertisement.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs until it is dropped.
+/// Router discovery on one interface. It runs until this value is dropped.
 pub(super) struct Discovery {
     pub(super) interface: Arc<str>,
     /// Changes when the router is found, or has another address.
@@ -116,7 +117,7 @@ async fn exchange(
                 };
                 // A session that is established stays until it fails.
                 found.send_if_modified(|found| found.replace(from) != Some(from));
-                // It may have restarted, and forgotten this node.
+                // The router may have restarted, and forgotten this node.
                 if advertised_at.is_none_or(|at| at.elapsed() >= MIN_DELAY) {
                     timer.reset_immediately();
                 }
@@ -136,7 +137,7 @@ fn open(interface: u32) -> io::Result<AsyncFd<Socket>> {
 
 /// The link-local address and the MAC address of an interface.
 fn own_address(interface: &str) -> io::Result<(Ipv6Addr, MacAddr)> {
-    // The kernel lists the oldest one last.
+    // The kernel lists the oldest address last.
     let found = interfaces::list()?
         .into_iter()
         .find(|candidate| candidate.name == interface);

@@ -41,15 +41,15 @@ pub(super) struct Announcer {
     dropped: Vec<Problem>,
     /// See [`Command::Elsewhere`].
     elsewhere: BTreeSet<IpAddr>,
-    /// The last networks of each interface: systemd-networkd and NetworkManager remove the addresses when the link is lost.
+    /// The last known subnets of each interface: systemd-networkd and NetworkManager remove the addresses when the link is lost.
     last_networks: BTreeMap<u32, BTreeSet<IpNet>>,
     /// The carriers of the ports of bonds, by the index of the port.
     bond_ports: BTreeMap<u32, Option<u32>>,
     gratuitous: GratuitousScheduler,
     groups: Groups,
-    /// The interfaces that users have named. Then there may be a switch behind a virtual cable.
+    /// The interfaces that the user has listed by name. Such an interface may lead to a switch even if it is a veth.
     named: BTreeSet<String>,
-    /// `None`: this node hands over its addresses, so others may claim them.
+    /// The conflict detection. It is `None` while this node hands over its IPs, because other nodes may then claim them.
     conflicts: Option<Conflicts>,
     check_at: Option<Instant>,
 }
@@ -170,7 +170,7 @@ impl Announcer {
                 self.gratuitous.refresh_every(now, None);
                 self.conflicts = None;
                 for protocol in [Protocol::Arp, Protocol::Ndp] {
-                    // If it fails, announcements of other nodes are received and ignored.
+                    // If attaching the filter fails, announcements of other nodes are received and ignored.
                     let filter = filter::requests(protocol, true);
                     let _ = self.shared.sockets[protocol as usize].attach_filter(&filter);
                 }
@@ -228,7 +228,7 @@ impl Announcer {
             return;
         };
         if let Some(conflicts) = &mut self.conflicts
-            // It may have been withdrawn.
+            // The IP may have been withdrawn.
             && self.shared.count(ip, &interface, |_| {})
             && conflicts.claim(now, ip, responder, mac)
         {
@@ -272,7 +272,7 @@ impl Announcer {
         }
     }
 
-    /// If it fails, the next round sends the packet again.
+    /// Sends a gratuitous packet. If that fails, the next round sends it again.
     fn send(&self, packet: Packet) {
         if let Some(responder) = self.shared.responder(packet.responder)
             && self.shared.count(packet.ip, &responder.name, |_| {})
@@ -285,7 +285,7 @@ impl Announcer {
         }
     }
 
-    /// Publishes the problems of now.
+    /// Publishes the current problems.
     fn check(&mut self) {
         let state = self.shared.state();
         let is_announced = |ip: &IpAddr| {

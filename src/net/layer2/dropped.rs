@@ -1,4 +1,4 @@
-//! Finds interfaces on which hosts ask for an address, while the kernel's reverse path filter drops what they send there.
+//! Finds interfaces on which clients send ARP requests for an announced IP, but where the kernel's reverse path filter drops their traffic.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,19 +12,19 @@ use crate::net::return_path::{has_policy_rules, reverse_path_filter, route_to};
 /// Thousands of addresses can have the same problem.
 const MAX_PROBLEMS: usize = 20;
 
-/// Of each search: hosts choose the addresses from which they ask.
+/// The maximum number of route lookups per search. It is limited because the clients choose the source IPs of their requests.
 const MAX_LOOKUPS: usize = 100;
 
-/// The last host that has asked for an address, with the index of each interface.
+/// For each interface index, the last client that sent an ARP request for an IP.
 #[derive(Debug, Default)]
 pub(super) struct Askers(Vec<(u32, Ipv4Addr)>);
 
 impl Askers {
-    /// Interfaces come and go with pods.
+    /// The most interfaces to remember, because interfaces come and go with pods.
     const MAX: usize = 8;
 
     pub(super) fn set(&mut self, interface: u32, host: Ipv4Addr) {
-        // RFC 5227: a probe has no address.
+        // RFC 5227: an ARP probe has no sender IP.
         if !host.is_unspecified() {
             self.0.retain(|(index, _)| *index != interface);
             self.0.truncate(Self::MAX - 1);
@@ -52,7 +52,7 @@ pub(super) fn find(shared: &Shared, interfaces: &[Interface]) -> Vec<Problem> {
             .addresses
             .iter()
             .any(|address| address.net.addr().is_ipv4());
-        // Linux' `__fib_validate_source`: without an address, the loose mode drops them, too.
+        // Linux's `__fib_validate_source`: on an interface without an address, loose mode drops the packets too.
         match reverse_path_filter(&interface.name) {
             1 => {}
             2 if !has_address => {}

@@ -8,13 +8,14 @@ use ferrolb_protocols::layer2::{ResponderId, echo};
 
 use super::Shared;
 
-/// How long a request that comes again gets no answer. Less than a second, because some monitors repeat the same one each second.
+/// How long a duplicate echo request gets no reply. Less than a second, because some monitors send an identical request every second.
 const REPEATED: Duration = Duration::from_millis(900);
 
-/// Replies to remember. A request returns within milliseconds.
+/// The number of replies to remember. A looping request comes back within milliseconds.
 const REMEMBERED: usize = 16_384;
 
-/// The last replies. The kernel forwards each request to the default router, which sends it back until its TTL ends.
+/// The recent replies, to detect duplicate requests. The kernel forwards each request to the default router, which sends it back until its
+/// TTL ends.
 #[derive(Debug, Default)]
 pub(super) struct Replies {
     hasher: RandomState,
@@ -23,7 +24,7 @@ pub(super) struct Replies {
 }
 
 impl Replies {
-    /// Remembers a reply; `false`: the same was sent just before.
+    /// Records a reply. Returns `false` if an identical reply was just sent.
     fn add(&mut self, now: Instant, reply: &[u8]) -> bool {
         while let Some((sent_at, hash)) = self.sent.front()
             && (self.sent.len() >= REMEMBERED || now.duration_since(*sent_at) >= REPEATED)
@@ -51,7 +52,7 @@ pub(super) fn respond(shared: &Shared, id: ResponderId, frame: &[u8]) {
     let is_announced = shared.count(ip, &responder.name, |_| {});
     let mut state = shared.state();
     let is_ours = is_announced || state.routed.contains(&ip);
-    // Without the Ethernet header: the request may return through another host.
+    // Compare without the Ethernet header, because the request may come back through another device.
     let content = reply.get(14..).unwrap_or_default();
     if is_ours
         && !state.ignores_ping
@@ -59,7 +60,7 @@ pub(super) fn respond(shared: &Shared, id: ResponderId, frame: &[u8]) {
         && state.replies.add(Instant::now(), content)
     {
         drop(state);
-        // If it fails, the client sends another request.
+        // If sending fails, the client sends another request.
         let _ = shared.send(id, &reply);
     }
 }

@@ -20,9 +20,9 @@ pub(super) struct Groups {
     /// How many announced addresses need each group: they share it if their last 24 bits are the same.
     needed: BTreeMap<Ipv6Addr, usize>,
     interfaces: BTreeSet<u32>,
-    /// The socket that holds each membership. It is closed with the last one.
+    /// The socket that holds each membership. A socket is closed with its last membership.
     joined: HashMap<(u32, Ipv6Addr), Arc<Socket>>,
-    /// From the oldest to the newest. New memberships fill the first one with room, so that few stay open however often addresses change.
+    /// The sockets, oldest first. New memberships fill the first socket with room, so that few stay open however often addresses change.
     sockets: Vec<Weak<Socket>>,
     /// Groups to join or leave, depending on the other fields.
     pending: VecDeque<(u32, Ipv6Addr)>,

@@ -1,7 +1,7 @@
-//! Watches the interfaces of this host by netlink.
+//! Watches the interfaces of this node by netlink.
 //!
-//! After every event, it lists all interfaces and addresses again, so a lost event does no harm. It has a thread of its own
-//! because the kernel may take long to answer while it creates or deletes interfaces.
+//! After every event, it lists all interfaces and addresses again, so a lost event does no harm. It has a thread of its own because the
+//! kernel may take long to reply while it creates or deletes interfaces.
 
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
@@ -20,8 +20,8 @@ use crate::net::{interfaces, return_path};
 /// The list is read again after this time, because there are no events for sysctls such as `arp_ignore`.
 const RECHECK: Duration = Duration::from_secs(30);
 
-/// Events come in groups. The pause after reading the list is at least this long, and long enough that a host with thousands of
-/// addresses spends at most a twentieth of its time on it.
+/// Events come in groups. The delay after reading the list is at least this long, and long enough that a node with thousands of addresses
+/// spends at most a twentieth of its time on it.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_FACTOR: u32 = 20;
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ pub(super) fn open() -> io::Result<OwnedFd> {
     Ok(events)
 }
 
-/// Sends the interfaces, and on which of them the kernel drops requests, at start and after each change, until the thread must end.
+/// Sends the interfaces, and on which of them the kernel drops requests, at start and after each change, until the thread must exit.
 pub(super) fn run(
     events: &OwnedFd,
     stop: &Commands<()>,

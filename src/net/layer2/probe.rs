@@ -19,22 +19,21 @@ const REQUESTS: u32 = 3;
 const INTERVAL: Duration = Duration::from_millis(50);
 const POLL: Duration = Duration::from_millis(10);
 
-/// If several hosts reply for one IP, they do so almost at once.
+/// How long to wait for further replies. If several devices reply for one IP, they do so almost at the same time.
 const QUIET: Duration = Duration::from_millis(50);
 
-/// Who has replied for one IP.
+/// The devices that have replied for one IP.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Replies {
-    /// Without those of this node.
+    /// The MAC addresses that replied, except for this node's own.
     pub macs: BTreeSet<MacAddr>,
-    /// The node on which `ferrolb vip` has this IP. It can be this one.
+    /// The MAC address of the node on which `ferrolb vip` holds this IP, which can be this node.
     pub vip: Option<MacAddr>,
 }
 
-/// Probes IPs, and blocks until all have a reply or the time is over. The result lacks the IPs in whose subnet this node is not.
+/// Probes IPs, and blocks until all have a reply or the timeout expires. The result omits IPs that are outside this node's subnets.
 ///
-/// # Errors
-/// The kernel refuses a socket.
+/// # Errors A socket cannot be opened.
 pub fn probe(ips: &[IpAddr], time: Duration) -> io::Result<BTreeMap<IpAddr, Replies>> {
     let interfaces = with_clients()?;
     let own: BTreeSet<MacAddr> = interfaces

@@ -12,18 +12,18 @@ use crate::net::thread::Commands;
 /// An Ethernet header and the longest IP packet. Clients choose the size of their pings.
 const MAX_FRAME: usize = 14 + 65_535;
 
-/// An interface on which this node answers.
+/// An interface on which this node replies to ARP or NDP.
 #[derive(Debug)]
 pub(super) struct Responder {
     pub(super) name: String,
     pub(super) mac: MacAddr,
     /// See [`Interface::carrier`](ferrolb_protocols::interface::Interface::carrier).
     pub(super) carrier: Option<u32>,
-    /// Whether gratuitous packets are sent there.
+    /// Whether gratuitous packets are sent on this interface.
     pub(super) announces: bool,
 }
 
-/// Runs until the thread must end.
+/// Runs until the thread must exit.
 pub(super) fn run(stop: &Commands<()>, shared: &Shared, claims: &SyncSender<Input>) {
     sys::use_short_time_slices();
     let mut buffer = vec![0; MAX_FRAME];
@@ -55,7 +55,7 @@ fn respond(shared: &Shared, claims: &SyncSender<Input>, id: ResponderId, frame: 
         shared.state().malformed += 1;
         return;
     };
-    // On bonds, bridges and with several interfaces on one network, the frames of this host come back.
+    // On bonds, bridges and with several interfaces on one subnet, this node's own frames come back.
     let state = shared.state();
     if state.own_macs.contains(&packet.sender()) {
         return;
@@ -72,7 +72,7 @@ fn respond(shared: &Shared, claims: &SyncSender<Input>, id: ResponderId, frame: 
         // If the queue is full, a later claim is reported.
         let _ = claims.try_send(Input::Claim(ip, id, mac));
     }
-    // Users want to know whether clients ask.
+    // Do not count FerroLB's own probes: users want to know whether clients send requests.
     let count = u64::from(!packet.is_test());
     if let Some((ip, reply)) = answer(&packet, responder.mac)
         && shared.count(ip, &responder.name, |counters| {

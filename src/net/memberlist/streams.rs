@@ -1,4 +1,4 @@
-//! TCP: one request and one answer on each connection.
+//! TCP: one request and one response on each connection.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Beyond this number, the oldest connection is closed. Normal ones last milliseconds.
 const MAX_CONNECTIONS: usize = 32;
 
-/// What a connection has resulted in.
+/// The result of a connection, as a closure that updates the gossip state.
 pub(super) type Event = Box<dyn FnOnce(&mut Gossiper) + Send>;
 
 pub(super) async fn accept(listener: TcpListener, key: Option<Key>, events: mpsc::Sender<Event>) {
@@ -60,7 +60,7 @@ async fn serve(
         }
         Err(error) => node.drop_invalid(from, error),
     };
-    // An error means that memberlist has stopped, so no answer is sent.
+    // An error means that memberlist has stopped, so no response is sent.
     let _ = events.send(Box::new(event)).await;
     if let Ok(Some(answer)) = answer.await {
         let answer = encode_stream(&answer, key.as_ref(), nonce());
@@ -70,7 +70,7 @@ async fn serve(
     Ok(())
 }
 
-/// Sends a request, and reports the answer.
+/// Sends a request, and reports the response.
 pub(super) async fn dial(
     to: SocketAddr,
     request: Message,
@@ -86,7 +86,7 @@ pub(super) async fn dial(
     let key = key.filter(|_| result.is_ok());
     let input = match (request, result) {
         (_, Ok(Message::Ack { seq_no })) => Input::StreamAck { seq_no },
-        // Without an answer, the ping times out.
+        // Without a response, the ping times out.
         (Message::Ping { .. }, _) => return,
         (_, result) => Input::PushPulled {
             with: to,
@@ -118,7 +118,7 @@ async fn exchange(
         let message = encode_stream(request, key.as_deref(), nonce());
         stream.write_all(&message).await?;
         let answer = read(&mut stream, key.as_deref_mut()).await??;
-        // Otherwise, the answer is that the other speaker could not decrypt the request.
+        // If the key length has changed, the response only says that the other speaker could not decrypt the request.
         if key.as_ref().map(|key| key.is_long()) == was_long {
             return Ok(answer);
         }

@@ -1,4 +1,4 @@
-//! Selects the interfaces on which this node answers.
+//! Selects the interfaces on which this node replies to ARP and NDP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
@@ -15,7 +15,7 @@ use crate::net::layer2::responder::Responder;
 use crate::net::sys;
 
 impl Announcer {
-    /// Follows a change of the interfaces, or of those that may be used.
+    /// Updates the responders after the interfaces, or the set of allowed interfaces, have changed.
     pub(super) fn update_responders(&mut self, now: Instant) {
         self.log_missing();
         let is_allowed = |interface: &&Interface| {
@@ -28,7 +28,7 @@ impl Announcer {
         for it in &self.interfaces {
             let had_network = self.networks.get(&it.index);
             let had_network = had_network.is_some_and(|before| !before.is_empty());
-            // With a link before and after, an administrator has removed the addresses.
+            // If the link was up before and still is, an administrator has removed the addresses.
             let networks = it.networks();
             if !networks.is_empty() || had_network && it.carrier.is_some() {
                 self.last_networks.insert(it.index, networks);
@@ -63,7 +63,7 @@ impl Announcer {
                 );
             }
         }
-        // The neighbours there have to learn the announced addresses.
+        // The neighbours on these interfaces have to learn the announced IPs.
         let mut up = self.replacements(&networks);
         // In balance-alb mode, neighbours may have learnt the MAC address of the port that has failed, and the bond corrects only the
         // node's own IPs. All interfaces announce, because VLANs and bridges can be on top of the bond.
@@ -116,14 +116,14 @@ impl Announcer {
             self.gratuitous.link_up(now, id);
         }
         self.update_groups();
-        // Without interfaces, they are not known yet.
+        // An empty list means that the interfaces have not been read yet.
         if !self.interfaces.is_empty() {
             let set = |known: &mut BTreeSet<_>| replace(known, all) != *known;
             self.shared.networks.send_if_modified(set);
         }
     }
 
-    /// The responders in networks that another interface has lost. Neighbours may still send to that one.
+    /// The responders in subnets that another interface has lost. Neighbours may still send to the MAC address of that interface.
     fn replacements(&self, networks: &BTreeMap<u32, BTreeSet<IpNet>>) -> BTreeSet<ResponderId> {
         let none = BTreeSet::new();
         let of = |index: u32| networks.get(&index).unwrap_or(&none);
@@ -137,8 +137,8 @@ impl Announcer {
             .collect()
     }
 
-    /// Otherwise the firmware of some Wi-Fi cards (brcmfmac) answers ARP and neighbour solicitations itself, and only for the host's own
-    /// addresses. The filter drops frames for other hosts.
+    /// Puts a Wi-Fi interface into promiscuous mode. Otherwise the firmware of some Wi-Fi cards (brcmfmac) answers ARP and neighbour
+    /// solicitations itself, and only for the node's own addresses. The filter drops frames for other devices.
     fn set_promiscuous(&self, id: ResponderId, name: &str) {
         if Path::new(&format!("/sys/class/net/{name}/phy80211")).exists() {
             // Fails only if the interface is gone.
