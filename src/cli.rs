@@ -1,7 +1,7 @@
 //! The command line.
 //!
-//! Called as `controller`, `speaker`, `frr-metrics`, `cp-tool` or `configmaptocrs`, or with that as the first argument, the binary is
-//! the program of MetalLB and takes Go's flags. Everything else is `ferrolb`'s own command line.
+//! Called as `controller`, `speaker`, `frr-metrics`, `cp-tool` or `configmaptocrs`, or with that as the first argument, the binary acts as
+//! MetalLB's binary of that name and takes Go's flags. Everything else is `ferrolb`'s own command line.
 
 #![expect(clippy::print_stderr, reason = "command line")]
 
@@ -33,7 +33,7 @@ use crate::VERSION;
 use crate::terminal::output::{Output, println};
 use crate::terminal::plain::Plain;
 
-/// The programs in MetalLB's images. They take their name and their arguments.
+/// The entry point for each binary in MetalLB's images. It takes the binary's name and its arguments.
 fn program(name: &str) -> Option<fn(&str, &[String]) -> ExitCode> {
     match name {
         "controller" => Some(flags::run_controller),
@@ -73,14 +73,14 @@ enum Cli {
     Version,
 }
 
-/// Runs the program that `args` selects. The first argument is the name of the binary, as in `argv`.
+/// Runs the component or command that `args` selects. The first argument is the name of the binary, as in `argv`.
 pub fn run(args: &[String]) -> ExitCode {
     let Some((path, args)) = args.split_first() else {
         return run_ferrolb(args);
     };
     let name = Path::new(path).file_name().unwrap_or_default();
     let first = args.first().map_or("", String::as_str);
-    // In the pods, where the binary has MetalLB's names.
+    // These subcommands must also work in the pods, where the binary has one of MetalLB's names.
     if matches!(first, "status" | "explain" | "preflight" | "vip") {
         run_ferrolb(args)
     } else if let Some(main) = program(&name.to_string_lossy()) {
@@ -133,7 +133,7 @@ fn run_ferrolb(args: &[String]) -> ExitCode {
     }
 }
 
-/// `Ok(false)`: the command has found or left problems.
+/// Converts a command's result to an exit code. `Ok(false)` means that the command has found problems or left some unresolved.
 fn inspected(result: anyhow::Result<bool>) -> ExitCode {
     match result {
         Ok(true) => ExitCode::SUCCESS,

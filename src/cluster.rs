@@ -23,10 +23,10 @@ pub enum WriteError {
     Conflict,
     #[error("the Service was deleted")]
     Gone,
-    /// The API server would reject it again, until someone corrects a role or an admission policy.
+    /// The API server rejected the write, and would do so again until the RBAC or an admission policy is fixed.
     #[error("{0}")]
     Refused(String),
-    /// Temporary. The API server asks for this pause, which can be zero.
+    /// A temporary failure, with the retry delay that the API server requests, which can be zero.
     #[error("the API server is unavailable")]
     Unavailable(Duration),
 }
@@ -45,7 +45,8 @@ pub trait Cluster: Clone + Send + Sync + 'static {
     /// Replaces the statuses that MetalLB's status resources should have. Never blocks.
     fn show(&self, _statuses: Vec<ResourceStatus>) {}
 
-    /// Replaces the configuration that programs continue with after a restart. `None`: another controller decides. Never blocks.
+    /// Replaces the stored configuration, which controller and speakers continue with after a restart. `None` means that another controller
+    /// is the leader. Never blocks.
     fn keep(&self, _configuration: Option<Arc<view::ConfigSource>>) {}
 
     /// Replaces the nodes that this speaker finds dead. Never blocks.
@@ -59,6 +60,6 @@ pub trait Cluster: Clone + Send + Sync + 'static {
         std::future::ready(Vec::new())
     }
 
-    /// Whether controllers mark the pods of dead nodes as not ready. Never blocks.
+    /// Sets whether controllers mark the pods of dead nodes as not ready. Never blocks.
     fn mark_dead(&self, _is_on: bool) {}
 }

@@ -33,7 +33,7 @@ const SIZE_LIMIT: u64 = 64 << 20;
 const SECTIONS: [&str; 4] = ["address-pools", "peers", "bgp-communities", "bfd-profiles"];
 /// The Helm value that holds the configuration.
 const INLINE: &str = "configInline";
-/// The kinds of `metallb.io` that are no configuration: status resources, and that of MetalLB's operator.
+/// The kinds of `metallb.io` that are not configuration: the status resources, and the resource of MetalLB's operator.
 const OTHER_KINDS: [&str; 4] = [
     "ConfigurationState",
     "ServiceBGPStatus",
@@ -169,7 +169,7 @@ impl Input {
             }
         }
         if let Some(namespace) = namespace_of(&resources) {
-            // The programs do not read Secrets of other namespaces.
+            // Controller and speaker do not read Secrets of other namespaces.
             resources.retain(|(_, object)| {
                 let other = object.text(&["metadata", "namespace"]);
                 object.text(&["kind"]) != "Secret"
@@ -189,14 +189,14 @@ impl Input {
             };
             let file = self.files().next().filter(is_text);
             let file = file.filter(|_| self.chart_values().next().is_none());
-            // So that an error in a field that is misspelt names the field.
+            // Fall back to reading the file as configuration text, so that the error for a misspelt field names that field.
             let text = || Some(file?.source("", Form::Text(&file?.text)));
             sources.extend(empty_values.or_else(text));
         }
         (sources, problems)
     }
 
-    /// All objects of a kind, and those without.
+    /// All objects of a kind, and the objects that have no kind.
     ///
     /// # Errors
     /// A file is not valid YAML.
@@ -210,7 +210,7 @@ impl Input {
         Ok(objects.map(|(_, object)| to_value(object)).collect())
     }
 
-    /// What looks like a configuration, and is not read.
+    /// Warnings about input that looks like a configuration but is not read.
     pub fn skipped(&self) -> impl Iterator<Item = Problem<'_>> {
         self.files().flat_map(|file| {
             file.skipped()
@@ -220,7 +220,7 @@ impl Input {
     }
 
     fn syntax_errors(&self) -> impl Iterator<Item = Problem<'_>> {
-        // In a folder, it can be a template of something else.
+        // In a folder, a file with a syntax error can be a template for something else.
         let is_relevant = |file: &&File| {
             let mut words = ["address-pools", "metallb"].iter();
             !file.is_incidental && (!self.is_folder || words.any(|word| file.text.contains(word)))
@@ -254,7 +254,7 @@ impl Input {
         }
     }
 
-    /// Finds the configuration in a ConfigMap, which can belong to another program.
+    /// Finds the configuration in a ConfigMap, which can belong to another application.
     fn config_map<'i>(
         &self,
         file: &'i File,
@@ -298,8 +298,7 @@ impl Input {
     }
 }
 
-/// A value of a ConfigMap that Kubernetes refuses or the programs do not read, often because the configuration has lost its
-/// indentation.
+/// A value of a ConfigMap that Kubernetes rejects or that FerroLB does not read, often because the configuration has lost its indentation.
 fn misplaced(object: NodeRef<'_>, (key, value): (&str, NodeRef<'_>)) -> Diagnostic {
     if SECTIONS.contains(&key) {
         let message = format!("{key:?} must be a part of the text `{CONFIG_KEY}`");
@@ -321,12 +320,12 @@ fn not_read(object: NodeRef<'_>, node: NodeRef<'_>, message: String, help: Strin
     Diagnostic::new("not-read", path, position, message).help(help)
 }
 
-/// Whether Kubernetes accepts it as a value of `data`.
+/// Whether Kubernetes accepts the node as a value of `data`.
 fn is_text(value: NodeRef<'_>) -> bool {
     matches!(to_value(value), Value::Null | Value::String(_))
 }
 
-/// Whether Kubernetes accepts it as a name or a key. Anything else must not get into a command to copy.
+/// Whether Kubernetes accepts the text as a name or a key. Anything else must not get into a command to copy.
 fn is_name(text: &str) -> bool {
     text.chars()
         .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))

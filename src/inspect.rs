@@ -40,18 +40,18 @@ use finding::Finding;
 use legacy::Replay;
 use vip::Vips;
 
-/// Requests at the same time.
+/// The number of concurrent requests.
 const REQUESTS: usize = 32;
 
 /// At most this many nodes are listed.
 const MAX_NODES: usize = 10;
 
-/// How many speakers are asked about a Service before giving up. One may just be restarting.
+/// How many speakers are queried about a Service before giving up. One may just be restarting.
 const ATTEMPTS: usize = 3;
 
 pub struct Cluster {
     controller: Controller,
-    /// `None`: the speakers serve their own decisions.
+    /// The local replay of the speakers' decisions, or `None` if the speakers serve their own.
     replay: Option<Replay>,
     /// The Services that this load balancer handles.
     services: BTreeMap<ObjectKey, Service>,
@@ -66,7 +66,7 @@ pub struct Cluster {
     vips: Vips,
     findings: Vec<Finding>,
     /// Whether the controller uses an earlier configuration that is not stored, because the newest one is rejected or deleted. Then its
-    /// decisions cannot be repeated.
+    /// decisions cannot be replayed.
     has_earlier_config: bool,
     /// The Service that `explain` is about. Other Services then have no findings.
     only: Option<ObjectKey>,
@@ -85,7 +85,7 @@ impl Cluster {
     /// Reads what [`Cluster::explain`] needs to know about one Service, or everything.
     ///
     /// # Errors
-    /// The API server does not answer, or refuses something.
+    /// The API server does not respond, or rejects a request.
     pub async fn read(observer: &Observer, only: Option<&ObjectKey>) -> anyhow::Result<Self> {
         Self::read_as(observer, only, false).await
     }
@@ -171,7 +171,7 @@ impl Cluster {
             && ready.all(|speaker| speaker.serves_state() && speaker.state.has_config)
     }
 
-    /// If there are both the ConfigMap and custom resources, a running controller keeps to the format that it has used first.
+    /// If there are both the ConfigMap and custom resources, a running controller keeps the format that it used first.
     fn with_format_in_use(&self, mut changes: Vec<Change>) -> Vec<Change> {
         let uses_resources = self
             .components
@@ -297,7 +297,7 @@ impl Cluster {
     /// Each announced IP with its Service and the nodes that announce it.
     fn announcers(&self, protocol: &str) -> Vec<(ObjectKey, String, Vec<Arc<str>>)> {
         let mut nodes: BTreeMap<(ObjectKey, String), BTreeSet<Arc<str>>> = BTreeMap::new();
-        // A speaker counts these Services, too, but has none of their interfaces.
+        // A speaker also reports these Services as announced, although its node has none of their interfaces.
         let mute: BTreeSet<&ObjectKey> = self
             .findings
             .iter()

@@ -1,7 +1,6 @@
-//! Runs the programs: logging, runtime, signals, and the tasks of controller and speaker.
+//! Runs the components: logging, runtime, signals, and the tasks of controller and speaker.
 //!
-//! A panic in any thread stops the process. Otherwise a speaker without one of its threads could announce addresses that it does
-//! not serve.
+//! A panic in any thread stops the process. Otherwise a speaker without one of its threads could announce addresses that it does not serve.
 
 use std::future::Future;
 use std::process::ExitCode;
@@ -24,13 +23,13 @@ pub mod frr_metrics;
 pub mod speaker;
 pub mod standalone;
 
-/// The program's own task never blocks for long, and the others are mostly idle.
+/// The number of tokio worker threads. The component's main task never blocks for long, and the other tasks are mostly idle.
 const WORKERS: usize = 2;
 
 /// How long to wait at exit until the log is written.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Shared by a task and the rest of its program.
+/// Shared by a task and the rest of its process.
 #[derive(Debug, Clone)]
 pub struct TaskContext<M> {
     pub metrics: M,
@@ -38,8 +37,8 @@ pub struct TaskContext<M> {
     pub stop: CancellationToken,
 }
 
-/// Runs a program until it ends. The first SIGTERM or SIGINT cancels its argument, the second ends the process. An error is
-/// logged and results in exit code 1.
+/// Runs a component's `main` until it returns. The first SIGTERM or SIGINT cancels the token that `main` gets, and the second terminates
+/// the process. An error is logged and results in exit code 1.
 pub fn program<F, M>(log: std::io::Result<Log>, filter: Targets, main: F) -> ExitCode
 where
     F: FnOnce(CancellationToken) -> M,
@@ -76,8 +75,8 @@ where
     ExitCode::from(u8::from(result.is_err()))
 }
 
-/// Allows as many open files as the hard limit. containerd starts containers with a soft limit of 1,024, for programs that use select(2), and
-/// a speaker needs several for each interface.
+/// Allows as many open files as the hard limit. containerd starts containers with a soft limit of 1,024, for programs that use select(2),
+/// and a speaker needs several file descriptors for each interface.
 fn raise_file_limit() {
     let raised = getrlimit(Resource::RLIMIT_NOFILE)
         .and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
@@ -111,7 +110,7 @@ fn watch_signals(stop: CancellationToken) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Logs a panic in any thread and ends the process.
+/// Logs a panic in any thread and exits.
 fn exit_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         let place = panic.location().map(ToString::to_string);
@@ -160,7 +159,7 @@ fn kubernetes_metrics(out: &mut Exposition) {
     family.sample(&[], metrics::float(kubernetes::events_dropped()));
 }
 
-/// Serves metrics and probes on the first of these ports that is not 0, and on the others if they are free. A host may be empty for all
+/// Serves metrics and probes on the first of these ports that is not 0, and on the others if they are free. An empty host name means all
 /// addresses.
 fn serve_http(
     ports: &[(&str, u16)],

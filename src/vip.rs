@@ -1,7 +1,8 @@
-//! `ferrolb vip run`: one address for the API servers of all control plane nodes.
+//! `ferrolb vip run`: one virtual IP (VIP) for the API servers of all control plane nodes.
 //!
-//! The address is on no interface. [`rules`] send connections to it to this node's own API server, and the node that
-//! [`Election`] chooses answers ARP and neighbour solicitations for it. After a takeover, it resets the [`connections`] of the previous owner.
+//! The VIP is not configured on any interface. [`rules`] send connections to it to this node's own API server, and the node that
+//! [`Election`] chooses answers ARP and neighbour solicitations for it. After a takeover, it resets the [`connections`] of the previous
+//! owner.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -37,17 +38,17 @@ mod host;
 mod options;
 mod rules;
 
-/// Between two health checks of the API server.
+/// The interval between health checks of the API server.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long this node still answers after it has left. By then, another one has announced the address.
+/// How long this node keeps replying to ARP and NDP after it has left memberlist. By then, another node has announced the VIP.
 const HAND_OVER: Duration = Duration::from_millis(300);
 
-/// Messages about the owner's connections that may wait: about 1 MB.
+/// Capacity of the queue of messages about the owner's connections: about 1 MB.
 const MESSAGES: usize = 1024;
 
 /// # Errors
-/// The node cannot have the address, or the kernel refuses a socket or a rule.
+/// The node cannot serve the VIP, a socket cannot be opened, or the kernel rejects an nftables rule.
 pub async fn main(
     address: IpAddr,
     key_file: &Path,
@@ -70,7 +71,7 @@ pub async fn main(
     let key = read_key(key_file)?;
     let name: Name = host.ip.to_string().into();
     let bind = SocketAddr::new(host.ip, options.gossip_port);
-    // memberlist's own error names the speakers' settings.
+    // Check the port first, because memberlist's own error message would name the speakers' settings.
     std::net::TcpListener::bind(bind)
         .with_context(|| format!("cannot bind {bind} (--gossip-port)"))?;
     let (user_messages, messages) = mpsc::channel(MESSAGES);
@@ -110,7 +111,7 @@ pub async fn main(
         host,
         options,
     };
-    // The others must not wait for this node to take the VIP.
+    // The other nodes must not wait for this node to take the VIP.
     node.gossip.set_metadata(lock(&node.election).metadata());
     let options = &node.options;
     if options.metrics_port != 0 {
@@ -188,7 +189,7 @@ struct VipMember {
     address: IpAddr,
     host: Host,
     options: Options,
-    /// The metrics read it, too.
+    /// Shared with the metrics.
     election: Arc<Mutex<Election>>,
     gossip: Arc<memberlist::Handle>,
     layer2: Arc<Layer2>,
@@ -221,7 +222,7 @@ impl VipMember {
                 Some((check, detail)) = verdicts.recv() => {
                     self.update(|election, now| election.set_check(now, check));
                     let readiness = lock(&self.election).readiness();
-                    // A single failed check changes nothing, and is not worth a line.
+                    // A single failed check changes nothing, and is not worth a log line.
                     let counts = readiness == Readiness::NotReady || check != Check::NotReady;
                     let verdict = (readiness, detail);
                     if counts && last_verdict.as_ref() != Some(&verdict) {
@@ -253,7 +254,7 @@ impl VipMember {
         result
     }
 
-    /// Fails if this node has another IP in place of the one that gossip and the rules use. The kubelet then restarts the pod.
+    /// Fails if this node now has a different IP than the one that gossip and the rules use. The kubelet then restarts the pod.
     ///
     /// A node without any IP in the subnet keeps running, because its network manager may only have reacted to a lost link.
     fn check_own_ip(&self) -> anyhow::Result<()> {
@@ -299,7 +300,7 @@ impl VipMember {
         }
     }
 
-    /// Changes the election, and does what it decides.
+    /// Applies a change to the election, and carries out the resulting decision.
     fn update(&mut self, change: impl FnOnce(&mut Election, Instant)) {
         let mut election = lock(&self.election);
         let was_owner = election.is_owner();
@@ -325,9 +326,10 @@ impl VipMember {
         self.gossip.set_metadata(metadata);
     }
 
-    /// Announces the VIP again, for clients that have followed another node during a partition, or another host during a conflict.
+    /// Announces the VIP again, for clients that have followed another node during a partition, or another device during a conflict.
     ///
-    /// Not while a conflict lasts: if a firewall blocks the gossip port, two nodes would take the clients from each other, and break connections.
+    /// This is not done while a conflict lasts: if a firewall blocks the gossip port, two nodes would take the clients from each other, and
+    /// break connections.
     fn announce_again(&self) {
         if lock(&self.election).is_owner() {
             self.layer2.send(Command::Withdraw(self.address));

@@ -200,7 +200,7 @@ fn check_source<'i>(
     Some(config)
 }
 
-/// Turns an error into a warning where the cluster may get something else than the file says.
+/// Turns an error into a warning where the cluster may get something different from what the file says.
 fn excuse_errors(group: &Group, report: &mut Report<'_>) {
     let files: HashMap<&str, &File> = group
         .input
@@ -217,7 +217,7 @@ fn excuse_errors(group: &Group, report: &mut Report<'_>) {
         if let Some(warning) = file.and_then(|file| file.as_placeholder(diagnostic)) {
             *diagnostic = warning;
         } else if diagnostic.code == "unknown-secret" && group.input.is_folder {
-            // Repositories rarely contain plain Secrets. The error has ended the check of that peer.
+            // Repositories rarely contain plain Secrets. The error has aborted the check of that peer.
             diagnostic.code = NOT_CHECKED;
         } else if !group.is_patched && !file.is_some_and(|file| file.is_incidental) {
             continue;

@@ -43,7 +43,7 @@ const IGNORED: [(&str, bool); 15] = [
     ("webhook-secret", false),
 ];
 
-/// The flags that controller and speaker share, and the program's own.
+/// The flags that controller and speaker share, and the component's own.
 fn flag_set<const N: usize>(program: &str, env: Environment<'_>, own: [Flag; N]) -> FlagSet {
     let from = |variable| env(variable).unwrap_or_default();
     let common = [
@@ -99,7 +99,7 @@ pub fn speaker_flags(program: &str, env: Environment<'_>) -> FlagSet {
         text("ml-bindport", from("METALLB_ML_BIND_PORT"))
             .usage("bind port for memberlist (default: 7946)"),
         text("ml-labels", from("METALLB_ML_LABELS")).usage("label selector of the speaker pods"),
-        // Not with the variable's value as default: -h would show the key.
+        // The environment variable is not used as the default here, because -h would print the key.
         text("ml-secret-key", "")
             .usage("encryption key for memberlist (default: METALLB_ML_SECRET_KEY)"),
         text("ml-secret-key-path", from("METALLB_ML_SECRET_KEY_PATH"))
@@ -145,7 +145,7 @@ fn common_options(
     })
 }
 
-/// The value can be the key of memberlist.
+/// Removes the value from an argument, because the value could be the memberlist key.
 fn without_value(argument: &str) -> String {
     match argument.strip_prefix('-') {
         Some(flag) => format!("-{}", flag.split('=').next().unwrap_or_default()),

@@ -13,7 +13,7 @@ use crate::telemetry::logging::{self, Log};
 
 const PORT: u16 = 7473;
 
-/// Flags of MetalLB 0.16 for the certificate: this server has a self-signed one.
+/// The TLS flags of MetalLB 0.16. They are ignored because this server has a self-signed certificate.
 const IGNORED: [&str; 5] = [
     "tls-cert-file",
     "tls-cipher-suites",

@@ -80,7 +80,7 @@ pub struct RebalanceArgs {
     place: PlaceArgs,
 }
 
-/// The namespace is empty if it is not given.
+/// Parses `NAMESPACE/NAME` or `NAME`. The namespace is empty if it is not given.
 pub(super) fn service_key(text: &str) -> Result<ObjectKey, &'static str> {
     let is_valid = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let is_valid = |part: &str| !part.is_empty() && part.chars().all(is_valid);
@@ -108,8 +108,8 @@ impl PlaceArgs {
         Ok(observer)
     }
 
-    /// Finds the load balancer and the Service. As for kubectl, the namespace is that of the Service; earlier releases expected that of the
-    /// load balancer.
+    /// Finds the load balancer and the Service. As for kubectl, the namespace is that of the Service; earlier releases expected the load
+    /// balancer's namespace.
     async fn find_service(&self, service: &ObjectKey) -> anyhow::Result<(Observer, ObjectKey)> {
         let mut observer = self.connect().await?;
         let given = observer.namespace.clone();
@@ -204,7 +204,7 @@ pub fn drain(args: &DrainArgs, out: &mut dyn Write) -> anyhow::Result<bool> {
 }
 
 /// # Errors
-/// Nodes do not keep their addresses, one does not take an address, or the output is closed.
+/// Sticky ownership is off, a node does not take over an IP, or the output is closed.
 pub fn rebalance(args: &RebalanceArgs, out: &mut dyn Write) -> anyhow::Result<bool> {
     block_on(async { rebalance::rebalance(&args.place.find().await?, args.dry_run, out).await })
 }

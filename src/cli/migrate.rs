@@ -153,7 +153,7 @@ impl From<anyhow::Error> for Errors {
 /// A configuration, and the namespace that it is for.
 struct Source {
     config: Config,
-    /// Empty if unknown.
+    /// The namespace, or empty if it is unknown.
     namespace: String,
 }
 

@@ -1,4 +1,4 @@
-//! Replaces the programs that need Linux on other systems.
+//! Stubs for the commands that need Linux, used on other systems.
 
 #![expect(clippy::print_stderr, reason = "command line")]
 

@@ -86,7 +86,8 @@ pub(super) fn run(args: Args) -> ExitCode {
     })
 }
 
-/// Before any thread starts: the kernel moves only single-threaded processes into a user namespace.
+/// Creates the private network. This must run before any thread starts, because the kernel moves only single-threaded processes into a user
+/// namespace.
 fn create_network(folder: &Path) -> Network {
     let folder = folder.display();
     match namespace::create() {

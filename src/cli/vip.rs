@@ -84,7 +84,7 @@ pub(super) fn run(args: Args) -> ExitCode {
 }
 
 fn write(args: &Args) -> anyhow::Result<()> {
-    // clap requires both.
+    // clap requires both arguments.
     let (Some(address), Some(folder)) = (args.address, &args.output) else {
         return Ok(());
     };
@@ -113,7 +113,7 @@ fn write(args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Keeps an existing key, which nodes may use already. Returns whether it is new.
+/// Writes a new key, but keeps an existing one, which nodes may already use. Returns whether the key is new.
 fn write_key(path: &Path) -> std::io::Result<bool> {
     let file = File::options()
         .write(true)
@@ -138,7 +138,7 @@ fn manifest(address: IpAddr, args: &Args) -> String {
     flags.extend(args.network.to_args());
     let image = args.image.clone();
     let image = image.unwrap_or_else(|| format!("ghcr.io/ferrolb/speaker:v{VERSION}"));
-    // Whole folders, because a certificate may not exist before `kubeadm init`, and is replaced when it is renewed.
+    // Mount whole folders, because a certificate may not exist before `kubeadm init`, and is replaced when it is renewed.
     let files = args.network.client_files().into_iter().flatten();
     let folders: BTreeSet<&Path> = files.filter_map(|file| file.parent()).collect();
     let (mut mounts, mut volumes) = (String::new(), String::new());
@@ -150,7 +150,7 @@ fn manifest(address: IpAddr, args: &Args) -> String {
         mounts += &format!("        - {mount}\n");
         volumes += &format!("    - {volume}\n");
     }
-    // Line by line, so that no placeholder is replaced inside a value. JSON is YAML.
+    // Replace line by line, so that no placeholder is replaced inside a value. JSON is valid YAML.
     let lines = POD.split_inclusive('\n').map(|line| match line.trim() {
         "image: IMAGE" => line.replace("IMAGE", &json!(image).to_string()),
         "args: ARGS" => line.replace("ARGS", &json!(flags).to_string()),

@@ -43,7 +43,7 @@ pub(crate) async fn request(
         let body = body.map_err(io::Error::other)?.to_bytes();
         Ok((status, String::from_utf8_lossy(&body).into_owned()))
     };
-    // The connection ends with the exchange, which also gets its errors.
+    // The connection closes when the exchange is done, and the exchange also receives the connection's errors.
     let (reply, _) = tokio::join!(exchange, connection);
     reply
 }

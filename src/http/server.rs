@@ -36,18 +36,18 @@ use crate::telemetry::metrics::Registry;
 /// The type of TLS handshake records. No HTTP request starts with it.
 const HANDSHAKE: u8 = 22;
 
-/// Probes and scrapers need a handful.
+/// The limit on open connections. Probes and scrapers need only a handful.
 const MAX_CONNECTIONS: usize = 64;
 
 const HEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// For a whole request and response: the metrics of 10,000 Services are about 2 MB.
+/// The timeout for a whole request and response: the metrics of 10,000 Services are about 2 MB.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long all clients get the same metrics and problems: with 10,000 Services, building the page takes longer than sending it.
 const PAGE_AGE: Duration = Duration::from_secs(1);
 
-/// The event loop reports once a second.
+/// The event loop counts as stuck after this time without a heartbeat. It normally sends one every second.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 
 /// The state of the event loop, for `/healthz` and `/readyz`.
@@ -55,12 +55,12 @@ const STUCK_AFTER: Duration = Duration::from_secs(10);
 pub struct Health {
     /// The last call of `beat`.
     beat: Mutex<Option<Instant>>,
-    /// Kinds of objects that are not yet known.
+    /// The kinds of objects whose initial sync is not complete yet.
     waiting: Mutex<BTreeSet<Kind>>,
 }
 
 impl Health {
-    /// Ready as soon as all objects of these kinds are known.
+    /// The component is ready as soon as the initial sync of these kinds is complete.
     pub fn new(needs: &[Kind]) -> Self {
         Self {
             beat: Mutex::default(),
@@ -73,7 +73,7 @@ impl Health {
         *lock(&self.beat) = Some(Instant::now());
     }
 
-    /// All objects of this kind are known.
+    /// Records that the initial sync of this kind is complete.
     pub fn known(&self, kind: Kind) {
         lock(&self.waiting).remove(&kind);
     }
@@ -115,7 +115,7 @@ pub fn response(status: StatusCode, content_type: &str, body: impl Into<Bytes>) 
         .body(Full::new(body.into()))
 }
 
-/// Metrics and health.
+/// The router for the metrics and health endpoints.
 pub fn pages(registry: Registry, health: Arc<Health>) -> Router {
     let registry = Arc::new(registry);
     let speaker = registry.clone();
@@ -213,7 +213,7 @@ fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
         socket.set_only_v6(!address.ip().is_unspecified())?;
     }
     socket.bind(&address.into())?;
-    // As Go: the system's limit, to which the kernel reduces this.
+    // As in Go, use the system's limit for the backlog: the kernel caps this value at that limit.
     socket.listen(4096)?;
     socket.set_nonblocking(true)?;
     Ok(socket.into())
@@ -300,7 +300,7 @@ async fn serve(listener: TcpListener, router: Router, tls: TlsAcceptor) {
         });
         let task = tokio::spawn(connection).abort_handle();
         open.push_back((client.ip(), task));
-        // A client that connects without pause must not delay the responses.
+        // A client that connects continuously must not delay the responses.
         tokio::task::yield_now().await;
     }
 }

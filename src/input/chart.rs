@@ -45,7 +45,7 @@ const UNUSED: [&str; 26] = [
     "frr-k8s",
 ];
 
-/// Flags of the programs that people try as values, and the values that set them.
+/// Flags of controller and speaker that users mistake for Helm values, and the values that set those flags.
 const FLAGS: [(&str, &str); 4] = [
     ("ignore-exclude-lb", "speaker.ignoreExcludeLB"),
     ("lb-class", "loadBalancerClass"),
@@ -57,7 +57,7 @@ impl Input {
     /// The values of the chart in each file that has some. They may be a part of a HelmRelease or an Application.
     pub fn chart_values(&self) -> impl Iterator<Item = (&File, NodeRef<'_>)> {
         self.files().filter_map(|file| {
-            // Many charts have a controller.
+            // Many other charts also have a `controller` key.
             let is_ours = !self.is_folder || file.name.contains("metallb");
             let is_program = |(key, value): (&str, NodeRef<'_>)| {
                 (key == "speaker" || key == "controller" && is_ours)

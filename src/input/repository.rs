@@ -22,10 +22,10 @@ use super::{File, Input, SECTIONS, SIZE_LIMIT, is_manifest, read_text, to_value}
 
 const KUSTOMIZATIONS: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
 
-/// Larger files are data or programs, unless they are YAML or JSON.
+/// Larger files are data or binaries, unless they are YAML or JSON.
 const MAX_OTHER_FILE: u64 = 1 << 20;
 
-/// They quote configurations as examples, or describe their fields.
+/// Extensions of documentation files, which only quote configurations as examples or describe their fields.
 const DOCUMENTATION: [&str; 7] = [
     ".md",
     ".mdx",
@@ -40,7 +40,7 @@ const DOCUMENTATION: [&str; 7] = [
 #[derive(Debug)]
 pub struct Group {
     pub input: Input,
-    /// Why the cluster may get something else than these files say.
+    /// Why the cluster may get something different from what these files say.
     pub doubt: Option<Diagnostic>,
     /// Whether patches change the objects, so that an error in them may be a placeholder.
     pub is_patched: bool,
@@ -78,7 +78,7 @@ pub fn read(path: &Path, stdin: &mut dyn Read) -> io::Result<Vec<Group>> {
 #[derive(Debug, Clone, Default)]
 struct FileSet {
     name: String,
-    /// Canonical, like all paths that are keys here.
+    /// The canonical path of the folder. All paths that are used as keys here are canonical.
     folder: PathBuf,
     files: BTreeMap<PathBuf, Arc<File>>,
     /// Patches are fragments of objects, and cannot be checked by themselves.
@@ -101,12 +101,12 @@ struct Reader<'a> {
     root: PathBuf,
     /// The root as the user has written it.
     name: &'a Path,
-    /// Of [`SIZE_LIMIT`]. Unrelated files do not count.
+    /// The bytes that remain of [`SIZE_LIMIT`]. Unrelated files do not count.
     left: u64,
     /// `None`: the file has nothing to do with a load balancer.
     files: BTreeMap<PathBuf, Option<Arc<File>>>,
     visited: BTreeSet<PathBuf>,
-    /// By their folder.
+    /// The kustomizations by their folder.
     kustomizations: BTreeMap<PathBuf, Kustomization>,
 }
 
@@ -273,7 +273,7 @@ impl Reader<'_> {
 impl Kustomization {
     fn new(name: String, folder: &Path, root: NodeRef<'_>) -> Self {
         let items = |key: &'static str| root.get(&[key]).into_iter().flat_map(NodeRef::items);
-        // A URL is no path here.
+        // Keep only local paths, not URLs.
         let local = |text: &str| {
             folder
                 .join(text)

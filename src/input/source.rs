@@ -16,9 +16,9 @@ use super::{File, INLINE, is_name, to_value};
 /// A configuration in one of the formats.
 #[derive(Debug)]
 pub struct Source<'i> {
-    /// The file, or the folder if it can be in several.
+    /// The name of the file, or of the folder if the configuration can span several files.
     pub name: &'i str,
-    /// Empty if unknown.
+    /// The namespace, or empty if it is unknown.
     pub namespace: &'i str,
     pub(super) form: Form<'i>,
 }
@@ -32,7 +32,7 @@ pub(super) enum Form<'i> {
     Values(NodeRef<'i>),
     /// Helm values as a text inside an object.
     ValuesText(&'i File, NodeRef<'i>),
-    /// Also with the key `ferrolb` of a ConfigMap that has no other configuration.
+    /// Custom resources, and optionally the key `ferrolb` of a ConfigMap that has no other configuration.
     Resources(
         Vec<(&'i File, NodeRef<'i>)>,
         Option<(&'i File, NodeRef<'i>)>,
@@ -58,7 +58,7 @@ impl<'i> Source<'i> {
                     }
                 }
                 let name = object.text(&["metadata", "name"]);
-                // Charts set the flag.
+                // A ConfigMap from Helm may have any name, because charts set `--config`.
                 let manager = ["metadata", "labels", "app.kubernetes.io/managed-by"];
                 if ![DEFAULT_CONFIG_MAP, ""].contains(&name) && object.text(&manager) != "Helm" {
                     let node = object.get(&["metadata", "name"]).unwrap_or(*object);
@@ -151,7 +151,7 @@ impl<'i> Source<'i> {
         }
     }
 
-    /// The configuration as the programs read it from a cluster.
+    /// The configuration as controller and speaker read it from a cluster.
     pub fn to_view(&self) -> ConfigSource {
         let (config, settings) = self.texts();
         let namespace = match self.namespace {
@@ -229,7 +229,7 @@ fn validate_values(values: NodeRef<'_>, mode: Option<BgpType>) -> Validation {
     let mut found = validate_node(config, settings.as_deref(), mode);
     for diagnostic in found.errors.iter_mut().chain(&mut found.warnings) {
         if diagnostic.key == SETTINGS_KEY {
-            // It is a position in the text that was made above.
+            // The position refers to the text generated above, not to the file.
             diagnostic.position = Position::default();
         }
     }

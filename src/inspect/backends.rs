@@ -1,4 +1,5 @@
-//! What is behind a Service: its pods, their ports and their network policies. The programs may not read these, but users may.
+//! The backends of a Service: its pods, their ports and their NetworkPolicies. RBAC does not let controller and speaker read these, but
+//! users can.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,13 +22,13 @@ const MAX_PODS: usize = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Backends {
-    /// Null if it does not exist.
+    /// The Service, or null if it does not exist.
     service: Value,
-    /// Those of the namespace; more than the selector fits only if it fits none.
+    /// The pods that the selector matches. Only if it matches none, other pods of the namespace.
     pods: Vec<Value>,
-    /// Of the namespace.
+    /// The NetworkPolicies of the namespace.
     policies: Vec<Value>,
-    /// Other namespaces with pods that the selector fits.
+    /// Other namespaces with pods that the selector matches.
     elsewhere: BTreeSet<String>,
     /// Annotations that belong on the Service.
     misplaced: Vec<Description>,
@@ -59,7 +60,7 @@ impl fmt::Display for Port<'_> {
 struct Workload<'a> {
     pods: Vec<&'a Value>,
     ports: BTreeSet<Port<'a>>,
-    /// Without their tags.
+    /// The container images, without their tags.
     images: BTreeSet<&'a str>,
 }
 
@@ -77,7 +78,7 @@ pub(crate) fn labels(map: &Value) -> Labels {
     pairs.collect()
 }
 
-/// With sidecars, which are among the init containers.
+/// A pod's containers, including the init containers, because sidecars are among those.
 fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
     items(&pod["spec"]["containers"]).chain(items(&pod["spec"]["initContainers"]))
 }
@@ -86,7 +87,7 @@ fn container_ports(pod: &Value) -> impl Iterator<Item = &Value> {
     containers(pod).flat_map(|container| items(&container["ports"]))
 }
 
-/// Where a port of a Service leads on a pod. `None`: the pod lacks the port with that name.
+/// The pod port that a Service port targets, or `None` if the pod has no port with that name.
 fn target<'a>(port: &'a Value, pod: &Value) -> Option<Port<'a>> {
     let own = Port::read(port, "port")?;
     let number = match &port["targetPort"] {
@@ -104,7 +105,7 @@ fn targets<'a>(service: &'a Value, pods: &[&Value]) -> BTreeSet<Port<'a>> {
     targets.collect()
 }
 
-/// Such as `Deployment web`.
+/// The workload that owns a pod, such as `Deployment web`.
 fn owner(pod: &Value) -> String {
     let metadata = &pod["metadata"];
     let owner = &metadata["ownerReferences"][0];
@@ -118,7 +119,7 @@ fn owner(pod: &Value) -> String {
     }
 }
 
-/// The problems of a Service whose pods and network policies are these, of its namespace. `nodes` are addresses of nodes, if some are known.
+/// The problems of a Service, given the pods and NetworkPolicies of its namespace. `nodes` are the IPs of nodes, if any are known.
 pub(crate) fn problems(
     service: &Value,
     pods: &[Value],
@@ -181,7 +182,7 @@ fn workloads<'a>(pods: &[&'a Value]) -> BTreeMap<String, Workload<'a>> {
     all
 }
 
-/// The replicas of a workload have the same labels and ports.
+/// One pod of each workload, which is enough because replicas have the same labels and ports.
 fn one_of_each<'a>(workloads: &BTreeMap<String, Workload<'a>>) -> Vec<&'a Value> {
     let first = workloads
         .values()
@@ -189,7 +190,8 @@ fn one_of_each<'a>(workloads: &BTreeMap<String, Workload<'a>>) -> Vec<&'a Value>
     first.copied().collect()
 }
 
-/// A canary release has the images and the ports of the others. With named ports, each workload can serve other ports of the Service.
+/// Detects a selector that also matches pods of an unrelated workload. A canary release does not count, because it has the same images and
+/// ports. With named ports, each workload can serve other ports of the Service.
 fn other_pods(service: &Value, workloads: &BTreeMap<String, Workload<'_>>) -> Option<Description> {
     items(&service["spec"]["ports"]).find_map(|port| {
         let endpoints = workloads.iter().filter_map(|(name, workload)| {
@@ -207,7 +209,7 @@ fn other_pods(service: &Value, workloads: &BTreeMap<String, Workload<'_>>) -> Op
     })
 }
 
-/// What there is instead of pods that the selector fits. `elsewhere` is a namespace that has some.
+/// Describes the pods that come closest to matching the selector. `elsewhere` is another namespace that has matching pods.
 fn closest_pods(service: &Value, pods: &[Value], elsewhere: Option<&String>) -> Option<String> {
     let selector = labels(&service["spec"]["selector"]);
     let show = |pod: &Labels, key: &String| match pod.get(key) {
@@ -251,7 +253,7 @@ fn closest_pods(service: &Value, pods: &[Value], elsewhere: Option<&String>) -> 
     (!wanted.is_empty()).then(|| format!("no pod has the labels {}; {instead}", names(&wanted)))
 }
 
-/// What is wrong with a selector that fits none of these pods.
+/// What is wrong with a selector that matches none of these pods.
 pub(crate) fn near_miss(service: &Value, pods: &[Value]) -> Option<String> {
     closest_pods(service, pods, None).filter(|_| selected(service, pods).is_empty())
 }
@@ -278,7 +280,7 @@ impl Backends {
         self.service["spec"]["type"].as_str()
     }
 
-    /// What writes the Service, and undoes changes to it.
+    /// The Helm release or owner that manages the Service and would revert changes to it.
     pub(super) fn writer(&self) -> Option<String> {
         let metadata = &self.service["metadata"];
         let release = metadata["annotations"]["meta.helm.sh/release-name"].as_str();
@@ -287,7 +289,7 @@ impl Backends {
         owned.or(release.map(|name| format!("Helm release {name}")))
     }
 
-    /// The networks of the only clients that the Service admits.
+    /// The Service's `loadBalancerSourceRanges`: the only subnets from which it admits clients.
     pub(super) fn source_ranges(&self) -> Vec<&str> {
         let listed = items(&self.service["spec"]["loadBalancerSourceRanges"]);
         listed.map(text).collect()
@@ -322,7 +324,7 @@ impl Backends {
         lines
     }
 
-    /// Where the ports of the Service lead, and the ports of the pods to which none does.
+    /// The target of each Service port, and the pod ports that no Service port targets.
     fn ports(&self, pods: &[&Value]) -> impl Iterator<Item = String> {
         let ports = items(&self.service["spec"]["ports"]);
         let leads = ports.filter_map(|port| {

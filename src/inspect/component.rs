@@ -38,7 +38,7 @@ impl Component {
         matches!(self.source, Source::State)
     }
 
-    /// Asks this speaker about a Service. `None`: the Service has no IP that the configuration allows.
+    /// Queries this speaker about a Service. `None`: the Service has no IP that the configuration allows.
     pub(super) async fn decision(
         &self,
         observer: &Observer,
@@ -58,7 +58,7 @@ async fn read_state(observer: &Observer, pod: &Pod) -> Option<(ComponentState, S
             Ok(state) if state.version.is_some() => return Some((state, Source::State)),
             _ => {}
         },
-        // The metrics are on the same port.
+        // After a timeout, do not try the metrics, which are on the same port.
         Err(error) if error.is::<Elapsed>() => return None,
         Err(_) => {}
     }

@@ -1,4 +1,4 @@
-//! Finds what makes a cluster worse than it looks, and removes findings that are known to be false.
+//! Detects a cluster that is degraded although it looks healthy, and removes findings that are known to be false.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -28,8 +28,8 @@ impl Cluster {
             .filter_map(|speaker| Some((&speaker.pod, speaker.state.members?.try_into().ok()?)))
     }
 
-    /// The nodes whose speaker is ready according to Kubernetes, which takes 40 s to notice a failure. If a firewall blocked only the
-    /// metrics, memberlist would have more members than there are speakers that reply.
+    /// The nodes that are down although their speaker is still Ready in Kubernetes, which takes 40 s to notice a failure. If a firewall
+    /// blocked only the metrics, memberlist would have more members than there are speakers that reply.
     pub(super) fn nodes_down(&self) -> BTreeSet<&str> {
         let replying = self.member_counts().count();
         let are_gone = self.member_counts().map(|(_, members)| members).max() == Some(replying);

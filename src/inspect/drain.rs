@@ -10,7 +10,7 @@ use ferrolb_core::view::ObjectKey;
 use super::{Cluster, Component, names, text_or};
 use crate::kubernetes::Observer;
 
-/// Routes are withdrawn after 5 s.
+/// How long to wait for the drain. The speaker withdraws its routes after 5 s.
 const TIME: Duration = Duration::from_secs(8);
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -26,7 +26,7 @@ fn announced(speaker: &Component) -> Announced {
 /// Drains a node. Returns whether it no longer announces anything.
 ///
 /// # Errors
-/// There is no such node, a speaker does not know how to drain, or the API server refuses something.
+/// There is no such node, a speaker does not support draining, or the API server rejects a request.
 pub async fn drain(observer: &Observer, node: &str, out: &mut dyn Write) -> anyhow::Result<bool> {
     let cluster = Cluster::read(observer, None).await?;
     let cannot = cluster

@@ -15,7 +15,7 @@ const CONSEQUENCES: [&str; 2] = ["address-conflict", "address-outside-pools"];
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Finding {
     pub(super) about: ObjectReference,
-    /// Not a static string, because a component of a later release can report unknown codes.
+    /// The problem code. It is not a static string, because a component of a later release can report unknown codes.
     pub(super) code: String,
     pub(super) severity: Severity,
     pub(super) text: String,
@@ -45,7 +45,7 @@ impl Finding {
         }
     }
 
-    /// `None`: no component of this release reports problems of such an object.
+    /// Converts a component's report. Returns `None` for a kind of object about which no component of this release reports problems.
     pub(super) fn reported(report: &ProblemReport) -> Option<Self> {
         let kind = ["Service", "Node", "ConfigMap"]
             .into_iter()
@@ -65,7 +65,7 @@ impl Finding {
         self.severity == Severity::Error
     }
 
-    /// The lowest comes first: errors before warnings, causes before consequences.
+    /// The sort key: errors before warnings, causes before consequences.
     pub(super) fn weight(&self) -> (Severity, bool) {
         (self.severity, CONSEQUENCES.contains(&&*self.code))
     }

@@ -9,11 +9,11 @@ use crate::kubernetes::{Observer, Pod};
 
 const SEE_POD: &str = "see the Events and the log of the pod";
 
-/// What Kubernetes answers when it refuses to create the pods of a program, or empty.
+/// The message with which Kubernetes rejects the creation of a component's pods, or an empty string.
 pub(super) async fn refusal(observer: &Observer, program: &str) -> String {
     let namespace = &observer.namespace;
     let path = format!("/api/v1/namespaces/{namespace}/events?fieldSelector=reason%3DFailedCreate");
-    // Not everyone may read them.
+    // Not every user may read Events.
     let events = observer.list(&path).await.unwrap_or_default();
     let ours = events.iter().filter(|event| {
         let name = event["involvedObject"]["name"].as_str();
@@ -47,7 +47,7 @@ async fn why_not_ready(observer: &Observer, pod: &Pod, reads_log: bool) -> (Stri
 }
 
 impl Cluster {
-    /// `needs_speakers`: whether it is a problem that there are none.
+    /// `needs_speakers` says whether the absence of speakers is a problem.
     pub(super) async fn missing_programs(
         &self,
         observer: &Observer,
@@ -130,7 +130,7 @@ impl Cluster {
         format!("{}{component}", prefix.map_or("", |(prefix, _)| prefix))
     }
 
-    /// Whether the namespace refuses the speakers.
+    /// Whether the namespace's Pod Security level rejects the speaker pods.
     pub(super) async fn pod_security(
         &self,
         observer: &Observer,

@@ -1,8 +1,8 @@
 //! Support for components without the route `/state`: MetalLB, and FerroLB releases that precede the route.
 //!
-//! Their state is derived from their metrics. Their speakers cannot be asked about a Service, so a [`Replay`] repeats the election from the
-//! same objects. It approximates memberlist with the Ready pods, and assumes that the node that announces an IP has won. The replay is also
-//! the fallback while a speaker cannot be reached, and it tells `ferrolb preflight` what FerroLB would do.
+//! Their state is derived from their metrics. Their speakers cannot be queried about a Service, so a [`Replay`] repeats the election from
+//! the same objects. It approximates memberlist with the Ready pods, and assumes that the node that announces an IP has won. The replay is
+//! also the fallback while a speaker cannot be reached, and it tells `ferrolb preflight` what FerroLB would do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(super) async fn read(
     {
         state.problems = problems;
         for problem in &mut state.problems {
-            // The messages of those releases no longer change.
+            // Parsing the message is safe, because the messages of those releases no longer change.
             if let Some((_, rest)) = problem.message.split_once("BGP session with ") {
                 problem.subject = rest.split(' ').next().unwrap_or_default().to_owned();
             }

@@ -1,4 +1,4 @@
-//! Which permissions the programs lack.
+//! Finds the RBAC permissions that controller and speaker lack.
 
 use ferrolb_compat::Format;
 use ferrolb_core::config::Config;
@@ -7,7 +7,7 @@ use ferrolb_core::reason::Description;
 use super::{Cluster, Finding, object};
 use crate::kubernetes::Observer;
 
-/// What the programs cannot work without: whether the speaker needs it, the verb, and resources of which one is enough.
+/// The required permissions. Each entry has whether it is for the speaker, the verb, and the resources, of which any one is enough.
 const PERMISSIONS: [(bool, &str, &[&str]); 9] = [
     (false, "watch", &["services"]),
     (false, "update", &["services/status"]),
@@ -24,18 +24,18 @@ const PERMISSIONS: [(bool, &str, &[&str]); 9] = [
     (true, "list", &["pods"]),
 ];
 
-/// They are only needed in the namespace of the load balancer.
+/// These resources are only needed in the namespace of the load balancer.
 const NAMESPACED: [&str; 4] = ["pods", "configmaps", "ipaddresspools.metallb.io", "secrets"];
 
 impl Cluster {
     /// # Errors
-    /// The API server refuses to answer.
+    /// The API server rejects the access review.
     pub(super) async fn missing_permissions(
         &self,
         observer: &Observer,
     ) -> anyhow::Result<Vec<Finding>> {
         let config = self.controller.config();
-        // 0.12's roles do not have it.
+        // MetalLB 0.12's RBAC does not include namespaces.
         let needs_namespaces = config.is_some_and(Config::needs_namespaces);
         let sources: &[&'static [&'static str]] = match config.map(|config| config.format) {
             Some(Format::Resources) => &[&["ipaddresspools.metallb.io"], &["secrets"]],

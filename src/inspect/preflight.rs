@@ -7,7 +7,7 @@ use ferrolb_core::reason::{Description, REMOVE_EXCLUDE_LABEL};
 use super::{Cluster, Component, Finding, object, text_or};
 use crate::kubernetes::Observer;
 
-/// The beginnings of the names of DaemonSets of other load balancers.
+/// The name prefixes of other load balancers' DaemonSets.
 const OTHERS: [&str; 3] = ["svclb-", "kube-vip", "openelb"];
 
 /// The permissions that the controller needs to mark the pods of a dead node NotReady.
@@ -16,7 +16,7 @@ const TO_MARK_PODS: [(&str, &str); 2] = [
     ("watch", "endpointslices.discovery.k8s.io"),
 ];
 
-/// A cluster with what is only read before an installation.
+/// A cluster, plus the information that is only read before an installation.
 pub struct Preflight {
     cluster: Cluster,
     kubernetes: String,
@@ -24,7 +24,7 @@ pub struct Preflight {
 
 impl Preflight {
     /// # Errors
-    /// The API server does not answer, or refuses something.
+    /// The API server does not respond, or rejects a request.
     pub async fn read(observer: &Observer) -> anyhow::Result<Self> {
         let mut cluster = Cluster::read_as(observer, None, true).await?;
         let namespace = &*observer.namespace;
@@ -75,7 +75,7 @@ impl Preflight {
         })
     }
 
-    /// Writes the result. Returns whether nothing stands in the way.
+    /// Writes the result. Returns whether nothing blocks the installation.
     ///
     /// # Errors
     /// The output is closed.

@@ -67,7 +67,7 @@ impl Cluster {
         self.findings.dedup();
     }
 
-    /// The findings of the decisions that this command has repeated.
+    /// The findings of the decisions that this command has replayed.
     fn derived_findings(&self, config_map: ObjectReference) -> Vec<Finding> {
         let (of_services, mut problems): (Vec<Problem>, Vec<Problem>) = self
             .controller
@@ -75,7 +75,7 @@ impl Cluster {
             .chain(self.replay.iter().flat_map(Replay::problems))
             .partition(|problem| problem.about.kind == "Service");
         if self.has_earlier_config {
-            // What is wrong with Services by the newest configuration is not wrong now.
+            // Problems that Services would have under the newest configuration do not apply while an earlier one is active.
             problems.extend(self.unreported_rejection(config_map, &of_services));
         } else {
             problems.extend(of_services);

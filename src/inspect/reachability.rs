@@ -9,7 +9,7 @@ use ferrolb_core::view::Service;
 use super::{Cluster, Component};
 
 impl Cluster {
-    /// Whether all speakers do something that MetalLB's do not, and that a setting can switch off.
+    /// Whether all speakers are FerroLB's and `setting` is on. Used for features that MetalLB lacks and that a setting can disable.
     fn all_speakers(&self, setting: fn(&Layer2Settings) -> bool) -> bool {
         let config = self.controller.config();
         config.is_some_and(|config| setting(&config.settings.layer2))
@@ -26,7 +26,7 @@ impl Cluster {
         self.all_speakers(|settings| settings.tests_addresses)
     }
 
-    /// Whether the Service has one port, and that accepts the connections of the speakers.
+    /// Whether the Service has exactly one port, and that port accepts the speakers' reachability probes.
     pub(super) fn has_only_open_port(&self, service: &Service) -> bool {
         let mut answers = self
             .speakers()
@@ -40,7 +40,7 @@ impl Cluster {
                 .any(|finding| finding.code == "no-answer")
     }
 
-    /// When an address answered a speaker last.
+    /// When an IP last replied to a speaker's reachability probe.
     pub(super) fn last_answer(&self, service: &Service, ip: &str) -> String {
         let answers = self.speakers().flat_map(|Component { pod, state, .. }| {
             let answers = state.probe_replies.iter();
@@ -69,7 +69,7 @@ impl Cluster {
         }
     }
 
-    /// The number of announced addresses that were not tested yet. With one node, none can be.
+    /// The number of announced IPs that have had no reachability probe yet. With a single node, no IP can be probed.
     pub(super) fn untried(&self) -> usize {
         if !self.tests_addresses() || self.speakers().count() < 2 {
             return 0;
@@ -83,7 +83,7 @@ impl Cluster {
         announced.iter().filter(|ip| !tried.contains(ip)).count()
     }
 
-    /// Those of the addresses for which a node has no network.
+    /// The IPs among `addresses` that are in none of the node's subnets.
     pub(super) fn outside_networks<'a>(
         &self,
         node: &Arc<str>,

@@ -14,7 +14,7 @@ use crate::telemetry::state::{ComponentState, ServiceDecision};
 
 type Decisions = BTreeMap<ObjectKey, ServiceDecision>;
 
-/// A speaker takes an address as soon as it sees the annotation.
+/// How long to wait for a move. A speaker takes over an IP as soon as it sees the annotation.
 const TIME: Duration = Duration::from_secs(10);
 
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// Moves addresses one by one, or only shows the moves. Returns whether all have moved.
 ///
 /// # Errors
-/// Nodes do not keep their addresses, or the API server refuses something.
+/// Sticky ownership is off, or the API server rejects a request.
 pub async fn rebalance(
     observer: &Observer,
     dry_run: bool,
@@ -95,7 +95,7 @@ impl Cluster {
             let can_announce = |node: &Arc<str>| decision.candidates.contains(&node.to_string());
             placement.candidates.retain(can_announce);
         }
-        // An address moves only if all Services that have it ask for it, also those that are not announced now.
+        // An IP moves only if all Services that share it request the move, including those that are not announced now.
         let movable = placements.into_iter().filter_map(|(ip, placement)| {
             let services = holders.get(ip)?;
             let mut addresses = services.iter().flat_map(|key| &self.services[key].ingress);
@@ -108,7 +108,7 @@ impl Cluster {
         movable.collect()
     }
 
-    /// Asks a node to take an address, and waits until it does.
+    /// Requests that a node take over an IP, and waits until it has.
     async fn apply(
         &self,
         observer: &Observer,
@@ -133,7 +133,7 @@ impl Cluster {
                 &services,
             );
         }
-        // The node keeps it without the annotation.
+        // With sticky ownership, the node keeps the IP after the annotation is removed.
         for service in &step.services {
             observer.move_to(service, None).await?;
         }

@@ -12,7 +12,7 @@ use crate::telemetry::state::Session;
 /// At most this many objects with the same problem are named.
 const MAX_OBJECTS: usize = 10;
 
-/// How many of something work.
+/// The number of working items, and the total.
 type Share = (usize, usize);
 
 fn share(works: impl Iterator<Item = bool>) -> Share {
@@ -32,11 +32,11 @@ struct Summary {
     announced: usize,
     pending: usize,
     not_announced: usize,
-    /// They have an address, but the metrics of a speaker cannot be read.
+    /// Services that have an IP but whose announcement is unknown, because the metrics of a speaker cannot be read.
     unknown: usize,
     /// Services that belong to other load balancers by their class.
     others: usize,
-    /// Announced addresses that no speaker has tested yet.
+    /// Announced addresses that no speaker has probed yet.
     untried: usize,
 }
 
@@ -106,7 +106,7 @@ impl Cluster {
     /// The pools in use: their names, assigned addresses and all addresses.
     fn pools(&self) -> Vec<(String, i64, i64)> {
         if !self.has_earlier_config {
-            // The controller here has also assigned what the real one has not.
+            // Count the IPs in the Services' statuses, because the replayed controller has also assigned IPs that the real one has not.
             let mut used: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
             for (key, service) in &self.services {
                 let addresses = used.entry(self.controller.pool_of(key)).or_default();
@@ -123,7 +123,7 @@ impl Cluster {
             });
             return pools.collect();
         }
-        // A controller that waits for another one to fail has assigned nothing.
+        // A standby controller has assigned nothing.
         let pools = self.controllers().map(|controller| &controller.state.pools);
         let pools = pools.max_by_key(|pools| pools.values().map(|usage| usage.used).sum::<i64>());
         pools

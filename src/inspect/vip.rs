@@ -29,7 +29,7 @@ pub struct Vips {
 }
 
 impl Vips {
-    /// Empty if there is no pod of `ferrolb vip`, or if this account may not list them.
+    /// Reads the state of all VIPs. The result is empty if there is no pod of `ferrolb vip`, or if RBAC forbids listing those pods.
     pub async fn read(observer: &Observer) -> Self {
         let pods = observer.vip_pods().await;
         if pods.is_empty() {

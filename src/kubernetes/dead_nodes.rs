@@ -40,7 +40,7 @@ const ANNOTATION: &str = "ferrolb.io/dead-nodes";
 /// Annotation of the controllers' Lease: the nodes for which fast failover is suspended and left to Kubernetes.
 const PAUSES: &str = "ferrolb.io/failover-pauses";
 
-/// A speaker's Lease is named with this prefix and the node name. The RBAC depends on that name.
+/// A speaker's Lease is named with this prefix and the node name. The access rules in `manifests/dead-nodes.yaml` depend on that name.
 const PREFIX: &str = "ferrolb-speaker-";
 
 /// Selects the Leases with reports.

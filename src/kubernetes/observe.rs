@@ -54,7 +54,8 @@ pub struct Observer {
 impl Observer {
     /// Connects with the credentials and the namespace that kubectl would use, or with those of this pod.
     ///
-    /// # Errors There are no credentials, or the API server does not respond.
+    /// # Errors
+    /// There are no credentials, or the API server does not respond.
     pub async fn connect(
         kubeconfig: Option<&Path>,
         context: Option<&str>,

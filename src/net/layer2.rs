@@ -1,7 +1,7 @@
 //! The socket side of layer 2, in three threads:
 //!
-//! - `l2-responder` answers requests and ping,
-//! - `l2-interfaces` watches the interfaces of this host,
+//! - `l2-responder` replies to ARP requests, neighbour solicitations and ping,
+//! - `l2-interfaces` watches the interfaces of this node,
 //! - `l2-announcer` sends gratuitous packets and detects conflicts.
 //!
 //! They run in the network namespace of the thread that called [`Layer2::start`].
@@ -157,7 +157,8 @@ pub struct Layer2 {
 impl Layer2 {
     /// Announces on interfaces with the names in `only`, or on all if it is empty, except for those that match `excluded`.
     ///
-    /// # Errors The capability `NET_RAW` is missing, or a socket cannot be opened.
+    /// # Errors
+    /// The capability `NET_RAW` is missing, or a socket cannot be opened.
     pub fn start(only: Vec<String>, excluded: RegexSet) -> anyhow::Result<Self> {
         Self::open(only, excluded).map_err(|error| {
             let context = match error.kind() {

@@ -6,27 +6,28 @@ use ferrolb_core::config::BgpType;
 use secrecy::SecretString;
 use tracing_subscriber::filter::LevelFilter;
 
-/// For controller and speaker.
+/// The options that controller and speaker share.
 #[derive(Debug, Clone)]
 pub struct Common {
-    /// 0: none, as in MetalLB after 0.16.
+    /// The metrics port. 0 disables it, as in MetalLB after 0.16.
     pub port: u16,
-    /// Also for `/healthz` and `/readyz`. 0: none.
+    /// An additional port for `/healthz` and `/readyz`. 0 disables it.
     pub health_port: u16,
-    /// The port of MetalLB's ServiceMonitors. 0: none.
+    /// The port of MetalLB's ServiceMonitors. 0 disables it.
     pub https_port: u16,
     pub config_map: String,
     /// Whether `--config` was given, as by the manifests of MetalLB 0.12.
     pub has_config_flag: bool,
     pub namespace: String,
-    /// `None`: the pod's service account.
+    /// The kubeconfig file, or `None` to use the pod's ServiceAccount.
     pub kubeconfig: Option<PathBuf>,
     pub log_level: LevelFilter,
     /// The name of this pod.
     pub pod_name: Option<String>,
     /// Use Endpoints instead of EndpointSlices.
     pub disable_endpoint_slices: bool,
-    /// `None`: the controller handles only Services without a `spec.loadBalancerClass`, the speaker all.
+    /// The class to handle. With `None`, the controller handles only Services without a `spec.loadBalancerClass`, and the speaker handles
+    /// all.
     pub load_balancer_class: Option<String>,
     /// Flags without effect, and arguments after the flags.
     pub ignored: Vec<String>,
@@ -62,6 +63,6 @@ pub struct Speaker {
 pub struct Memberlist {
     pub bind_address: String,
     pub bind_port: u16,
-    /// Empty: no encryption.
+    /// The memberlist key. If it is empty, gossip is not encrypted.
     pub secret_key: SecretString,
 }

@@ -32,10 +32,10 @@ pub const WRITES: usize = 32;
 /// Changes that are applied before other work.
 const BATCH: usize = 256;
 
-/// Batches after which the controller settles although more changes wait.
+/// The number of batches after which the controller settles even though more changes are queued.
 const BATCHES_UNTIL_SETTLED: u32 = 16;
 
-/// How often all statuses are compared with those that they should be, to repair whatever was missed.
+/// The resync interval: how often all statuses are compared with the desired ones, to repair whatever was missed.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(300);
 
 /// How long changes are collected before problems are reported. Many last only until the next status write.
@@ -44,16 +44,16 @@ const REPORT_DELAY: Duration = Duration::from_millis(100);
 /// How often the number of controllers is checked without a Lease.
 const REPLICAS_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Before the first check, as the API server can load the role for Leases a moment later.
+/// The delay before the first check, because the API server may load the RBAC rules for Leases a moment after the controller starts.
 const REPLICAS_DELAY: Duration = Duration::from_secs(5);
 
 /// The first and the longest delay before the memberlist secret is created again.
 const SECRET_RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(300));
 
-/// How often to look whether the memberlist secret was deleted.
+/// How often to check whether the memberlist secret was deleted.
 const SECRET_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long IPs wait for the first speaker of a new installation. Speakers cannot start before the memberlist Secret exists.
+/// How long IP assignment waits for the first speaker of a new installation. Speakers cannot start before the memberlist Secret exists.
 const FIRST_SPEAKER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long the start may be delayed to find out whether the installation is new.
@@ -191,7 +191,8 @@ impl<C: Cluster> Driver<C> {
         self.controller.status_written(service, None);
     }
 
-    /// Two controllers must not write the same objects.
+    /// Publishes the status resources and the configuration to store. Only the leader does, because two controllers must not write the same
+    /// objects.
     fn publish_configuration(&self) {
         let (statuses, source) = match self.role {
             Role::Follower => (Vec::new(), None),
@@ -234,7 +235,7 @@ impl<C: Cluster> Driver<C> {
     }
 
     fn write_done(&mut self, done: Result<(StatusWrite, Result<(), WriteError>), JoinError>) {
-        // A writer that panics ends the process, and none is cancelled while this runs.
+        // A join error cannot occur: a panic in a writer terminates the process, and no writer is cancelled while the driver runs.
         let Ok((write, result)) = done else {
             return;
         };
@@ -298,7 +299,7 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
     Ok(())
 }
 
-/// Runs a controller that is connected, with its election and the memberlist secret.
+/// Runs a controller that is connected to the API server, with its leader election and the task that maintains the memberlist Secret.
 pub(crate) async fn run(
     options: &Options,
     cluster: Kubernetes,
@@ -313,7 +314,7 @@ pub(crate) async fn run(
     let election = elected.elect(deployment.clone(), class.clone(), identity, stop);
     let election = AbortOnDropHandle::new(tokio::spawn(election));
     let speaker_deadline = first_speaker_deadline(options, &cluster).await;
-    // They end with this function.
+    // These tasks are aborted when this function returns.
     let mut tasks = JoinSet::new();
     if let Some(deployment) = deployment {
         tasks.spawn(cluster.clone().store_configuration(deployment.clone()));
@@ -330,19 +331,20 @@ pub(crate) async fn run(
         .with_probes(speaker_deadline.map(Instant::into_std));
     let role = cluster.role();
     drive(controller, changes, cluster, role, context).await;
-    // Only now may another controller continue.
+    // Release the Lease only now that this controller has stopped writing.
     end_election.cancel();
     let _ = election.await;
 }
 
-/// Until when to wait for a speaker. The age of the Secret tells a new installation, whichever replica has created it.
+/// The deadline for waiting for the first speaker. The age of the memberlist Secret identifies a new installation, whichever replica
+/// created the Secret.
 async fn first_speaker_deadline(options: &Options, cluster: &Kubernetes) -> Option<Instant> {
     let age = cluster.age_of_memberlist_secret(options.memberlist_secret.as_ref()?);
     let age = timeout(SECRET_AGE_TIMEOUT, age).await.ok()??;
     Some(Instant::now() + FIRST_SPEAKER_TIMEOUT.checked_sub(age)?)
 }
 
-/// Logs an error if several controllers run without a Lease: they can assign the same address.
+/// Logs an error if several controllers run without a Lease: they can assign the same IP twice.
 async fn watch_replicas(cluster: Kubernetes, deployment: String) {
     let (mut role, mut is_reported) = (cluster.role(), false);
     loop {

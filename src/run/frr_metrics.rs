@@ -1,5 +1,5 @@
-//! The program `frr-metrics`, a sidecar in MetalLB's FRR manifest. MetalLB's exports metrics of FRR. This one serves the BGP and BFD
-//! metrics of the speaker in the same Pod, so that existing scrape configurations keep working.
+//! `frr-metrics`, a sidecar in MetalLB's FRR manifest. MetalLB's version exports the metrics of FRR. FerroLB's version serves the BGP and
+//! BFD metrics of the speaker in the same Pod, so that existing scrape configurations keep working.
 
 use std::future::ready;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -14,16 +14,16 @@ use tokio_util::sync::CancellationToken;
 use crate::http;
 use crate::http::server::{self, Response};
 
-/// Prometheus waits for 10 s.
+/// The timeout for reading the speaker's metrics. It is shorter than Prometheus' scrape timeout of 10 s.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// Empty: all addresses.
+    /// The address to listen on, or empty for all addresses.
     pub host: String,
     pub port: u16,
     pub path: String,
-    /// MetalLB's manifests do not pass it, and the speaker's `-port` differs between them.
+    /// The speaker's metrics port. MetalLB's manifests do not pass it to this sidecar, and the speaker's `-port` differs between them.
     pub speaker_port: u16,
     /// Flags without effect.
     pub ignored: Vec<String>,
@@ -66,7 +66,7 @@ async fn serve(port: u16) -> Response {
     server::response(StatusCode::SERVICE_UNAVAILABLE, server::TEXT, text)
 }
 
-/// The lines about BGP and BFD.
+/// Keeps only the BGP and BFD lines of a metrics page.
 fn filter(text: &str) -> String {
     let wanted = |line: &&str| {
         let name = line
@@ -77,7 +77,7 @@ fn filter(text: &str) -> String {
     text.split_inclusive('\n').filter(wanted).collect()
 }
 
-/// The address on which a program in this network namespace listens.
+/// The address on which a process in this network namespace listens on `port`.
 fn listen_address(port: u16) -> IpAddr {
     let sockets = [procfs::net::tcp(), procfs::net::tcp6()].into_iter();
     let listening =

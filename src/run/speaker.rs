@@ -53,7 +53,7 @@ impl Protocols {
     /// Layer 2 uses only `interfaces`, or all if the list is empty, except for those that match `excluded`.
     ///
     /// # Errors
-    /// The kernel refuses a socket, for example because a capability is missing.
+    /// A socket cannot be opened, for example because a capability is missing.
     pub fn start(interfaces: Vec<String>, excluded: RegexSet) -> anyhow::Result<Self> {
         let layer2 = Layer2::start(interfaces, excluded)?;
         let (tester, tested) = Tester::start()?;
@@ -132,7 +132,7 @@ impl Protocols {
         };
         drive(speaker, node, changes, connections, context).await;
         drop(layer2);
-        // BGP first: FRR treats the end of BFD as a failure, and would not read our NOTIFICATION.
+        // Close BGP first: FRR treats a BFD session going down as a failure, and would not read our NOTIFICATION.
         bgp.shutdown().await;
         let _ = tokio::task::spawn_blocking(move || drop(bfd)).await;
     }
@@ -238,7 +238,7 @@ fn excluded_interfaces(path: &str) -> anyhow::Result<RegexSet> {
         .with_context(|| format!("invalid {path}"))
 }
 
-/// Upstream: the speaker exits if this fails.
+/// Starts memberlist. As in MetalLB, the speaker exits if this fails.
 fn start_memberlist(node: &str, options: &Memberlist) -> anyhow::Result<Arc<memberlist::Handle>> {
     let address = &options.bind_address;
     let ip: IpAddr = address.parse().with_context(|| {

@@ -42,7 +42,7 @@ pub enum Network {
     None,
 }
 
-/// What controller and speaker log. Their Events are logged as well, so these lines are optional.
+/// The log targets of controller and speaker. Their Events are logged as well, so these lines are optional.
 pub const DETAILS: [&str; 5] = [
     "ferrolb_core",
     "ferrolb_protocols",
@@ -96,7 +96,7 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
         }
     };
 
-    // Stopped last, to save the last status writes.
+    // The folder task is stopped last, to save the last status writes.
     let stop_folder = CancellationToken::new();
     let following = tokio::spawn(folder.clone().follow(stop_folder.clone()));
     let controller = tokio::spawn(super::controller::drive(

@@ -54,7 +54,7 @@ pub fn filter(level: LevelFilter) -> Targets {
     Targets::new()
         .with_default(level.min(LevelFilter::WARN))
         .with_target("ferrolb", level)
-        // kube also returns what it logs, and `kubernetes` logs it once.
+        // kube also returns the errors that it logs, and the module `kubernetes` logs each once.
         .with_target("kube", LevelFilter::OFF)
 }
 
@@ -153,7 +153,7 @@ impl Log {
 
     /// The writing thread.
     fn write_lines(&self, format: Format, sink: impl Write) {
-        // A closed stdout must not stop the program, so errors are ignored.
+        // A closed stdout must not stop the process, so errors are ignored.
         let mut sink = BufWriter::with_capacity(BATCH, sink);
         let mut reported = 0;
         loop {

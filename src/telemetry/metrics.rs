@@ -51,14 +51,14 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// The metrics that every program has: process, build, log.
+    /// The metrics that every component has: process, build, log.
     pub fn of_process(program: &'static str) -> Self {
         let mut registry = Self::of_program(program);
         registry.add(process::collect);
         registry
     }
 
-    /// The same without what `/proc` shows.
+    /// The metrics that every component has, except for those read from `/proc`.
     pub(crate) fn of_program(program: &'static str) -> Self {
         let mut registry = Self::default();
         registry.add(move |out| {
@@ -141,7 +141,7 @@ fn to_json(page: &impl Serialize) -> String {
     serde_json::to_string(page).expect("the keys of all maps are strings")
 }
 
-/// Asks the speaker's event loop about one Service. A snapshot for all Services would cost one election per Service and change.
+/// A query to the speaker's event loop about one Service. A snapshot for all Services would cost one election per Service and change.
 #[derive(Debug)]
 pub struct Query {
     pub service: ObjectKey,
@@ -214,7 +214,7 @@ fn client(out: &mut Exposition, loaded: bool, stale: bool, updates: u64, update_
 pub struct Controller {
     pub problems: Problems,
     pub(crate) stats: ArcSwap<controller::Stats>,
-    /// Conflicts, rejected writes, those that were unavailable, and those that succeeded.
+    /// The number of status writes by outcome: conflict, rejected, API server unavailable, and success.
     writes: [AtomicU64; 4],
 }
 
@@ -300,7 +300,7 @@ pub struct Speaker {
     pub problems: Problems,
     node: Arc<str>,
     state: ArcSwap<(speaker::Stats, Vec<speaker::Announcement>, Networks)>,
-    /// The tested addresses of other nodes, and when they answered last.
+    /// The probed IPs of other nodes, and when each last replied.
     answers: ArcSwap<Vec<(IpAddr, u64)>>,
     query_sender: mpsc::Sender<Query>,
     queries: Mutex<mpsc::Receiver<Query>>,

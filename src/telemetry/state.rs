@@ -139,11 +139,11 @@ pub struct ServiceDecision {
     pub endpoint_nodes: Vec<String>,
     /// The nodes that can announce the Service by layer 2, in the order of the election.
     pub candidates: Vec<String>,
-    /// Some nodes that cannot, or that rank last, each with the reason.
+    /// Some of the nodes that cannot announce the Service, or that rank last, each with the reason.
     pub passed_over: Vec<(String, String)>,
     /// The BGP peers that the Service's advertisements name.
     pub peers: Vec<PeerKey>,
-    /// The BGP peers that have the route, each with the nodes from which it has it.
+    /// The BGP peers that have the route, each with the nodes that advertise the route to it.
     pub routers: BTreeMap<String, Vec<String>>,
 }
 

@@ -24,7 +24,7 @@ fn end_if_closed<T>(written: io::Result<T>) -> io::Result<T> {
     written
 }
 
-/// Unlike that of the standard library, does not panic.
+/// A `println!` that, unlike the standard library's, does not panic if the write fails.
 macro_rules! println {
     ($($text:tt)*) => {{
         use std::io::Write as _;

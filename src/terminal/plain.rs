@@ -1,4 +1,5 @@
-//! Text that cannot control a terminal. Names in files and in the cluster may come from others than the reader.
+//! Escapes text so that it cannot control a terminal. Names in files and in the cluster may have been chosen by someone other than the
+//! reader.
 
 use std::fmt;
 use std::io::{self, Write};

@@ -24,25 +24,25 @@ use crate::net::memberlist::nonce;
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 const SCAN_FACTOR: u32 = 20;
 
-/// Between two messages. They share a socket buffer with the heartbeats, which must not get lost.
+/// The delay between two messages. They share a socket buffer with the heartbeats, which must not get lost.
 const MESSAGE_GAP: Duration = Duration::from_millis(2);
 
-/// After a takeover, so that the gratuitous ARP and this node's rules come first.
+/// The delay between a takeover and the tickle ACKs, so that the gratuitous ARP and this node's nftables rules take effect first.
 const TICKLE_DELAY: Duration = Duration::from_millis(50);
 
 /// Linux replies to at most one invalid segment per connection in this time (`tcp_invalid_ratelimit`).
 const TICKLE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Tickle ACKs that are sent without a break of a millisecond or two, so that switches do not drop them.
+/// The number of tickle ACKs per burst. Bursts are a millisecond or two apart, so that switches do not drop them.
 const TICKLE_BURST: usize = 64;
 
 /// The sequence and acknowledgment numbers of the tickle ACKs. A client's TCP replies to all of them. A conntrack firewall in between drops
-/// numbers that lie ahead of the connection's, and from Linux 6.1 on passes those that lie behind. One of these pairs does.
+/// numbers that lie ahead of the connection's, and from Linux 6.1 on passes those that lie behind. One of these pairs lies behind.
 const NUMBERS: [(u32, u32); 4] = [(0, 0), (0, 1 << 31), (1 << 31, 0), (1 << 31, 1 << 31)];
 
 const ETHERNET_HEADER: usize = 14;
 
-/// What the election says about this node.
+/// This node's role according to the election.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Role {
     pub(super) is_owner: bool,
@@ -54,7 +54,7 @@ pub(super) struct Role {
 /// Starts the tasks, which run until the process exits. `messages` are those that memberlist has received.
 ///
 /// # Errors
-/// The kernel refuses a socket.
+/// A socket cannot be opened.
 pub(super) async fn start(
     vip: IpAddr,
     own_ip: IpAddr,
@@ -103,7 +103,8 @@ async fn publish(vip: IpAddr, socket: UdpSocket, key: Key, mut roles: watch::Rec
             }
             interval = SCAN_INTERVAL.max(started.elapsed() * SCAN_FACTOR);
         }
-        // Also when this node has just yielded: after a partition, the winner knows none of its connections.
+        // Send all connections again after any change of role, including when this node has just yielded: after a partition, the winner
+        // knows none of this node's connections.
         if role != before {
             publisher.repeat_all();
         }

@@ -22,7 +22,8 @@ const FILTER_DESTINATION: u32 = 1 << 1;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Entries {
     All,
-    /// For 10 s after a reset, the kernel sends a new connection from the same port where the last one went, whatever the rules are.
+    /// The entries of connections that were reset. For 10 s after a reset, the kernel sends a new connection from the same port to the
+    /// previous destination, regardless of the rules.
     Reset,
 }
 
@@ -34,7 +35,7 @@ pub(super) fn forget(socket: &mut NetlinkSocket, vip: IpAddr, which: Entries) ->
             tuples.push(tuple.get_buf().to_vec());
         }
     })?;
-    // The crate has no request for this, but one of the same form.
+    // The netlink crate has no conntrack delete request, but its nftables request has the same format.
     let mut header = nftables::Nfgenmsg::new();
     header.nfgen_family = family(vip);
     for tuple in tuples {

@@ -1,6 +1,6 @@
-//! Finds the other control plane nodes: each sends an encrypted packet to all hosts in the network of the address.
+//! Discovers the other control plane nodes: each node broadcasts an encrypted packet in the subnet of the VIP.
 //!
-//! Requests for the address are broadcast there as well, so without broadcasts no client would reach it.
+//! This needs nothing extra from the network: ARP requests for the VIP are broadcast too, so without broadcasts no client would reach it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,19 +22,20 @@ use crate::net::sleep_until;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Collect answers for this time before the first attempt to join. Longer than [`INTERVAL`], so that all nodes have sent a packet.
+/// Collect packets for this time before the first attempt to join. Longer than [`INTERVAL`], so that all nodes have sent a packet.
 const FIRST: Duration = Duration::from_millis(1200);
 
-/// A node that has sent nothing for this time no longer exists.
+/// A node that has sent nothing for this time is forgotten.
 const FORGET: Duration = Duration::from_secs(60);
 
-/// Far more than any control plane has. A host that replays a packet with forged source IPs cannot add more.
+/// The limit on discovered nodes, far more than any control plane has. A device that replays a packet with forged source IPs cannot add
+/// more.
 const MAX_NODES: usize = 64;
 
 /// The bytes of a nonce that depend on the VIP. The other 72 bits stay random.
 const TAG_LENGTH: usize = 3;
 
-/// All hosts on the link.
+/// The IPv6 all-nodes multicast group.
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
 pub(super) struct Discovery {
@@ -43,7 +44,7 @@ pub(super) struct Discovery {
     sender: UdpSocket,
     receiver: UdpSocket,
     key: Key,
-    /// The address of the API server. A network can have several clusters with the same key.
+    /// The VIP. It identifies the cluster, because a subnet can have several clusters with the same key.
     name: Name,
 }
 
@@ -123,7 +124,7 @@ impl Discovery {
                     found.retain(|_, at| at.elapsed() < FORGET);
                 }
             }
-            // Once per interval and for each new node, because memberlist's queue has no limit.
+            // Update the peers only once per interval and for each new node, because memberlist's queue has no limit.
             if start.elapsed() >= FIRST {
                 let nodes = found.keys().chain(&configured).copied();
                 gossip.set_peers(Some(nodes.collect()));
@@ -146,7 +147,7 @@ impl Discovery {
         nonce.is_some_and(|nonce| self.tag(*nonce) == *nonce)
     }
 
-    /// memberlist's own format, so that it needs no other.
+    /// Sends a discovery packet. It is a memberlist ping, so that discovery needs no format of its own.
     async fn send(&self) -> io::Result<()> {
         let message = Message::Ping {
             seq_no: 0,
@@ -157,7 +158,7 @@ impl Discovery {
         self.sender.send_to(&packet, self.group).await.map(drop)
     }
 
-    /// Whether another node for the same address has sent it.
+    /// Whether another node with the same VIP has sent the packet.
     fn read(&self, packet: &[u8]) -> Result<bool, DecodeError> {
         let mut key = self.key.clone();
         let mut messages = decode_datagram(packet, Some(&mut key)).into_iter();

@@ -1,7 +1,7 @@
 //! The health check of this node's own API server.
 //!
-//! The API server's `/readyz` decides. If it rejects the request, as with `--anonymous-auth=false` and no client certificate, the local etcd
-//! member stands in for it, because a lost etcd is the usual reason why a running API server is not ready.
+//! The API server's `/readyz` decides. If it rejects the request, as with `--anonymous-auth=false` and no client certificate, the local
+//! etcd member is checked instead, because a lost etcd is the usual reason why a running API server is not ready.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -25,7 +25,7 @@ const ETCD: [SocketAddr; 2] = [
     SocketAddr::new(IpAddr::V6(Ipv6Addr::LOCALHOST), 2381),
 ];
 
-/// For at most this long after its start, an API server replies 403 because it has not loaded its RBAC roles yet.
+/// For at most this long after its start, an API server replies 403 because it has not loaded its RBAC rules yet.
 const LOADING_ROLES: Duration = Duration::from_secs(10);
 
 /// How often the client certificate is read again. It appears during `kubeadm init`, and is renewed later.
@@ -40,10 +40,10 @@ pub(super) struct HealthCheck {
     /// The certificate and its key.
     client_files: Option<[PathBuf; 2]>,
     anonymous: TlsConnector,
-    /// With the client certificate, or why that cannot be used, and when it was read.
+    /// The connector with the client certificate, or the reason why the certificate cannot be used, and when it was read.
     authenticated: Option<(Result<TlsConnector, String>, Instant)>,
     last_refused: Option<Instant>,
-    /// Where etcd has replied before. From then on, a refused connection means that it has stopped.
+    /// The address at which etcd has replied before. From then on, a refused connection means that etcd has stopped.
     known_etcd: Option<SocketAddr>,
 }
 
@@ -98,7 +98,7 @@ impl HealthCheck {
         }
     }
 
-    /// The connector to use, and a remark if that is not the one with the client certificate although there should be one.
+    /// The connector to use, and a note for the log if a client certificate is configured but cannot be used.
     fn tls(&mut self) -> (TlsConnector, String) {
         let Some(files) = &self.client_files else {
             return (self.anonymous.clone(), String::new());
@@ -120,7 +120,7 @@ impl HealthCheck {
         }
     }
 
-    /// Whether this node's etcd member reaches the majority.
+    /// Whether this node's etcd member has quorum.
     async fn check_etcd(&mut self) -> Verdict {
         for address in self.etcd {
             if self.known_etcd.is_some_and(|known| known != address) {
@@ -128,16 +128,16 @@ impl HealthCheck {
             }
             let mut reply = get(address, None, "/readyz").await;
             if let Ok((404, _)) = reply {
-                // etcd before 3.5.11.
+                // etcd before 3.5.11 has no `/readyz`.
                 reply = get(address, None, "/health").await;
             }
             let failure = match reply {
-                // Another program has this port.
+                // A process other than etcd listens on this port.
                 Ok((404, _)) => continue,
                 Ok((200, _)) => None,
                 Ok((status, _)) => Some(format!("HTTP {status}")),
                 Err(error) if error.kind() == ErrorKind::TimedOut => Some(error.to_string()),
-                // Includes a host without IPv6.
+                // etcd has never replied at this address. This includes a node without IPv6.
                 Err(_) if self.known_etcd.is_none() => continue,
                 Err(error) => Some(error.to_string()),
             };
@@ -156,7 +156,7 @@ impl HealthCheck {
 
 fn connector(client_files: Option<&[PathBuf; 2]>) -> anyhow::Result<TlsConnector> {
     let mut config = kube::Config::new(http::Uri::default());
-    // The connection does not leave this host, and carries no secret: a TLS client does not reveal its key.
+    // The connection does not leave this node, and carries no secret: a TLS client does not reveal its key.
     config.accept_invalid_certs = true;
     config.root_cert = Some(Vec::new());
     if let Some([certificate, key]) = client_files {

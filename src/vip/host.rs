@@ -1,4 +1,4 @@
-//! Where this node is connected to the network of the address, and whether another host has the address.
+//! Finds this node's interface in the subnet of the VIP, and detects whether another device uses the VIP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,13 +17,13 @@ use crate::run::speaker::probes::PROBE_TIME;
 
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Less than the kubelet waits before it starts the pod again.
+/// How long to wait for the network. This is less than the kubelet waits before it restarts the pod.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[derive(Debug)]
 pub(super) struct Host {
     pub(super) interface: String,
-    /// This node's own address in the network.
+    /// This node's own IP in the subnet of the VIP.
     pub(super) ip: IpAddr,
     pub(super) network: IpNet,
 }
@@ -42,7 +42,7 @@ impl Host {
     }
 
     /// # Errors
-    /// The node has no network for the address, or it has the address itself.
+    /// The node has no interface in the subnet of the VIP, or the VIP is configured on one of its interfaces.
     pub(super) fn find(address: IpAddr, interface: Option<&str>) -> anyhow::Result<Self> {
         let mut all = interfaces::list().context("cannot list this node's interfaces")?;
         let has_it = |interface: &&Interface| {
@@ -89,7 +89,7 @@ impl Host {
     }
 }
 
-/// Waits until memberlist has found the other nodes, and no host except for them answers for the address.
+/// Waits until memberlist has found the other nodes, and no device other than those nodes replies to ARP or NDP for the VIP.
 pub(super) async fn wait_until_free(
     address: IpAddr,
     peers: &[IpAddr],
@@ -120,7 +120,7 @@ pub(super) async fn wait_until_free(
     }
 }
 
-/// Those that answer for the address, and are not one of the other nodes.
+/// The MAC addresses that reply for the VIP and do not belong to one of the other nodes.
 fn foreign_macs(address: IpAddr, answers: &BTreeMap<IpAddr, Replies>) -> BTreeSet<MacAddr> {
     let of_nodes = answers.iter().filter(|(ip, _)| **ip != address);
     let of_nodes: BTreeSet<_> = of_nodes.flat_map(|(_, replies)| &replies.macs).collect();

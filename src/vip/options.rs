@@ -45,7 +45,7 @@ pub struct Options {
     pub peers: Vec<IpAddr>,
 }
 
-/// A TCP port of the VIP, and the port of the owner's own IP that it leads to.
+/// A TCP port of the VIP, and the port of the owner's own IP that it is forwarded to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Port {
     pub(super) on_vip: u16,
@@ -152,7 +152,7 @@ impl Options {
         Ok(())
     }
 
-    /// The same options as arguments. Those that earlier releases lack appear only if they are set, so that their images still work.
+    /// The same options as arguments. Flags that earlier releases lack appear only if they are set, so that their images still work.
     pub fn to_args(&self) -> Vec<String> {
         fn list(name: &str, values: &[impl ToString]) -> Option<String> {
             let values: Vec<String> = values.iter().map(ToString::to_string).collect();

@@ -24,7 +24,7 @@
 //! ```
 //!
 //! Every node translates what arrives from the network. Only the owner also translates the connections of its own pods and processes, as
-//! long as it keeps the VIP in the set `own`. Those of other nodes go to the owner, because their own API server may not work.
+//! long as it keeps the VIP in the set `own`. Connections from other nodes go to the owner, because their own API server may not work.
 
 use std::ffi::CStr;
 use std::io;
@@ -52,11 +52,12 @@ const OUTPUT: &CStr = c"output";
 const FORWARD: &CStr = c"forward";
 const TICKLE: &CStr = c"tickle";
 
-/// How long the VIP stays in the set, and when that is renewed. The second also limits how long deleted rules are missing.
+/// The timeout of the VIP in the set `own`, and the interval at which it is renewed. The interval also limits how long deleted rules stay
+/// missing.
 const OWN_TIMEOUT: Duration = Duration::from_secs(2);
 const REFRESH: Duration = Duration::from_millis(500);
 
-/// Before kube-proxy's chains at `NF_IP_PRI_NAT_DST`, so that a Service with the VIP cannot take the API server's port.
+/// The chains run before kube-proxy's chains at `NF_IP_PRI_NAT_DST`, so that a Service with the VIP cannot take the API server's port.
 const DNAT_PRIORITY: i32 = libc::NF_IP_PRI_NAT_DST - 10;
 
 /// linux/netfilter/nf_tables.h: `NFTA_SET_ELEM_TIMEOUT`.
@@ -65,7 +66,7 @@ const SET_ELEM_TIMEOUT: u16 = 4;
 /// More than the requests that install the table with the largest number of ports.
 const MAX_REQUESTS: u32 = 128;
 
-/// Tells whether this node is the owner. Dropping it deletes the rules.
+/// The handle of the thread that maintains the rules. Its commands say whether this node is the owner. Dropping it deletes the rules.
 pub(super) type Rules = Thread<bool>;
 
 /// What the rules do.
@@ -74,7 +75,7 @@ pub(super) struct Translation {
     pub(super) interface: String,
     pub(super) node_ip: IpAddr,
     pub(super) ports: Vec<Port>,
-    /// Empty for all.
+    /// The subnets from which clients may connect. Empty allows all.
     pub(super) allowed_sources: Vec<IpNet>,
 }
 
@@ -126,7 +127,7 @@ impl Translation {
                 add(chain, &[packets, translation]);
             }
         }
-        // Otherwise two nodes that both serve the VIP send packets in a circle. The reset also ends a connection of the previous owner
+        // Otherwise two nodes that both serve the VIP forward packets in a loop. The reset also closes a connection of the previous owner
         // where conntrack does not pick up open connections (`nf_conntrack_tcp_loose=0`).
         add(FORWARD, &[&from_network, &nft::reset()]);
         add(FORWARD, &[&from_network, &nft::reject(self.vip)]);
@@ -138,7 +139,7 @@ impl Translation {
 }
 
 /// # Errors
-/// The kernel refuses the rules, for example because a capability is missing.
+/// The kernel rejects the rules, for example because a capability is missing.
 pub(super) fn start(translation: &Translation) -> anyhow::Result<Rules> {
     let mut table = Table {
         socket: NetlinkSocket::new(),
@@ -202,10 +203,10 @@ impl Table {
         Ok(self.socket.request_chained(&batch.finalize())?.recv_all()?)
     }
 
-    /// Replaces the table, with the address in no set.
+    /// Replaces the table. The set `own` is empty afterwards.
     fn install(&mut self) -> io::Result<()> {
         self.transaction(|table, header, batch| {
-            // Deleting a table that does not exist fails.
+            // Create, delete and create again, because deleting a table that does not exist fails.
             for is_new in [true, false, true] {
                 let request = batch.request();
                 if is_new {
@@ -257,7 +258,7 @@ impl Table {
         })
     }
 
-    /// `nft flush table` leaves the table and its set, so only the number of rules shows it.
+    /// Counts the installed rules. `nft flush table` keeps the table and its set, so only the number of rules reveals a flush.
     fn count_rules(&mut self) -> io::Result<usize> {
         let mut header = Nfgenmsg::new();
         header.nfgen_family = family(self.address);
@@ -302,10 +303,10 @@ impl Table {
         }
     }
 
-    /// Renews the timeout in the set. Adding an address again would not.
+    /// Renews the VIP's timeout by flushing and refilling the set. Adding an existing element again would not renew it.
     fn renew(&mut self, is_owner: bool) -> io::Result<()> {
         self.transaction(|table, header, batch| {
-            // Without elements: all.
+            // A delete request without elements flushes the set.
             let mut all = batch.request().op_delsetelem_do(header);
             all.encode().push_table(TABLE).push_set(OWN);
             drop(all);
@@ -314,7 +315,7 @@ impl Table {
                 let mut request = batch.request().set_create().op_newsetelem_do(header);
                 let list = request.encode().push_table(TABLE).push_set(OWN);
                 let mut element = list.nested_elements().nested_elem();
-                // netlink-bindings 0.3.5 has another byte order.
+                // netlink-bindings 0.3.5 encodes the timeout in the wrong byte order.
                 push(
                     element.as_vec_mut(),
                     SET_ELEM_TIMEOUT,

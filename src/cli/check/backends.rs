@@ -13,10 +13,10 @@ use crate::inspect::backends::{self, labels};
 /// Each Service is compared with at most this many workloads, and as many network policies.
 const MAX_COMPARED: usize = 100;
 
-/// The name and the value.
+/// A label's name and value.
 type Label = (String, String);
 
-/// Objects by their namespace and a label: files can have thousands, and as many Services.
+/// An index of objects by namespace and label, because files can have thousands of objects and as many Services.
 #[derive(Default)]
 struct Index {
     objects: Vec<Value>,
@@ -43,9 +43,9 @@ impl Index {
 
 #[derive(Default)]
 pub(super) struct Workloads {
-    /// One stands for all of a workload.
+    /// One representative pod for each workload.
     pods: Index,
-    /// By one label that they select, or an empty one.
+    /// The NetworkPolicies, indexed by one label that they select, or by an empty label.
     policies: Index,
 }
 
@@ -101,7 +101,7 @@ impl Workloads {
             .into_iter()
             .filter_map(|label| self.policies.find(namespace, label));
         let mut policies = self.policies.get(policies.flatten().take(MAX_COMPARED + 1));
-        // One of the others may admit the clients.
+        // With too many policies, check none: one that is not compared might admit the clients.
         if policies.len() > MAX_COMPARED {
             policies.clear();
         }

@@ -1,4 +1,4 @@
-//! Checks what Services request, whether pools contain the addresses of nodes, and what Kubernetes refuses.
+//! Checks what Services request, whether pools contain the addresses of nodes, and what Kubernetes rejects.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::kubernetes::schema;
 /// A problem with its severity.
 pub(super) type Found = (&'static str, Diagnostic);
 
-/// Checks all Services and Nodes, and returns the number of Services of type LoadBalancer. `configs` are the valid ones.
+/// Checks all Services and Nodes, and returns the number of Services of type LoadBalancer. `configs` are the valid configurations.
 pub(super) fn check<'i>(
     input: &'i Input,
     configs: &[(ConfigSource, Config)],
@@ -89,7 +89,7 @@ pub(super) fn check<'i>(
     load_balancers
 }
 
-/// Finds what Kubernetes refuses. Lines that have an error already are not reported again.
+/// Finds what Kubernetes rejects. Lines that have an error already are not reported again.
 pub(super) fn check_schemas<'i>(input: &'i Input, report: &mut Report<'i>) {
     let errors = report
         .problems
@@ -103,7 +103,7 @@ pub(super) fn check_schemas<'i>(input: &'i Input, report: &mut Report<'i>) {
         // The API server ignores the status of a new object. Generators write an empty one.
         value.as_object_mut().map(|fields| fields.remove("status"));
         for violation in schema::admit(&mut value).unwrap_or_default() {
-            // Where a part of the path is missing, its place is that of the rest.
+            // If a step of the path does not exist, keep the position of the enclosing node.
             let steps = violation.path.iter();
             let node = steps.fold(object, |node, step| {
                 let item = step.parse().ok().and_then(|index| node.items().nth(index));
@@ -127,7 +127,7 @@ pub(super) fn check_schemas<'i>(input: &'i Input, report: &mut Report<'i>) {
 
 pub(super) struct Manifest<'i> {
     pub(super) object: NodeRef<'i>,
-    /// Such as `Service web`.
+    /// The object's name in messages, such as `Service web`.
     pub(super) path: String,
 }
 

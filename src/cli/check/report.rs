@@ -70,7 +70,7 @@ impl<'i> Report<'i> {
     }
 }
 
-/// Several overlays can include one file. Its problems are listed with the first.
+/// Several overlays can include one file. Its problems are listed with the first overlay only.
 fn distinct<'r>(
     problems: &'r [ReportLine<'r>],
     seen: &mut HashSet<String>,

@@ -33,10 +33,10 @@ const FAMILIES: [&str; 3] = ["ipFamilyPolicy", "ipFamilies", "clusterIPs"];
 /// The prefix that MetalLB 0.12 does not know.
 const NEW_PREFIX: &str = "metallb.io";
 
-/// Those that do not depend on other objects of the cluster.
+/// The problem codes that count as errors, because they do not depend on other objects in the cluster.
 const ERRORS: [&str; 3] = ["address-not-allowed", "invalid-request", "unknown-pool"];
 
-/// A configuration that has all addresses, to check Services without one.
+/// A configuration whose pool contains all IPs, for checking Services when the files have no configuration.
 fn any_address() -> ConfigSource {
     let pool = json!({
         "apiVersion": "metallb.io/v1beta1",
@@ -64,16 +64,16 @@ pub(super) fn check<'i>(
         .collect();
     let views = views.into_iter().enumerate().filter_map(|(index, view)| {
         let mut view = view?;
-        // It may be ours: the flags are not in the files.
+        // Assume that the class is ours, because the controller's flags are not in the files.
         view.load_balancer_class = None;
         if view.prefers_dual_stack {
-            // The cluster may have both.
+            // The cluster may have both IP families.
             view.cluster_ips = vec!["0.0.0.0".to_owned(), "::".to_owned()];
         } else if FAMILIES
             .iter()
             .all(|field| services[index].object.get(&["spec", field]).is_none())
         {
-            // Then it has one family, whatever it requests.
+            // Without these fields, the Service is single-stack, whatever IPs it requests.
             view.cluster_ips.truncate(1);
         }
         Some((view.key.clone(), (index, view)))
@@ -85,7 +85,7 @@ pub(super) fn check<'i>(
     let decide = |source: &ConfigSource| {
         let mut controller = Controller::new(None);
         let mut services: Vec<&(usize, Service)> = views.values().collect();
-        // kubectl creates them in this order.
+        // kubectl creates the Services in this order.
         services.sort_by_key(|(index, _)| *index);
         let services = services.into_iter();
         let services = services.map(|(_, view)| Change::Service(Box::new(view.clone())));
@@ -110,7 +110,7 @@ pub(super) fn check<'i>(
         });
     }
     let found = common.iter().filter_map(|Problem { about, reason }| {
-        // These have checks of their own, or other files may solve them.
+        // These problems have checks of their own, or other files may solve them.
         let is_elsewhere = reason.is::<reason::AnnotationIgnored>()
             || reason.is::<reason::NoBgpPeer>()
             || reason.is::<reason::UnknownNamespace>()
@@ -125,7 +125,7 @@ pub(super) fn check<'i>(
 }
 
 impl Manifest<'_> {
-    /// A problem where the Service requests something.
+    /// Converts a reason to a problem that is located at the Service's request.
     fn of_reason(&self, reason: &Reason) -> Found {
         let code = reason.code();
         let annotation = |name: &str| {
@@ -189,7 +189,7 @@ impl Manifest<'_> {
                 let help = format!("did you mean {}?", known.join(" or "));
                 problems.push(("warning", problem.help(help)));
             } else if ANNOTATION_ALLOCATED_FROM_POOL.ends_with(name) {
-                // That of an object from a cluster is right.
+                // On a Service that was exported from a cluster, and so has an IP in its status, this annotation is correct.
                 if !has_address {
                     let message = format!("annotation {key:?} shows a pool, and requests none");
                     let problem = self.problem("annotation-ignored", node, message);

@@ -82,7 +82,7 @@ impl<'a> Cluster<'a> {
         for (version, kind, plural) in kinds {
             let path = format!("/apis/metallb.io/{version}/namespaces/{namespace}/{plural}");
             for mut object in self.list(&path)? {
-                // The API server omits them in lists.
+                // The API server omits `apiVersion` and `kind` in lists.
                 object["apiVersion"] = format!("metallb.io/{version}").into();
                 object["kind"] = kind.into();
                 if let Some(secret) = object["spec"]["passwordSecret"]["name"].as_str() {

@@ -17,7 +17,7 @@ use crate::inspect::names;
 struct Limit<'a> {
     policies: Vec<String>,
     target: Port<'a>,
-    /// The admitted networks.
+    /// The admitted CIDRs.
     blocks: Vec<IpNet>,
 }
 
@@ -87,7 +87,7 @@ fn limits<'a>(
     ports.filter_map(move |port| pods.iter().find_map(|pod| limit(port, pod, policies)))
 }
 
-/// Why no client reaches a port of the Service, if the network plugin enforces the policies.
+/// Why no client reaches a port of the Service, if the CNI plugin enforces the policies.
 pub(super) fn closed_port(
     service: &Value,
     pods: &[&Value],
@@ -133,7 +133,7 @@ pub(super) fn block_only_probes(
             .any(|limit| !limit.blocks.is_empty() && !limit.admits_any(nodes))
 }
 
-/// The networks that policies admit, if they admit only some.
+/// The CIDRs that policies admit, if they admit only some.
 pub(super) fn describe(service: &Value, pods: &[&Value], policies: &[Value]) -> Option<String> {
     let limit = limits(service, pods, policies).find(|limit| !limit.blocks.is_empty())?;
     let blocks: Vec<String> = limit.blocks.iter().map(IpNet::to_string).collect();

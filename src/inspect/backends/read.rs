@@ -1,4 +1,4 @@
-//! Reads what is behind a Service, as far as the user may.
+//! Reads the backends of a Service, as far as the user's RBAC permissions allow.
 
 use ferrolb_core::reason::Description;
 use ferrolb_core::view::{ObjectKey, REQUESTS};
@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{Backends, fits, items, labels, selected, text};
 use crate::kubernetes::Observer;
 
-/// Of other pods than those that the selector fits.
+/// The limit for the lists that are read when the selector matches no pod in the Service's namespace.
 const LIMIT: usize = 500;
 
 impl Backends {
@@ -82,7 +82,7 @@ fn is_related(service: &Value, kind: &str, object: &Value) -> bool {
         "Pod" => fits(selector, object),
         "Deployment" => fits(selector, &object["spec"]["template"]),
         "Namespace" => true,
-        // Until its controller has written an address.
+        // Until the object's controller has written an IP to its status, match by namespace.
         _ if shown.clone().next().is_none() => {
             object["metadata"]["namespace"] == service["metadata"]["namespace"]
         }

@@ -117,7 +117,7 @@ pub(super) fn parse(text: &str) -> (ComponentState, ElectionInputs) {
     (metrics, inputs)
 }
 
-/// Large numbers have an exponent.
+/// Parses a sample value as a float, because large numbers are written with an exponent.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "larger ones become `i64::MAX`"

@@ -47,7 +47,7 @@ pub(super) struct Announcer {
     bond_ports: BTreeMap<u32, Option<u32>>,
     gratuitous: GratuitousScheduler,
     groups: Groups,
-    /// The interfaces that the user has listed by name. Such an interface may lead to a switch even if it is a veth.
+    /// The interfaces that the user has listed by name. Such an interface may lead to a switch even if it looks like one of the CNI plugin.
     named: BTreeSet<String>,
     /// The conflict detection. It is `None` while this node hands over its IPs, because other nodes may then claim them.
     conflicts: Option<Conflicts>,

@@ -15,7 +15,7 @@ const REPEATED: Duration = Duration::from_millis(900);
 const REMEMBERED: usize = 16_384;
 
 /// The recent replies, to detect duplicate requests. The kernel forwards each request to the default router, which sends it back until its
-/// TTL ends.
+/// TTL expires.
 #[derive(Debug, Default)]
 pub(super) struct Replies {
     hasher: RandomState,

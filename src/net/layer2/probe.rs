@@ -33,7 +33,8 @@ pub struct Replies {
 
 /// Probes IPs, and blocks until all have a reply or the timeout expires. The result omits IPs that are outside this node's subnets.
 ///
-/// # Errors A socket cannot be opened.
+/// # Errors
+/// A socket cannot be opened.
 pub fn probe(ips: &[IpAddr], time: Duration) -> io::Result<BTreeMap<IpAddr, Replies>> {
     let interfaces = with_clients()?;
     let own: BTreeSet<MacAddr> = interfaces

@@ -1,6 +1,6 @@
-//! When to write the status of each Service. Only this queue repeats writes.
+//! The queue that schedules the status write of each Service. Only this queue retries writes.
 //!
-//! It holds no status: the controller knows which one a Service should have when its turn comes.
+//! It stores no statuses: when a Service's turn comes, the controller supplies the desired status.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use std::time::Duration;
 use ferrolb_core::view::ObjectKey;
 use tokio::time::Instant;
 
-/// The first and the longest pause before a status is written again.
+/// The initial and the maximum backoff before a status is written again.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
-/// The longest pause while the API server cannot write, because it may be able to at any time.
+/// The maximum backoff while the API server is unavailable. It is short because the API server may recover at any time.
 const LONGEST_RETRY: Duration = Duration::from_secs(5);
 
-/// The pause is twice as long after each failure.
+/// The backoff, which doubles with each failure.
 fn pause(failures: u32) -> Duration {
     let Some(doubled) = failures.checked_sub(1) else {
         return Duration::ZERO;
@@ -32,7 +32,8 @@ pub(super) struct WriteQueue {
     turns: BTreeMap<Turn, ObjectKey>,
     /// The turn of each waiting Service.
     waiting: BTreeMap<ObjectKey, Turn>,
-    /// The writes that count for the limit. If the API server could not do one, it counts until this time, so that fewer requests follow.
+    /// The writes that count towards the concurrency limit. A write that found the API server unavailable keeps its slot until this time,
+    /// which reduces the request rate.
     running: BTreeMap<ObjectKey, Option<Instant>>,
     /// How often the write of a Service has failed in a row.
     failures: BTreeMap<ObjectKey, u32>,
@@ -48,7 +49,8 @@ impl WriteQueue {
         }
     }
 
-    /// The Service should have another status. `replaced`: how often another program has undone our writes, which delays this one.
+    /// Queues a Service whose status has to change. `replaced` is how often another process has overwritten our writes, which delays this
+    /// write.
     pub(super) fn push(&mut self, service: &ObjectKey, replaced: u32, now: Instant) {
         self.wait(service, now + pause(replaced));
     }
@@ -67,7 +69,7 @@ impl WriteQueue {
         self.waiting.insert(service.clone(), turn);
     }
 
-    /// The next Service to write, if any. Each has at most one running write.
+    /// The next Service to write, if any. Each Service has at most one running write.
     pub(super) fn start(&mut self, now: Instant) -> Option<ObjectKey> {
         self.running
             .retain(|_, end| end.is_none_or(|end| end > now));
@@ -89,14 +91,14 @@ impl WriteQueue {
         self.failures.remove(service);
     }
 
-    /// The API server refused the write. A newer status can be written at once, because it may be accepted.
+    /// The API server rejected the write. A newer status can be written at once, because it may be accepted.
     pub(super) fn refuse(&mut self, service: &ObjectKey, now: Instant) {
         let pause = self.fail(service);
         self.running.remove(service);
         self.wait(service, now + pause);
     }
 
-    /// The API server could not write it, and asks for a pause of `retry_after`.
+    /// Schedules a retry after the API server was unavailable. `retry_after` is the delay that it requested.
     pub(super) fn retry(&mut self, service: &ObjectKey, retry_after: Duration, now: Instant) {
         let pause = self.fail(service).min(LONGEST_RETRY);
         let slot_end = now + PAUSES.0.max(retry_after);

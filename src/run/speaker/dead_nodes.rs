@@ -21,7 +21,7 @@ use crate::net::memberlist::Hosts;
 /// See [`crate::net::liveness::reply`].
 pub type LivenessFn = Arc<dyn Fn(IpAddr, Probe) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// The seconds between two pings to a live node.
+/// The range of the interval between two pings to a live node, in seconds.
 const INTERVAL: std::ops::Range<f64> = 10.0..20.0;
 
 /// How recently a node must have replied for a timeout to count.
@@ -39,7 +39,7 @@ const PROBES: [(Duration, Probe); 4] = [
 ];
 const TIMEOUT_OF_ALL: Duration = Duration::from_millis(150);
 
-/// How often those probes are repeated, to notice when the node is back.
+/// How often the probes of a failed node are repeated, to notice when the node is back.
 const REPEAT: Duration = Duration::from_millis(500);
 
 /// How long a dead node is reported. By then, Kubernetes has noticed the failure itself.
@@ -49,10 +49,10 @@ const LONGEST_REPORT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 struct Host {
     address: IpAddr,
-    /// When its speaker has failed.
+    /// When memberlist reported the node's speaker as failed.
     failed_at: Option<Instant>,
     replied_at: Option<Instant>,
-    /// Since when it has been a live member that gets pings.
+    /// Since when the node has been a live member that is pinged.
     pinged_since: Instant,
     has_timed_out: bool,
     probe_at: Instant,
@@ -86,7 +86,7 @@ impl Host {
         self.failed_at.is_some_and(|at| now < at + LONGEST_REPORT)
     }
 
-    /// Whether its failure would not be reported, because it has not replied for too long.
+    /// Whether a failure of the node would go unreported, because the node has not replied to pings for too long.
     fn ignores_pings(&self, now: Instant) -> bool {
         let since = self
             .replied_at
@@ -136,7 +136,7 @@ impl Host {
     }
 }
 
-/// Reports all dead nodes whenever that may have changed, and the live ones that do not reply to ping. Ends with memberlist.
+/// Reports the set of dead nodes whenever it may have changed, and the live nodes that do not reply to ping. Returns when memberlist stops.
 pub(super) async fn monitor(
     node: Arc<str>,
     mut members: watch::Receiver<Hosts>,

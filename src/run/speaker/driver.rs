@@ -1,6 +1,6 @@
 //! The event loop: applies changes of the cluster, and connects layer 2, BGP, BFD and memberlist with the decisions.
 //!
-//! The speaker joins memberlist when it knows all objects, because the other speakers withdraw its addresses as soon as it joins.
+//! The speaker joins memberlist only after its initial sync, because the other speakers withdraw the IPs that it wins as soon as it joins.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -117,9 +117,9 @@ pub struct Connections<'a, C, M> {
     /// See [`Speaker::set_networks`].
     pub networks: watch::Receiver<BTreeSet<IpNet>>,
     pub local_network: watch::Receiver<LocalNetwork>,
-    /// Whether a host has asked layer 2 for an address.
+    /// Whether an ARP request or neighbour solicitation has arrived for an IP.
     pub is_requested: Box<dyn Fn(IpAddr) -> bool + Send + 'a>,
-    /// Tests addresses of other nodes.
+    /// Runs reachability probes for the IPs that other nodes announce.
     pub tests: Protocol<'a, Test, (IpAddr, Outcome)>,
     pub bgp: Protocol<'a, bgp::Command, bgp::Report>,
     pub bfd: Protocol<'a, bfd::Command, bfd::Report>,
@@ -246,7 +246,7 @@ pub async fn drive<C: Cluster, M: Membership>(
                 continue;
             }
             _ = probe_again.tick() => driver.handle(Event::ProbeAgain),
-            // Last, because anyone in the cluster can send queries.
+            // This branch has the lowest priority, because anyone in the cluster can send queries.
             Some(query) = driver.context.metrics.next_query() => {
                 let _ = query.reply.send(driver.speaker.explain(&query.service));
                 continue;
@@ -282,9 +282,9 @@ fn hosts<M: Membership>(members: Option<&M>) -> Hosts {
 /// What the speaker waits for before it announces.
 #[derive(Debug, PartialEq, Eq)]
 enum Start {
-    /// All objects of these kinds, then a configuration with which it may start.
+    /// Waiting for the initial sync of these kinds, then for a configuration with which the speaker may start.
     Reading(BTreeSet<Kind>),
-    /// The list of live speakers, which it has joined.
+    /// The speaker has joined memberlist, and is waiting for the list of live speakers.
     Joining,
     Done,
 }
@@ -292,7 +292,7 @@ enum Start {
 struct Driver<'a, C, M> {
     speaker: Speaker,
     reachability: Reachability,
-    /// Whether they may have changed since the last [`Reachability::set_targets`].
+    /// Whether the targets of the reachability probes may have changed since the last [`Reachability::set_targets`].
     has_new_targets: bool,
     has_new_answers: bool,
     node: Arc<str>,
@@ -309,14 +309,14 @@ struct Driver<'a, C, M> {
     drain: Option<(Instant, Option<Instant>)>,
     /// Whether to look for dead nodes.
     finds_dead: watch::Sender<bool>,
-    /// The live nodes that do not reply to this one's pings.
+    /// The live nodes that do not reply to this node's pings.
     without_ping: watch::Receiver<BTreeSet<Arc<str>>>,
     /// The addresses of the last [`Command::Routed`].
     routed: BTreeSet<IpAddr>,
-    /// Those of the last [`Command::Elsewhere`].
+    /// The addresses of the last [`Command::Elsewhere`].
     elsewhere: BTreeSet<IpAddr>,
     probes: Probes,
-    /// Has a task only after a reboot.
+    /// The check whether this node can forward to pods yet. It runs only after a reboot.
     forwarding_check: JoinSet<bool>,
 }
 
@@ -344,7 +344,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             }
             Change::Speakers(_) => {
                 self.handle(Event::Change(change));
-                // With memberlist, they are known from its first status on.
+                // With memberlist, the live speakers are known only from its first status on.
                 self.knows_speakers |= self.connections.members.is_none();
             }
             _ => self.handle(Event::Change(change)),
@@ -369,7 +369,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         }
     }
 
-    /// Joins memberlist, but not before the speaker can announce: the others withdraw its addresses then.
+    /// Joins memberlist, but not before the speaker can announce: the other speakers then withdraw the IPs that this one wins.
     fn join(&self) {
         if matches!(self.start, Start::Reading(_)) {
             return;
@@ -415,7 +415,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         }
     }
 
-    /// Starts the probes that wait, and publishes what earlier ones have found.
+    /// Starts the queued IP conflict probes, and publishes the results of earlier ones.
     fn continue_conflict_detection(&mut self) {
         let cluster = &self.connections.cluster;
         cluster.update_conflicts(self.speaker.conflict_update());
@@ -431,7 +431,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         }
     }
 
-    /// Tells the other parts, and the core, what has no events of its own.
+    /// Passes on the values that have no events of their own: the time to the core, and the settings to the other parts of the speaker.
     fn update_settings(&mut self) {
         let time = crate::process::system::time().as_second() - EPOCH;
         self.speaker.set_time(time.try_into().unwrap_or_default());
@@ -453,7 +453,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         self.handle(Event::MissingInterfaces(missing));
     }
 
-    /// Tells the other speakers what decides the election.
+    /// Gossips this speaker's inputs to the layer 2 election.
     fn publish_metadata(&self) {
         let now = Instant::now().into_std();
         if let Some(members) = &self.connections.members
@@ -464,10 +464,12 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         }
     }
 
-    /// Once a second: thousands of Services can have one, and peers that are down cause events all the time.
+    /// Reports problems only once a second, because thousands of Services can have a problem, and peers that are down cause events all the
+    /// time.
     fn report_problems(&mut self) {
         let problems = self.speaker.problems().chain(self.reachability.problems());
-        // Then that host has a route to it on this link.
+        // An IP outside the node's subnets is not a problem once a device has sent ARP or NDP requests for it: that device has an on-link
+        // route to it.
         let is_requested = &self.connections.is_requested;
         let problems = problems.filter(|problem| {
             let outside = problem.reason.get::<reason::OutsideNetworks>();
@@ -516,7 +518,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         }
     }
 
-    /// Starts the tests that are due.
+    /// Starts the reachability probes that are due.
     fn test_addresses(&mut self) {
         let now = Instant::now().into_std();
         while let Some(test) = self.reachability.poll(now) {
@@ -543,12 +545,12 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         }
     }
 
-    /// Follows changes of the cluster, and publishes the results, at most once a second: there may be thousands.
+    /// Updates the targets of the reachability probes and publishes their results, at most once a second because there may be thousands.
     fn update_reachability(&mut self) {
         if std::mem::take(&mut self.has_new_targets) {
             let now = Instant::now().into_std();
             self.reachability.set_targets(now, self.speaker.targets());
-            // Another Service may have an address now.
+            // An IP may now belong to a different Service.
             self.has_new_answers = true;
             let elsewhere = self.reachability.elsewhere();
             if elsewhere != self.elsewhere {

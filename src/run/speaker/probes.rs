@@ -1,4 +1,4 @@
-//! Runs the speaker's probes in batches, and finds out who is behind each reply: a node, `ferrolb vip`, a proxy, or an external device.
+//! Runs the speaker's probes in batches, and finds out what sent each reply: a node, `ferrolb vip`, a proxy, or an external device.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -23,16 +23,16 @@ pub type ProbeFn = Arc<
     dyn Fn(Vec<IpAddr>, Duration) -> BoxFuture<'static, BTreeMap<IpAddr, Replies>> + Send + Sync,
 >;
 
-/// How long a probe waits for replies. Each new Service gets its IP so much later.
+/// How long a probe waits for replies. This delays the IP assignment of each new Service by the same time.
 pub const PROBE_TIME: Duration = Duration::from_millis(150);
 
 /// Linux delays the replies of proxy ARP by up to 800 ms (`proxy_delay`).
 const PROXY_PROBE_TIME: Duration = Duration::from_millis(900);
 
-/// A MAC address that replies for so many random unassigned IPs of a subnet is a proxy.
+/// A MAC address that replies for this many random unassigned IPs of a subnet is an ARP or NDP proxy.
 const PROXY_SAMPLES: usize = 3;
 
-/// How long the proxies of a subnet are known. A pool can begin with dozens of devices, which are found one after the other.
+/// How long the proxies of a subnet are cached. A pool can begin with dozens of devices, which are found one after the other.
 const PROXY_CHECK_LIFETIME: Duration = Duration::from_secs(60);
 
 /// How long a device that keeps replying for an IP is not examined again. It is probed every ten seconds.
@@ -41,7 +41,7 @@ const DEVICE_LIFETIME: Duration = Duration::from_secs(600);
 /// IPs that are probed at the same time.
 const BATCH: usize = 1024;
 
-/// A second batch lets a new Service overtake a slow examination.
+/// A second batch lets the probe for a new Service overtake a slow batch.
 const CONCURRENT_BATCHES: usize = 2;
 
 /// What the speaker knows when a batch starts.
@@ -54,7 +54,7 @@ pub(super) struct Surroundings<'a> {
     pub(super) is_assigned: &'a dyn Fn(IpAddr) -> bool,
 }
 
-/// What earlier batches have found out, and until when it holds.
+/// The cached results of earlier batches, each with its expiry time.
 #[derive(Debug, Clone, Default)]
 struct Findings {
     proxies: BTreeMap<IpNet, (BTreeSet<MacAddr>, Instant)>,
@@ -66,7 +66,7 @@ pub(super) struct Probes {
     pub(super) waiting: BTreeSet<IpAddr>,
     batches: JoinSet<(Vec<(IpAddr, ProbeResult)>, Findings)>,
     findings: Findings,
-    /// The subnets whose proxy the user has been told about.
+    /// The subnets whose proxy has already been reported to the user.
     reported: BTreeSet<IpNet>,
 }
 
@@ -116,7 +116,7 @@ impl Probes {
 
     /// Waits for the end of a batch, and returns the events for the speaker.
     pub(super) async fn next(&mut self) -> Vec<Event> {
-        // A task that panics ends the process.
+        // A join error cannot occur, because a panic in a task terminates the process.
         let Some(Ok((results, findings))) = self.batches.join_next().await else {
             return std::future::pending().await;
         };
@@ -239,7 +239,8 @@ impl Batch {
             .collect()
     }
 
-    /// The MAC addresses that reply for the IPs of nodes. Gossip lacks those of nodes that run MetalLB, or no speaker at all.
+    /// The MAC addresses that reply for the IPs of nodes. Gossip does not provide the MAC addresses of nodes that run MetalLB, or no
+    /// speaker at all.
     async fn find_nodes<C: Cluster>(&self, cluster: C) -> BTreeSet<MacAddr> {
         let mut ips = cluster.node_addresses().await;
         ips.extend(&self.members);

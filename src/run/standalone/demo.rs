@@ -34,7 +34,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 ///
 /// # Errors
 ///
-/// The system refuses another thread.
+/// The thread cannot be started.
 pub(super) fn start(
     client: Client,
     folder: Folder,
@@ -110,7 +110,7 @@ async fn run(folder: &Folder, speaker: &metrics::Speaker, node: &Handle) -> anyh
 pub(super) async fn print_assigned(folder: Folder) {
     let mut shown = BTreeSet::new();
     loop {
-        // Until then, the controller has checked the addresses from the state file.
+        // Sleep first, so that the controller has checked the addresses from the state file.
         sleep(INTERVAL).await;
         let assigned = folder.assigned().await;
         for (service, ip) in shown.difference(&assigned) {

@@ -34,7 +34,7 @@ const SETTLE: Duration = Duration::from_millis(50);
 /// How long a file that was just emptied may take to be written.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Changes that can wait for the controller or the speaker.
+/// Capacity of the channels of changes to the controller and the speaker.
 const QUEUE: usize = 256;
 
 /// The folder as controller and speaker see it. Clones share it.
@@ -203,7 +203,7 @@ impl Folder {
     }
 
     async fn send(&self, change: Change) {
-        // An error means that the program is stopping.
+        // An error means that the process is stopping.
         let _ = self.0.controller.send(change.clone()).await;
         let _ = self.0.speaker.send(change).await;
     }
@@ -278,7 +278,7 @@ fn watch(path: &Path, changed: Arc<Notify>) -> notify::Result<RecommendedWatcher
         name.as_encoded_bytes().starts_with(STATE_FILE.as_bytes())
     };
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-        // Events can be lost: the next one says so, or there is an error.
+        // File system events can be lost. The next event then requests a rescan, or is an error.
         let is_ours = |event: notify::Event| {
             !event.need_rescan() && (event.kind.is_access() || event.paths.iter().all(ours))
         };
@@ -290,7 +290,7 @@ fn watch(path: &Path, changed: Arc<Notify>) -> notify::Result<RecommendedWatcher
     Ok(watcher)
 }
 
-/// What no longer exists, then everything else, as after a new list of an API server. Deletions come first, because they free addresses.
+/// The changes from `old` to `new`, as after a relist from an API server. Deletions come first, because they free addresses.
 fn changes(old: &Objects, new: &Objects) -> Vec<Change> {
     let service = |service| Change::Service(Box::new(service));
     removed(&old.services, &new.services, Change::ServiceDeleted)

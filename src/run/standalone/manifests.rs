@@ -28,7 +28,7 @@ struct Header {
     kind: String,
     #[serde(default)]
     metadata: Metadata,
-    /// Of a `List`, which `kubectl get -o yaml` prints.
+    /// The items of a `List`, which `kubectl get -o yaml` prints.
     items: Option<Vec<serde_yaml::Value>>,
 }
 

@@ -48,7 +48,7 @@ fn json(line: &Line) -> String {
     // `own` comes last, so that a field cannot overwrite it.
     let all = fields(line).chain(own).chain(error);
     json_log::encode(all.map(|(key, value)| match key {
-        // 0.12 logs it as a JSON list; a line has comma-separated text.
+        // MetalLB 0.12 logs `ips` as a JSON list. In a `Line`, it is comma-separated text.
         "ips" => (key, Value::List(value)),
         _ => (key, Value::Text(value)),
     }))

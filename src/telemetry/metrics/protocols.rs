@@ -33,7 +33,7 @@ pub fn layer2(addresses: &[(IpAddr, layer2::Counters)], out: &mut Exposition) {
     }
 }
 
-/// What layer 2 finds wrong on this host.
+/// The metrics about layer 2 problems on this node.
 pub fn layer2_problems(layer2: &net::layer2::Layer2, out: &mut Exposition) {
     for ip in layer2.outside_networks() {
         samples! { out, &[("ip", &*ip.to_string())],

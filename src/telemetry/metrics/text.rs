@@ -21,7 +21,7 @@ pub struct Exposition {
 pub struct Family {
     kind: Type,
     help: &'static str,
-    /// By the text of their labels.
+    /// The samples by the text of their labels.
     samples: BTreeMap<String, f64>,
 }
 

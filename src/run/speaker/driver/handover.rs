@@ -1,7 +1,7 @@
-//! Hands the addresses of this node over to the others, before maintenance and on shutdown.
+//! Hands this node's load balancer IPs over to the other speakers, before maintenance and on shutdown.
 //!
-//! On shutdown it closes the BGP sessions and leaves memberlist at once, but withdraws its layer 2 addresses only when the
-//! other speakers have had time to announce them. MetalLB's manifest gives the pod 2 s.
+//! On shutdown the speaker closes the BGP sessions and leaves memberlist at once, but withdraws its layer 2 addresses only when the other
+//! speakers have had time to announce them. MetalLB's manifest gives the pod 2 s.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use super::{Driver, Membership, Start};
 use crate::cluster::Cluster;
 
-/// How long this node answers after it has left memberlist. The other speakers announce within milliseconds, or after 200 ms if the
-/// first packet is lost.
+/// How long this node keeps replying to ARP and NDP after it has left memberlist. The other speakers announce within milliseconds, or after
+/// 200 ms if the first packet is lost.
 pub(super) const HANDOVER_TIME: Duration = Duration::from_millis(250);
 
-/// When a drained node stops to answer, and when it withdraws its routes. The other speakers hear of it within 200 ms, and routers need
-/// a moment to change to other routes.
+/// When a drained node stops replying to ARP and NDP, and when it withdraws its routes. The other speakers learn of the drain within 200
+/// ms, and routers need a moment to change to other routes.
 const DRAIN_STEPS: [(Duration, Drain); 3] = [
     (Duration::ZERO, Drain::Begun),
     (Duration::from_millis(500), Drain::Layer2),
@@ -63,7 +63,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         let passed = since.elapsed();
         let due = DRAIN_STEPS.partition_point(|(after, _)| *after <= passed);
         *next = DRAIN_STEPS.get(due).map(|(after, _)| *since + *after);
-        // The first is due at once.
+        // `due` is at least 1, because the first step is due at once.
         let (_, step) = DRAIN_STEPS[due - 1];
         self.handle(Event::Drain(step));
     }
