@@ -86,15 +86,15 @@ impl Observer {
         }
     }
 
-    /// Changes to the namespace of the load balancer, unless it runs in this one.
+    /// Switches to the load balancer's namespace, unless the load balancer runs in the current one.
     ///
     /// Returns false if the cluster is known to have no speakers at all.
     ///
     /// # Errors
-    /// Finds several, or the account may not search.
+    /// There are several load balancers, or RBAC forbids the search.
     pub async fn find_load_balancer(&mut self) -> anyhow::Result<bool> {
         let all = self.list("/apis/apps/v1/daemonsets").await;
-        // Other programs have a container `controller`, too.
+        // Other applications have a container `controller`, too.
         let has_speaker = |daemon_set: &&Value| {
             let containers = &daemon_set["spec"]["template"]["spec"]["containers"];
             let mut containers = containers.as_array().into_iter().flatten();
@@ -105,7 +105,7 @@ impl Observer {
         let found: BTreeSet<&str> = found.collect();
         let is_here = match &all {
             Ok(_) => found.contains(&*self.namespace),
-            // The speakers' account may list only their own pods.
+            // The speakers' ServiceAccount may list only the pods of its own namespace.
             Err(_) => (self.pods().await).is_ok_and(|pods| pods.iter().any(|pod| pod.is_speaker)),
         };
         if is_here {
@@ -150,7 +150,7 @@ impl Observer {
     }
 
     /// # Errors
-    /// The API server refuses the request.
+    /// The API server rejects the request.
     pub async fn pods(&self) -> anyhow::Result<Vec<Pod>> {
         let path = format!("/api/v1/namespaces/{}/pods", self.namespace);
         let pods = self.list(&path).await;
@@ -175,7 +175,7 @@ impl Observer {
     }
 
     /// # Errors
-    /// The API server refuses the request.
+    /// The API server rejects the request.
     pub async fn daemon_sets(&self) -> anyhow::Result<Vec<ObjectReference>> {
         let all = self.list("/apis/apps/v1/daemonsets").await;
         let all = all.context("cannot list the DaemonSets")?;
@@ -185,10 +185,10 @@ impl Observer {
             .collect())
     }
 
-    /// Whether a service account of the load balancer may do something with objects in this namespace; `None`: in all.
+    /// Whether RBAC allows a ServiceAccount of the load balancer an operation in this namespace, or with `None` in all namespaces.
     ///
     /// # Errors
-    /// The API server refuses to answer.
+    /// The API server rejects the access review.
     pub async fn is_permitted(
         &self,
         account: &str,
@@ -217,7 +217,7 @@ impl Observer {
     /// The level of pod security that the namespace enforces.
     ///
     /// # Errors
-    /// The API server refuses the request.
+    /// The API server rejects the request.
     pub async fn pod_security(&self) -> anyhow::Result<Option<String>> {
         let path = format!("/api/v1/namespaces/{}", self.namespace);
         let namespace = self.get(&path).await?;
@@ -226,16 +226,16 @@ impl Observer {
     }
 
     /// # Errors
-    /// The API server does not answer.
+    /// The API server does not respond.
     pub async fn version(&self) -> anyhow::Result<String> {
         let version = self.server.client.apiserver_version().await?;
         Ok(version.git_version.trim_start_matches('v').to_owned())
     }
 
-    /// All objects that decide about Services, or with `service` about this one.
+    /// All objects that affect the decisions about Services, or only about `service` if it is given.
     ///
     /// # Errors
-    /// Some cannot be read.
+    /// Some objects cannot be read.
     pub async fn changes(
         &self,
         config_map: &str,
@@ -261,11 +261,11 @@ impl Observer {
         let taken = ip_conflicts::read(&self.server, &self.namespace, &codec);
         let (config, services, nodes, endpoints, taken) =
             tokio::join!(config, services, nodes, endpoints, taken);
-        // The order in which the least is decided twice.
+        // This order causes the fewest repeated decisions.
         Ok([nodes??, vec![taken], config?, endpoints??, services??].concat())
     }
 
-    /// Reads all objects at once from the API server's memory. Thousands take long to parse, so each kind has a task of its own.
+    /// Reads all objects at once from the API server's cache. Thousands take long to parse, so each kind has a task of its own.
     fn list_all<K>(
         &self,
         selector: Option<&str>,
@@ -279,7 +279,7 @@ impl Observer {
         params.field_selector = selector.map(str::to_owned);
         tokio::spawn(async move {
             let mut list = api.list(&params).await;
-            // An older API server: without this selector it sends more than needed.
+            // An older API server rejects the field selector. Without it, the API server sends more than needed.
             if matches!(&list, Err(error) if status_code(error) == Some(400)) {
                 params.field_selector = None;
                 list = api.list(&params).await;
@@ -299,9 +299,9 @@ impl Observer {
         let nodes = Arc::new(AllNodes::new(true));
         tasks.spawn(configuration::run(tasks.clone(), place, nodes));
         let namespaces = self.list_all(None, namespace);
-        // The speakers' account may not read them.
+        // The speakers' ServiceAccount may not read namespaces.
         let mut changes = namespaces.await?.unwrap_or_default();
-        // The configuration in force, if it is stored, and the newest.
+        // Read the active configuration, if it is stored, and then the newest one.
         let read = async {
             while let Some(change) = receiver.recv().await {
                 match change {
@@ -337,7 +337,7 @@ impl Observer {
     }
 
     /// # Errors
-    /// There is no such node, or the API server refuses the change.
+    /// There is no such node, or the API server rejects the change.
     pub async fn set_drained(&self, node: &str, is_drained: bool) -> anyhow::Result<()> {
         let value = is_drained.then_some("true");
         let path = format!("/api/v1/nodes/{node}");
@@ -345,10 +345,10 @@ impl Observer {
         changed.with_context(|| format!("cannot change node {node}"))
     }
 
-    /// Asks a node to announce a Service, or no longer asks.
+    /// Sets the annotation that requests a node to announce a Service, or removes it if `node` is `None`.
     ///
     /// # Errors
-    /// The Service does not exist, or the API server refuses the change.
+    /// The Service does not exist, or the API server rejects the change.
     pub async fn move_to(&self, service: &ObjectKey, node: Option<&str>) -> anyhow::Result<()> {
         let (namespace, name) = (service.namespace(), service.name());
         let path = format!("/api/v1/namespaces/{namespace}/services/{name}");
@@ -398,10 +398,10 @@ impl Observer {
         names
     }
 
-    /// A route of a pod, such as `metrics`, through the API server, or directly from within the cluster.
+    /// Fetches an HTTP path of a pod, such as `metrics`, through the API server, or directly from within the cluster.
     ///
     /// # Errors
-    /// It does not answer, or does not have this page.
+    /// The pod does not respond, or does not serve this path.
     pub async fn page(&self, pod: &Pod, page: &str) -> anyhow::Result<String> {
         let (namespace, name, port) = (&pod.namespace, &pod.name, pod.port);
         let path = format!("/api/v1/namespaces/{namespace}/pods/{name}:{port}/proxy/{page}");

@@ -12,7 +12,7 @@ pub(crate) fn time() -> Timestamp {
     Timestamp::now()
 }
 
-/// A random number, for example for a pause.
+/// A random number, for example for the jitter of a backoff.
 pub(crate) fn random<T: SampleUniform>(range: impl SampleRange<T>) -> T {
     #[cfg(test)]
     let range = match simulated::random(range) {

@@ -1,6 +1,6 @@
-//! Tests addresses of other nodes as clients use them, in the thread `l2-tester`.
+//! Runs reachability probes for the IPs that other nodes announce, the way a client would use them, in the thread `l2-tester`.
 //!
-//! It opens its sockets for the first test, and closes them when there are no more. A single node needs none.
+//! The thread opens its sockets for the first probe, and closes them when it is idle. A single-node cluster needs no probes.
 
 use std::io;
 use std::net::IpAddr;
@@ -16,23 +16,23 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use super::{filter, sys};
 use crate::net::thread::{Commands, Thread};
 
-/// Without a test for this time, the sockets are closed.
+/// Without a probe for this time, the sockets are closed.
 const IDLE: Duration = Duration::from_secs(120);
 
 /// The maximum age of the list of interfaces.
 const INTERFACES_AGE: Duration = Duration::from_secs(10);
 
-/// The answers are read up to the end of the TCP header.
+/// Replies are read up to the end of the TCP header.
 const MAX_FRAME: usize = 256;
 
-/// Dropping it stops the thread.
+/// The handle of the probing thread. Dropping it stops the thread.
 pub type Tester = Thread<Test>;
 
 impl Tester {
-    /// Works in the network namespace of the calling thread, and reports the result of each test.
+    /// Works in the network namespace of the calling thread, and reports the result of each probe.
     ///
     /// # Errors
-    /// The kernel refuses a thread or a file descriptor.
+    /// A thread or a file descriptor cannot be created.
     pub fn start() -> io::Result<(Self, UnboundedReceiver<(IpAddr, Outcome)>)> {
         let (reports, reported) = unbounded_channel();
         let tester = Self::spawn("l2-tester", move |tests| run(&tests, &reports))?;
@@ -77,7 +77,7 @@ fn run(tests: &Commands<Test>, reports: &UnboundedSender<(IpAddr, Outcome)>) {
         client.tick(now);
         while let Some(output) = client.poll_output() {
             match output {
-                // If it fails, there is no answer.
+                // If sending fails, the probe gets no reply.
                 Output::Send { interface, frame } => {
                     let _ = sockets
                         .first()
@@ -89,7 +89,7 @@ fn run(tests: &Commands<Test>, reports: &UnboundedSender<(IpAddr, Outcome)>) {
     }
 }
 
-/// Where this host can send requests for an address.
+/// The interface and source address from which this node can probe an IP.
 pub(super) fn source_for(interfaces: &[Interface], ip: IpAddr) -> Option<Source> {
     let near = interfaces.iter();
     let near =
