@@ -325,8 +325,8 @@ impl Controller {
     }
 
     /// The source of the configuration that newly started components continue with.
-    pub fn source_in_force(&self) -> Option<&Arc<ConfigSource>> {
-        self.config.in_force.as_ref()
+    pub fn active_source(&self) -> Option<&Arc<ConfigSource>> {
+        self.config.active_source.as_ref()
     }
 
     /// Where the newest configuration comes from.

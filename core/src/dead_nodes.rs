@@ -32,7 +32,7 @@ pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 pub const REPORT_VALIDITY: Duration = Duration::from_secs(30);
 
 /// The initial and the maximum hold-down for a node after a false alarm, in seconds.
-const PAUSES: (u64, u64) = (300, 12 * 3600);
+const HOLD_DOWN_RANGE: (u64, u64) = (300, 12 * 3600);
 
 /// The hold-down halves with every so many seconds without a false alarm. Otherwise a nightly VM snapshot would raise it to the maximum.
 const HOLD_DOWN_HALF_LIFE: u64 = 3600;
@@ -101,26 +101,26 @@ pub struct Leader {
 /// Kubernetes confirms the failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Pause {
+pub struct HoldDown {
     /// When the first pod was marked NotReady, as Unix time in seconds.
     since: u64,
     seconds: u64,
     are_pods_back: bool,
 }
 
-impl Pause {
+impl HoldDown {
     /// The hold-down after another false alarm at `time`: twice as long as this one, less what has decayed since this one ended.
     fn next_seconds(&self, time: u64) -> u64 {
         let quiet = time.saturating_sub(self.since.saturating_add(self.seconds));
         let half_lives = u32::try_from(quiet / HOLD_DOWN_HALF_LIFE).unwrap_or(u32::MAX);
         let doubled = self.seconds.saturating_mul(2);
         let decayed = doubled.checked_shr(half_lives).unwrap_or(0);
-        decayed.clamp(PAUSES.0, PAUSES.1)
+        decayed.clamp(HOLD_DOWN_RANGE.0, HOLD_DOWN_RANGE.1)
     }
 }
 
 /// The hold-downs by node name.
-pub type Pauses = BTreeMap<String, Pause>;
+pub type HoldDowns = BTreeMap<String, HoldDown>;
 
 /// A node that is probably dead, whose pods are marked as not ready.
 #[derive(Debug)]
@@ -130,7 +130,7 @@ struct Failover {
     /// The value of [`Leader::renewed`] when the node was reported.
     renewed: i64,
     /// The hold-down, set once a pod was marked NotReady, perhaps by another controller.
-    pause: Option<Pause>,
+    hold_down: Option<HoldDown>,
     /// By UID, the pods that are not ready, with the last version of those that were marked.
     not_ready: BTreeMap<Arc<str>, Arc<str>>,
     /// Whether the kubelet has corrected the status of a pod.
@@ -156,7 +156,7 @@ pub struct DeadNodes {
     current: Option<Failover>,
     /// Reported nodes whose failure Kubernetes has confirmed. Kubernetes has marked their pods NotReady.
     confirmed: BTreeSet<Arc<str>>,
-    pauses: Pauses,
+    hold_downs: HoldDowns,
     /// The current Unix time in seconds.
     time: u64,
 }
@@ -177,37 +177,37 @@ impl DeadNodes {
         self.forget_confirmed();
     }
 
-    /// Records the content of the controllers' Lease. `pauses` holds the hold-downs, or `None` if there is no Lease.
-    pub fn observe(&mut self, time: u64, leader: Leader, pauses: Option<Pauses>) {
+    /// Records the content of the controllers' Lease. `hold_downs` holds the hold-downs, or `None` if there is no Lease.
+    pub fn observe(&mut self, time: u64, leader: Leader, hold_downs: Option<HoldDowns>) {
         self.time = time;
         self.leader = leader;
-        if let Some(pauses) = pauses {
-            self.pauses = pauses;
+        if let Some(hold_downs) = hold_downs {
+            self.hold_downs = hold_downs;
         }
         // The last attempt to store a change may have failed.
         if let Some(current) = &self.current
-            && let Some(own) = current.pause
+            && let Some(own) = current.hold_down
         {
-            let pause = self.pauses.entry(current.node.to_string());
-            let pause = pause.or_insert(own);
-            if pause.since < own.since {
-                *pause = own;
+            let hold_down = self.hold_downs.entry(current.node.to_string());
+            let hold_down = hold_down.or_insert(own);
+            if hold_down.since < own.since {
+                *hold_down = own;
             }
         }
         let (speakers, confirmed) = (&self.speakers.0, &self.confirmed);
-        self.pauses.retain(|node, _| {
+        self.hold_downs.retain(|node, _| {
             let exists = speakers.iter().any(|speaker| **speaker == **node);
             exists && !confirmed.contains(&**node)
         });
     }
 
     /// The hold-downs to store in the controllers' Lease.
-    pub fn pauses(&self) -> &Pauses {
-        &self.pauses
+    pub fn hold_downs(&self) -> &HoldDowns {
+        &self.hold_downs
     }
 
     /// The delay until the next check, if there is something to do.
-    pub fn pause(&self, now: Instant) -> Option<Duration> {
+    pub fn next_check(&self, now: Instant) -> Option<Duration> {
         if let (None, Some(suspect)) = (&self.current, &self.suspect) {
             return Some((suspect.since + SETTLE).saturating_duration_since(now));
         }
@@ -227,20 +227,20 @@ impl DeadNodes {
         self.forget_confirmed();
         if self.current.is_none() {
             let found = self.find();
-            let failover = |node, pause| Failover {
+            let failover = |node, hold_down| Failover {
                 node,
                 since: now,
                 renewed: self.leader.renewed,
-                pause,
+                hold_down,
                 not_ready: BTreeMap::new(),
                 is_false_alarm: false,
             };
-            let mut pauses = self.pauses.iter();
-            let unfinished = pauses.find(|(_, pause)| self.is_unfinished(pause));
-            if let (Some(_), Some((node, pause))) = (&found, unfinished) {
+            let mut hold_downs = self.hold_downs.iter();
+            let unfinished = hold_downs.find(|(_, hold_down)| self.is_unfinished(hold_down));
+            if let (Some(_), Some((node, hold_down))) = (&found, unfinished) {
                 // Another controller has marked pods NotReady. The pods of that node must be ready again before those of another node are
                 // marked.
-                self.current = Some(failover(node.as_str().into(), Some(*pause)));
+                self.current = Some(failover(node.as_str().into(), Some(*hold_down)));
             } else if self.suspect.as_ref().map(|suspect| &suspect.node) != found.as_ref() {
                 self.suspect = found.map(|node| failover(node, None));
             }
@@ -263,11 +263,11 @@ impl DeadNodes {
         let (Some(node), None) = (open.next(), open.next()) else {
             return None;
         };
-        let is_paused = self.pauses.get(&*node).is_some_and(|pause| {
-            !self.is_unfinished(pause) && self.time < pause.since + pause.seconds
+        let is_held_down = self.hold_downs.get(&*node).is_some_and(|hold_down| {
+            !self.is_unfinished(hold_down) && self.time < hold_down.since + hold_down.seconds
         });
         let decides = self.decides(&node, self.leader.renewed);
-        (!is_paused && decides && self.is_dead(&node)).then_some(node)
+        (!is_held_down && decides && self.is_dead(&node)).then_some(node)
     }
 
     /// All nodes that any speaker finds dead.
@@ -282,8 +282,8 @@ impl DeadNodes {
         self.confirmed.retain(|node| reported.contains(node));
     }
 
-    fn is_unfinished(&self, pause: &Pause) -> bool {
-        !pause.are_pods_back && self.time < pause.since + LONGEST_FAILOVER.as_secs()
+    fn is_unfinished(&self, hold_down: &HoldDown) -> bool {
+        !hold_down.are_pods_back && self.time < hold_down.since + LONGEST_FAILOVER.as_secs()
     }
 
     /// Whether this controller decides about a node. The leader decides, except about its own node, which counts as alive if the leader has
@@ -321,22 +321,25 @@ impl DeadNodes {
         };
         let node = current.node.clone();
         if !is_node_ready {
-            self.pauses.remove(&*node);
+            self.hold_downs.remove(&*node);
             self.confirmed.insert(node);
             return Vec::new();
         }
         let is_recovering = pods.iter().any(|pod| pod.is_marked);
         // Another controller has marked pods NotReady, and none of them is still marked.
         let are_all_back =
-            current.pause.is_some() && current.not_ready.is_empty() && !is_recovering;
+            current.hold_down.is_some() && current.not_ready.is_empty() && !is_recovering;
         if (are_all_back || pods.iter().any(|pod| current.has_returned(pod)))
             && !std::mem::replace(&mut current.is_false_alarm, true)
         {
-            let pause = self.pauses.get(&*node).map(|pause| pause.seconds);
+            let hold_down = self
+                .hold_downs
+                .get(&*node)
+                .map(|hold_down| hold_down.seconds);
             tracing::warn!(
                 event = "nodeAlive",
                 %node,
-                pause = format!("{}s", pause.unwrap_or_default()),
+                pause = format!("{}s", hold_down.unwrap_or_default()),
                 "pods of a node that was found dead are ready again"
             );
         }
@@ -359,8 +362,8 @@ impl DeadNodes {
         }
         if is_dead || is_recovering && now < current.since + LONGEST_FAILOVER {
             self.current = Some(current);
-        } else if let Some(pause) = self.pauses.get_mut(&*node) {
-            pause.are_pods_back = true;
+        } else if let Some(hold_down) = self.hold_downs.get_mut(&*node) {
+            hold_down.are_pods_back = true;
         }
         to_mark
     }
@@ -372,16 +375,16 @@ impl DeadNodes {
         };
         let version = pod.resource_version.clone();
         current.not_ready.insert(pod.uid.clone(), version);
-        if current.pause.is_none() {
+        if current.hold_down.is_none() {
             let node = current.node.to_string();
-            let last = self.pauses.get(&node);
-            let pause = Pause {
+            let last = self.hold_downs.get(&node);
+            let hold_down = HoldDown {
                 since: self.time,
-                seconds: last.map_or(PAUSES.0, |last| last.next_seconds(self.time)),
+                seconds: last.map_or(HOLD_DOWN_RANGE.0, |last| last.next_seconds(self.time)),
                 are_pods_back: false,
             };
-            current.pause = Some(pause);
-            self.pauses.insert(node, pause);
+            current.hold_down = Some(hold_down);
+            self.hold_downs.insert(node, hold_down);
         }
     }
 }

@@ -211,7 +211,7 @@ impl Cluster {
 
     /// What `ferrolb check` finds in the active configuration, and no component reports.
     fn config_warnings(&self) -> Vec<Finding> {
-        let Some(source) = self.controller.source_in_force() else {
+        let Some(source) = self.controller.active_source() else {
             return Vec::new();
         };
         parse::warnings(source)

@@ -50,10 +50,10 @@ const LOADING_ROLES: Duration = Duration::from_secs(10);
 const CONNECT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The initial and the maximum backoff between attempts. Random jitter adds up to 100%.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
 
 /// The delay before retrying a 403 response, which may only mean that the API server has not loaded its RBAC rules yet.
-pub(super) const FORBIDDEN_PAUSE: Duration = Duration::from_millis(200);
+pub(super) const FORBIDDEN_RETRY: Duration = Duration::from_millis(200);
 
 /// How often a request that keeps being rejected is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
@@ -281,7 +281,7 @@ impl Server {
             match request().await {
                 // With MetalLB 0.12's RBAC, one of the first requests is forbidden. A short fixed delay keeps it from slowing the startup.
                 Err(error) if status_code(&error) == Some(403) && !self.is_forbidden(&error) => {
-                    tokio::time::sleep(FORBIDDEN_PAUSE).await;
+                    tokio::time::sleep(FORBIDDEN_RETRY).await;
                 }
                 Err(error) if !self.is_permanent(&error) => {
                     self.log_rejection(operation, &error);
@@ -300,7 +300,7 @@ impl Server {
         if backoff.state.replace(current) != Some(current) {
             backoff.last = Duration::ZERO;
         }
-        backoff.last = (2 * backoff.last).clamp(PAUSES.0, PAUSES.1);
+        backoff.last = (2 * backoff.last).clamp(BACKOFF.0, BACKOFF.1);
         let pause = backoff.last.mul_f64(system::random(1.0..2.0));
         tokio::select! {
             biased;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_core::dead_nodes::{DeadNodes, Endpoint, Leader, Pauses, Pod, Services, Slice};
+use ferrolb_core::dead_nodes::{DeadNodes, Endpoint, HoldDowns, Leader, Pod, Services, Slice};
 use ferrolb_core::view::{KubernetesEvent, ObjectKey, ObjectReference};
 use futures::StreamExt as _;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -38,7 +38,7 @@ pub(super) use report::report;
 const ANNOTATION: &str = "ferrolb.io/dead-nodes";
 
 /// Annotation of the controllers' Lease: the nodes for which fast failover is suspended and left to Kubernetes.
-const PAUSES: &str = "ferrolb.io/failover-pauses";
+const HOLD_DOWNS_ANNOTATION: &str = "ferrolb.io/failover-pauses";
 
 /// A speaker's Lease is named with this prefix and the node name. The access rules in `manifests/dead-nodes.yaml` depend on that name.
 const PREFIX: &str = "ferrolb-speaker-";
@@ -50,7 +50,8 @@ const LABEL: (&str, &str) = ("ferrolb.io/reports", "dead-nodes");
 const LIST_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The initial and the maximum backoff between checks for a missing RBAC permission.
-const PERMISSION_PAUSES: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
+const PERMISSION_BACKOFF: (Duration, Duration) =
+    (Duration::from_secs(10), Duration::from_secs(600));
 
 /// The number of pods that are marked NotReady concurrently.
 const WRITES: usize = 32;
@@ -175,7 +176,7 @@ impl Kubernetes {
 
     /// Waits until this ServiceAccount has an RBAC permission. Calls `refused` after each denial.
     async fn wait_for_permission(&self, attributes: &Value, mut refused: impl FnMut()) {
-        let mut pause = PERMISSION_PAUSES.0;
+        let mut pause = PERMISSION_BACKOFF.0;
         loop {
             match self.is_permitted(attributes.clone()).await {
                 Ok(true) => return,
@@ -183,7 +184,7 @@ impl Kubernetes {
                 Err(_) => {}
             }
             sleep(pause).await;
-            pause = (2 * pause).min(PERMISSION_PAUSES.1);
+            pause = (2 * pause).min(PERMISSION_BACKOFF.1);
         }
     }
 
@@ -207,9 +208,11 @@ impl Kubernetes {
     }
 
     /// Tells the other controllers which nodes are left to Kubernetes.
-    async fn store_pauses(&self, mut lease: Lease, pauses: &Pauses) -> kube::Result<()> {
-        let text = serde_json::to_string(pauses).map_err(kube::Error::SerdeError)?;
-        lease.annotations_mut().insert(PAUSES.to_owned(), text);
+    async fn store_hold_downs(&self, mut lease: Lease, hold_downs: &HoldDowns) -> kube::Result<()> {
+        let text = serde_json::to_string(hold_downs).map_err(kube::Error::SerdeError)?;
+        lease
+            .annotations_mut()
+            .insert(HOLD_DOWNS_ANNOTATION.to_owned(), text);
         let (name, params) = (lease.name_any(), PostParams::default());
         let leases: Api<Lease> = Api::default_namespaced(self.0.server.client.clone());
         match leases.replace(&name, &params, &lease).await {
@@ -257,7 +260,7 @@ impl Marker<'_> {
         let mut is_on = self.kubernetes.0.marks_dead.subscribe();
         let mut role = self.kubernetes.role();
         loop {
-            let pause = self.state.pause(Instant::now().into_std());
+            let pause = self.state.next_check(Instant::now().into_std());
             let pause = pause.filter(|_| self.may_decide());
             let report = tokio::select! {
                 biased;
@@ -276,7 +279,7 @@ impl Marker<'_> {
             }
             if !self.may_decide() {
                 self.state.stop();
-            } else if self.state.pause(now).is_some()
+            } else if self.state.next_check(now).is_some()
                 && let Err(error) = self.check().await
             {
                 let server = &self.kubernetes.0.server;
@@ -306,14 +309,17 @@ impl Marker<'_> {
             renewed: renewed.map_or(0, |MicroTime(time)| time.as_microsecond()),
         };
         let time = u64::try_from(system::time().as_second()).unwrap_or_default();
-        self.state.observe(time, leader, lease.as_ref().map(pauses));
+        self.state
+            .observe(time, leader, lease.as_ref().map(hold_downs));
         let result = match self.state.current(Instant::now().into_std()) {
             Some(node) => self.compare(&node).await,
             None => Ok(()),
         };
         match lease {
-            Some(lease) if pauses(&lease) != *self.state.pauses() => {
-                let stored = kubernetes.store_pauses(lease, self.state.pauses()).await;
+            Some(lease) if hold_downs(&lease) != *self.state.hold_downs() => {
+                let stored = kubernetes
+                    .store_hold_downs(lease, self.state.hold_downs())
+                    .await;
                 result.and(stored)
             }
             _ => result,
@@ -416,8 +422,8 @@ fn read_slice(slice: &EndpointSlice) -> Option<Slice> {
 }
 
 /// The suspensions of fast failover that are stored in the controllers' Lease.
-fn pauses(lease: &Lease) -> Pauses {
-    let text = lease.annotations().get(PAUSES);
+fn hold_downs(lease: &Lease) -> HoldDowns {
+    let text = lease.annotations().get(HOLD_DOWNS_ANNOTATION);
     text.and_then(|text| serde_json::from_str(text).ok())
         .unwrap_or_default()
 }

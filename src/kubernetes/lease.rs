@@ -37,7 +37,7 @@ const MARGIN: Duration = Duration::from_secs(1);
 const TERMINATION: Duration = Duration::from_secs(2);
 
 /// The maximum backoff before a forbidden Lease request is retried. RBAC rules can be loaded or granted later.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// What this controller may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -243,7 +243,7 @@ struct Lock {
     /// Whether RBAC has ever allowed this ServiceAccount to use the Lease.
     is_in_use: bool,
     /// While RBAC forbids the Lease: the time of the next attempt, and the current backoff.
-    ask_at: Instant,
+    retry_at: Instant,
     pause: Duration,
 }
 
@@ -256,7 +256,7 @@ impl Lock {
             identity: identity.to_owned(),
             other: None,
             is_in_use: false,
-            ask_at: Instant::now(),
+            retry_at: Instant::now(),
             pause: Duration::ZERO,
         }
     }
@@ -267,14 +267,14 @@ impl Lock {
         duration: Duration,
         common: Option<&mut Self>,
     ) -> kube::Result<Option<Term>> {
-        if Instant::now() < self.ask_at {
+        if Instant::now() < self.retry_at {
             return Ok(None);
         }
         match self.take(duration, common).await {
             // A Lease that was in use stays in use: an error is an outage.
             Err(error) if !self.is_in_use && self.server.is_forbidden(&error) => {
-                self.pause = (2 * self.pause).clamp(INTERVAL, LONGEST_PAUSE);
-                self.ask_at = Instant::now() + self.pause;
+                self.pause = (2 * self.pause).clamp(INTERVAL, MAX_BACKOFF);
+                self.retry_at = Instant::now() + self.pause;
                 Ok(None)
             }
             term => {

@@ -11,7 +11,7 @@ use kube::{Api, Resource};
 use serde::de::DeserializeOwned;
 use tokio::sync::{SetOnce, mpsc};
 
-use super::client::{Backoff, FORBIDDEN_PAUSE, Server, status_code};
+use super::client::{Backoff, FORBIDDEN_RETRY, Server, status_code};
 use super::objects::key;
 use crate::cluster::{Change, Kind};
 use ferrolb_core::view::ObjectKey;
@@ -106,7 +106,7 @@ where
                 // With MetalLB's RBAC, the controller must not start later by the length of the backoff.
                 let _ = self.known.set(());
             } else if code == Some(403) && self.is_optional {
-                tokio::time::sleep(FORBIDDEN_PAUSE).await;
+                tokio::time::sleep(FORBIDDEN_RETRY).await;
                 continue;
             }
             self.server.pause(&mut self.backoff, &error).await;

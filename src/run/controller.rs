@@ -198,7 +198,7 @@ impl<C: Cluster> Driver<C> {
             Role::Follower => (Vec::new(), None),
             Role::Leader { .. } => (
                 self.controller.resource_statuses(),
-                self.controller.source_in_force().cloned(),
+                self.controller.active_source().cloned(),
             ),
         };
         self.cluster.show(statuses);

@@ -126,9 +126,7 @@ impl Protocols {
             members,
             probe: Arc::new(|ips, time| Box::pin(probe(ips, time))),
             check_forwarding: Box::new(|target| Box::pin(net::forwarding::check(target))),
-            probe_node: Arc::new(|address, question| {
-                Box::pin(net::liveness::reply(address, question))
-            }),
+            probe_node: Arc::new(|address, kind| Box::pin(net::liveness::reply(address, kind))),
         };
         drive(speaker, node, changes, connections, context).await;
         drop(layer2);

@@ -35,7 +35,7 @@ pub(super) struct Model {
     config_map: Source,
     resources: Source,
     /// `Some((_, None))`: there are no pools.
-    in_force: Option<(Format, Option<u8>)>,
+    active_source: Option<(Format, Option<u8>)>,
     /// How often all pools were deleted since the last check of the IPs. Each time, a Service may lose its IP once.
     pool_losses: usize,
     /// Whether the pools in force were deleted, and so give no new addresses.
@@ -48,26 +48,26 @@ impl Model {
             Format::ConfigMap => self.config_map = source,
             Format::Resources => self.resources = source,
         }
-        let current = self.in_force.map_or(format, |(format, _)| format);
+        let current = self.active_source.map_or(format, |(format, _)| format);
         let (own, other) = self.sources(current);
-        let before = self.in_force;
+        let before = self.active_source;
         match (own, other) {
-            (Source::Valid(number), _) => self.in_force = Some((current, Some(number))),
+            (Source::Valid(number), _) => self.active_source = Some((current, Some(number))),
             // Without their definitions, all stays until there is a pool again.
             (Source::Absent, _) if current == Format::Resources => {}
             (Source::Absent | Source::Empty, (other, Source::Valid(number))) => {
-                self.in_force = Some((other, Some(number)));
+                self.active_source = Some((other, Some(number)));
             }
             // The last configuration stays until the other one is valid.
             (Source::Empty, (_, Source::Invalid)) => self.has_deleted_pools = true,
             (Source::Empty | Source::NoPools, _) => {
                 let had_pools = before.is_some_and(|(_, number)| number.is_some());
                 self.pool_losses += usize::from(had_pools);
-                self.in_force = Some((current, None));
+                self.active_source = Some((current, None));
             }
             (Source::Absent | Source::Invalid, _) => {}
         }
-        if self.in_force != before || matches!(own, Source::Valid(_)) {
+        if self.active_source != before || matches!(own, Source::Valid(_)) {
             self.has_deleted_pools = false;
         }
     }
@@ -82,7 +82,7 @@ impl Model {
 
     /// The format in force.
     pub(super) fn format(&self) -> Format {
-        self.in_force
+        self.active_source
             .map_or(Format::ConfigMap, |(format, _)| format)
     }
 
@@ -112,7 +112,7 @@ impl Model {
 
     /// Compares what all programs do with what they should do.
     pub(super) fn check(&self, programs: &Programs) -> Result<(), String> {
-        let number = self.in_force.and_then(|(_, number)| number);
+        let number = self.active_source.and_then(|(_, number)| number);
         let mark: BTreeSet<String> = number
             .map(|number| format!("mark-{number}"))
             .into_iter()

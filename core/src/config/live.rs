@@ -39,7 +39,7 @@ impl State {
 }
 
 /// Why a component rejects a valid configuration: the path of the error, as for [`ConfigSource::object`], and its text.
-pub(crate) type Refusal = (String, String);
+pub(crate) type Rejection = (String, String);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LiveConfig {
@@ -56,7 +56,7 @@ pub(crate) struct LiveConfig {
     is_decided: bool,
     pub(crate) current: Option<Arc<Config>>,
     /// The source of the last active configuration without any error. Components that start later continue with it.
-    pub(crate) in_force: Option<Arc<ConfigSource>>,
+    pub(crate) active_source: Option<Arc<ConfigSource>>,
     pub(crate) errors: u64,
 }
 
@@ -101,7 +101,7 @@ impl LiveConfig {
         }
         if self.source().is_none() {
             // At startup, the last configuration is the stored one.
-            let last = self.in_force.as_ref().or(self.source.as_ref());
+            let last = self.active_source.as_ref().or(self.source.as_ref());
             let object = last.map(|source| {
                 source
                     .first_resource()
@@ -119,15 +119,15 @@ impl LiveConfig {
 
     /// Decides whether the candidate replaces the active configuration, and returns whether it does. If no configuration is active, any
     /// candidate is accepted.
-    pub(crate) fn decide(&mut self, answer: Result<(), Refusal>) -> bool {
+    pub(crate) fn decide(&mut self, answer: Result<(), Rejection>) -> bool {
         self.decide_with_error(answer, None)
     }
 
     /// Like [`LiveConfig::decide`]. `peer_error` is reported, but does not keep the rest of the configuration from being used.
     pub(crate) fn decide_with_error(
         &mut self,
-        answer: Result<(), Refusal>,
-        peer_error: Option<Refusal>,
+        answer: Result<(), Rejection>,
+        peer_error: Option<Rejection>,
     ) -> bool {
         let Some((config, source)) = self.candidate.clone() else {
             return false;
@@ -145,7 +145,7 @@ impl LiveConfig {
             );
             // A component that started with an invalid peer would have no session with it, while running speakers keep theirs.
             if config.invalid_peers.is_empty() {
-                self.in_force = Some(source.clone());
+                self.active_source = Some(source.clone());
                 self.candidate = None;
             }
             self.sources.in_use = Some(config.format);

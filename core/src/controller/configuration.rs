@@ -3,7 +3,7 @@
 use super::Controller;
 use crate::allocator::Allocator;
 use crate::config::Config;
-use crate::config::live::Refusal;
+use crate::config::live::Rejection;
 use crate::reason::{self, Problem, Reason};
 use crate::view::ObjectKey;
 
@@ -23,7 +23,7 @@ impl Controller {
     }
 
     /// Rejects a ConfigMap whose pools lack assigned addresses.
-    fn may_replace(&self, config: &Config) -> Result<(), Refusal> {
+    fn may_replace(&self, config: &Config) -> Result<(), Rejection> {
         if config.format.reassign_addresses() {
             return Ok(());
         }

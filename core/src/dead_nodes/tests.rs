@@ -20,7 +20,7 @@ struct Cluster {
     /// As the next one sees it.
     leader: Leader,
     /// What is in the Lease.
-    pauses: Pauses,
+    hold_downs: HoldDowns,
     services: Services,
     pods: BTreeMap<Arc<str>, Vec<Pod>>,
     version: usize,
@@ -72,7 +72,7 @@ impl Cluster {
                 is_self: true,
                 ..Leader::default()
             },
-            pauses: Pauses::new(),
+            hold_downs: HoldDowns::new(),
             services: one_service(nodes),
             pods: (0..nodes).map(pods).collect(),
             version: 1,
@@ -106,8 +106,8 @@ impl Cluster {
 
     fn observe(&mut self) {
         let time = (self.now - self.begun).as_secs();
-        let pauses = Some(self.pauses.clone());
-        self.state.observe(time, self.leader.clone(), pauses);
+        let hold_downs = Some(self.hold_downs.clone());
+        self.state.observe(time, self.leader.clone(), hold_downs);
     }
 
     fn current(&mut self) -> Option<Arc<str>> {
@@ -132,7 +132,7 @@ impl Cluster {
             self.state.marked(pod);
             self.set(&pod.uid, false, true);
         }
-        self.pauses.clone_from(self.state.pauses());
+        self.hold_downs.clone_from(self.state.hold_downs());
         marked.iter().map(|pod| pod.uid.to_string()).collect()
     }
 
@@ -175,10 +175,10 @@ fn waits_for_reports_of_other_nodes() {
     cluster.observe();
     cluster.report([0, 1], &[2]);
     assert_eq!(cluster.state.current(cluster.now), None);
-    assert_eq!(cluster.state.pause(cluster.now), Some(SETTLE));
+    assert_eq!(cluster.state.next_check(cluster.now), Some(SETTLE));
     // Other reports do not delay it.
     let later = cluster.now + SETTLE * 3 / 4;
-    assert_eq!(cluster.state.pause(later), Some(SETTLE / 4));
+    assert_eq!(cluster.state.next_check(later), Some(SETTLE / 4));
     // All links are broken, which some speakers notice later.
     cluster.report([2], &[0, 1]);
     cluster.now += SETTLE;
@@ -234,7 +234,7 @@ fn node_can_fail_again_after_kubernetes_confirmed() {
         cluster.not_ready_nodes.clear();
         cluster.recover(0);
         cluster.report(1..3, &[]);
-        assert_eq!(cluster.state.pause(cluster.now), None);
+        assert_eq!(cluster.state.next_check(cluster.now), None);
     }
 }
 
@@ -413,7 +413,7 @@ fn hold_down_does_not_grow_with_one_false_alarm_a_night() {
         assert_eq!(cluster.run().len(), 2);
         cluster.recover(0);
         assert!(cluster.run().is_empty());
-        assert_eq!(cluster.pauses[&*name(0)].seconds, 300, "night {night}");
+        assert_eq!(cluster.hold_downs[&*name(0)].seconds, 300, "night {night}");
         cluster.now += 24 * 3600 * SECOND;
     }
 }
@@ -430,7 +430,7 @@ fn old_reports_do_not_count() {
     cluster.now += 2 * REPORT_VALIDITY;
     cluster.recover(0);
     cluster.run();
-    assert_eq!(cluster.state.pause(cluster.now), None);
+    assert_eq!(cluster.state.next_check(cluster.now), None);
 }
 
 #[test]
@@ -448,7 +448,7 @@ fn next_controller_first_finishes_what_the_last_one_began() {
     let mut cluster = Cluster::new(5);
     cluster.report([0, 2, 3, 4], &[1]);
     assert_eq!(cluster.run().len(), 2);
-    let pauses = std::mem::take(&mut cluster.pauses);
+    let hold_downs = std::mem::take(&mut cluster.hold_downs);
     // The next one suspects another node before it reads the Lease.
     cluster.switch();
     cluster.leader.is_self = true;
@@ -456,7 +456,7 @@ fn next_controller_first_finishes_what_the_last_one_began() {
     cluster.report(1..5, &[0]);
     cluster.observe();
     assert_eq!(cluster.state.current(cluster.now), None);
-    cluster.pauses = pauses;
+    cluster.hold_downs = hold_downs;
     cluster.now += SETTLE;
     assert_eq!(cluster.current(), Some(name(1)));
     cluster.recover(1);

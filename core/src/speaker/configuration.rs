@@ -8,7 +8,7 @@ use ferrolb_protocols::layer2::Command;
 use super::election::CandidateChange;
 use super::service_state::Pools;
 use super::{Effect, Phase, Speaker};
-use crate::config::live::{Refusal, State};
+use crate::config::live::{Rejection, State};
 use crate::config::settings::Layer2Settings;
 use crate::config::{Config, Selector};
 
@@ -65,7 +65,7 @@ impl Speaker {
 
     /// The error of a BGPPeer that selects this node. It affects only that peer: all speakers must use the same pools and advertisements
     /// as the controller, or they would elect a node that does not announce.
-    fn peer_error(&self, config: &Config) -> Option<Refusal> {
+    fn peer_error(&self, config: &Config) -> Option<Rejection> {
         config
             .invalid_peers
             .iter()
@@ -76,7 +76,7 @@ impl Speaker {
     }
 
     /// Rejects a configuration whose pools lack addresses of a Service.
-    fn may_replace(&self, config: &Config, pools: &mut Pools) -> Result<(), Refusal> {
+    fn may_replace(&self, config: &Config, pools: &mut Pools) -> Result<(), Rejection> {
         // Another load balancer can keep the address of its Service.
         let services = self.load_balancers();
         for (key, service) in services.filter(|(_, service)| !service.has_other_class) {

@@ -100,7 +100,7 @@ impl Election {
 
     pub(super) fn set_members(&mut self, members: Option<Nodes>) -> CandidateChange {
         let (is_first, before) = self.health.set_members(members);
-        self.ownership.set_cut_off(self.health.is_in_minority());
+        self.ownership.set_partitioned(self.health.is_in_minority());
         if is_first {
             CandidateChange::All
         } else {
@@ -110,7 +110,7 @@ impl Election {
 
     pub(super) fn set_ready_pods(&mut self, nodes: Option<Nodes>) -> CandidateChange {
         let before = self.health.set_ready_pods(nodes);
-        self.ownership.set_cut_off(self.health.is_in_minority());
+        self.ownership.set_partitioned(self.health.is_in_minority());
         if self.health.has_members() {
             CandidateChange::None
         } else {

@@ -35,7 +35,7 @@ pub(super) struct Ownership {
     highest: u32,
     /// The current time in seconds.
     time: u32,
-    is_cut_off: bool,
+    is_partitioned: bool,
     /// When this node was last partitioned.
     cut_off_at: u32,
 }
@@ -85,7 +85,7 @@ impl Ownership {
 
     pub(super) fn set_time(&mut self, seconds: u32) {
         self.time = seconds;
-        if self.is_cut_off {
+        if self.is_partitioned {
             self.cut_off_at = seconds;
         } else if seconds > self.cut_off_at.saturating_add(RECOVERY) {
             for own in self.own.values_mut() {
@@ -94,9 +94,9 @@ impl Ownership {
         }
     }
 
-    pub(super) fn set_cut_off(&mut self, is_cut_off: bool) {
-        self.is_cut_off = is_cut_off;
-        if is_cut_off {
+    pub(super) fn set_partitioned(&mut self, is_partitioned: bool) {
+        self.is_partitioned = is_partitioned;
+        if is_partitioned {
             for own in self.own.values_mut() {
                 own.number |= CUT_OFF;
             }
@@ -171,7 +171,7 @@ impl Ownership {
         let before_others = self.before_others(ip).filter(|_| self.may_move(all));
         let number = before_others.unwrap_or_else(|| {
             self.highest = self.next();
-            self.highest | if self.is_cut_off { CUT_OFF } else { 0 }
+            self.highest | if self.is_partitioned { CUT_OFF } else { 0 }
         });
         let new = Own {
             number,

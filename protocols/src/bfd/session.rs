@@ -119,7 +119,7 @@ impl Session {
         let desired = self
             .remote
             .map_or(Duration::ZERO, |remote| remote.desired_min_tx);
-        desired.max(self.poll.in_force.required_min_rx)
+        desired.max(self.poll.active_source.required_min_rx)
     }
 
     // Reception: RFC 5880 §6.8.6
@@ -217,7 +217,7 @@ impl Session {
         let required = self
             .remote
             .map_or(MIN_INTERVAL, |remote| remote.required_min_rx);
-        let desired = self.poll.in_force.desired_min_tx;
+        let desired = self.poll.active_source.desired_min_tx;
         desired.max(required).max(MIN_INTERVAL)
     }
 

@@ -24,7 +24,7 @@ const RECHECK: Duration = Duration::from_secs(30);
 /// spends at most a twentieth of its time on it.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_FACTOR: u32 = 20;
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A socket that receives an event for each change.
 pub(super) fn open() -> io::Result<OwnedFd> {
@@ -72,7 +72,7 @@ pub(super) fn run(
         {
             return;
         }
-        let pause = (started.elapsed() * PAUSE_FACTOR).clamp(PAUSE, LONGEST_PAUSE);
+        let pause = (started.elapsed() * PAUSE_FACTOR).clamp(PAUSE, MAX_BACKOFF);
         for (events, time) in [(None, pause), (Some(events.as_fd()), RECHECK)] {
             stop.wait(events.into_iter(), Some(time));
             if stop.take().is_none() {

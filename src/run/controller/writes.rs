@@ -9,7 +9,7 @@ use ferrolb_core::view::ObjectKey;
 use tokio::time::Instant;
 
 /// The initial and the maximum backoff before a status is written again.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 /// The maximum backoff while the API server is unavailable. It is short because the API server may recover at any time.
 const LONGEST_RETRY: Duration = Duration::from_secs(5);
@@ -20,7 +20,7 @@ fn pause(failures: u32) -> Duration {
         return Duration::ZERO;
     };
     let factor = 1_u32.checked_shl(doubled).unwrap_or(u32::MAX);
-    PAUSES.0.saturating_mul(factor).min(PAUSES.1)
+    BACKOFF.0.saturating_mul(factor).min(BACKOFF.1)
 }
 
 /// When the write may start. The number keeps the order of decisions.
@@ -101,7 +101,7 @@ impl WriteQueue {
     /// Schedules a retry after the API server was unavailable. `retry_after` is the delay that it requested.
     pub(super) fn retry(&mut self, service: &ObjectKey, retry_after: Duration, now: Instant) {
         let pause = self.fail(service).min(LONGEST_RETRY);
-        let slot_end = now + PAUSES.0.max(retry_after);
+        let slot_end = now + BACKOFF.0.max(retry_after);
         self.running.insert(service.clone(), Some(slot_end));
         self.wait(service, slot_end.max(now + pause));
     }

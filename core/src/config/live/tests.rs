@@ -274,7 +274,7 @@ fn everything_stays_after_the_definitions_were_deleted() {
             program.after(seconds, &found);
             // Also for a program that starts now.
             let mut started = Program::new(false);
-            let stored = program.live.in_force.as_ref().unwrap();
+            let stored = program.live.active_source.as_ref().unwrap();
             started.after(0, &(**stored).clone().into());
             started.after(0, &found);
             started.after(100, &found);
@@ -339,7 +339,7 @@ fn continues_with_the_restored_configuration() {
     let mut before = Program::new(true);
     before.after(0, &objects(None, Some(all())));
     let mut program = Program::new(true);
-    let stored = before.live.in_force.as_ref().unwrap();
+    let stored = before.live.active_source.as_ref().unwrap();
     program.after(0, &(**stored).clone().into());
     // The ConfigMap was forgotten, and the resources were deleted while nothing ran.
     let found = objects(Some(CONFIG), Some(vec![]));

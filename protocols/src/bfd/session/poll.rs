@@ -23,7 +23,7 @@ pub(super) struct Poll {
     /// The intervals that our packets advertise.
     pub(super) advertised: Intervals,
     /// The intervals that our timers use.
-    pub(super) in_force: Intervals,
+    pub(super) active_source: Intervals,
     phase: Phase,
 }
 
@@ -35,7 +35,7 @@ impl Poll {
     pub(super) fn received(&mut self, final_: bool) {
         match (self.phase, final_) {
             (Phase::Active, true) => {
-                self.in_force = self.advertised;
+                self.active_source = self.advertised;
                 self.phase = Phase::Confirmed;
             }
             (Phase::Confirmed, false) => self.phase = Phase::Idle,
@@ -47,15 +47,18 @@ impl Poll {
     pub(super) fn want(&mut self, wanted: Intervals, up: bool) {
         if !up {
             self.advertised = wanted;
-            self.in_force = wanted;
+            self.active_source = wanted;
             self.phase = Phase::Idle;
         } else if wanted != self.advertised && self.phase == Phase::Idle {
             self.phase = Phase::Active;
             self.advertised = wanted;
             // Until the peer confirms: do not send less often, and do not expect packets more often.
-            self.in_force = Intervals {
-                desired_min_tx: self.in_force.desired_min_tx.min(wanted.desired_min_tx),
-                required_min_rx: self.in_force.required_min_rx.max(wanted.required_min_rx),
+            self.active_source = Intervals {
+                desired_min_tx: self.active_source.desired_min_tx.min(wanted.desired_min_tx),
+                required_min_rx: self
+                    .active_source
+                    .required_min_rx
+                    .max(wanted.required_min_rx),
             };
         }
     }
