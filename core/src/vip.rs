@@ -389,7 +389,7 @@ impl Election {
         let history = &mut self.history;
         let before = std::mem::replace(&mut history.owner, owner);
         if before.is_some() && before != history.owner && was_served {
-            // After a quiet period as long as the backoff, the backoff is reset.
+            // The backoff delays the VIP's next move. It starts anew if the VIP has not moved for twice its length.
             let recent = history
                 .last_move
                 .filter(|(at, backoff)| now < *at + 2 * *backoff);

@@ -49,7 +49,8 @@ pub(crate) fn list() -> io::Result<Vec<Interface>> {
     for interface in interfaces.values_mut() {
         add_on_link_prefix(&mut netlink, interface);
     }
-    // ip-sysctl: the greater of `all` and the interface's own value counts. It matters only with kube-proxy in IPVS mode.
+    // The kernel uses the greater of `conf/all/arp_ignore` and the interface's own `arp_ignore`. That sysctl matters only with kube-proxy
+    // in IPVS mode, which puts the load balancer IPs on an interface.
     let has_ipvs = interfaces
         .values()
         .any(|interface| interface.name == KUBE_IPVS);

@@ -330,7 +330,8 @@ impl Decider<'_> {
         })
     }
 
-    /// Finds addresses in the first pool that has some, of the best family possible. Reserved pools come first.
+    /// Finds free addresses. A Service that prefers dual stack gets both IP families if a pool has them. Pools whose `serviceAllocation`
+    /// selects the Service are tried before the others.
     fn find(&self, sharing: &Sharing) -> Result<Vec<IpAddr>, Reason> {
         let families = request::families(self.service).unwrap_or_default();
         let all = self.allocator.pools();

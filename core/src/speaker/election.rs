@@ -9,7 +9,7 @@
 //! 1. The members of memberlist, as in 0.12. Pod and Node conditions are ignored.
 //! 2. The nodes with a Ready speaker pod. Nodes that are not Ready come last: the watch on Nodes reports a failed node before the
 //!    list of pods does.
-//! 3. The nodes with a ready endpoint, regardless of the policy. 0.12 without memberlist does not announce these Services.
+//! 3. The nodes with a ready endpoint, regardless of the policy. 0.12 would announce nothing in that situation.
 //!    Endpoints can name nodes that do not exist; without memberlist, all Nodes are known, and such nodes come last too.
 //!
 //! With custom resources, only nodes that the advertisements select are candidates, and nodes with a preference come first. Nodes that are
@@ -23,6 +23,8 @@
 //! down while the nodes reach each other by another network. The same applies to the condition `NetworkUnavailable` with the ConfigMap.
 //!
 //! Drained nodes come last, too, if all speakers know how to drain: their addresses move, unless no other node can announce them.
+//!
+//! The fields of [`Rank`] give the order of these criteria.
 //!
 //! This speaker always counts as live, although its own pod becomes Ready only after its start.
 //!

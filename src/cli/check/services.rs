@@ -151,7 +151,8 @@ impl Manifest<'_> {
         (severity, problem.help(reason.fix()))
     }
 
-    /// `ignores_new` is whether annotations with [`NEW_PREFIX`] have no effect.
+    /// Finds mistakes in a Service's annotations. `ignores_new`: the configuration is the ConfigMap, with which FerroLB ignores annotations
+    /// with the prefix `metallb.io`, as MetalLB 0.12 does.
     pub(super) fn check_annotations(&self, ignores_new: bool) -> Vec<Found> {
         let mut problems = Vec::new();
         let annotations = self.object.get(&["metadata", "annotations"]);

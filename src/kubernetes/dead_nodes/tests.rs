@@ -406,7 +406,7 @@ async fn follower_marks_pods_if_the_leader_was_on_the_dead_node() {
         assert_eq!(lease["spec"]["holderIdentity"], holder);
         assert_eq!(lease["metadata"]["annotations"]["a"], "b");
         assert_eq!(
-            lease["metadata"]["annotations"][HOLD_DOWNS_ANNOTATION].is_string(),
+            lease["metadata"]["annotations"]["ferrolb.io/failover-pauses"].is_string(),
             is_marked
         );
     }

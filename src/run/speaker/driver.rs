@@ -69,7 +69,7 @@ pub trait Membership {
     /// See [`memberlist::Handle::set_peers`].
     fn set_peers(&self, addresses: Option<&BTreeSet<IpAddr>>);
 
-    /// See [`memberlist::Handle::set_metadata`].
+    /// Sets what this speaker gossips about itself, such as its subnets and whether it is drained.
     fn set_metadata(&self, metadata: Metadata);
 
     /// See [`memberlist::Handle::leave`].
