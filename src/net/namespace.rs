@@ -176,14 +176,13 @@ fn create_veth(client: &File) -> anyhow::Result<()> {
         libc::IFLA_INFO_DATA,
         &netlink_attribute(VETH_INFO_PEER, &peer.concat()),
     );
+    let info = [netlink_attribute(libc::IFLA_INFO_KIND, b"veth\0"), data];
+    let attributes = [
+        netlink_attribute(libc::IFLA_IFNAME, b"eth0\0"),
+        netlink_attribute(libc::IFLA_LINKINFO, &info.concat()),
+    ];
     let mut request = rt_link::Request::new().set_create().op_newlink_do(&header);
-    request
-        .encode()
-        .push_ifname(c"eth0")
-        .nested_linkinfo()
-        .push_kind(c"veth")
-        .as_vec_mut()
-        .extend(data);
+    request.encode().as_vec_mut().extend(attributes.concat());
     Ok(NetlinkSocket::new().request(&request)?.recv_ack()?)
 }
 

@@ -137,6 +137,8 @@ pub(super) fn octets(ip: IpAddr) -> Vec<u8> {
 
 /// Appends a netlink attribute.
 pub(super) fn push(to: &mut Vec<u8>, number: u16, value: &[u8]) {
+    // The bindings pad an attribute only when they add the next one.
+    netlink_bindings::utils::align(to);
     to.extend(netlink_attribute(number, value));
 }
 

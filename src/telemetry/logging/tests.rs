@@ -156,7 +156,7 @@ fn writes_events_of_tracing() {
     assert_eq!(lines[0]["msg"], "a b");
     assert_eq!(
         lines[0]["caller"],
-        format!("logging/tests.rs:{}", begin + 2)
+        format!("telemetry/logging/tests.rs:{}", begin + 2)
     );
     assert_eq!(lines[1]["op"], "y");
     assert_eq!(lines[1]["error"], std::fmt::Error.to_string());
