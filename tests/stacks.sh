@@ -37,3 +37,9 @@ guest_layer2() {
 }
 
 guest_bgp() { RUNNER="lab/guest run $IMAGES.guest.bgp" test_with_root "BGP and BFD in VRFs" interop_bgp --color=never needs_vrf; }
+
+# The cluster tests of .ci/run. On two cores, the emulated node fails its liveness probes if kubeadm's control planes run beside it.
+gate() {
+  cluster "on_stack kubeadm" services
+  cluster "on_stack ipvs" api_server
+}
