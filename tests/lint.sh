@@ -18,7 +18,7 @@ scripts() { # EXTENSION INTERPRETER-PATTERN
 # FerroLB's owner has chosen these crates, so the product must depend on each of them directly.
 has_required_crates() {
   local crate dependencies status=0
-  dependencies=$(cargo tree --workspace --locked --edges normal --depth 1 --prefix none)
+  dependencies=$(cargo tree --workspace --locked --edges normal --depth 1 --prefix none --no-dedupe)
   for crate in kube serde_yaml notify tokio pnet_packet tokio-util humantime; do
     grep -q "^$crate v" <<<"$dependencies" || { echo "$crate is not a normal dependency of any crate" && status=1; }
   done
