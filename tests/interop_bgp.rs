@@ -1,6 +1,6 @@
 //! BGP and BFD between `ferrolb standalone` and FRR, BIRD and GoBGP.
 //!
-//! Each test creates its own network namespaces. Needs root, the Debian packages frr and bird2, and `PATH=$(tests/interop/build):$PATH`:
+//! Each test creates its own network namespaces. Needs root and the Debian packages frr, bird2 and gobgpd:
 //! `cargo test --test interop_bgp -- --ignored --test-threads=4`.
 #![expect(clippy::unwrap_used, reason = "tests")]
 #![expect(clippy::print_stdout, reason = "logs of a failed test")]

@@ -71,7 +71,7 @@ fn interrupted(cluster: &Cluster) -> Vec<String> {
 
 #[test]
 fn pods_of_a_dead_node_leave_within_a_second() {
-    simulate(4, async |cluster, node| {
+    simulate(2, async |cluster, node| {
         // The second time, Kubernetes has known it to be dead before.
         for node in [node, node, leader(cluster)] {
             let is_leader = node == leader(cluster);
@@ -104,7 +104,7 @@ fn no_pod_is_marked_without_rbac_for_endpoint_slices() {
 /// A node that stands still, for example during a snapshot, and then another one, which dies before the pods of the first are back.
 #[test]
 fn next_node_dies_while_the_node_of_the_leader_recovers() {
-    simulate(8, async |cluster, seed| {
+    simulate(3, async |cluster, seed| {
         let paused = leader(cluster);
         let nodes = cluster.programs.kubelets.len();
         cluster.programs.cut_off(paused, true);

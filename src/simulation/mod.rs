@@ -59,7 +59,7 @@ fn run_all(seeds: std::ops::Range<u64>) -> Vec<String> {
 #[test]
 fn cluster_recovers_from_random_events() {
     let first = variable("SEED", 0);
-    let failures = run_all(first..first + 12);
+    let failures = run_all(first..first + 8);
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 

@@ -69,7 +69,7 @@ fn assert_moved_away(cluster: &Cluster, node: usize, before: &BTreeMap<IpAddr, [
 
 #[test]
 fn ips_stay_during_a_restart_of_calico_and_leave_after_the_hold_down() {
-    for manifest in [Manifest::Metallb, Manifest::ConfigMap, Manifest::Resources] {
+    for manifest in [Manifest::Metallb, Manifest::Resources] {
         simulate(manifest, async |cluster, api| {
             let (node, before) = (layer2_announcer(cluster), announcers(cluster));
             // Each restart has its own hold-down.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ferrolb_protocols::layer2::{MacAddr, Problem};
 
 use crate::frames::{Arp, forged_advertisement};
-use crate::lan::Lan;
+use crate::lan::{Lan, Node};
 use crate::world::{self, CLIENT, HOST, Mac, eventually, now};
 
 const POOL: &str = "address-pools:\n- {name: d, protocol: layer2, addresses: [172.31.0.128/28, 'fd31::80-fd31::8f']}\n";
@@ -17,6 +17,15 @@ const VIP6: &str = "fd31::80";
 fn serve(lan: &mut Lan, address: &str) {
     lan.serve(address, address, false);
     lan.set_endpoints(address, &["node-1".to_owned(), "node-2".to_owned()], &[]);
+}
+
+/// The Warning Events of a node, without those of reachability probes.
+///
+/// These Services have no backends, and the probes report that after about 30 s.
+fn warnings_of(node: &Node) -> Vec<(&'static str, String)> {
+    let mut warnings = node.events.warnings();
+    warnings.retain(|(reason, _)| *reason != "NoAnswer");
+    warnings
 }
 
 /// Waits until each address has one owner, and returns them.
@@ -88,7 +97,7 @@ fn forged_frames_do_not_stop_announcements() {
     }
     // Each conflict is reported once.
     for node in &lan.nodes[..2] {
-        let warnings = node.events.warnings();
+        let warnings = warnings_of(node);
         let own = expected
             .values()
             .filter(|nodes| nodes[0] == node.name)
@@ -129,7 +138,7 @@ fn reports_other_host(address: &str, before: bool) {
             .send(&Arp::request(CLIENT, address, address).frame());
     }
     let warnings = |lan: &Lan| {
-        let all = lan.nodes.iter().flat_map(|node| node.events.warnings());
+        let all = lan.nodes.iter().flat_map(warnings_of);
         all.collect::<Vec<_>>()
     };
     eventually("the conflict is reported", || !warnings(&lan).is_empty());
@@ -251,7 +260,7 @@ fn handover_is_not_a_conflict() {
         crate::world::pause();
     }
     for node in &lan.nodes {
-        assert_eq!(node.events.warnings(), []);
+        assert_eq!(warnings_of(node), []);
     }
 }
 

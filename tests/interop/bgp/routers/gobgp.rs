@@ -83,8 +83,11 @@ impl Peer for GoBgp {
     }
 
     fn is_established(&self, neighbour: &str) -> bool {
-        self.gobgp(&format!("neighbor {neighbour}"))
-            .contains("BGP state = SESSION_STATE_ESTABLISHED")
+        let state = self.gobgp(&format!("neighbor {neighbour}"));
+        // GoBGP 4 has this prefix, GoBGP 3 does not.
+        state
+            .replace("SESSION_STATE_", "")
+            .contains("BGP state = ESTABLISHED")
     }
 
     fn paths(&self, prefix: &str) -> Vec<Path> {
@@ -93,8 +96,12 @@ impl Peer for GoBgp {
         let output: Value = serde_json::from_str(&output).unwrap_or_default();
         let mut paths = Vec::new();
         for path in output[prefix].as_array().into_iter().flatten() {
+            // The names of this field in GoBGP 4 and 3.
+            let peer = path["peer-address"]
+                .as_str()
+                .or(path["neighbor-ip"].as_str());
             let mut found = Path {
-                peer: path["peer-address"].as_str().unwrap_or_default().to_owned(),
+                peer: peer.unwrap_or_default().to_owned(),
                 as_path: Vec::new(),
                 origin: String::new(),
                 local_pref: None,
