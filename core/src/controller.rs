@@ -275,14 +275,14 @@ impl Controller {
 
     /// The status that a Service should have, unless it already has it.
     pub fn wanted_status(&self, service: &ObjectKey) -> Option<&StatusWrite> {
-        self.services.get(service)?.written.as_ref()
+        self.services.get(service)?.written.as_deref()
     }
 
     /// Writes all statuses again that the API server does not show yet.
     pub fn write_all_again(&mut self) {
         for tracked in self.services.values_mut() {
             match tracked.written.clone() {
-                Some(write) => self.effects.push_back(Effect::WriteStatus(write)),
+                Some(write) => self.effects.push_back(Effect::WriteStatus(*write)),
                 // The status has stayed as it should be.
                 None => tracked.replaced = Default::default(),
             }

@@ -142,7 +142,8 @@ impl Reader<'_> {
         for version in ["metallb.io/v1beta1", "metallb.io/v1beta2"] {
             match self.server.client.list_api_group_resources(version).await {
                 Ok(list) => served.extend(list.resources.into_iter().map(|resource| resource.name)),
-                Err(error) if status_code(&error) == Some(404) => {}
+                // Without v1beta1 there are no pools, which saves a request in each search.
+                Err(error) if status_code(&error) == Some(404) => break,
                 Err(error) => return Err(error),
             }
         }

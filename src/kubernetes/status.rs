@@ -1,6 +1,6 @@
 //! Writes the load balancer IPs of Services to their status.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
@@ -18,7 +18,7 @@ use crate::cluster::WriteError;
 
 /// Services whose status will probably be written, as JSON. For others a write takes an additional request.
 #[derive(Debug, Default)]
-pub(super) struct Pending(Mutex<HashMap<ObjectKey, Vec<u8>>>);
+pub(super) struct Pending(Mutex<BTreeMap<ObjectKey, Box<[u8]>>>);
 
 impl Pending {
     /// At most this many objects of this size are kept: 16 MiB.
@@ -35,10 +35,10 @@ impl Pending {
                 let is_load_balancer = type_ == Some("LoadBalancer");
                 if is_load_balancer == ingress(service).is_empty()
                     && pending.len() < Self::OBJECTS
-                    && let Ok(json) = serde_json::to_vec(service)
+                    && let Ok(json) = serde_json::to_vec(&without_managed_fields(service.clone()))
                     && json.len() <= Self::SIZE
                 {
-                    pending.insert(key(service), json);
+                    pending.insert(key(service), json.as_slice().into());
                 }
             }
             Event::Delete(service) => drop(pending.remove(&key(service))),
@@ -91,12 +91,11 @@ impl Kubernetes {
             Some(service) => service,
             None => {
                 let version = GetParams::at(&write.resource_version);
-                services.get_with(key.name(), &version).await?
+                without_managed_fields(services.get_with(key.name(), &version).await?)
             }
         };
         // The read may have returned a newer version, for which the API server would accept the write.
         service.metadata.resource_version = Some(write.resource_version.to_string());
-        service.metadata.managed_fields = None;
         // Entries of addresses that stay keep their other fields (`ipMode`, `ports`).
         let before = ingress(&service);
         let entry = |address: &IpAddr| {
@@ -121,6 +120,12 @@ impl Kubernetes {
         }
         Ok(service)
     }
+}
+
+/// The managed fields are half of a Service's JSON, and the API server keeps them if an update leaves them out.
+fn without_managed_fields(mut service: Service) -> Service {
+    service.metadata.managed_fields = None;
+    service
 }
 
 fn ingress(service: &Service) -> &[LoadBalancerIngress] {

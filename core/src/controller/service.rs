@@ -8,8 +8,8 @@ use crate::view::{KubernetesEvent, Service, StatusWrite};
 #[derive(Debug, Default)]
 pub(super) struct TrackedService {
     pub(super) service: Box<Service>,
-    /// The last status write, until a newer version of the Service arrives.
-    pub(super) written: Option<StatusWrite>,
+    /// The last status write, until a newer version of the Service arrives. It is boxed because most Services have none.
+    pub(super) written: Option<Box<StatusWrite>>,
     /// The IPs for the next status write, while some of them wait for a probe.
     pub(super) reserved: Option<Box<[IpAddr]>>,
     /// Whether this leader has assigned the Service's IPs, as opposed to finding them in the status.
@@ -81,15 +81,16 @@ impl TrackedService {
         if is_shown {
             return None;
         }
-        self.written = Some(StatusWrite {
+        let write = StatusWrite {
             key: self.service.key.clone(),
             resource_version: self.service.resource_version.clone(),
             addresses,
             pool,
             replaced: self.replaced.0.saturating_sub(MAX_REPLACEMENTS),
             event: event.take(),
-        });
-        self.written.clone()
+        };
+        self.written = Some(Box::new(write.clone()));
+        Some(write)
     }
 
     /// All problems; `ours` are the addresses that the Service should have, or `None` if another load balancer handles it.

@@ -128,12 +128,12 @@ impl Describe for ConfigIgnored {
     }
 
     fn advice(&self) -> String {
-        if self.by_config_map {
+        let step = if self.by_config_map {
             "remove the key `config` of the ConfigMap to use the custom resources, or delete them"
-                .to_owned()
         } else {
-            "remove its key `config`, or delete the custom resources to use it".to_owned()
-        }
+            "remove its key `config`, or delete the custom resources to use it"
+        };
+        format!("{step}; if you have just done so, wait 45 s until the deletion takes effect")
     }
 }
 

@@ -1,6 +1,6 @@
 //! Aggregates Events by the rules and numbers of client-go's event correlator, which MetalLB 0.12 uses.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use ferrolb_core::view::{KubernetesEvent, ObjectReference};
 use jiff::{SignedDuration, Timestamp};
@@ -48,12 +48,37 @@ struct Object {
     /// The number of Events that count towards the rate limit.
     used: f64,
     last: Timestamp,
-    /// The series of similar Events, by type and reason.
-    series: HashMap<(bool, &'static str), Series>,
+    series: Vec<Series>,
 }
 
-/// When the last Event was added, and the ID and the count of each by its message; `None` for the combined one.
-type Series = (Timestamp, HashMap<Option<String>, (i128, i32)>);
+/// The Events of an object that have the same type and reason.
+struct Series {
+    warning: bool,
+    reason: &'static str,
+    last: Timestamp,
+    sent: Vec<SentEvent>,
+}
+
+struct SentEvent {
+    /// `None` for the combined Event.
+    message: Option<Box<str>>,
+    id: i128,
+    count: i32,
+}
+
+/// Finds an item, or adds it. Most objects have one series with one Event, for which a map or a growing `Vec` would reserve four.
+fn find_or_add<T>(
+    items: &mut Vec<T>,
+    matches: impl Fn(&T) -> bool,
+    new: impl FnOnce() -> T,
+) -> &mut T {
+    let index = items.iter().position(matches).unwrap_or_else(|| {
+        items.reserve_exact(1);
+        items.push(new());
+        items.len() - 1
+    });
+    &mut items[index]
+}
 
 impl Object {
     fn used_at(&self, now: Timestamp) -> f64 {
@@ -82,35 +107,52 @@ impl Aggregator {
         let object = self.objects.entry(event.about.clone()).or_default();
         object.used = object.used_at(now);
         object.last = now;
-        let series = object.series.entry((event.warning, event.reason));
-        let (last, sent) = series.or_default();
-        if now.duration_since(*last) > SERIES_PAUSE {
-            sent.clear();
+        let (warning, reason) = (event.warning, event.reason);
+        let series = find_or_add(
+            &mut object.series,
+            |series| (series.warning, series.reason) == (warning, reason),
+            || Series {
+                warning,
+                reason,
+                last: now,
+                sent: Vec::new(),
+            },
+        );
+        if now.duration_since(series.last) > SERIES_PAUSE {
+            series.sent.clear();
         }
-        *last = now;
-        let mut message = Some(event.message.clone());
-        if sent.len() + 1 >= SIMILAR && !sent.contains_key(&message) {
+        series.last = now;
+        let mut message = Some(Box::from(event.message.as_str()));
+        let is_new = series.sent.iter().all(|sent| sent.message != message);
+        if is_new && series.sent.len() + 1 >= SIMILAR {
             event
                 .message
                 .insert_str(0, "(combined from similar events): ");
             message = None;
         }
-        let last_id = &mut self.last_id;
-        let (id, count) = sent.entry(message).or_insert_with(|| {
-            // client-go names Events by their time, too.
-            *last_id = now.as_nanosecond().max(*last_id + 1);
-            (*last_id, 0)
-        });
-        *count = count.saturating_add(1);
+        let sent = find_or_add(
+            &mut series.sent,
+            |sent| sent.message == message,
+            || {
+                // client-go names Events by their time, too.
+                self.last_id = now.as_nanosecond().max(self.last_id + 1);
+                SentEvent {
+                    message: message.clone(),
+                    id: self.last_id,
+                    count: 0,
+                }
+            },
+        );
+        sent.count = sent.count.saturating_add(1);
         if object.used > BURST - 1.0 {
             return None;
         }
         object.used += 1.0;
         Some(Occurrence {
-            name: event_name(event.about.key.name(), *id),
+            name: event_name(event.about.key.name(), sent.id),
             event,
-            count: *count,
-            first: Timestamp::from_nanosecond(*id).unwrap_or(now),
+            count: sent.count,
+            first: Timestamp::from_nanosecond(sent.id).unwrap_or(now),
             last: now,
         })
     }
