@@ -224,7 +224,12 @@ impl Controller {
 
     /// Returns the next effect to apply.
     pub fn poll_effect(&mut self) -> Option<Effect> {
-        self.effects.pop_front()
+        let effect = self.effects.pop_front();
+        if effect.is_none() {
+            // A new pool may have grown the queue to thousands of entries.
+            self.effects.shrink_to(64);
+        }
+        effect
     }
 
     pub fn stats(&self) -> Stats {

@@ -390,7 +390,7 @@ fn handle_slices(
         }
         Event::InitDone => {
             services.send_replace(Services::Known(std::mem::take(listed)));
-            watch::release_memory();
+            system::release_memory();
         }
         Event::Apply(slice) => services.send_modify(|all| all.set(key(&slice), read_slice(&slice))),
         Event::Delete(slice) => services.send_modify(|all| all.set(key(&slice), None)),

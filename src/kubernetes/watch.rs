@@ -14,11 +14,12 @@ use tokio::sync::{SetOnce, mpsc};
 use super::client::{Backoff, FORBIDDEN_RETRY, Server, status_code};
 use super::objects::key;
 use crate::cluster::{Change, Kind};
+use crate::process::system;
 use ferrolb_core::view::ObjectKey;
 
 /// client-go's watch timeout: five to ten minutes, so that the watches of many speakers do not end together.
 pub(super) fn config() -> Config {
-    Config::default().timeout(crate::process::system::random(300..=600))
+    Config::default().timeout(system::random(300..=600))
 }
 
 /// Set as soon as the first list has been sent on, or the API server has rejected the list request.
@@ -146,21 +147,7 @@ pub(super) async fn send_all<T>(changes: &mpsc::Sender<T>, batch: &mut Vec<T>, i
         let _ = changes.send(change).await;
     }
     if is_listed {
-        release_memory();
-    }
-}
-
-/// Returns free heap memory to the system after a list was read.
-///
-/// Reading 10,000 objects leaves tens of megabytes of free but resident heap behind, which glibc returns only when asked. Other allocators
-/// (musl's) return it by themselves.
-pub(super) fn release_memory() {
-    #[cfg(target_env = "gnu")]
-    {
-        #[expect(unsafe_code, reason = "malloc_trim has no safe wrapper")]
-        // SAFETY: malloc_trim takes no pointer, may be called from any thread at any time, and only returns pages
-        // that hold no allocation.
-        let _ = unsafe { libc::malloc_trim(0) };
+        system::release_memory();
     }
 }
 

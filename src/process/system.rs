@@ -1,4 +1,4 @@
-//! The time of day and random numbers. The simulated cluster replaces both, so that it repeats exactly.
+//! The time of day, random numbers and heap memory. The simulated cluster replaces the first two, so that it repeats exactly.
 
 use jiff::Timestamp;
 use rand::distr::uniform::{SampleRange, SampleUniform};
@@ -20,6 +20,20 @@ pub(crate) fn random<T: SampleUniform>(range: impl SampleRange<T>) -> T {
         Err(range) => range,
     };
     rand::random_range(range)
+}
+
+/// Returns free heap memory to the system after a burst of work.
+///
+/// Reading or writing 10,000 objects leaves tens of megabytes of free but resident heap behind, which glibc returns only when asked. Other allocators
+/// (musl's) return it by themselves.
+pub(crate) fn release_memory() {
+    #[cfg(target_env = "gnu")]
+    {
+        #[expect(unsafe_code, reason = "malloc_trim has no safe wrapper")]
+        // SAFETY: malloc_trim takes no pointer, may be called from any thread at any time, and only returns pages
+        // that hold no allocation.
+        let _ = unsafe { libc::malloc_trim(0) };
+    }
 }
 
 #[cfg(test)]

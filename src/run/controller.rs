@@ -19,6 +19,7 @@ use crate::http::server::Health;
 use crate::kubernetes::{Kubernetes, Role};
 use crate::net::sleep_until;
 use crate::process::options::Controller as Options;
+use crate::process::system;
 use crate::telemetry::metrics::{self, Registry};
 use ferrolb_core::controller::{Controller, Effect};
 use ferrolb_core::reason::report::Reporter;
@@ -178,7 +179,7 @@ impl<C: Cluster> Driver<C> {
     }
 
     fn poll_probes(&mut self) {
-        let random = || crate::process::system::random(1..=u32::MAX);
+        let random = || system::random(1..=u32::MAX);
         let update = self
             .controller
             .poll_probes(Instant::now().into_std(), random);
@@ -187,7 +188,9 @@ impl<C: Cluster> Driver<C> {
     }
 
     fn finish_write(&mut self, service: &ObjectKey) {
-        self.writes.finish(service);
+        if self.writes.finish(service) {
+            system::release_memory();
+        }
         self.controller.status_written(service, None);
     }
 
@@ -308,7 +311,7 @@ pub(crate) async fn run(
 ) {
     let (deployment, class) = (&options.deployment, &options.common.load_balancer_class);
     let pod = options.common.pod_name.as_deref().unwrap_or_default();
-    let identity = format!("{pod}_{:08x}", crate::process::system::random(0..=u32::MAX));
+    let identity = format!("{pod}_{:08x}", system::random(0..=u32::MAX));
     let end_election = CancellationToken::new();
     let (elected, stop) = (cluster.clone(), end_election.clone());
     let election = elected.elect(deployment.clone(), class.clone(), identity, stop);

@@ -14,6 +14,9 @@ const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_se
 /// The maximum backoff while the API server is unavailable. It is short because the API server may recover at any time.
 const LONGEST_RETRY: Duration = Duration::from_secs(5);
 
+/// From this many writes in a row, the memory that they have used is worth returning to the system.
+const BURST: u64 = 1000;
+
 /// The backoff, which doubles with each failure.
 fn pause(failures: u32) -> Duration {
     let Some(doubled) = failures.checked_sub(1) else {
@@ -37,6 +40,7 @@ pub(super) struct WriteQueue {
     running: BTreeMap<ObjectKey, Option<Instant>>,
     /// How often the write of a Service has failed in a row.
     failures: BTreeMap<ObjectKey, u32>,
+    /// The writes that were queued since the queue was last empty.
     count: u64,
 }
 
@@ -85,10 +89,12 @@ impl WriteQueue {
         Some(service)
     }
 
-    /// The write is done, or no longer needed.
-    pub(super) fn finish(&mut self, service: &ObjectKey) {
+    /// The write is done, or no longer needed. Returns whether it was the last one of a burst.
+    pub(super) fn finish(&mut self, service: &ObjectKey) -> bool {
         self.running.remove(service);
         self.failures.remove(service);
+        let is_empty = self.running.is_empty() && self.waiting.is_empty();
+        is_empty && std::mem::take(&mut self.count) >= BURST
     }
 
     /// The API server rejected the write. A newer status can be written at once, because it may be accepted.
@@ -140,6 +146,21 @@ mod tests {
         assert_eq!(started(&mut queue, now), ["a", "d"]);
         queue.finish(&key("d"));
         assert_eq!(started(&mut queue, now), ["c"]);
+    }
+
+    #[test]
+    fn only_the_last_write_ends_a_burst() {
+        let (mut queue, now) = (WriteQueue::new(2), Instant::now());
+        for (writes, expected) in [(BURST - 1, vec![]), (BURST, vec![BURST - 1]), (1, vec![])] {
+            for number in 0..writes {
+                queue.push(&key(&number.to_string()), 0, now);
+            }
+            let ends_burst = |_: &u64| {
+                let service = queue.start(now).unwrap();
+                queue.finish(&service)
+            };
+            assert_eq!(Vec::from_iter((0..writes).filter(ends_burst)), expected);
+        }
     }
 
     #[test]
