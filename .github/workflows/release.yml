@@ -17,7 +17,7 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
     with:
-      commands: '[".ci/run"]'
+      commands: '[".ci/run", "tests/run release"]'
 
   binary:
     strategy:
