@@ -256,7 +256,7 @@ impl Reader<'_> {
         }
     }
 
-    /// All objects, as soon as they are known.
+    /// Waits until every kind of configuration object has been listed, and returns a snapshot of them all.
     async fn read(self, known: &mut value::Receiver<ConfigObjects>) -> ConfigSnapshot {
         let mut snapshot = loop {
             if let Some(snapshot) = known.borrow_and_update().snapshot(self.place) {

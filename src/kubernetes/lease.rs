@@ -217,7 +217,7 @@ fn names(class: Option<&str>) -> impl Iterator<Item = String> {
     class.into_iter().chain([NAME.to_owned()])
 }
 
-/// Acquires or renews one of these Leases for `duration`.
+/// Acquires or renews, for `duration`, the first of these Leases that RBAC permits. If it permits none, the controller runs without a Lease.
 async fn attempt(mut locks: &mut [Lock], duration: Duration) -> kube::Result<Term> {
     while let [lock, others @ ..] = std::mem::take(&mut locks) {
         if let Some(term) = lock.attempt(duration, others.first_mut()).await? {

@@ -29,7 +29,7 @@ pub struct Explanation {
     pub is_local: bool,
     /// The BGP peers that the Service's advertisements name.
     pub peers: Vec<PeerKey>,
-    /// Whether an endpoint is ready, perhaps outside the cluster.
+    /// Whether the Service has a ready endpoint. Endpoints outside the cluster count, too.
     pub has_endpoint: bool,
     /// The nodes with a ready endpoint.
     pub endpoints: Vec<Arc<str>>,
