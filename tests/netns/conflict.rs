@@ -269,9 +269,10 @@ fn handover_is_not_a_conflict() {
 fn conflict_ends_with_the_announcement() {
     let lan = world::Lan::new();
     let running = lan.host.layer2(&[]);
-    running.announce(VIP);
-    lan.client.ip(&format!("addr add {VIP}/32 dev eth0"));
     let tap = lan.client.tap("eth0");
+    running.announce(VIP);
+    tap.find("burst", Arp::read_gratuitous);
+    lan.client.ip(&format!("addr add {VIP}/32 dev eth0"));
     tap.send(&Arp::request(CLIENT, VIP, VIP).frame());
     running.has(&[Problem::AddressConflict {
         address: VIP.parse().unwrap(),

@@ -263,6 +263,7 @@ fn reports_requests_that_the_kernel_drops() {
     lan.host.write("net/ipv4/conf/all/rp_filter", "2");
     let (running, tap) = (lan.host.layer2(&[]), lan.client.tap("eth0"));
     running.announce(VIP);
+    tap.find("burst", Arp::read_gratuitous);
     tap.send(&Arp::request(CLIENT, "192.0.2.2", VIP).frame());
     eventually("the answer", || running.counters(VIP).responses_sent > 0);
     let dropped = |has_address| Problem::RequestsDropped {
