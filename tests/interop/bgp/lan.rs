@@ -88,6 +88,7 @@ impl Lan {
     pub(crate) fn host(&self, number: u8) -> Host {
         let namespace = Namespace::new(&format!("h{number}"));
         self.cable(&namespace, "eth0", number);
+        self.configure(&namespace, "eth0", number);
         Host {
             network: self.network,
             number,
@@ -99,9 +100,11 @@ impl Lan {
     pub(crate) fn connect_in_vrf(&self, host: &Host, interface: &str, vrf: &str) {
         let namespace = &host.namespace;
         self.cable(namespace, interface, host.number);
-        // Joining a VRF restarts the interface.
+        // Leaving or joining a VRF restarts the interface.
         namespace.write(&format!("net/ipv6/conf/{interface}/keep_addr_on_down"), "1");
+        // If the interface came up first, the router's packets would reach the sessions outside the VRF.
         namespace.ip(&format!("link set {interface} master {vrf}"));
+        self.configure(namespace, interface, host.number);
     }
 
     fn cable(&self, namespace: &Namespace, interface: &str, number: u8) {
@@ -111,8 +114,11 @@ impl Lan {
             self.switch.name, namespace.name, network.0,
         ));
         self.switch.ip(&format!("link set p{number} master br0 up"));
+    }
+
+    fn configure(&self, namespace: &Namespace, interface: &str, number: u8) {
         namespace.ip(&format!("link set {interface} up"));
-        let (ip4, ip6) = (network.ip4(number), network.ip6(number));
+        let (ip4, ip6) = (self.network.ip4(number), self.network.ip6(number));
         namespace.ip(&format!("address add {ip4}/24 dev {interface}"));
         namespace.ip(&format!("address add {ip6}/64 dev {interface} nodad"));
     }
