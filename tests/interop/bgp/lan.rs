@@ -149,6 +149,8 @@ impl Gateway {
         namespace.write("net/ipv6/conf/all/forwarding", "1");
         one.cable(&namespace, "eth0", GATEWAY);
         other.cable(&namespace, "eth1", GATEWAY);
+        one.configure(&namespace, "eth0", GATEWAY);
+        other.configure(&namespace, "eth1", GATEWAY);
         Self {
             _namespace: namespace,
         }
