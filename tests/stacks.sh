@@ -18,8 +18,8 @@ acceptance() {
   local without=()
   [[ $STACK == ipvs ]] || without+=(--skip without_strict_arp)
   [[ $STACK == kubeadm ]] || without+=(--skip acceptance::vip::)
-  # An emulated node needs minutes to reboot. The nightly run includes this test.
-  [[ $STACK != ipvs || ! ${QUICK:-} ]] || without+=(--skip returns_after_a_reboot)
+  # Each test takes an emulated node minutes. Those in which IPVS matters least are left to the nightly run.
+  [[ $STACK != ipvs || ! ${QUICK:-} ]] || without+=(--skip={node_failure::,restarts::,healthy_cluster})
   test_with_root "$STACK: acceptance tests" e2e --test-threads=1 --nocapture acceptance:: "${without[@]}"
 }
 
@@ -40,6 +40,6 @@ guest_bgp() { RUNNER="lab/guest run $IMAGES.guest.bgp" test_with_root "BGP and B
 
 # The cluster tests of .ci/run. On two cores, the emulated node fails its liveness probes if kubeadm's control planes run beside it.
 gate() {
-  cluster "on_stack kubeadm" services
+  cluster "on_stack kubeadm"
   cluster "on_stack ipvs" api_server
 }
