@@ -436,7 +436,12 @@ fn two_owners_serve_all_clients() {
 fn address_leaves_a_stopped_etcd_without_anonymous_authentication() {
     let restart_all = |change: &str, status: &str| {
         for node in nodes() {
-            api_server(node, &format!("sed -i '{change}' kube-apiserver.yaml"));
+            // An API server that has lost its etcd takes minutes to shut down gracefully.
+            let kill = "sleep 2; pkill -KILL -x kube-apiserver || true";
+            api_server(
+                node,
+                &format!("sed -i '{change}' kube-apiserver.yaml; {kill}"),
+            );
             let url = format!("https://{}:6443/readyz", address(node));
             wait_for("the new API server works", || {
                 let reply = lab::try_run(

@@ -35,10 +35,11 @@ fn frr_weighs_nodes_by_their_pods() {
     until(
         "the router's kernel has the weights",
         || {
-            // Releases of FRR scale them differently.
+            // Releases of FRR scale and round them differently: FRR 10.3 has 254 and 84.
             let weights = weights();
             let [three, one] = nodes.each_ref().map(|node| weights.get(node));
-            weights.len() == 2 && one.is_some() && three.copied() == one.map(|weight| weight * 3)
+            let is_threefold = |(three, one): (&u32, &u32)| three / 3 == *one;
+            weights.len() == 2 && three.zip(one).is_some_and(is_threefold)
         },
         || format!("{:?}\n{}", weights(), frr.state()),
     );
