@@ -125,6 +125,8 @@ fn idle_connections_of_all_clients_are_reset_after_a_takeover() {
 fn slow_twenty_thousand_connections_are_reset() {
     let (cluster, _listeners, owner) = settled_cluster();
     let client = &cluster.lan.client;
+    // Linux finds a free port slowly once half of the range is in use.
+    client.write("net/ipv4/ip_local_port_range", "10000 65535");
     // A process may be limited to fewer open files.
     let script = format!(
         "ulimit -n 5100; for _ in {{1..5000}}; do exec {{fd}}<>/dev/tcp/{VIP}/{IDLE}; done; exec sleep 600"
@@ -142,7 +144,9 @@ fn slow_twenty_thousand_connections_are_reset() {
         let sockets = client.exec("ss", &["-Htn", "state", "established", "dst", VIP]);
         String::from_utf8_lossy(&sockets.stdout).lines().count()
     };
-    eventually("all are open", || established() == 20_000);
+    for count in (2_000..=20_000).step_by(2_000) {
+        eventually(&format!("{count} are open"), || established() >= count);
+    }
     // The owner scans a large table less often.
     thread::sleep(10 * REPLICATION);
     for running in cluster.running.iter().flatten() {
