@@ -114,5 +114,9 @@ class Handler(BaseHTTPRequestHandler):
         self.answer(201, "{}")
         self.server.last_event = time.monotonic()
 
+    def do_PATCH(self):
+        self.body()
+        self.refuse(403, "Forbidden")
+
     def log_message(self, *_):
         pass
