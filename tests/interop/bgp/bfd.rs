@@ -16,6 +16,8 @@ struct Setup {
     lan: Lan,
     /// The router's address.
     address: String,
+    /// How often BFD went down before the setup was complete. FRR can reset a session that has just come up.
+    early_downs: Option<u64>,
 }
 
 impl Setup {
@@ -57,13 +59,16 @@ impl Setup {
         );
         let folder = Folder::new(&text, &settings);
         folder.service(&Service::new("web", "fd80::1"));
-        let setup = Self {
+        let mut setup = Self {
             speaker: Speaker::start(speaker, folder),
             router,
             lan,
             address,
+            early_downs: None,
         };
         setup.wait_until_up();
+        setup.early_downs = setup.bfd("session_down_events");
+        assert!(setup.early_downs.is_some(), "{}", setup.state());
         setup
     }
 
@@ -114,7 +119,7 @@ impl Setup {
         holds_for(
             Duration::from_secs(3),
             "BFD is up",
-            || self.bfd("session_down_events") == Some(0) && self.has_route(),
+            || self.bfd("session_down_events") == self.early_downs && self.has_route(),
             || self.state(),
         );
     }
