@@ -116,7 +116,7 @@ fn after_a_missing_neighbour() {
 #[test]
 #[ignore = "needs root, FRR, BIRD and GoBGP"]
 fn after_a_firewall() {
-    let (lan, rule) = (Lan::new(), "ipproto tcp sport 179 blackhole");
+    let (lan, rule) = (Lan::new(), "ipproto 6 sport 179 blackhole");
     let (router, speaker) = hosts(&lan);
     router.namespace.ip(&format!("rule add {rule}"));
     recovers(
