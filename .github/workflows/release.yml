@@ -17,7 +17,7 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
     with:
-      commands: '[".ci/run", "tests/run release"]'
+      commands: '[".ci/run", "tests/run release", "tests/run cluster", "tests/run stacks ipvs"]'
 
   binary:
     strategy:
