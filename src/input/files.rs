@@ -1,0 +1,64 @@
+//! Lists the manifests in a folder, and reads files as text. The parent module interprets that text.
+
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+/// Maximum total size of the files. 10,000 Services need a tenth of it.
+pub(super) const SIZE_LIMIT: u64 = 64 << 20;
+
+pub(super) fn is_manifest(path: &Path) -> bool {
+    let extension = path.extension().unwrap_or_default();
+    ["yaml", "yml", "json"]
+        .iter()
+        .any(|known| extension.eq_ignore_ascii_case(known))
+}
+
+/// The YAML and JSON files in a folder that are not hidden, sorted by name.
+pub(super) fn manifests(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let is_visible = |path: &Path| {
+        !path
+            .file_name()
+            .unwrap_or_default()
+            .as_encoded_bytes()
+            .starts_with(b".")
+    };
+    let paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path()));
+    let mut paths = paths.collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| is_visible(path) && is_manifest(path) && path.is_file());
+    paths.sort();
+    Ok(paths)
+}
+
+/// Reads a text in UTF-8 or UTF-16, as PowerShell writes it.
+pub(super) fn read_text(reader: &mut dyn Read, left: &mut u64) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    let size = reader.take(*left + 1).read_to_end(&mut bytes)?;
+    *left = left.checked_sub(size as u64).ok_or_else(|| {
+        io::Error::other(format!("the input has more than {} MiB", SIZE_LIMIT >> 20))
+    })?;
+    let utf16 = |start: usize, decode: fn([u8; 2]) -> u16| {
+        let pairs = bytes.get(start..).unwrap_or_default().chunks_exact(2);
+        let units = pairs.map(|pair| decode([pair[0], pair[1]]));
+        let text: Result<String, _> = char::decode_utf16(units).collect();
+        text.map_err(|_| io::Error::other("invalid UTF-16 text"))
+    };
+    match bytes.as_slice() {
+        [0xff, 0xfe, ..] => return utf16(2, u16::from_le_bytes),
+        [0xfe, 0xff, ..] => return utf16(2, u16::from_be_bytes),
+        [first, 0, ..] if *first != 0 => return utf16(0, u16::from_le_bytes),
+        [0, second, ..] if *second != 0 => return utf16(0, u16::from_be_bytes),
+        _ => {}
+    }
+    if bytes.starts_with("\u{feff}".as_bytes()) {
+        bytes.drain(..3);
+    }
+    String::from_utf8(bytes).map_err(|error| {
+        let valid = error.utf8_error().valid_up_to();
+        let before = error.as_bytes().get(..valid).unwrap_or_default();
+        let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
+        io::Error::other(format!(
+            "line {line}: not UTF-8 text (save the file as UTF-8)"
+        ))
+    })
+}
