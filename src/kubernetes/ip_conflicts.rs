@@ -31,8 +31,9 @@ const REQUEST: &str = "request";
 const SUBNET: &str = "subnet-";
 const IPVS_NODE: &str = "ipvs-node";
 
-/// The backoff after a write that failed. The controller waits only two seconds for a report.
+/// The first backoff after a write that failed, which doubles up to [`MAX_RETRY`]. The controller waits only two seconds for a report.
 const RETRY: Duration = Duration::from_millis(250);
+const MAX_RETRY: Duration = Duration::from_secs(8);
 
 /// The backoff after a write that was rejected, or that the watch does not show.
 const REPEAT: Duration = Duration::from_secs(60);
@@ -199,6 +200,7 @@ pub(super) async fn write(tasks: Tasks, codec: Codec, mut updates: value::Receiv
     let server = &tasks.server;
     let config_maps: Api<ConfigMap> = Api::default_namespaced(server.client.clone());
     let params = PatchParams::default();
+    let mut retry = RETRY;
     while updates.wait_for(|update| !update.is_empty()).await.is_ok() {
         let update = updates.borrow_and_update().clone();
         let has_request = update.request.is_some();
@@ -207,14 +209,16 @@ pub(super) async fn write(tasks: Tasks, codec: Codec, mut updates: value::Receiv
         if let Err(error) = config_maps.patch(NAME, &params, &patch).await {
             server.log_rejection(&format!("write ConfigMap {NAME}"), &error);
             if !server.is_permanent(&error) {
-                backoff = retry_after(&error).max(RETRY);
+                backoff = retry_after(&error).max(retry);
             } else if has_request {
                 let _ = tasks.sender.send(Change::ProbesForbidden).await;
             }
         }
-        if let Ok(Err(_)) = timeout(backoff, updates.changed()).await {
-            return;
-        }
+        retry = match timeout(backoff, updates.changed()).await {
+            Ok(Ok(())) => RETRY,
+            Ok(Err(_)) => return,
+            Err(_) => (2 * retry).min(MAX_RETRY),
+        };
     }
 }
 
