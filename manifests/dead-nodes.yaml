@@ -49,6 +49,56 @@ spec:
   policyName: metallb-system-dead-nodes
   validationActions: [Deny]
 ---
+# If kube-controller-manager has died with the node, the controller updates the EndpointSlices of the pods that it has marked.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  labels:
+    app: metallb
+  name: metallb-system-dead-nodes-endpoints
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiGroups: [discovery.k8s.io]
+      apiVersions: ['*']
+      operations: [UPDATE]
+      resources: [endpointslices]
+  matchConditions:
+  - name: controller
+    expression: request.userInfo.username == 'system:serviceaccount:metallb-system:controller'
+  variables:
+  - name: before
+    expression: dyn(oldObject)
+  - name: after
+    expression: dyn(object)
+  validations:
+  - message: the controller may only change the EndpointSlices of kube-controller-manager
+    expression: variables.before.metadata.labels['endpointslice.kubernetes.io/managed-by'] == 'endpointslice-controller.k8s.io'
+  - message: the controller may only change the conditions ready and serving to false
+    expression: >-
+      variables.after.endpoints.all(endpoint, endpoint in variables.before.endpoints
+      || endpoint.conditions.ready == false && endpoint.conditions.serving == false)
+  - message: the controller may not change other fields of the endpoints
+    expression: >-
+      ['addresses', 'hints', 'hostname', 'nodeName', 'targetRef', 'zone'].all(key,
+      variables.before.endpoints.map(endpoint, endpoint[?key]) == variables.after.endpoints.map(endpoint, endpoint[?key]))
+  - message: the controller may not change the ports or the metadata
+    expression: >-
+      variables.before[?'ports'] == variables.after[?'ports']
+      && ['annotations', 'finalizers', 'labels', 'ownerReferences'].all(key,
+      variables.before.metadata[?key] == variables.after.metadata[?key])
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  labels:
+    app: metallb
+  name: metallb-system-dead-nodes-endpoints
+spec:
+  policyName: metallb-system-dead-nodes-endpoints
+  validationActions: [Deny]
+---
 # A speaker reports only for its own node.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -108,13 +158,15 @@ rules:
   - pods/status
   verbs:
   - patch
-# Only pods leave whose Services have others.
+# The controller marks only pods whose Services have other pods, and withdraws them from the EndpointSlices if Kubernetes does not.
 - apiGroups:
   - discovery.k8s.io
   resources:
   - endpointslices
   verbs:
+  - get
   - list
+  - patch
   - watch
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::fmt::Display;
+use std::io::Read as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,14 +13,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, RETRY_AFTER, USER_AGENT};
+use flate2::read::GzDecoder;
+use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, RETRY_AFTER, USER_AGENT};
 use http::response::Parts;
 use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full};
-use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kube::client::{Body, ConfigExt as _};
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::core::Status;
@@ -32,12 +31,9 @@ use tower::{BoxError, Layer as _, ServiceExt as _};
 
 use crate::process::system;
 
-/// A connection is closed if the peer acknowledges nothing for this long. The kernel of a busy API server still sends TCP ACKs. A dead API
-/// server does not, and the Service `kubernetes` has other endpoints to connect to.
-const POD_TIMEOUT: Duration = Duration::from_secs(4);
+mod transport;
 
-/// The same timeout for clients outside the cluster, whose connection can be less reliable.
-const REMOTE_TIMEOUT: Duration = Duration::from_secs(20);
+use transport::Timeouts;
 
 /// Limit for a whole response; for a watch, for its headers. The API server itself gives up after 60 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -136,6 +132,8 @@ enum State {
 #[derive(Clone)]
 pub(super) struct Server {
     pub(super) client: kube::Client,
+    /// Has a connection of its own, which is replaced quickly if the API server dies. See [`Server::for_failover`].
+    failover_client: kube::Client,
     link: Arc<Link>,
 }
 
@@ -188,14 +186,28 @@ impl Server {
         }
         let address = without_password(&config.cluster_url);
         let link = Arc::<Link>::default();
-        let timeout = match credentials {
-            Credentials::ServiceAccount => POD_TIMEOUT,
-            Credentials::Kubeconfig { .. } => REMOTE_TIMEOUT,
+        let timeouts = match credentials {
+            Credentials::ServiceAccount => Timeouts::POD,
+            Credentials::Kubeconfig { .. } => Timeouts::REMOTE,
         };
-        let client = client(config, &link, timeout)
+        let [client, failover_client] = clients(config, &link, [timeouts, Timeouts::FAILOVER])
             .with_context(|| format!("cannot connect to {address}"))?;
-        let server = Self { client, link };
+        let server = Self {
+            client,
+            failover_client,
+            link,
+        };
         Ok((server, address))
+    }
+
+    /// The same API server for requests about a dead node, which may have run the API server that this process is connected to.
+    ///
+    /// These requests use a second connection, so that its short timeouts cannot disturb anything else on a slow network.
+    pub(super) fn for_failover(&self) -> Self {
+        Self {
+            client: self.failover_client.clone(),
+            ..self.clone()
+        }
     }
 
     async fn read_version(&self, address: &str) -> kube::Result<()> {
@@ -338,44 +350,17 @@ impl Link {
     }
 }
 
-/// kube's default client, plus HTTP/2, keepalive and timeouts, without its retries.
-fn client(
+/// Builds a client with its own connection for each set of timeouts. The clients share their credentials. Unlike kube's default client,
+/// they do not retry.
+fn clients(
     mut config: kube::Config,
     link: &Arc<Link>,
-    timeout: Duration,
-) -> anyhow::Result<kube::Client> {
+    timeouts: [Timeouts; 2],
+) -> anyhow::Result<[kube::Client; 2]> {
     let agent = HeaderValue::from_static(concat!("ferrolb/", env!("CARGO_PKG_VERSION")));
     config.headers.push((USER_AGENT, agent));
-    let mut connector = HttpConnector::new();
-    connector.enforce_http(false);
-    connector.set_nodelay(true);
-    connector.set_connect_timeout(Some(timeout / 4));
-    connector.set_keepalive(Some(timeout / 2));
-    connector.set_keepalive_interval(Some(timeout / 4));
-    connector.set_keepalive_retries(Some(2));
-    #[cfg(target_os = "linux")]
-    connector.set_tcp_user_timeout(Some(timeout));
-    let mut https = HttpsConnectorBuilder::new()
-        .with_tls_config(config.rustls_client_config()?)
-        .https_or_http();
-    if let Some(name) = config.tls_server_name.clone() {
-        https = https.with_server_name_resolver(FixedServerNameResolver::new(name.try_into()?));
-    }
-    let http = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
-        .timer(TokioTimer::new())
-        // client-go's values
-        .http2_keep_alive_interval(Duration::from_secs(30))
-        .http2_keep_alive_timeout(Duration::from_secs(15))
-        // A watch that is not read must not use up the window of the connection, which is 5 MiB.
-        .http2_initial_stream_window_size(256 << 10)
-        .build(https.enable_all_versions().wrap_connector(connector));
-
-    let http = http.map_err(BoxError::from);
-    let http = http
-        .map_response(|response| response.map(|body| body.map_err(BoxError::from).boxed_unsync()));
-    let service = observed(BoxCloneService::new(http), link);
-    let service = config.extra_headers_layer()?.layer(service);
-    let namespace = config.default_namespace.clone();
+    let transports = transport::connections(&config, timeouts)?;
+    let headers = config.extra_headers_layer()?;
     let base_uri = config.base_uri_layer();
     let token_file = config.auth_info.token_file.take();
     if let Some(token) = &mut config.auth_info.token {
@@ -385,9 +370,12 @@ fn client(
     }
     let auth = config.auth_layer()?;
     let token = token_file.filter(|_| auth.is_none()).map(token_layer);
-    let service = option_layer(token.transpose()?).layer(service);
-    let service = base_uri.layer(option_layer(auth).layer(service));
-    Ok(kube::Client::new(service, namespace))
+    let (token, auth) = (option_layer(token.transpose()?), option_layer(auth));
+    Ok(transports.map(|http| {
+        let service = token.layer(headers.layer(observed(http, link)));
+        let service = base_uri.layer(auth.layer(service));
+        kube::Client::new(service, config.default_namespace.clone())
+    }))
 }
 
 /// Sends the token in this file, which may be replaced at any time. kube's own layer does not accept a line break at its end.
@@ -418,18 +406,24 @@ fn bearer(token: &str) -> anyhow::Result<HeaderValue> {
     Ok(header)
 }
 
-/// Limits the time of each request, and reports to `link` whether the API server responds.
+/// Limits the time of each request, accepts compressed responses, and reports to `link` whether the API server responds.
 fn observed(http: Http, link: &Arc<Link>) -> Http {
     let link = link.clone();
-    BoxCloneService::new(tower::service_fn(move |request: Request<Body>| {
+    BoxCloneService::new(tower::service_fn(move |mut request: Request<Body>| {
         let (http, link) = (http.clone(), link.clone());
         async move {
             let query = request.uri().query().unwrap_or_default();
             let is_watch = query.contains("watch=true");
+            // The API server compresses responses above 128 KiB, such as the list of speakers in a large cluster. For the pages of a
+            // list, that would cost more time than it saves.
+            if !is_watch && !query.contains("limit=") {
+                let gzip = HeaderValue::from_static("gzip");
+                request.headers_mut().insert(ACCEPT_ENCODING, gzip);
+            }
             let exchange = async {
                 let (parts, mut body) = http.oneshot(request).await?.into_parts();
                 if !is_watch || !parts.status.is_success() {
-                    let bytes = body.collect().await?.to_bytes();
+                    let bytes = decompressed(&parts, body.collect().await?.to_bytes())?;
                     let whole = Full::new(with_retry_after(&parts, bytes));
                     body = whole.map_err(BoxError::from).boxed_unsync();
                 }
@@ -442,6 +436,16 @@ fn observed(http: Http, link: &Arc<Link>) -> Http {
             response
         }
     }))
+}
+
+fn decompressed(parts: &Parts, body: Bytes) -> std::io::Result<Bytes> {
+    let encoding = parts.headers.get(CONTENT_ENCODING);
+    if encoding.is_none_or(|encoding| encoding != "gzip") {
+        return Ok(body);
+    }
+    let mut plain = Vec::new();
+    GzDecoder::new(&*body).read_to_end(&mut plain)?;
+    Ok(plain.into())
 }
 
 /// Replaces plain text by a `Status` with the header `Retry-After`, because kube reads only the body. The API server sends such responses

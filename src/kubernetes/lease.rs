@@ -145,19 +145,6 @@ impl Kubernetes {
         is_same.then_some(()).ok_or(WriteError::Conflict)
     }
 
-    /// The Lease of the controllers with this class, if this account may read it.
-    pub(super) async fn common_lease(&self, class: Option<&str>) -> kube::Result<Option<Lease>> {
-        let leases: Api<Lease> = Api::default_namespaced(self.0.server.client.clone());
-        for name in names(class) {
-            match leases.get_opt(&name).await {
-                Ok(None) => {}
-                Err(error) if self.0.server.is_forbidden(&error) => {}
-                found => return found,
-            }
-        }
-        Ok(None)
-    }
-
     async fn wait_for_older_controllers(&self, deployment: &str, identity: &str) {
         let mut has_waited = false;
         loop {
@@ -178,6 +165,19 @@ impl Kubernetes {
             sleep(TERMINATION).await;
         }
     }
+}
+
+/// The Lease of the controllers with this class, if this account may read it.
+pub(super) async fn read(server: &Server, class: Option<&str>) -> kube::Result<Option<Lease>> {
+    let leases: Api<Lease> = Api::default_namespaced(server.client.clone());
+    for name in names(class) {
+        match leases.get_opt(&name).await {
+            Ok(None) => {}
+            Err(error) if server.is_forbidden(&error) => {}
+            found => return found,
+        }
+    }
+    Ok(None)
 }
 
 /// Whether there are pods of an older revision than that of this pod.

@@ -125,6 +125,42 @@ async fn resumes_a_watch_without_a_list_or_a_log_line() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn resumes_an_established_watch_at_once_when_its_connection_breaks() {
+    let (senders, watches): (Vec<_>, Vec<_>) = (0..3).map(|_| stream(&[])).unzip();
+    let answers = [list(9, &[], "")].into_iter().chain(watches);
+    let mut running = watch_services(answers.collect());
+    running.expect(&["Synced(Services)"]).await;
+    // The last watch breaks right after its start, and has to back off.
+    for (sender, (lifetime, requests)) in senders.iter().zip([(5, 3), (5, 4), (0, 4)]) {
+        tokio::time::sleep(Duration::from_secs(lifetime)).await;
+        sender.send(super::fake::RESET.to_owned()).unwrap();
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        assert_eq!(running.requests().len(), requests);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_write_of_ip_conflicts_backs_off() {
+    let (server, requests) = server(|_, _| error(500, "etcd is down"));
+    let (sender, _changes) = mpsc::channel(1);
+    let (_updates, received) = value::channel(Update {
+        ipvs_node: Some(None),
+        ..Update::default()
+    });
+    let codec = ip_conflicts::Codec::new(None);
+    tokio::spawn(ip_conflicts::write(
+        Tasks { server, sender },
+        codec,
+        received,
+    ));
+    // After 0, 0.25, 0.75 and 1.75 s, and then up to every 8 s.
+    for (seconds, count) in [(2, 4), (58, 12)] {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(requests.lock().unwrap().len(), count);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn resumes_a_watch_that_the_server_has_forgotten() {
     let (_silent, watch) = stream(&[]);
     let (_open, resumed) = stream(&[("ADDED", service("b", 12))]);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -10,12 +11,16 @@ use kube::runtime::watcher::{self, Config, Event, watcher};
 use kube::{Api, Resource};
 use serde::de::DeserializeOwned;
 use tokio::sync::{SetOnce, mpsc};
+use tokio::time::Instant;
 
 use super::client::{Backoff, FORBIDDEN_RETRY, Server, status_code};
 use super::objects::key;
 use crate::cluster::{Change, Kind};
 use crate::process::system;
 use ferrolb_core::view::ObjectKey;
+
+/// A watch that has lasted this long is resumed without a backoff when its connection breaks, as in client-go.
+const ESTABLISHED: Duration = Duration::from_secs(1);
 
 /// client-go's watch timeout: five to ten minutes, so that the watches of many speakers do not end together.
 pub(super) fn config() -> Config {
@@ -64,6 +69,7 @@ where
     /// the next call continues.
     pub(super) async fn next(&mut self) -> kube::Result<Event<K>> {
         loop {
+            let start = Instant::now();
             let error = match self.events.try_next().await {
                 Ok(Some(event)) => {
                     // `Init` comes before the first request.
@@ -78,6 +84,12 @@ where
                 Err(error) => error,
             };
             let (verb, error) = match error {
+                watcher::Error::WatchFailed(kube::Error::ReadEvents(_))
+                    if start.elapsed() >= ESTABLISHED =>
+                {
+                    self.backoff = Backoff::default();
+                    continue;
+                }
                 watcher::Error::InitialListFailed(error) => ("list", error),
                 watcher::Error::WatchStartFailed(error) | watcher::Error::WatchFailed(error) => {
                     ("watch", error)

@@ -63,6 +63,8 @@ struct State {
     changes: Vec<(usize, Key, [Option<Value>; 2])>,
     watches: Vec<Watch>,
     has_definitions: bool,
+    /// Whether kube-controller-manager updates the EndpointSlices.
+    has_controller_manager: bool,
     clients: BTreeMap<String, Faults>,
     began: Instant,
     /// By the name of a Service: each time that it lost or changed its IP.
@@ -149,6 +151,7 @@ impl Api {
             changes: Vec::new(),
             watches: Vec::new(),
             has_definitions: true,
+            has_controller_manager: true,
             clients: BTreeMap::new(),
             began: Instant::now(),
             moves: BTreeMap::new(),
@@ -322,6 +325,11 @@ impl Api {
     pub(super) fn serve_pages(&self, pod: &str, registry: &Arc<Registry>) {
         let registry = Arc::downgrade(registry);
         self.lock().pages.insert(pod.to_owned(), registry);
+    }
+
+    /// From now on, nothing but FerroLB updates the EndpointSlices.
+    pub(super) fn stop_controller_manager(&self) {
+        self.lock().has_controller_manager = false;
     }
 
     /// Forgets all changes, so that watches have to list again.

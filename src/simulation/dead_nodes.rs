@@ -91,6 +91,30 @@ fn pods_of_a_dead_node_leave_within_a_second() {
     });
 }
 
+#[test]
+fn endpoints_of_a_dead_node_leave_without_kube_controller_manager() {
+    simulate(1, async |cluster, node| {
+        cluster.programs.api.stop_controller_manager();
+        cluster.programs.power_off(node).await;
+        cluster.wait(2).await;
+        let slices = cluster.programs.api.all("endpointslices");
+        let withdrawn_pod = format!("app-{node}-");
+        let mut withdrawn = 0;
+        for (name, slice) in &slices {
+            for endpoint in slice["endpoints"].as_array().into_iter().flatten() {
+                let pod = endpoint["targetRef"]["name"].as_str().unwrap();
+                let is_expected = !pod.starts_with(&withdrawn_pod);
+                assert_eq!(
+                    endpoint["conditions"]["ready"], is_expected,
+                    "{name}: {pod}"
+                );
+                withdrawn += usize::from(!is_expected);
+            }
+        }
+        assert!(withdrawn > 0, "{slices:?}");
+    });
+}
+
 /// The controller cannot tell whether a pod is the only one of its Service.
 #[test]
 fn no_pod_is_marked_without_rbac_for_endpoint_slices() {

@@ -113,10 +113,12 @@ pub(super) fn create_endpoints(api: &Api, (namespace, service): (&str, &str), po
             "conditions": conditions(&pod),
         })
     });
-    let labels = json!({"kubernetes.io/service-name": service});
+    let labels = json!({
+        "kubernetes.io/service-name": service,
+        "endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io",
+    });
     let endpoints: Vec<Value> = endpoints.collect();
-    let slice =
-        json!({"metadata": {"labels": labels}, "addressType": "IPv4", "endpoints": endpoints});
+    let slice = json!({"metadata": {"labels": labels}, "addressType": "IPv4", "ports": [{"name": "", "port": 80}], "endpoints": endpoints});
     api.put("endpointslices", namespace, service, slice);
 }
 

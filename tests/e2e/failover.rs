@@ -406,7 +406,7 @@ fn connections_work_soon_after_a_control_plane_node_dies() {
         lab_command("node", &["disconnect", &dead.to_string()]);
     });
     lab_command("node", &["connect", &dead.to_string()]);
-    outage.assert_recovered(12);
+    outage.assert_recovered(2);
     wait_until_repaired();
 }
 

@@ -44,6 +44,29 @@ impl Services {
         }
     }
 
+    /// The names of the EndpointSlices in which one of these pods is ready.
+    pub fn slices_with_ready(
+        &self,
+        pods: &BTreeSet<ObjectKey>,
+    ) -> impl Iterator<Item = &ObjectKey> {
+        let slices = match self {
+            Self::Unknown => None,
+            Self::Known(slices) => Some(slices),
+        };
+        let namespaces: BTreeSet<&str> = pods.iter().map(ObjectKey::namespace).collect();
+        slices
+            .into_iter()
+            .flatten()
+            .filter(move |(name, _)| namespaces.contains(name.namespace()))
+            .filter(|(name, slice)| {
+                slice.endpoints.iter().any(|endpoint| {
+                    endpoint.is_ready
+                        && pods.contains(&ObjectKey::new(name.namespace(), &endpoint.pod))
+                })
+            })
+            .map(|(name, _)| name)
+    }
+
     /// The pods on a node that can be marked NotReady: each has a Service, and all its Services have another ready pod on a node that is
     /// not reported.
     pub(super) fn replaceable(

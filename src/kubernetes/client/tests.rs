@@ -11,8 +11,10 @@ impl Server {
         let link = Arc::<Link>::default();
         let long_ago = Instant::now() - 2 * LOADING_ROLES;
         link.state.send_replace(State::Connected(long_ago));
+        let client = kube::Client::new(observed(http, &link), namespace);
         Self {
-            client: kube::Client::new(observed(http, &link), namespace),
+            failover_client: client.clone(),
+            client,
             link,
         }
     }
@@ -159,4 +161,30 @@ async fn shows_no_secrets_of_a_kubeconfig() {
     let kubeconfig = kubeconfig(&json!({"server": url}), &user);
     let (_, address) = Server::new(credentials(&kubeconfig), None).await.unwrap();
     assert_eq!(address, "http://127.0.0.1/");
+}
+
+#[tokio::test]
+async fn lists_without_pages_are_compressed() {
+    let http = tower::service_fn(async |request: Request<Body>| {
+        let accepts_gzip = request.headers().contains_key(ACCEPT_ENCODING);
+        let mut response = Response::builder();
+        let mut body = format!("gzip: {accepts_gzip}").into_bytes();
+        if accepts_gzip {
+            response = response.header(CONTENT_ENCODING, "gzip");
+            let plain = std::mem::take(&mut body);
+            flate2::read::GzEncoder::new(&*plain, flate2::Compression::fast())
+                .read_to_end(&mut body)?;
+        }
+        let body = Full::<Bytes>::from(body).map_err(BoxError::from);
+        Ok::<_, BoxError>(response.body(body)?)
+    });
+    let server = Server::fake(crate::kubernetes::fake::http(http), "lb");
+    for (path, expected) in [
+        ("/api/v1/pods?resourceVersion=0", "gzip: true"),
+        ("/api/v1/pods?limit=500", "gzip: false"),
+        ("/api/v1/pods?watch=true", "gzip: false"),
+    ] {
+        let request = Request::get(path).body(Vec::new()).unwrap();
+        assert_eq!(server.client.request_text(request).await.unwrap(), expected);
+    }
 }

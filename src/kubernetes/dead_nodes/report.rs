@@ -37,7 +37,9 @@ pub(in crate::kubernetes) async fn report(
     mut dead: value::Receiver<BTreeSet<Arc<str>>>,
 ) {
     let leases: Api<Lease> = Api::default_namespaced(server.client.clone());
-    let pods: Api<Pod> = Api::default_namespaced(server.client.clone());
+    let failover = server.for_failover().client;
+    let failover_leases: Api<Lease> = Api::default_namespaced(failover.clone());
+    let pods: Api<Pod> = Api::default_namespaced(failover);
     let mut owner = None;
     // Whether the Lease exists. An earlier process may have left it.
     let mut has_reported = true;
@@ -50,7 +52,13 @@ pub(in crate::kubernetes) async fn report(
         }
         let mut pause = Duration::MAX;
         if !nodes.is_empty() || has_reported {
-            let attempt = || write(&leases, &node, &nodes, has_reported, owner.as_ref());
+            // Every speaker deletes its Lease at startup, which is not worth a second connection.
+            let leases = if nodes.is_empty() {
+                &leases
+            } else {
+                &failover_leases
+            };
+            let attempt = || write(leases, &node, &nodes, has_reported, owner.as_ref());
             match repeat_if_stalled(attempt).await {
                 Ok(exists) => {
                     has_reported = exists;

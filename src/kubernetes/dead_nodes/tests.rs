@@ -2,6 +2,7 @@ use std::sync::Mutex;
 
 use serde_json::Value;
 
+use super::slices::read_slice;
 use super::*;
 use crate::kubernetes::fake::{self, Answer, Requests, list, status};
 use crate::test_log::Log;
@@ -167,6 +168,8 @@ struct Pods {
     forbids_slices: bool,
     /// Whether the Service has no second pod on node-2.
     is_only_pod: bool,
+    /// The current state of the pod's EndpointSlice. Its watch reports no changes.
+    slice: Value,
     /// The Lease of the controllers.
     lease: Option<Value>,
 }
@@ -187,6 +190,9 @@ impl Pods {
             let is_slices = seen.body["spec"]["resourceAttributes"]["resource"] == "endpointslices";
             let is_allowed = !(self.forbids_slices && is_slices);
             return Answer::Json(201, json!({"status": {"allowed": is_allowed}}));
+        }
+        if request.ends_with("/endpointslices/web") {
+            return Answer::Json(200, self.slice.clone());
         }
         if request.contains("/endpointslices") {
             assert!(!self.forbids_slices);
@@ -253,6 +259,7 @@ impl Cluster {
         let mut pods = Pods {
             version: 1,
             is_ready: true,
+            slice: slice("web", "node-1"),
             ..Pods::default()
         };
         change(&mut pods);
@@ -347,7 +354,10 @@ async fn marks_nothing_while_it_is_off() {
 }
 
 fn slice(pod: &str, node: &str) -> Value {
-    let labels = json!({"kubernetes.io/service-name": "web"});
+    let labels = json!({
+        "kubernetes.io/service-name": "web",
+        "endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io",
+    });
     let target = json!({"kind": "Pod", "namespace": "shop", "name": pod});
     json!({
         "metadata": {"namespace": "shop", "name": pod, "labels": labels},
@@ -409,5 +419,60 @@ async fn follower_marks_pods_if_the_leader_was_on_the_dead_node() {
             lease["metadata"]["annotations"]["ferrolb.io/failover-pauses"].is_string(),
             is_marked
         );
+    }
+}
+
+/// The leader's connection went to the API server on the dead node.
+#[tokio::test(start_paused = true)]
+async fn leader_that_cannot_renew_marks_pods_unless_another_has_taken_over() {
+    for (term, is_marked) in [(7, true), (8, false)] {
+        let until = Some(Instant::now());
+        let cluster = Cluster::with(Role::Leader { term: 7, until }, |cluster| {
+            let spec = json!({"holderIdentity": "lb-1-b_0815", "leaseTransitions": term});
+            cluster.lease = Some(json!({"metadata": {"name": "ferrolb-controller"}, "spec": spec}));
+        })
+        .await;
+        cluster.report("node-2", 2).await;
+        cluster.report("node-3", 3).await;
+        assert_eq!(cluster.is_ready(), !is_marked, "{term}");
+    }
+}
+
+/// The `endpoints` of each patch of the pod's EndpointSlice, after `change` has modified that EndpointSlice.
+async fn slice_patches(change: fn(&mut Value)) -> Vec<Value> {
+    let cluster = Cluster::with(Role::ALONE, |cluster| change(&mut cluster.slice)).await;
+    cluster.report("node-2", 2).await;
+    cluster.report("node-3", 3).await;
+    sleep(Duration::from_secs(5)).await;
+    assert!(!cluster.is_ready());
+    let requests = cluster.requests.lock().unwrap();
+    requests
+        .iter()
+        .filter(|seen| seen.request.starts_with("PATCH /apis/discovery"))
+        .map(|seen| seen.body["endpoints"].clone())
+        .collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn patches_a_stale_endpoint_slice_once_and_keeps_unknown_fields() {
+    let patches = slice_patches(|slice| slice["endpoints"][0]["future"] = json!(1)).await;
+    let mut expected = slice("web", "node-1")["endpoints"].take();
+    expected[0]["future"] = json!(1);
+    expected[0]["conditions"] = json!({"ready": false, "serving": false});
+    assert_eq!(patches, [expected]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leaves_updated_headless_and_foreign_endpoint_slices_alone() {
+    let changes: [fn(&mut Value); 3] = [
+        // kube-controller-manager's result for a Service with `publishNotReadyAddresses`.
+        |slice| slice["endpoints"][0]["conditions"] = json!({"ready": true, "serving": false}),
+        |slice| slice["metadata"]["labels"]["service.kubernetes.io/headless"] = json!(""),
+        |slice| {
+            slice["metadata"]["labels"]["endpointslice.kubernetes.io/managed-by"] = json!("mesh")
+        },
+    ];
+    for change in changes {
+        assert_eq!(slice_patches(change).await, [Value::Null; 0]);
     }
 }

@@ -17,6 +17,9 @@ use super::client::{Http, Server};
 use crate::cluster::Change;
 use crate::process::options::Common;
 
+/// In place of a line of a watch, breaks its connection.
+pub(super) const RESET: &str = "reset";
+
 pub(crate) enum Answer {
     Awaited(futures::future::BoxFuture<'static, Answer>),
     Json(u16, Value),
@@ -112,8 +115,11 @@ pub(crate) async fn respond(
         Answer::Text(text) => response.body(Either::Left(Full::from(text)))?,
         Answer::Watch(lines) => {
             let frames = futures::stream::unfold(lines, |mut lines| async {
-                let line = Bytes::from(lines.recv().await?);
-                Some((Ok::<_, std::io::Error>(Frame::data(line)), lines))
+                let frame = match lines.recv().await? {
+                    line if line == RESET => Err(std::io::ErrorKind::ConnectionReset.into()),
+                    line => Ok::<_, std::io::Error>(Frame::data(Bytes::from(line))),
+                };
+                Some((frame, lines))
             });
             response.body(Either::Right(StreamBody::new(Box::pin(frames))))?
         }

@@ -461,7 +461,7 @@ impl State {
             let all = self
                 .objects
                 .iter()
-                .filter(|((kind, ..), _)| kind == "endpointslices");
+                .filter(|((kind, ..), _)| self.has_controller_manager && kind == "endpointslices");
             slices = all
                 .filter_map(|(key, slice)| Some((key.clone(), with_pod(slice, after)?)))
                 .collect();

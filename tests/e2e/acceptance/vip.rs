@@ -6,6 +6,9 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use jiff::Timestamp;
+use serde_json::Value;
+
 use super::{judge, prepare};
 use crate::failover::{AFTER, BEFORE, INTERVAL, is_served, measured, repeat, wait_until_repaired};
 use crate::{LATER, lab, lab_command, owner, stack, wait_for};
@@ -34,6 +37,21 @@ fn connections(nodes: &[usize]) -> BTreeSet<String> {
         .collect()
 }
 
+/// How long after `fault` the etcd member on this node saw a new leader. Zero if the leader has not changed.
+fn etcd_election(node: usize, fault: Timestamp) -> Duration {
+    let pod = format!("etcd-node-{node}");
+    lab::kubectl(&["logs", "-n", "kube-system", &pod])
+        .lines()
+        .filter(|line| line.contains("elected leader"))
+        .filter_map(|line| {
+            let line: Value = serde_json::from_str(line).ok()?;
+            let time: Timestamp = line["ts"].as_str()?.parse().ok()?;
+            time.duration_since(fault).try_into().ok()
+        })
+        .next()
+        .unwrap_or_default()
+}
+
 #[test]
 #[ignore = "needs the lab: tests/run stacks kubeadm"]
 fn watches_and_services_recover_when_the_owner_crashes() {
@@ -50,7 +68,7 @@ fn watches_and_services_recover_when_the_owner_crashes() {
         "jsonpath={.spec.holderIdentity}",
     ]);
     let has_controller_manager = leader.starts_with(&format!("node-{node}_"));
-    let start = Instant::now();
+    let (start, start_time) = (Instant::now(), Timestamp::now());
     let is_over = |time| time >= BEFORE + AFTER;
     let (attempts, fault, reset) = thread::scope(|scope| {
         let attempts =
@@ -77,15 +95,15 @@ fn watches_and_services_recover_when_the_owner_crashes() {
         "the watches were reset after {reset:.2?}, and the last connection to the Service failed after {outage:.2?}"
     );
     println!("the node had the leading kube-controller-manager: {has_controller_manager}");
-    // Without tickle ACKs, both take up to 30 s.
-    let watch_limit = if measured().is_some() { 2 } else { 10 };
-    // Only the leading kube-controller-manager updates EndpointSlices. Another one takes over after 15 to 17 s.
-    let service_limit = if has_controller_manager { 22 } else { 12 };
+    let election = etcd_election(others[0], start_time + BEFORE);
+    println!("etcd had a leader after {election:.2?}");
+    // On a busy machine, the limit still is below the 30 s without tickle ACKs and the 13 s until another kube-controller-manager leads.
+    let limit = Duration::from_secs(if measured().is_some() { 2 } else { 8 });
     for (case, time, limit) in [
-        ("watches reconnect", reset, watch_limit),
-        ("the Service recovers", outage, service_limit),
+        ("watches reconnect", reset, limit),
+        ("the Service recovers", outage, election + limit),
     ] {
-        let is_in_time = time <= Duration::from_secs(limit);
+        let is_in_time = time <= limit;
         judge(
             case,
             is_in_time.then_some(()).ok_or(format!("after {time:?}")),

@@ -1,0 +1,114 @@
+//! HTTP/2 connections to the API server, and how quickly a dead one is replaced.
+
+use std::time::Duration;
+
+use futures::future::select_ok;
+use http::Uri;
+use http_body_util::BodyExt as _;
+use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use kube::client::ConfigExt as _;
+use tokio::net::TcpStream;
+use tokio::time::sleep;
+use tower::util::BoxCloneService;
+use tower::{BoxError, ServiceExt as _};
+
+use super::Http;
+
+/// The delay before another TCP connection attempt starts while the earlier ones are still pending.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
+
+/// The kernel counts TCP keepalive and SYN retransmissions in whole seconds.
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Timeouts {
+    /// A connection is closed if the peer acknowledges nothing for this long. The kernel of a busy API server still sends TCP ACKs.
+    dead_peer: Duration,
+    /// The interval of HTTP/2 pings while a request or watch is open and nothing arrives.
+    ping_interval: Duration,
+    /// The number of overlapping TCP connection attempts. The Service `kubernetes` keeps a dead API server as an endpoint for 15 s or
+    /// more, and kube-proxy selects an endpoint for each attempt.
+    attempts: u32,
+}
+
+impl Timeouts {
+    /// For a pod. The ping interval is that of client-go.
+    pub(super) const POD: Self = Self {
+        dead_peer: Duration::from_secs(4),
+        ping_interval: Duration::from_secs(30),
+        attempts: 5,
+    };
+
+    /// For clients outside the cluster, whose network can be less reliable.
+    pub(super) const REMOTE: Self = Self {
+        dead_peer: Duration::from_secs(20),
+        attempts: 1,
+        ..Self::POD
+    };
+
+    /// Detects a dead API server within 0.8 s. TCP retransmits a lost ping after 200 ms, so a single lost packet does not close the
+    /// connection.
+    pub(super) const FAILOVER: Self = Self {
+        dead_peer: Duration::from_millis(600),
+        ping_interval: Duration::from_millis(200),
+        ..Self::POD
+    };
+}
+
+/// Returns an HTTP client for each set of timeouts. Each client connects when it sends its first request.
+pub(super) fn connections(
+    config: &kube::Config,
+    timeouts: [Timeouts; 2],
+) -> anyhow::Result<[Http; 2]> {
+    let tls = config.rustls_client_config()?;
+    let server_name = config.tls_server_name.clone();
+    let server_name = server_name.map(TryInto::try_into).transpose()?;
+    Ok(timeouts.map(|timeouts| {
+        let mut https = HttpsConnectorBuilder::new()
+            .with_tls_config(tls.clone())
+            .https_or_http();
+        if let Some(name) = server_name.clone() {
+            https = https.with_server_name_resolver(FixedServerNameResolver::new(name));
+        }
+        let tcp = tower::service_fn(move |uri| connect(uri, timeouts));
+        let http = Client::builder(TokioExecutor::new())
+            .timer(TokioTimer::new())
+            .http2_keep_alive_interval(timeouts.ping_interval)
+            // client-go's value.
+            .http2_keep_alive_timeout(Duration::from_secs(15))
+            // A watch that is not read must not use up the window of the connection, which is 5 MiB.
+            .http2_initial_stream_window_size(256 << 10)
+            .build(https.enable_all_versions().wrap_connector(tcp))
+            .map_err(BoxError::from)
+            .map_response(|response| {
+                response.map(|body| body.map_err(BoxError::from).boxed_unsync())
+            });
+        BoxCloneService::new(http)
+    }))
+}
+
+/// Returns the first TCP connection that one of the attempts establishes.
+async fn connect(uri: Uri, timeouts: Timeouts) -> Result<TokioIo<TcpStream>, BoxError> {
+    let quarter = (timeouts.dead_peer / 4).max(SECOND);
+    let mut connector = HttpConnector::new();
+    connector.enforce_http(false);
+    connector.set_nodelay(true);
+    connector.set_connect_timeout(Some(quarter));
+    connector.set_keepalive(Some(2 * quarter));
+    connector.set_keepalive_interval(Some(quarter));
+    connector.set_keepalive_retries(Some(2));
+    #[cfg(target_os = "linux")]
+    connector.set_tcp_user_timeout(Some(timeouts.dead_peer));
+    let attempts = (0..timeouts.attempts).map(|number| {
+        let attempt = connector.clone().oneshot(uri.clone());
+        Box::pin(async move {
+            sleep(number * ATTEMPT_DELAY).await;
+            attempt.await
+        })
+    });
+    let (stream, _pending) = select_ok(attempts).await?;
+    Ok(stream)
+}
