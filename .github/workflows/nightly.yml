@@ -15,6 +15,7 @@ jobs:
       commands: >-
         [
           "tests/run",
+          "tests/run scenarios",
           "tests/run release",
           "tests/run simulation",
           "tests/run memory",

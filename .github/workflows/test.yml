@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: ${{ fromJSON(inputs.commands || '["tests/run", "tests/run lint"]') }}
+        command: ${{ fromJSON(inputs.commands || '["tests/run", "tests/run lint scenarios"]') }}
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
