@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::fmt::Display;
 use std::io::Read as _;
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -472,6 +473,24 @@ pub(super) fn retry_after(error: &kube::Error) -> Duration {
     };
     let seconds = details.map_or(0, |details| details.retry_after_seconds);
     Duration::from_secs(seconds.min(60).into())
+}
+
+/// Returns `count` attempts, each of which starts `delay` after the previous one. The caller races them.
+pub(super) fn staggered<F: Future>(
+    count: u32,
+    delay: Duration,
+    attempt: impl Fn() -> F,
+) -> Vec<Pin<Box<impl Future<Output = F::Output>>>> {
+    let delayed = |number: u32| {
+        let attempt = attempt();
+        Box::pin(async move {
+            if number > 0 {
+                tokio::time::sleep(number * delay).await;
+            }
+            attempt.await
+        })
+    };
+    (0..count).map(delayed).collect()
 }
 
 /// Exponential backoff: each delay is twice as long as the previous one.

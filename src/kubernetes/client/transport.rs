@@ -11,11 +11,10 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use kube::client::ConfigExt as _;
 use tokio::net::TcpStream;
-use tokio::time::sleep;
 use tower::util::BoxCloneService;
 use tower::{BoxError, ServiceExt as _};
 
-use super::Http;
+use super::{Http, staggered};
 
 /// The delay before another TCP connection attempt starts while the earlier ones are still pending.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
@@ -102,13 +101,8 @@ async fn connect(uri: Uri, timeouts: Timeouts) -> Result<TokioIo<TcpStream>, Box
     connector.set_keepalive_retries(Some(2));
     #[cfg(target_os = "linux")]
     connector.set_tcp_user_timeout(Some(timeouts.dead_peer));
-    let attempts = (0..timeouts.attempts).map(|number| {
-        let attempt = connector.clone().oneshot(uri.clone());
-        Box::pin(async move {
-            sleep(number * ATTEMPT_DELAY).await;
-            attempt.await
-        })
-    });
-    let (stream, _pending) = select_ok(attempts).await?;
+    let attempt = || connector.clone().oneshot(uri.clone());
+    let (stream, _pending) =
+        select_ok(staggered(timeouts.attempts, ATTEMPT_DELAY, attempt)).await?;
     Ok(stream)
 }

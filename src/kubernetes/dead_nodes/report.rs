@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_core::dead_nodes::{REPORT_INTERVAL, REPORT_VALIDITY};
+use futures::future::select_all;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, OwnerReference};
@@ -14,7 +15,7 @@ use serde_json::json;
 use tokio::sync::watch as value;
 use tokio::time::timeout;
 
-use super::super::client::{Server, retry_after, status_code};
+use super::super::client::{Server, retry_after, staggered, status_code};
 use super::super::objects::node_of;
 use super::{ANNOTATION, LABEL, PREFIX};
 
@@ -24,11 +25,12 @@ const REPORT_RETRY: Duration = Duration::from_millis(250);
 /// How long after the first report to add the Lease's owner reference. Until then, the API server has more urgent work.
 const OWNER_DELAY: Duration = Duration::from_secs(2);
 
-/// How long the first attempts to write a report may take.
+/// The number of overlapping attempts to write the first report, and the delay between their starts.
 ///
 /// If the dead node was etcd's leader, a write that was sent before the election hangs until etcd's timeout of 7 s, although a new write
-/// succeeds after 1 to 2 s. The attempt after these has no such limit, so that a slow API server still gets the report.
-const ATTEMPT_TIMEOUTS: [Duration; 3] = [Duration::from_secs(1); 3];
+/// succeeds after 1 to 2 s. Earlier attempts keep running, so that a slow API server still gets the report.
+const ATTEMPTS: u32 = 10;
+const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 
 /// Writes the reports of the speaker on `node`.
 pub(in crate::kubernetes) async fn report(
@@ -59,7 +61,9 @@ pub(in crate::kubernetes) async fn report(
                 &failover_leases
             };
             let attempt = || write(leases, &node, &nodes, has_reported, owner.as_ref());
-            match repeat_if_stalled(attempt).await {
+            let count = if is_first { ATTEMPTS } else { 1 };
+            let (written, ..) = select_all(staggered(count, ATTEMPT_DELAY, attempt)).await;
+            match written {
                 Ok(exists) => {
                     has_reported = exists;
                     if exists {
@@ -88,15 +92,6 @@ pub(in crate::kubernetes) async fn report(
             return;
         }
     }
-}
-
-async fn repeat_if_stalled<F: Future>(attempt: impl Fn() -> F) -> F::Output {
-    for limit in ATTEMPT_TIMEOUTS {
-        if let Ok(result) = timeout(limit, attempt()).await {
-            return result;
-        }
-    }
-    attempt().await
 }
 
 /// The pod of the speaker on `node`: Kubernetes deletes the Lease with it.

@@ -30,7 +30,7 @@ use crate::process::system;
 const MAX_POD_NAME: usize = 253;
 
 /// How long kube-controller-manager gets to update the EndpointSlices. It usually needs less than 50 ms.
-const CONTROLLER_MANAGER_DELAY: Duration = Duration::from_millis(200);
+const CONTROLLER_MANAGER_DELAY: Duration = Duration::from_millis(100);
 
 /// The label of the EndpointSlices that kube-controller-manager derives from pods. It reverts any change that the pods do not justify.
 const MANAGED: (&str, &str) = (

@@ -107,14 +107,14 @@ async fn report_without_permission_is_not_repeated() {
 
 /// The dead node was etcd's leader, and the first write hangs.
 #[tokio::test(start_paused = true)]
-async fn stalled_report_is_repeated_after_a_second() {
+async fn stalled_report_is_repeated_soon() {
     let (dead, requests) = report(|number, _| match number {
         1 => Answer::Silence,
         _ => Answer::Json(200, json!({"metadata": {}})),
     })
     .await;
     dead.send_replace(nodes(&["node-2"]));
-    sleep(Duration::from_millis(1100)).await;
+    sleep(Duration::from_millis(350)).await;
     assert_eq!(reports(&requests)[1..], ["POST leases node-2"; 2]);
 }
 

@@ -101,9 +101,7 @@ impl Listener {
     pub(super) fn receive(&self, binding: &Binding) -> io::Result<Option<Datagram>> {
         let mut buffer = [0; 2048];
         let mut control = [0; 128];
-        debug_assert!(
-            control.len() >= cmsg_space::<libc::in6_pktinfo>() + cmsg_space::<libc::c_int>()
-        );
+        assert!(control.len() >= cmsg_space::<libc::in6_pktinfo>() + cmsg_space::<libc::c_int>());
         let mut parts = [IoSliceMut::new(&mut buffer)];
         let message = recvmsg::<SockaddrStorage>(
             self.socket.as_raw_fd(),

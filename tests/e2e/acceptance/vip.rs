@@ -7,7 +7,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use serde_json::Value;
 
 use super::{judge, prepare};
 use crate::failover::{AFTER, BEFORE, INTERVAL, is_served, measured, repeat, wait_until_repaired};
@@ -40,12 +39,11 @@ fn connections(nodes: &[usize]) -> BTreeSet<String> {
 /// How long after `fault` the etcd member on this node saw a new leader. Zero if the leader has not changed.
 fn etcd_election(node: usize, fault: Timestamp) -> Duration {
     let pod = format!("etcd-node-{node}");
-    lab::kubectl(&["logs", "-n", "kube-system", &pod])
+    lab::kubectl(&["logs", "--timestamps", "-n", "kube-system", &pod])
         .lines()
         .filter(|line| line.contains("elected leader"))
         .filter_map(|line| {
-            let line: Value = serde_json::from_str(line).ok()?;
-            let time: Timestamp = line["ts"].as_str()?.parse().ok()?;
+            let time: Timestamp = line.split(' ').next()?.parse().ok()?;
             time.duration_since(fault).try_into().ok()
         })
         .next()
