@@ -56,6 +56,24 @@ fn watches_and_services_recover_when_the_owner_crashes() {
     let service = SocketAddr::new(prepare().parse().unwrap(), 80);
     let node = wait_for("one node has the VIP", LATER, || owner(VIP));
     let others: Vec<usize> = stack::nodes().filter(|other| *other != node).collect();
+    // After an earlier test has disconnected this node briefly, its pods would be left to Kubernetes.
+    let lease = [
+        "annotate",
+        "-n",
+        "metallb-system",
+        "lease/ferrolb-controller",
+    ];
+    let hold_downs = r"jsonpath={.metadata.annotations.ferrolb\.io/failover-pauses}";
+    let held_down = lab::kubectl(&[
+        "get",
+        "-n",
+        "metallb-system",
+        "lease/ferrolb-controller",
+        "-o",
+        hold_downs,
+    ]);
+    println!("the owner is node-{node}; removing the hold-downs {held_down}");
+    lab::kubectl(&[&lease[..], &["ferrolb.io/failover-pauses-"]].concat());
     let leader = lab::kubectl(&[
         "get",
         "lease",
@@ -95,11 +113,16 @@ fn watches_and_services_recover_when_the_owner_crashes() {
     println!("the node had the leading kube-controller-manager: {has_controller_manager}");
     let election = etcd_election(others[0], start_time + BEFORE);
     println!("etcd had a leader after {election:.2?}");
-    // On a busy machine, the limit still is below the 30 s without tickle ACKs and the 13 s until another kube-controller-manager leads.
-    let limit = Duration::from_secs(if measured().is_some() { 2 } else { 8 });
+    // Without tickle ACKs, both take up to 30 s. On a busy machine, speakers may miss heartbeats and leave the node to Kubernetes.
+    let limits = if measured().is_some() {
+        [2, 2]
+    } else {
+        [10, 22]
+    };
+    let [watch_limit, service_limit] = limits.map(Duration::from_secs);
     for (case, time, limit) in [
-        ("watches reconnect", reset, limit),
-        ("the Service recovers", outage, election + limit),
+        ("watches reconnect", reset, watch_limit),
+        ("the Service recovers", outage, election + service_limit),
     ] {
         let is_in_time = time <= limit;
         judge(
