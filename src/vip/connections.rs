@@ -11,6 +11,7 @@ use ferrolb_core::vip::connections::{Connection, Publisher, Replica};
 use ferrolb_protocols::layer2::MacAddr;
 use ferrolb_protocols::layer2::tcp::{ACK, Endpoint, Segment};
 use ferrolb_protocols::memberlist::{Key, Message, Warnings};
+use nix::time::ClockId;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
@@ -20,7 +21,7 @@ use super::conntrack;
 use crate::net::lock;
 use crate::net::memberlist::nonce;
 
-/// How often the owner looks for new connections. With a large conntrack table, it spends at most a twentieth of its time on that.
+/// How often the owner looks for new connections. With a large conntrack table, it spends at most a twentieth of a CPU on that.
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 const SCAN_FACTOR: u32 = 20;
 
@@ -90,18 +91,21 @@ async fn publish(vip: IpAddr, socket: UdpSocket, key: Key, mut roles: watch::Rec
         let role = roles.borrow_and_update().clone();
         let mut interval = Duration::MAX;
         if role.is_owner {
-            let started = Instant::now();
-            let scan = tokio::task::spawn_blocking(move || conntrack::established(vip));
-            match scan.await.unwrap_or_else(|error| Err(error.into())) {
+            let scan =
+                tokio::task::spawn_blocking(move || cpu_time_of(|| conntrack::established(vip)));
+            let (open, cost) = scan
+                .await
+                .unwrap_or_else(|error| (Err(error.into()), Duration::ZERO));
+            match open {
                 Ok(open) => publisher.set_open(open),
-                Err(error) if warnings.is_due("listConnections", started) => tracing::warn!(
+                Err(error) if warnings.is_due("listConnections", Instant::now()) => tracing::warn!(
                     op = "listConnections",
                     %error,
                     "cannot read the conntrack table, so idle connections will hang after the next failover"
                 ),
                 Err(_) => {}
             }
-            interval = SCAN_INTERVAL.max(started.elapsed() * SCAN_FACTOR);
+            interval = SCAN_INTERVAL.max(cost * SCAN_FACTOR);
         }
         // Send all connections again after any change of role, including when this node has just yielded: after a partition, the winner
         // knows none of this node's connections.
@@ -124,6 +128,18 @@ async fn publish(vip: IpAddr, socket: UdpSocket, key: Key, mut roles: watch::Rec
             return;
         }
     }
+}
+
+/// Runs `work`, and also returns its CPU time. On a busy node, the elapsed time is mostly waiting, which must not delay the next scan.
+fn cpu_time_of<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let used = || {
+        ClockId::CLOCK_THREAD_CPUTIME_ID
+            .now()
+            .map_or(Duration::ZERO, Duration::from)
+    };
+    let before = used();
+    let result = work();
+    (result, used().saturating_sub(before))
 }
 
 async fn tickle(
@@ -188,5 +204,16 @@ fn send_tickle(socket: &Socket, vip: IpAddr, connection: Connection, numbers: (u
             &frame[ETHERNET_HEADER..],
             &SocketAddr::new(client.ip(), 0).into(),
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_does_not_count_as_cost_of_a_scan() {
+        let ((), cost) = cpu_time_of(|| std::thread::sleep(SCAN_INTERVAL));
+        assert!(cost < SCAN_INTERVAL / 2, "{cost:?}");
     }
 }
