@@ -215,12 +215,6 @@ impl DeadNodes {
         is_active.then_some(CHECK_INTERVAL)
     }
 
-    /// Abandons any failover, because this controller is not allowed to decide.
-    pub fn stop(&mut self) {
-        self.current = None;
-        self.suspect = None;
-    }
-
     /// The node whose pods must be checked now: see [`DeadNodes::check`].
     pub fn current(&mut self, now: Instant) -> Option<Arc<str>> {
         self.reports.retain(|_, (_, until)| now < *until);

@@ -111,6 +111,18 @@ impl Kubernetes {
             }
         };
         self.wait_for_permission(&permission, refused).await;
+        let mut is_on = self.0.marks_dead.subscribe();
+        while is_on.wait_for(|is_on| *is_on).await.is_ok() {
+            tokio::select! {
+                biased;
+                _ = is_on.wait_for(|is_on| !*is_on) => {}
+                () = self.follow_reports(class.as_deref()) => return,
+            }
+        }
+    }
+
+    /// Watches the speakers' reports and acts on them. Dropping the future closes the watches, and with them the frequent pings.
+    async fn follow_reports(&self, class: Option<&str>) {
         let (sender, received) = mpsc::channel(64);
         let server = &self.0.server.for_failover();
         let config = watch::config().labels(&format!("{}={}", LABEL.0, LABEL.1));
@@ -120,7 +132,7 @@ impl Kubernetes {
         let watch = Watch::new(server, leases, config);
         let services = value::Sender::default();
         let marker = Marker {
-            kubernetes: &self,
+            kubernetes: self,
             server,
             class,
             services: &services,
@@ -174,7 +186,7 @@ impl Kubernetes {
 struct Marker<'a> {
     kubernetes: &'a Kubernetes,
     server: &'a Server,
-    class: Option<String>,
+    class: Option<&'a str>,
     services: &'a value::Sender<Services>,
     state: DeadNodes,
     /// The nodes of the controllers, by the names of their pods.
@@ -185,18 +197,15 @@ struct Marker<'a> {
 
 impl Marker<'_> {
     async fn run(mut self, mut reports: mpsc::Receiver<Report>) {
-        let mut is_on = self.kubernetes.0.marks_dead.subscribe();
         let mut role = self.kubernetes.role();
         loop {
             let pause = self.state.next_check(Instant::now().into_std());
-            let pause = pause.filter(|_| self.is_on());
             let report = tokio::select! {
                 biased;
                 report = reports.recv() => match report {
                     Some(report) => Some(report),
                     None => return,
                 },
-                Ok(()) = is_on.changed() => None,
                 Ok(()) = role.changed() => None,
                 () = sleep(pause.unwrap_or_default()), if pause.is_some() => None,
             };
@@ -205,19 +214,13 @@ impl Marker<'_> {
             for (speaker, dead) in report.into_iter().chain(more) {
                 self.state.report(now, speaker, dead);
             }
-            if !self.is_on() {
-                self.state.stop();
-            } else if self.state.next_check(now).is_some()
+            if self.state.next_check(now).is_some()
                 && let Err(error) = self.check().await
             {
                 self.server
                     .log_rejection("mark the pods of a dead node as not ready", &error);
             }
         }
-    }
-
-    fn is_on(&self) -> bool {
-        *self.kubernetes.0.marks_dead.borrow()
     }
 
     /// Whether this controller is the leader. If its API server has died with the node, it cannot renew its Lease for a few seconds, but
@@ -232,7 +235,7 @@ impl Marker<'_> {
         if { self.listed_at }.is_none_or(|at| at.elapsed() >= LIST_INTERVAL) {
             self.list_programs().await?;
         }
-        let lease = lease::read(self.server, self.class.as_deref()).await?;
+        let lease = lease::read(self.server, self.class).await?;
         let holder = lease.as_ref().and_then(pod_of_holder);
         let spec = lease.as_ref().and_then(|lease| lease.spec.as_ref());
         let renewed = spec.and_then(|spec| spec.renew_time.as_ref());

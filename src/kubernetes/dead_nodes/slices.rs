@@ -44,8 +44,6 @@ const LABEL_HEADLESS: &str = "service.kubernetes.io/headless";
 impl Kubernetes {
     /// Keeps `services` up to date, if this account may read EndpointSlices.
     pub(super) async fn watch_services_of_pods(&self, services: &value::Sender<Services>) {
-        let mut is_on = self.0.marks_dead.subscribe();
-        let _ = is_on.wait_for(|is_on| *is_on).await;
         let permission =
             json!({"verb": "watch", "group": "discovery.k8s.io", "resource": "endpointslices"});
         let mut denials = 0;

@@ -156,7 +156,6 @@ async fn first_report_does_not_wait_if_permission_came_later() {
 struct Cluster {
     state: Arc<Mutex<Pods>>,
     requests: Requests,
-    watch: mpsc::UnboundedSender<String>,
     client: Kubernetes,
 }
 
@@ -166,12 +165,15 @@ struct Pods {
     is_ready: bool,
     reason: Value,
     forbids_slices: bool,
+    forbids_slice_patches: bool,
     /// Whether the Service has no second pod on node-2.
     is_only_pod: bool,
     /// The current state of the pod's EndpointSlice. Its watch reports no changes.
     slice: Value,
     /// The Lease of the controllers.
     lease: Option<Value>,
+    /// The latest watch of the reports.
+    watch: Option<mpsc::UnboundedSender<String>>,
 }
 
 impl Pods {
@@ -192,6 +194,9 @@ impl Pods {
             return Answer::Json(201, json!({"status": {"allowed": is_allowed}}));
         }
         if request.ends_with("/endpointslices/web") {
+            if self.forbids_slice_patches && request.starts_with("PATCH") {
+                return status(403, "forbidden");
+            }
             return Answer::Json(200, self.slice.clone());
         }
         if request.contains("/endpointslices") {
@@ -264,14 +269,15 @@ impl Cluster {
         };
         change(&mut pods);
         let state = Arc::new(Mutex::new(pods));
-        let (watch, answer) = fake::watch(&[]);
-        let (pods, watched) = (state.clone(), Mutex::new(Some(answer)));
+        let pods = state.clone();
         let (server, requests) = fake::server_with_bodies(move |_, seen| {
             if !seen.request.contains("/leases") || seen.request.contains("/ferrolb-controller") {
                 return pods.lock().unwrap().answer(seen);
             }
             if seen.request.contains("watch=true") {
-                return watched.lock().unwrap().take().unwrap_or(Answer::Silence);
+                let (watch, answer) = fake::watch(&[]);
+                pods.lock().unwrap().watch = Some(watch);
+                return answer;
             }
             list(1, &[lease("node-3", 1, "node-1")], "")
         });
@@ -284,7 +290,6 @@ impl Cluster {
         Self {
             state,
             requests,
-            watch,
             client,
         }
     }
@@ -292,8 +297,12 @@ impl Cluster {
     async fn report(&self, speaker: &str, version: u32) {
         let object = lease(speaker, version, "node-1");
         let line = json!({"type": "MODIFIED", "object": object});
-        self.watch.send(format!("{line}\n")).unwrap();
+        self.watch().send(format!("{line}\n")).unwrap();
         sleep(Duration::from_millis(150)).await;
+    }
+
+    fn watch(&self) -> mpsc::UnboundedSender<String> {
+        self.state.lock().unwrap().watch.clone().unwrap()
     }
 
     fn is_ready(&self) -> bool {
@@ -340,16 +349,18 @@ async fn marks_pods_when_enough_speakers_report() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn marks_nothing_while_it_is_off() {
+async fn sends_no_requests_while_it_is_off() {
     let cluster = Cluster::new().await;
     cluster.client.mark_dead(false);
+    cluster.requests.lock().unwrap().clear();
+    sleep(Duration::from_secs(1000)).await;
+    assert!(cluster.watch().is_closed());
+    assert_eq!(cluster.requests.lock().unwrap().len(), 0);
+
+    cluster.client.mark_dead(true);
+    sleep(Duration::from_secs(1)).await;
     cluster.report("node-2", 2).await;
     cluster.report("node-3", 3).await;
-    sleep(Duration::from_secs(2)).await;
-    assert!(cluster.is_ready());
-    // As a controller that takes over.
-    cluster.client.mark_dead(true);
-    sleep(Duration::from_millis(150)).await;
     assert!(!cluster.is_ready());
 }
 
@@ -384,6 +395,17 @@ async fn marks_no_pod_and_warns_if_endpoint_slices_are_forbidden() {
     sleep(Duration::from_secs(20)).await;
     assert!(cluster.is_ready());
     assert_eq!(log.take_names(), ["endpointSlicesIgnored"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn marks_pods_and_warns_if_endpoint_slices_cannot_be_patched() {
+    let log = Log::default();
+    let cluster = Cluster::with(Role::ALONE, |pods| pods.forbids_slice_patches = true).await;
+    cluster.report("node-2", 2).await;
+    cluster.report("node-3", 3).await;
+    sleep(Duration::from_secs(20)).await;
+    assert!(!cluster.is_ready());
+    assert_eq!(log.take_names(), ["nodeDead", "apiRequest"]);
 }
 
 #[test]
