@@ -29,7 +29,7 @@ struct Cluster {
     routes: BTreeMap<String, Value>,
     /// Parts of paths that answer 403.
     forbidden: Vec<&'static str>,
-    /// The resource for which the load balancer lacks permissions.
+    /// The verb and resource for which the load balancer lacks the permission.
     not_permitted: &'static str,
     /// Whether the field selector `spec.type` works, which Kubernetes 1.22 lacks.
     selects_types: bool,
@@ -187,8 +187,9 @@ impl Cluster {
         if path.ends_with("/subjectaccessreviews") {
             let asked = &body["spec"]["resourceAttributes"];
             let [resource, part] = ["resource", "subresource"].map(|field| asked[field].as_str());
-            let resource = format!("{}/{}", resource.unwrap(), part.unwrap());
-            let allowed = resource != self.not_permitted;
+            let verb = asked["verb"].as_str().unwrap();
+            let permission = format!("{verb} {}/{}", resource.unwrap(), part.unwrap());
+            let allowed = permission != self.not_permitted;
             return (201, json!({"status": {"allowed": allowed}}).to_string());
         }
         if let Some((pod, page)) = path.split_once("/proxy/") {
@@ -385,9 +386,10 @@ fn finds_nothing_wrong_in_a_cluster_that_works() {
 fn preflight_only_warns_of_slow_failover() {
     let mut cluster = Cluster::new(NAMESPACE);
     for (resource, code, problem) in [
-        ("services/status", 1, "error[no-permission]"),
-        ("pods/status", 0, "warning[slow-failover]"),
-        ("endpointslices/", 0, "cannot watch endpointslices"),
+        ("update services/status", 1, "error[no-permission]"),
+        ("patch pods/status", 0, "warning[slow-failover]"),
+        ("watch endpointslices/", 0, "cannot watch endpointslices"),
+        ("patch endpointslices/", 0, "cannot patch endpointslices"),
     ] {
         cluster.not_permitted = resource;
         let output = cluster.run(&["preflight"]);

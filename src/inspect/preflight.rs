@@ -10,10 +10,15 @@ use crate::kubernetes::Observer;
 /// The name prefixes of other load balancers' DaemonSets.
 const OTHERS: [&str; 3] = ["svclb-", "kube-vip", "openelb"];
 
-/// The permissions that the controller needs to mark the pods of a dead node NotReady.
-const TO_MARK_PODS: [(&str, &str); 2] = [
-    ("patch", "pods/status"),
-    ("watch", "endpointslices.discovery.k8s.io"),
+/// The permissions that the controller needs to take the pods of a dead node out of their Services, and how long that takes without each.
+const TO_MARK_PODS: [(&str, &str, &str); 3] = [
+    ("patch", "pods/status", "40 s or more"),
+    ("watch", "endpointslices.discovery.k8s.io", "40 s or more"),
+    (
+        "patch",
+        "endpointslices.discovery.k8s.io",
+        "about 15 s if that node ran the leading kube-controller-manager",
+    ),
 ];
 
 /// A cluster, plus the information that is only read before an installation.
@@ -48,12 +53,12 @@ impl Preflight {
         if config.is_none_or(|config| config.settings.dead_nodes)
             && let Some(Component { pod, .. }) = cluster.controllers().next()
         {
-            for (verb, resource) in TO_MARK_PODS {
+            for (verb, resource, outage) in TO_MARK_PODS {
                 let answer = observer.is_permitted(&pod.account, verb, resource, None);
                 if !answer.await? {
                     let about = object("ServiceAccount", namespace, &pod.account);
                     let message = format!(
-                        "cannot {verb} {resource}, so connections to the pods of a dead node fail for 40 s or more"
+                        "cannot {verb} {resource}, so connections to the pods of a dead node fail for {outage}"
                     );
                     add(
                         about,
