@@ -4,13 +4,13 @@ use serde_json::{Value, json};
 
 use super::{NAMESPACE, TIMEOUT, apply, lab, prepare};
 
-/// The default size limit of kube-controller-manager. The policy must stay within the API server's cost limit for it.
-const ENDPOINTS: usize = 100;
+/// The size limit of an EndpointSlice. The policy must stay within the API server's cost limit for it.
+const ENDPOINTS: usize = 1000;
 
 fn create_slice(name: &str, manager: &str) {
-    let endpoint = |number| {
+    let endpoint = |number: usize| {
         json!({
-            "addresses": [format!("10.244.1.{number}")],
+            "addresses": [format!("10.244.{}.{}", number / 250, number % 250 + 1)],
             "conditions": {"ready": number != 2, "serving": number != 2, "terminating": false},
             "nodeName": "node-1",
             "targetRef": {"kind": "Pod", "name": format!("web-{number}"), "namespace": NAMESPACE},
