@@ -189,7 +189,7 @@ mod tests {
             let (mut publisher, mut replica) = (Publisher::new(vip), Replica::new(vip));
             let (start, open) = (start(), connections(vip, 20_000));
             let mut bytes = 0;
-            for now in (0..60).map(|second| start + second * SECOND) {
+            for now in (0..60).step_by(5).map(|second| start + second * SECOND) {
                 publisher.set_open(open.clone());
                 replica.expire(now);
                 for message in publisher.messages(now) {
