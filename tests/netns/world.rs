@@ -66,7 +66,7 @@ impl Namespace {
         let all = interfaces.iter().map(|name| (*name).to_owned());
         let (excluded, only): (Vec<String>, _) = all.partition(|name| name.starts_with('^'));
         let excluded = RegexSet::new(excluded).unwrap();
-        let log = Log::of_all_threads();
+        let log = self.enter(Log::of_network_namespace);
         let layer2 = self.enter(|| Layer2::start(only, excluded));
         let layer2 = layer2.unwrap();
         Running { layer2, log }

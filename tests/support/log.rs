@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Once, Weak};
 use std::thread::{self, ThreadId};
 
@@ -20,22 +21,47 @@ type Lines = Mutex<Vec<Line>>;
 #[derive(Debug, Clone)]
 pub(crate) struct Log(Arc<Lines>);
 
-/// Where to collect lines, and of which thread; `None`: of all.
-static LOGS: Mutex<Vec<(Option<ThreadId>, Weak<Lines>)>> = Mutex::new(Vec::new());
+/// The threads whose lines a [`Log`] collects.
+enum Scope {
+    All,
+    Thread(ThreadId),
+    NetworkNamespace(PathBuf),
+}
+
+impl Scope {
+    fn has_current_thread(&self) -> bool {
+        match self {
+            Self::All => true,
+            Self::Thread(thread) => *thread == thread::current().id(),
+            Self::NetworkNamespace(namespace) => *namespace == network_namespace(),
+        }
+    }
+}
+
+fn network_namespace() -> PathBuf {
+    std::fs::read_link("/proc/thread-self/ns/net").unwrap()
+}
+
+static LOGS: Mutex<Vec<(Scope, Weak<Lines>)>> = Mutex::new(Vec::new());
 
 impl Default for Log {
     /// The lines of this thread.
     fn default() -> Self {
-        Self::of(Some(thread::current().id()))
+        Self::of(Scope::Thread(thread::current().id()))
     }
 }
 
 impl Log {
     pub(crate) fn of_all_threads() -> Self {
-        Self::of(None)
+        Self::of(Scope::All)
     }
 
-    fn of(thread: Option<ThreadId>) -> Self {
+    /// The lines of all threads in the network namespace of this one. Tests that run in parallel have different namespaces.
+    pub(crate) fn of_network_namespace() -> Self {
+        Self::of(Scope::NetworkNamespace(network_namespace()))
+    }
+
+    fn of(scope: Scope) -> Self {
         static INSTALL: Once = Once::new();
         // Not one for each thread: tracing would disable a call site for all if another thread reaches it first.
         INSTALL.call_once(|| {
@@ -44,7 +70,7 @@ impl Log {
             tracing::callsite::rebuild_interest_cache();
         });
         let lines = Arc::default();
-        LOGS.lock().unwrap().push((thread, Arc::downgrade(&lines)));
+        LOGS.lock().unwrap().push((scope, Arc::downgrade(&lines)));
         Self(lines)
     }
 
@@ -90,11 +116,10 @@ impl Subscriber for Collector {
         let level = event.metadata().level().as_str().to_ascii_lowercase();
         let mut fields = Fields(Line::from([("level", level)]));
         event.record(&mut fields);
-        let this = thread::current().id();
-        LOGS.lock().unwrap().retain(|(thread, lines)| {
+        LOGS.lock().unwrap().retain(|(scope, lines)| {
             let lines = lines.upgrade();
             if let Some(lines) = &lines
-                && thread.is_none_or(|thread| thread == this)
+                && scope.has_current_thread()
             {
                 lines.lock().unwrap().push(fields.0.clone());
             }
