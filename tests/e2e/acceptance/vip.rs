@@ -54,8 +54,10 @@ fn etcd_election(node: usize, fault: Timestamp) -> Duration {
 #[ignore = "needs the lab: tests/run stacks kubeadm"]
 fn watches_and_services_recover_when_the_owner_crashes() {
     let service = SocketAddr::new(prepare().parse().unwrap(), 80);
-    // If several Services lose a pod, kube-proxy applies the first change at once, and the others a second later (`minSyncPeriod`).
-    lab::kubectl(&["delete", "service", "nginx", "web-1"]);
+    if measured().is_some() {
+        // If several Services lose a pod, kube-proxy applies the first change at once, and the others a second later (`minSyncPeriod`).
+        lab::kubectl(&["delete", "service", "nginx", "web-1"]);
+    }
     let node = wait_for("one node has the VIP", LATER, || owner(VIP));
     let others: Vec<usize> = stack::nodes().filter(|other| *other != node).collect();
     // After an earlier test has disconnected this node briefly, its pods would be left to Kubernetes.
