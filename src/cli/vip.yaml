@@ -19,7 +19,8 @@ spec:
       args: ARGS
       resources:
         requests:
-          cpu: 20m
+          # The request is the pod's share of a busy node. With less, heartbeats can be so late that the VIP moves.
+          cpu: 100m
           memory: 20Mi
       securityContext:
         allowPrivilegeEscalation: false
