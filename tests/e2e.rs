@@ -535,10 +535,13 @@ fn status_resources_follow_the_announcements() {
 }
 
 fn wait_for_rollout() {
-    for object in ["deployment/controller", "daemonset/speaker"] {
-        let timeout = "--timeout=180s";
-        kubectl(&["rollout", "status", "-n", "metallb-system", object, timeout]);
-    }
+    wait_for_rollout_of("deployment/controller");
+    wait_for_rollout_of("daemonset/speaker");
+}
+
+fn wait_for_rollout_of(object: &str) {
+    let timeout = "--timeout=180s";
+    kubectl(&["rollout", "status", "-n", "metallb-system", object, timeout]);
 }
 
 /// Replaces all pods of the load balancer.

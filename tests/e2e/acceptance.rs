@@ -25,9 +25,13 @@ use serde_json::Value;
 use super::failover::spread_pods;
 use super::{
     ADDRESS, LATER, LAYER2_CONFIG, apply, apply_file, curl, get, kubectl, lab, owner, problems,
-    repair_nodes, service, stack, wait_for, wait_for_rollout,
+    repair_nodes, service, stack, wait_for, wait_for_rollout, wait_for_rollout_of,
 };
 use known_failures::judge;
+
+/// How long a change of endpoints may take to reach the rules of all nodes. On a busy machine, one sync of kube-proxy takes an emulated node
+/// half a minute on average, and a change first waits for the sync that is running.
+const PROXY_DELAY: Duration = Duration::from_secs(240);
 
 /// Runs a command on a node, and returns its output.
 fn on_node(node: usize, command: &[&str]) -> Result<String, String> {
@@ -70,12 +74,20 @@ fn install() {
         lab::try_run("kubectl", &[&speakers[..], &field].concat())
     };
     let before = generation();
+    // In a rollout, the scheduler would put a controller on an emulated node, where it takes as much CPU time as kube-proxy.
+    for guest in stack::guests() {
+        kubectl(&["cordon", &format!("node-{guest}")]);
+    }
     for manifest in manifests {
         apply_file(&format!("manifests/{manifest}"));
     }
     if before.is_ok() && before != generation() {
         // All at once is faster than a rolling update, and the new controllers find their new RBAC.
         kubectl(&["delete", "pods", "--all", "-n", "metallb-system"]);
+    }
+    for guest in stack::guests() {
+        wait_for_rollout_of("deployment/controller");
+        kubectl(&["uncordon", &format!("node-{guest}")]);
     }
 }
 
@@ -119,7 +131,7 @@ fn ferrolb(args: &[&str]) {
 
 /// Waits until so many requests in a row succeed that every endpoint has most likely had one.
 fn wait_until_served(ip: &str) {
-    wait_for("the client is served by all pods", LATER, || {
+    wait_for("the client is served by all pods", PROXY_DELAY, || {
         (0..20).all(|_| curl(ip).is_some()).then_some(())
     });
 }
@@ -227,7 +239,7 @@ fn nginx_pod(node: usize) -> Value {
 }
 
 fn eventually_serves(request: impl Fn() -> Result<String, String>) -> Result<(), String> {
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + PROXY_DELAY;
     loop {
         match request() {
             Ok(page) if page.starts_with("nginx-") => return Ok(()),
