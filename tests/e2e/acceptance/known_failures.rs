@@ -16,7 +16,7 @@ const KNOWN_FAILURES: &[KnownFailure] = &[KnownFailure {
     case: "no connection fails when a rebooted node returns",
     stacks: &["ipvs"],
     is_race: true,
-    fault: "on a busy machine, the emulated node can stop replying for many seconds while it starts its pods",
+    fault: "the speaker takes its IPs back when one Service works, which can be before kube-proxy has added all of them to IPVS",
 }];
 
 /// Panics if a case has failed without a known reason, or has passed although its known fault does not depend on a race.
