@@ -29,9 +29,16 @@ use super::{
 };
 use known_failures::judge;
 
-/// How long a change of endpoints may take to reach the rules of all nodes. On a busy machine, one sync of kube-proxy takes an emulated node
-/// half a minute on average, and a change first waits for the sync that is running.
-const PROXY_DELAY: Duration = Duration::from_secs(240);
+/// The timeout for a change of endpoints to reach kube-proxy's rules: `usual`, unless the stack has an emulated node.
+///
+/// On a busy machine, one sync takes such a node half a minute on average, and a change first waits for the sync that is running.
+fn proxy_timeout(usual: Duration) -> Duration {
+    if stack::guests().is_empty() {
+        usual
+    } else {
+        Duration::from_secs(240)
+    }
+}
 
 /// Runs a command on a node, and returns its output.
 fn on_node(node: usize, command: &[&str]) -> Result<String, String> {
@@ -131,9 +138,11 @@ fn ferrolb(args: &[&str]) {
 
 /// Waits until so many requests in a row succeed that every endpoint has most likely had one.
 fn wait_until_served(ip: &str) {
-    wait_for("the client is served by all pods", PROXY_DELAY, || {
-        (0..20).all(|_| curl(ip).is_some()).then_some(())
-    });
+    wait_for(
+        "the client is served by all pods",
+        proxy_timeout(LATER),
+        || (0..20).all(|_| curl(ip).is_some()).then_some(()),
+    );
 }
 
 /// The name makes this test the first one, so that it usually meets an empty cluster.
@@ -239,7 +248,7 @@ fn nginx_pod(node: usize) -> Value {
 }
 
 fn eventually_serves(request: impl Fn() -> Result<String, String>) -> Result<(), String> {
-    let deadline = Instant::now() + PROXY_DELAY;
+    let deadline = Instant::now() + proxy_timeout(Duration::from_secs(30));
     loop {
         match request() {
             Ok(page) if page.starts_with("nginx-") => return Ok(()),
