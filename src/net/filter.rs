@@ -1,5 +1,7 @@
 //! Which frames the kernel passes to our raw sockets: classic BPF programs.
 
+use std::net::IpAddr;
+
 use libc::{
     BPF_ABS, BPF_B, BPF_H, BPF_IMM, BPF_IND, BPF_JEQ, BPF_JGE, BPF_JGT, BPF_JMP, BPF_JSET, BPF_K,
     BPF_LD, BPF_LDX, BPF_MISC, BPF_MSH, BPF_RET, BPF_TAX, BPF_W, BPF_X,
@@ -10,12 +12,17 @@ use ferrolb_protocols::layer2::Protocol;
 use ferrolb_protocols::layer2::client::PORTS;
 use ferrolb_protocols::layer2::tcp::{RST, SYN};
 
-/// linux/filter.h: `SKF_AD_OFF + SKF_AD_PKTTYPE`. The values are 0 (to this node), 1 (broadcast), 2 (multicast) and 3 (to another device).
+/// linux/filter.h: `SKF_AD_OFF + SKF_AD_PROTOCOL`, the EtherType.
+const ETHER_TYPE: u32 = 0xffff_f000;
+/// linux/filter.h: `SKF_AD_OFF + SKF_AD_PKTTYPE`. The values are 0 (to this node), 1 (broadcast), 2 (multicast), 3 (to another device) and
+/// 4 (outgoing).
 const PACKET_TYPE: u32 = 0xffff_f000 + 4;
 /// linux/filter.h: `SKF_AD_OFF + SKF_AD_IFINDEX`.
 const INTERFACE: u32 = 0xffff_f000 + 8;
 /// linux/filter.h: `SKF_AD_OFF + SKF_AD_HATYPE`.
 const HARDWARE_TYPE: u32 = 0xffff_f000 + 28;
+/// linux/filter.h: `SKF_NET_OFF`, the start of the IP header on any kind of interface.
+const IP_HEADER: u32 = 0xfff0_0000;
 
 /// The value at an offset must be in a range.
 type Check = (u32, u32, std::ops::RangeInclusive<u32>);
@@ -126,8 +133,27 @@ pub(super) fn datagrams(port: u16, is_ipv6: bool) -> Vec<SockFilter> {
     ]
 }
 
+/// Passes the packets that leave an interface with this destination address.
+pub(super) fn sent_to(destination: IpAddr) -> Vec<SockFilter> {
+    let (ether_type, offset, octets) = match destination {
+        IpAddr::V4(ip) => (0x0800, 16, ip.octets().to_vec()),
+        IpAddr::V6(ip) => (0x86dd, 24, ip.octets().to_vec()),
+    };
+    let words = octets
+        .as_chunks()
+        .0
+        .iter()
+        .map(|word| u32::from_be_bytes(*word));
+    let address = words
+        .zip((IP_HEADER + offset..).step_by(4))
+        .map(|(word, offset)| (BPF_W, offset, word..=word));
+    let is_outgoing = (BPF_W, PACKET_TYPE, 4..=4);
+    let is_ip = (BPF_W, ETHER_TYPE, ether_type..=ether_type);
+    compile([is_outgoing, is_ip].into_iter().chain(address), vec![])
+}
+
 /// Passes the frames that meet all checks and are not dropped by the `last` instructions.
-fn compile<const N: usize>(checks: [Check; N], last: Vec<SockFilter>) -> Vec<SockFilter> {
+fn compile(checks: impl IntoIterator<Item = Check>, last: Vec<SockFilter>) -> Vec<SockFilter> {
     let instructions = checks.into_iter().flat_map(|(size, offset, range)| {
         [
             instruction(BPF_LD | size | BPF_ABS, 0, 0, offset),

@@ -1,6 +1,6 @@
 //! Finds out whether this node has just booted, and whether it can forward to the pods of Services yet.
 
-use std::io;
+use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -10,6 +10,8 @@ use netlink_socket2::NetlinkSocket;
 use nix::time::{ClockId, clock_gettime};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::{filter, sys};
 
 /// A speaker that starts later than this after the boot has only been restarted. The kubelet starts its pods within a minute or two.
 const BOOT_WINDOW: Duration = Duration::from_secs(300);
@@ -47,11 +49,18 @@ fn network_age() -> io::Result<Duration> {
     Err(io::ErrorKind::NotFound.into())
 }
 
-/// Whether several TCP connections to a cluster IP all succeed.
+/// Whether this node translates several TCP connections to a cluster IP, and all of them succeed.
+///
+/// Until kube-proxy has written its rules, packets for a cluster IP follow the default route. If the router has a route to the cluster IPs,
+/// another node serves such a connection, which says nothing about this node. A packet that leaves with the cluster IP as its destination
+/// therefore fails the check. Without CAP_NET_RAW, only the connections count.
 pub async fn check(cluster_ip: SocketAddr) -> bool {
     let end = Instant::now() + CHECK_TIME;
+    let capture = sys::packet_socket(0, libc::ETH_P_ALL, &filter::sent_to(cluster_ip.ip()));
     let connections = (0..CONNECTIONS).map(|_| TcpStream::connect(cluster_ip));
-    let works = matches!(timeout_at(end, try_join_all(connections)).await, Ok(Ok(_)));
+    let are_connected = matches!(timeout_at(end, try_join_all(connections)).await, Ok(Ok(_)));
+    let is_untranslated = capture.is_ok_and(|capture| (&capture).read(&mut [0]).is_ok());
+    let works = are_connected && !is_untranslated;
     if !works {
         sleep_until(end).await;
     }

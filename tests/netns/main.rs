@@ -6,6 +6,7 @@
 mod arp;
 mod conflict;
 mod failover;
+mod forwarding;
 mod frames;
 mod host;
 mod interfaces;

@@ -12,12 +12,7 @@ struct KnownFailure {
     fault: &'static str,
 }
 
-const KNOWN_FAILURES: &[KnownFailure] = &[KnownFailure {
-    case: "no connection fails when a rebooted node returns",
-    stacks: &["ipvs"],
-    is_race: true,
-    fault: "the speaker takes its IPs back when one Service works, which can be before kube-proxy has added all of them to IPVS",
-}];
+const KNOWN_FAILURES: &[KnownFailure] = &[];
 
 /// Panics if a case has failed without a known reason, or has passed although its known fault does not depend on a race.
 #[track_caller]
