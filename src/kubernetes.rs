@@ -39,6 +39,7 @@ mod ip_conflicts;
 mod lease;
 pub(crate) mod objects;
 mod observe;
+mod protobuf;
 mod resource_status;
 pub(crate) mod schema;
 mod secrets;

@@ -30,6 +30,7 @@ use tokio::time::Instant;
 use tower::util::{BoxCloneService, MapRequestLayer, option_layer};
 use tower::{BoxError, Layer as _, ServiceExt as _};
 
+use super::protobuf;
 use crate::process::system;
 
 mod transport;
@@ -424,7 +425,10 @@ fn observed(http: Http, link: &Arc<Link>) -> Http {
             let exchange = async {
                 let (parts, mut body) = http.oneshot(request).await?.into_parts();
                 if !is_watch || !parts.status.is_success() {
-                    let bytes = decompressed(&parts, body.collect().await?.to_bytes())?;
+                    let mut bytes = decompressed(&parts, body.collect().await?.to_bytes())?;
+                    if !parts.status.is_success() {
+                        bytes = protobuf::error_as_json(bytes);
+                    }
                     let whole = Full::new(with_retry_after(&parts, bytes));
                     body = whole.map_err(BoxError::from).boxed_unsync();
                 }

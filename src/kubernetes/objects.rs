@@ -3,8 +3,7 @@
 //! One type serves all API server versions: unknown fields are skipped, every field may be absent or null.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::net::IpAddr;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use ferrolb_compat::names;
@@ -232,25 +231,6 @@ pub(crate) fn pod(pod: &Pod, mark: &str) -> dead_nodes::Pod {
         is_marked: !is_ready && reason == Some(mark),
         is_excluded: failover.is_some_and(|value| value == "false"),
     }
-}
-
-/// The nodes of the speaker pods that are ready, and the addresses of all speaker pods.
-pub(crate) fn speakers(
-    pods: impl IntoIterator<Item = Pod>,
-) -> (BTreeSet<Arc<str>>, BTreeSet<IpAddr>) {
-    let (mut ready_nodes, mut addresses) = (BTreeSet::new(), BTreeSet::new());
-    for pod in pods {
-        if pod.metadata.deletion_timestamp.is_some() {
-            continue;
-        }
-        if ready(&pod).is_some_and(|condition| condition.status == "True") {
-            let node = pod.spec.and_then(|spec| spec.node_name);
-            ready_nodes.extend(node.map(Arc::from));
-        }
-        let ip = pod.status.and_then(|status| status.pod_ip?.parse().ok());
-        addresses.extend::<Option<IpAddr>>(ip);
-    }
-    (ready_nodes, addresses)
 }
 
 /// An EndpointSlice or an Endpoints object, reduced while it is read: a tenant can create very large ones.

@@ -26,6 +26,7 @@ mod lab;
 #[path = "../support/log.rs"]
 mod log;
 mod resource_status;
+mod speaker_pods;
 
 use log::Log;
 
@@ -278,9 +279,15 @@ async fn reports_the_config_map() {
 
 /// Sets the condition `Ready` as the administrator.
 fn set_ready(path: &str, ready: &str) {
-    let status = json!({"status": {"conditions": [{"type": "Ready", "status": ready}]}});
+    patch_status(
+        path,
+        &json!({"conditions": [{"type": "Ready", "status": ready}]}),
+    );
+}
+
+fn patch_status(path: &str, status: &Value) {
     let url = format!("https://127.0.0.1:6443/api/v1/{path}/status");
-    let body = status.to_string();
+    let body = json!({"status": status}).to_string();
     lab::run(
         "curl",
         &[
