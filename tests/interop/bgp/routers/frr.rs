@@ -1,14 +1,16 @@
 //! FRR
 
 use std::fs;
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::IpAddr;
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{Path, Peer, Router, community, folder, log, origin, spawn};
-use crate::lan::{Host, Process, until};
+use crate::lan::{Host, Process, TIMEOUT, until};
 
 pub(crate) struct Frr {
     // Dropped before the host.
@@ -129,9 +131,29 @@ impl Frr {
         assert!(!output.contains('%'), "{commands:?}: {output}");
     }
 
+    /// The output of a `show bgp` or `show bfd` command, or null if the daemon does not reply.
     pub(crate) fn json(&self, command: &str) -> Value {
-        let output = self.vtysh(&[&format!("{command} json")]);
-        serde_json::from_str(&output).unwrap_or(Value::Null)
+        let daemon = if command.starts_with("show bfd") {
+            "bfdd"
+        } else {
+            "bgpd"
+        };
+        let output = self.query(daemon, &format!("{command} json"));
+        serde_json::from_slice(&output.unwrap_or_default()).unwrap_or(Value::Null)
+    }
+
+    /// Sends a command to a daemon's vty socket. Tests poll with such commands, and each start of vtysh would take about 0.1 s of CPU.
+    fn query(&self, daemon: &str, command: &str) -> io::Result<Vec<u8>> {
+        let mut socket = UnixStream::connect(self.folder.path().join(format!("{daemon}.vty")))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
+        // A command ends with a NUL byte. Its output ends with three NUL bytes and a status.
+        socket.write_all(format!("enable\0{command}\0").as_bytes())?;
+        let mut replies = BufReader::new(socket);
+        replies.read_exact(&mut [0; 4])?;
+        let mut output = Vec::new();
+        replies.read_until(0, &mut output)?;
+        output.pop();
+        Ok(output)
     }
 
     pub(crate) fn neighbour(&self, address: &str) -> Value {
