@@ -303,7 +303,15 @@ fn names_what_a_router_sees_of_the_node() {
         lan.host
             .enter(|| Origin::find([192, 0, 2, 7].into(), None, None))
     };
-    let listen = |address: &str| lan.host.enter(|| TcpListener::bind(address)).unwrap();
+    // A process that another test is starting holds a copy of a closed listener until its exec.
+    let listen = |address: &str| {
+        let mut listener = None;
+        eventually("the port is free", || {
+            listener = lan.host.enter(|| TcpListener::bind(address)).ok();
+            listener.is_some()
+        });
+        listener
+    };
     let alone = Some(Origin {
         text: "the node connects from 192.0.2.1".to_owned(),
         source: Some([192, 0, 2, 1].into()),

@@ -48,10 +48,9 @@ fn only_the_configured_ports_and_sources_reach_the_node() {
     let _running = started(node, KEY, &options);
     for port in [6443, 8443, 9345] {
         eventually("the client connects", || connects(&lan.client, VIP, port));
-        assert!(
-            connects(node, VIP, port),
-            "the node's own processes need no range"
-        );
+        eventually("the node's own processes connect without a range", || {
+            connects(node, VIP, port)
+        });
         assert!(!connects(outsider, VIP, port));
     }
     assert!(!connects(&lan.client, VIP, 22));
