@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::connections::new_connections_work;
 use super::{ferrolb, judge, nginx_pod, prepare, wait_until_served, worker};
 use crate::failover::wait_until_repaired;
-use crate::{LATER, curl, lab_command, owner, stack, wait_for};
+use crate::{LATER, curl, get, lab, lab_command, owner, stack, wait_for};
 
 #[test]
 #[ignore = "needs the lab: tests/run stacks"]
@@ -46,6 +46,26 @@ fn pod_is_marked_by_ferrolb(node: usize) -> Result<(), String> {
     }
 }
 
+/// It is an error if the node's speaker took its IPs back only because its hold-down expired.
+fn speaker_verified_forwarding(node: usize) -> Result<(), String> {
+    let on_node = format!("--field-selector=spec.nodeName=node-{node}");
+    let pods = get(&[
+        "pods",
+        "-n",
+        "metallb-system",
+        "-l",
+        "component=speaker",
+        &on_node,
+    ]);
+    let name = pods["items"][0]["metadata"]["name"].as_str().unwrap();
+    let log = lab::kubectl(&["logs", "-n", "metallb-system", name]);
+    if log.contains("forwardingWorks") {
+        Ok(())
+    } else {
+        Err(log)
+    }
+}
+
 #[test]
 #[ignore = "needs the lab: tests/run stacks"]
 fn ip_fails_over_and_returns_after_a_reboot() {
@@ -75,4 +95,8 @@ fn ip_fails_over_and_returns_after_a_reboot() {
         judge("pods of a dead node are marked NotReady", verdict);
     }
     judge("no connection fails when a rebooted node returns", returned);
+    judge(
+        "a rebooted node verifies that it forwards",
+        speaker_verified_forwarding(node),
+    );
 }
