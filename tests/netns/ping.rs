@@ -26,12 +26,15 @@ fn ping(lan: &Lan, address: &str, count: usize, options: &[&str]) -> usize {
 }
 
 fn ping_from(client: &Namespace, address: &str, count: usize, options: &[&str]) -> usize {
-    let count = count.to_string();
-    let arguments = [&["-c", &count, "-i", "0.2", "-W", "1", address], options].concat();
+    // After a reply, ping waits only one interval for the last reply. Four requests that do not count extend that to a second.
+    let sent = if count == 1 { count } else { count + 4 }.to_string();
+    let arguments = [&["-c", &sent, "-i", "0.2", "-W", "1", address], options].concat();
     let output = client.exec("ping", &arguments);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(!text.contains("DUP!"), "{text}");
-    text.matches(" bytes from ").count()
+    (1..=count)
+        .filter(|number| text.contains(&format!(": icmp_seq={number} ttl=")))
+        .count()
 }
 
 #[test]
