@@ -246,7 +246,7 @@ impl VipMember {
                 }
             }
         };
-        self.layer2.send(Command::HandOver);
+        self.layer2.send(Command::Leave);
         self.gossip.leave().await;
         if lock(&self.election).is_owner() {
             tokio::time::sleep(HAND_OVER).await;

@@ -36,6 +36,8 @@ pub enum Command {
     /// Announce an address only on interfaces with these names.
     AnnounceOn(IpAddr, Arc<[String]>),
     Withdraw(IpAddr),
+    /// Sends the gratuitous packets for all addresses again, because another node may have announced them meanwhile.
+    AnnounceAgain,
     /// Announces only on interfaces with these names, or on all interfaces if the list is empty.
     UseInterfaces(Vec<String>),
     /// Announces each address again at this interval; `None`: never.
@@ -46,9 +48,9 @@ pub enum Command {
     Routed(BTreeSet<IpAddr>),
     /// The addresses that other nodes announce, which this node must not have.
     Elsewhere(BTreeSet<IpAddr>),
-    /// Other nodes start to announce our addresses, because the speaker exits. This node keeps replying to requests, but no longer reports
-    /// conflicts.
-    HandOver,
+    /// Other nodes start to announce our addresses, because the speaker exits. This node keeps replying to requests, but no longer sends
+    /// gratuitous packets or reports conflicts.
+    Leave,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -98,6 +98,41 @@ fn heartbeats_need_nacks_to_declare_node_dead() {
     assert!(took >= secs(4), "{took:?}");
 }
 
+#[test]
+fn heartbeats_leave_a_node_whose_kernel_replies_to_memberlist() {
+    for nodes in [2, 3, 10] {
+        let mut network = Network::new(nodes, 73, true).settled();
+        network.kernels.extend(0..nodes);
+        network.stall(0);
+        network.run_for(secs(3));
+        network.resume(0);
+        network.run_until(secs(10), Network::is_calm);
+        assert!(network.deaths().is_empty(), "{:?}", network.deaths());
+        let took = detection(&mut network);
+        assert!((secs(4)..secs(13)).contains(&took), "{nodes}: {took:?}");
+    }
+}
+
+#[test]
+fn node_learns_that_it_was_declared_dead() {
+    for changes_metadata in [false, true] {
+        let mut network = Network::new(3, 74, true).settled();
+        network.partition[0] = 1;
+        network.run_for(secs(2));
+        assert!(!network.deaths().is_empty());
+        network.partition[0] = 0;
+        if changes_metadata {
+            // The new incarnation number outdates all claims, so there is no refutation.
+            network.input(0, Input::Metadata(Metadata::default()));
+        }
+        network.run_until(secs(10), Network::agrees);
+        network.revived.clear();
+        // By now, the other nodes have withdrawn its addresses.
+        network.run_for(secs(1));
+        assert_eq!(network.revived, [0], "{changes_metadata}");
+    }
+}
+
 fn loss(nodes: usize, seed: u64, fast: bool, time: Duration) {
     let mut network = Network::new(nodes, seed, fast).settled();
     network.loss = FIVE_PERCENT;

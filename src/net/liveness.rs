@@ -2,13 +2,33 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
 
 use ferrolb_protocols::layer2::echo;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, select_all};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpStream, UdpSocket};
+use tokio::time::{sleep, timeout};
 
 /// The kubelet's port.
 const KUBELET: u16 = 10250;
+
+/// The probes for a node whose speaker is silent, with their delays. The kubelet is probed only if the first ping gets no reply, because it
+/// logs each connection.
+const PROBES: [(Duration, Probe); 4] = [
+    (Duration::ZERO, Probe::Ping),
+    (Duration::from_millis(50), Probe::Ping),
+    (Duration::from_millis(50), Probe::Connect),
+    (Duration::from_millis(100), Probe::Ping),
+];
+
+/// Shorter than the indirect pings of a heartbeat check take, so that the probes do not delay its verdict.
+const TIMEOUT: Duration = Duration::from_millis(150);
+
+/// See [`reply`].
+pub type LivenessFn = Arc<dyn Fn(IpAddr, Probe) -> BoxFuture<'static, ()> + Send + Sync>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Probe {
@@ -16,6 +36,24 @@ pub enum Probe {
     Ping,
     /// A TCP connection to the kubelet, which logs it. A refused connection counts as a reply.
     Connect,
+}
+
+/// Probes by this node's sockets.
+pub fn by_sockets() -> LivenessFn {
+    Arc::new(|address, probe| reply(address, probe).boxed())
+}
+
+/// Whether the kernel of a node replies to any of the probes in time.
+pub async fn kernel_replies(probe: LivenessFn, address: IpAddr) -> bool {
+    let probes = PROBES.map(|(delay, kind)| {
+        let probe = probe.clone();
+        async move {
+            sleep(delay).await;
+            probe(address, kind).await;
+        }
+        .boxed()
+    });
+    timeout(TIMEOUT, select_all(probes)).await.is_ok()
 }
 
 /// Completes when the node replies, and otherwise never.

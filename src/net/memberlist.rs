@@ -16,6 +16,7 @@ use ferrolb_protocols::memberlist::{
 use ferrolb_protocols::random::Random;
 use tokio::sync::{mpsc, watch};
 
+use super::liveness::{self, LivenessFn, kernel_replies};
 use super::sleep_until;
 use super::sys::use_short_time_slices;
 use streams::Event;
@@ -70,12 +71,23 @@ pub struct Handle {
     inputs: mpsc::UnboundedSender<Input>,
     status: watch::Receiver<Status>,
     hosts: watch::Receiver<Hosts>,
+    revivals: watch::Receiver<()>,
     counters: watch::Receiver<Counters>,
 }
 
 impl Handle {
     /// Binds the port. Nothing is sent or answered before [`Handle::set_peers`].
     pub fn start(config: Config) -> anyhow::Result<Self> {
+        Self::spawn(config, None)
+    }
+
+    /// Like [`Handle::start`], for members whose node does its job without their process: heartbeats do not declare such a member dead
+    /// while its kernel replies.
+    pub fn start_with_kernel_probes(config: Config) -> anyhow::Result<Self> {
+        Self::spawn(config, Some(liveness::by_sockets()))
+    }
+
+    fn spawn(config: Config, probe_kernel: Option<LivenessFn>) -> anyhow::Result<Self> {
         let bind = config.bind;
         let cannot_bind = |protocol: &str, error: &io::Error| {
             let help = match error.kind() {
@@ -100,6 +112,7 @@ impl Handle {
         let (inputs, mut requested) = mpsc::unbounded_channel();
         let (status, known_status) = watch::channel(Status::default());
         let (hosts, known_hosts) = watch::channel(Hosts::default());
+        let (revivals, known_revivals) = watch::channel(());
         let (counters, known_counters) = watch::channel(Counters::default());
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -137,6 +150,8 @@ impl Handle {
                 events,
                 status,
                 hosts,
+                revivals,
+                probe_kernel,
                 counters,
                 warnings: Warnings::default(),
             };
@@ -156,6 +171,7 @@ impl Handle {
             inputs,
             status: known_status,
             hosts: known_hosts,
+            revivals: known_revivals,
             counters: known_counters,
         })
     }
@@ -187,6 +203,11 @@ impl Handle {
     /// The IPs and states of the other members, updated together with the status.
     pub fn hosts(&self) -> watch::Receiver<Hosts> {
         self.hosts.clone()
+    }
+
+    /// Signals each [`Output::Revived`].
+    pub fn revivals(&self) -> watch::Receiver<()> {
+        self.revivals.clone()
     }
 
     /// Leaves the cluster. Returns when the other members have received the message, at most after a second.
@@ -232,6 +253,8 @@ struct Gossiper {
     events: mpsc::Sender<Event>,
     status: watch::Sender<Status>,
     hosts: watch::Sender<Hosts>,
+    revivals: watch::Sender<()>,
+    probe_kernel: Option<LivenessFn>,
     counters: watch::Sender<Counters>,
     warnings: Warnings,
 }
@@ -307,6 +330,8 @@ impl Gossiper {
                     let (key, events) = (self.key_for(to), self.events.clone());
                     tokio::spawn(streams::dial(to, request, deadline, key, events));
                 }
+                Output::ProbeKernel { name, ip } => self.probe_kernel(name, ip),
+                Output::Revived => self.revivals.send_replace(()),
                 Output::Status(status) => {
                     self.hosts.send_replace(hosts(&self.list));
                     self.status.send_replace(status);
@@ -315,6 +340,22 @@ impl Gossiper {
             }
         }
         false
+    }
+
+    fn probe_kernel(&self, name: Name, ip: IpAddr) {
+        let Some(probe) = self.probe_kernel.clone() else {
+            return;
+        };
+        let events = self.events.clone();
+        tokio::spawn(async move {
+            if kernel_replies(probe, ip).await {
+                let report = |gossiper: &mut Gossiper| {
+                    let input = Input::KernelReplied(name);
+                    gossiper.list.handle(Instant::now(), input);
+                };
+                let _ = events.send(Box::new(report)).await;
+            }
+        });
     }
 
     fn send(&mut self, to: SocketAddr, packet: Vec<u8>) {

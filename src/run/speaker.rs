@@ -126,7 +126,7 @@ impl Protocols {
             members,
             probe: Arc::new(|ips, time| Box::pin(probe(ips, time))),
             check_forwarding: Box::new(|target| Box::pin(net::forwarding::check(target))),
-            probe_node: Arc::new(|address, kind| Box::pin(net::liveness::reply(address, kind))),
+            probe_node: net::liveness::by_sockets(),
         };
         drive(speaker, node, changes, connections, context).await;
         drop(layer2);
@@ -249,6 +249,7 @@ fn start_memberlist(node: &str, options: &Memberlist) -> anyhow::Result<Arc<memb
         key: Key::from_secret(options.secret_key.expose_secret().as_bytes()),
         user_messages: None,
     };
-    let handle = memberlist::Handle::start(config).context("cannot start memberlist")?;
+    let handle =
+        memberlist::Handle::start_with_kernel_probes(config).context("cannot start memberlist")?;
     Ok(Arc::new(handle))
 }

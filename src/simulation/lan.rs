@@ -154,6 +154,7 @@ struct Host {
     timer: Option<Instant>,
     status: watch::Sender<Status>,
     members: watch::Sender<Hosts>,
+    revivals: watch::Sender<()>,
     left: watch::Sender<bool>,
     metadata: Metadata,
     /// Where clients reach it.
@@ -177,6 +178,7 @@ enum Event {
     Datagram(usize, Vec<u8>),
     Request(usize, u32, Vec<u8>),
     Reply(usize, u32, Option<Vec<u8>>),
+    KernelReply(usize),
     BgpUp(u32, PeerId),
     /// BFD detects whether the host is cut off.
     Bfd(u32),

@@ -196,7 +196,7 @@ impl Lan {
         };
         let (layer2, gossip, (tester, tested)) = node.namespace.enter(|| {
             let layer2 = Layer2::start(Vec::new(), RegexSet::empty()).unwrap();
-            let gossip = memberlist::Handle::start(config).unwrap();
+            let gossip = memberlist::Handle::start_with_kernel_probes(config).unwrap();
             let tester = Tester::start().unwrap();
             (Arc::new(layer2), Arc::new(gossip), tester)
         });

@@ -138,7 +138,7 @@ impl Running {
     }
 
     pub(crate) fn hand_over(&self) {
-        self.layer2.send(layer2::Command::HandOver);
+        self.layer2.send(layer2::Command::Leave);
     }
 
     /// Waits until layer 2 has these problems.

@@ -155,7 +155,10 @@ impl Host {
                             continue;
                         }
                         Command::AnswerPing(_) => continue,
-                        Command::HandOver | Command::Routed(_) | Command::Elsewhere(_) => {
+                        Command::AnnounceAgain
+                        | Command::Leave
+                        | Command::Routed(_)
+                        | Command::Elsewhere(_) => {
                             panic!("the speaker does not decide this")
                         }
                     }

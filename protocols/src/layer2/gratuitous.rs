@@ -25,6 +25,10 @@ const ROUNDS: u8 = 5;
 /// The third round starts with a probe for other devices with the address. By then, the previous speaker has withdrawn it.
 const PROBE_ROUND: u8 = 2;
 
+/// How long repetitions wait after another device has claimed the address. If that device is the next owner, this node has withdrawn the
+/// address by then: after 200 ms in a rolling update, and after 500 ms in a drain.
+const YIELD: Duration = Duration::from_millis(700);
+
 /// The size of a small network card's transmit ring.
 const BURST: u32 = 256;
 
@@ -78,6 +82,8 @@ struct Entry {
     packet: Packet,
     round: u8,
     created: Instant,
+    /// A round waits only once, so that a device with the same address cannot keep this node from announcing it.
+    has_yielded: bool,
 }
 
 impl Entry {
@@ -88,6 +94,7 @@ impl Entry {
             packet: announcement(responder, ip),
             round: 0,
             created: now,
+            has_yielded: false,
         }
     }
 
@@ -102,6 +109,7 @@ impl Entry {
             }
             (PacketKind::Announcement, Protocol::Ndp) | (PacketKind::Reply, _) => {
                 self.round += 1;
+                self.has_yielded = false;
                 self.due += INTERVAL;
                 self.priority = Priority::Repetition;
                 *kind = match self.round {
@@ -147,6 +155,8 @@ struct Refresh {
 pub struct GratuitousScheduler {
     /// Announced addresses with their start time. An entry that was created earlier is outdated.
     announced: BTreeMap<IpAddr, Instant>,
+    /// The announced addresses that another device has claimed, and until when their repetitions wait.
+    claimed: BTreeMap<IpAddr, Instant>,
     responders: BTreeMap<ResponderId, Instant>,
     queue: BTreeSet<Entry>,
     tokens: u32,
@@ -158,6 +168,7 @@ impl GratuitousScheduler {
     pub fn new(now: Instant) -> Self {
         Self {
             announced: BTreeMap::new(),
+            claimed: BTreeMap::new(),
             responders: BTreeMap::new(),
             queue: BTreeSet::new(),
             tokens: BURST,
@@ -178,6 +189,21 @@ impl GratuitousScheduler {
 
     pub fn withdraw(&mut self, ip: IpAddr) {
         self.announced.remove(&ip);
+        self.claimed.remove(&ip);
+    }
+
+    /// Starts the rounds of all addresses from the beginning.
+    pub fn announce_again(&mut self, now: Instant) {
+        for ip in std::mem::take(&mut self.announced).into_keys() {
+            self.announce(now, ip);
+        }
+    }
+
+    /// Delays the repetitions for an address that another device has claimed. They would pull the clients back from the next owner.
+    pub fn claim(&mut self, now: Instant, ip: IpAddr) {
+        if self.announced.contains_key(&ip) {
+            self.claimed.insert(ip, now + YIELD);
+        }
     }
 
     /// Announces all addresses on an interface that is new or has a new link.
@@ -219,8 +245,9 @@ impl GratuitousScheduler {
             let mut rest = self.announced.range((after, Bound::Unbounded));
             let (ip, _) = rest.next().or_else(|| self.announced.first_key_value())?;
             refresh.current = Some(*ip);
-            let responders = responders_of(*ip, &self.responders);
-            refresh.packets = responders
+            let is_claimed = self.claimed.get(ip).is_some_and(|until| now < *until);
+            refresh.packets = responders_of(*ip, &self.responders)
+                .filter(|_| !is_claimed)
                 .map(|responder| announcement(responder, *ip))
                 .collect();
             let count = u32::try_from(self.announced.len()).unwrap_or(u32::MAX);
@@ -235,11 +262,24 @@ impl GratuitousScheduler {
             let entry = self.queue.pop_first()?;
             let is_current = |since: Option<&Instant>| since.is_some_and(|at| *at <= entry.created);
             let Packet { responder, ip, .. } = entry.packet;
-            if is_current(self.announced.get(&ip)) && is_current(self.responders.get(&responder)) {
-                self.tokens -= 1;
-                self.queue.extend(entry.next());
-                return Some(entry.packet);
+            if !is_current(self.announced.get(&ip)) || !is_current(self.responders.get(&responder))
+            {
+                continue;
             }
+            if entry.priority == Priority::Repetition
+                && !entry.has_yielded
+                && let Some(&due) = self.claimed.get(&ip).filter(|until| now < **until)
+            {
+                self.queue.insert(Entry {
+                    due,
+                    has_yielded: true,
+                    ..entry
+                });
+                continue;
+            }
+            self.tokens -= 1;
+            self.queue.extend(entry.next());
+            return Some(entry.packet);
         }
         None
     }

@@ -24,6 +24,9 @@ const TRUST_AFTER_FLAP: Duration = Duration::from_secs(60);
 /// A new member becomes visible after this delay. By then it announces the addresses that it takes over.
 const TAKEOVER: Duration = Duration::from_millis(200);
 
+/// How long after a claim that it is dead a node announces its addresses again: the other nodes withdraw them after [`TAKEOVER`].
+const REVIVAL: Duration = TAKEOVER.saturating_mul(2);
+
 /// More frequent refutations are only gossiped, so that forged claims cannot cause a flood.
 const DIRECT_REFUTATIONS: Duration = Duration::from_millis(200);
 
@@ -73,6 +76,12 @@ impl Memberlist {
             Some(member) => member.trusted_until,
             None => now,
         };
+        if let Some(dead) = known.as_ref().filter(|member| member.state == State::Dead) {
+            // A node whose metadata has changed returns without a refutation, and would not know that its addresses had moved. The claim is
+            // outdated, so it has no other effect.
+            let claim = self.members.claim_about(&dead.node);
+            self.members.send(node.address(), &[Message::Dead(claim)]);
+        }
         let live = known.filter(Member::is_live);
         if live.is_some() {
             self.heartbeats.reset(&node.name, now);
@@ -147,6 +156,7 @@ impl Memberlist {
 
     pub(super) fn dead(&mut self, claim: &Claim) {
         if claim.node == self.members.own.name {
+            self.revived_at.get_or_insert(self.members.now + REVIVAL);
             return self.refute(claim.incarnation, &claim.from, "dead");
         }
         let now = self.members.now;
@@ -252,6 +262,7 @@ impl Memberlist {
                     claim.from = node.name;
                     self.dead(&claim);
                 }
+                State::Dead if node.name == self.members.own.name => self.dead(&claim),
                 // Like in memberlist, a node that is dead on another node becomes suspect here.
                 State::Suspect | State::Dead => self.suspect(&claim),
             }

@@ -29,6 +29,8 @@ pub struct Memberlist {
     /// Whether members have changed since the last update of heartbeats and status.
     pub(super) members_changed: bool,
     leaving_until: Option<Instant>,
+    /// When to report [`Output::Revived`].
+    pub(super) revived_at: Option<Instant>,
     pub(super) gossip: Gossip,
     prober: Prober,
     push_pull: PushPull,
@@ -53,6 +55,7 @@ impl Memberlist {
         Self {
             members_changed: true,
             leaving_until: None,
+            revived_at: None,
             gossip: Gossip::new(now),
             prober: Prober::new(now, &mut random),
             push_pull: PushPull::new(now, &mut random),
@@ -216,6 +219,9 @@ impl Memberlist {
         for (to, message) in self.sharing.tick(now, &self.members.own.name) {
             self.members.send(to, &[Message::Held(message)]);
         }
+        if self.revived_at.take_if(|at| *at <= now).is_some() {
+            self.members.outputs.push_back(Output::Revived);
+        }
         self.gossip.tick(&mut self.members);
         self.finish_leave();
     }
@@ -351,6 +357,10 @@ impl Memberlist {
                     );
                 }
             }
+            Input::KernelReplied(name) => {
+                let now = self.members.now;
+                self.heartbeats.receive_kernel_reply(&name, now);
+            }
             Input::PushPulled { with, result } => self.finish_push_pull(with, result),
             Input::Peers(peers) => {
                 self.members_changed |= self.push_pull.set_peers(&self.members, peers);
@@ -378,6 +388,7 @@ impl Memberlist {
             suspicions.map(Suspicion::deadline).min(),
             self.push_pull.deadline(),
             self.leaving_until,
+            self.revived_at,
         ]
         .into_iter()
         .flatten()

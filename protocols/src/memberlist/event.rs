@@ -1,7 +1,7 @@
 //! The inputs and outputs of a node's state machine.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use super::message::{Message, Name, Node, State};
@@ -25,6 +25,8 @@ pub enum Input {
     },
     /// A ping on a stream was acked.
     StreamAck { seq_no: u32 },
+    /// The node's kernel has replied to an [`Output::ProbeKernel`].
+    KernelReplied(Name),
     /// The result of a push/pull started by [`Output::Dial`].
     PushPulled {
         with: SocketAddr,
@@ -48,6 +50,10 @@ pub enum Output {
         request: Message,
         deadline: Instant,
     },
+    /// A speaker does not ack heartbeats: find out whether its node's kernel replies. Without a reply, the heartbeats decide alone.
+    ProbeKernel { name: Name, ip: IpAddr },
+    /// Other members had declared this node dead, and have had time to withdraw the addresses that they took over.
+    Revived,
     /// The set of members has changed.
     Status(Status),
     /// The other nodes were notified, or a second has passed.

@@ -5,8 +5,9 @@
 //!
 //! Each speaker monitors three others. It pings them every 100 ms, and
 //!
-//! 1. after 250 ms without an ack, sends indirect pings through three other FerroLB speakers;
-//! 2. after another 200 ms, declares the speaker dead if no indirect ping was acked and at least half of them were nacked.
+//! 1. after 250 ms without an ack, sends indirect pings through three other FerroLB speakers, and has the node's kernel probed;
+//! 2. after another 200 ms, declares the speaker dead if no indirect ping was acked, at least half of them were nacked, and the kernel has
+//!    not replied. A node whose kernel replies still forwards, so memberlist's own timeout applies to its speaker.
 //!
 //! With only two speakers there are no indirect pings, and the timeout is 700 ms. A speaker that receives no packets at all also
 //! receives no nacks, so it declares no node dead. On a lossy path only memberlist's slower detection is used.
@@ -15,6 +16,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use super::event::Output;
 use super::members::{Member, Members};
 use super::message::{Message, Name, Node};
 use super::metadata::Metadata;
@@ -177,11 +179,12 @@ impl Watch {
         let count = |wanted| check.answers.iter().filter(|(_, a)| *a == wanted).count();
         let waited = now.saturating_duration_since(check.since);
         let is_reached = count(Some(true)) > 0;
-        let is_dead = if asked == 0 {
+        let is_confirmed = if asked == 0 {
             silence >= TWO_NODE_TIMEOUT
         } else {
-            waited >= CHECK_DURATION && 2 * count(Some(false)) >= asked
+            2 * count(Some(false)) >= asked
         };
+        let is_dead = is_confirmed && waited >= CHECK_DURATION;
         if is_reached || is_dead {
             self.check = None;
             self.paused_until = now + PAUSE;
@@ -309,6 +312,15 @@ impl Heartbeats {
         }
     }
 
+    /// Ends the check of a node whose kernel has replied.
+    pub(super) fn receive_kernel_reply(&mut self, name: &Name, now: Instant) {
+        for watch in &mut self.watched {
+            if watch.peer.node.name == *name && watch.check.take().is_some() {
+                watch.paused_until = now + PAUSE;
+            }
+        }
+    }
+
     fn next_seq_no(&mut self) -> u32 {
         self.last_seq_no = self.last_seq_no.wrapping_add(1) | FIRST_SEQ_NO;
         self.last_seq_no
@@ -324,7 +336,7 @@ impl Heartbeats {
         for index in 0..self.watched.len() {
             let watch = &self.watched[index];
             if watch.check.is_none() && watch.is_reliable() && watch.check_at() <= now {
-                self.start_check(index, now, &mut members.random);
+                self.start_check(index, members);
             }
             if self.watched[index].next_ping <= now {
                 let seq_no = self.next_seq_no();
@@ -341,7 +353,8 @@ impl Heartbeats {
         dead
     }
 
-    fn start_check(&mut self, index: usize, now: Instant, random: &mut Random) {
+    fn start_check(&mut self, index: usize, members: &mut Members) {
+        let now = members.now;
         let silent = |address| {
             let mut watched = self.watched.iter();
             watched
@@ -349,7 +362,7 @@ impl Heartbeats {
         };
         let addresses = self.peers.iter().map(|peer| peer.node.address());
         let mut helpers: Vec<SocketAddr> = addresses.filter(|helper| !silent(*helper)).collect();
-        random.shuffle_front(&mut helpers, HELPERS);
+        members.random.shuffle_front(&mut helpers, HELPERS);
         helpers.truncate(HELPERS);
         let seq_no = self.next_seq_no();
         let watch = &mut self.watched[index];
@@ -358,6 +371,10 @@ impl Heartbeats {
             watch.paused_until = now + INTERVAL;
             return;
         }
+        members.outputs.push_back(Output::ProbeKernel {
+            name: watch.peer.node.name.clone(),
+            ip: watch.peer.node.address().ip(),
+        });
         watch.next_ping = now;
         watch.check = Some(IndirectCheck {
             seq_no,

@@ -72,6 +72,10 @@ pub(crate) struct Network {
     pub(crate) cut: BTreeSet<(usize, usize)>,
     /// Nodes that no datagram reaches.
     pub(crate) deaf: BTreeSet<usize>,
+    /// Nodes whose kernel replies to probes, whatever their process does.
+    pub(crate) kernels: BTreeSet<usize>,
+    /// The node of each [`Output::Revived`].
+    pub(crate) revived: Vec<usize>,
     pub(crate) log: Vec<Line>,
     /// Collects the lines of the node that runs.
     lines: Log,
@@ -119,6 +123,8 @@ impl Network {
             partition: vec![0; nodes],
             cut: BTreeSet::new(),
             deaf: BTreeSet::new(),
+            kernels: BTreeSet::new(),
+            revived: Vec::new(),
             log: Vec::new(),
             lines: Log::default(),
             datagrams: 0,
@@ -351,6 +357,13 @@ impl Network {
                     request,
                     deadline,
                 } => self.dial(node, node_at(to), &request, deadline),
+                Output::ProbeKernel { name, ip } => {
+                    let target = node_at(SocketAddr::new(ip, 0));
+                    if self.kernels.contains(&target) && self.reaches(node, target) {
+                        self.input(node, Input::KernelReplied(name));
+                    }
+                }
+                Output::Revived => self.revived.push(node),
                 Output::Status(status) => host.status = status,
                 Output::Left => host.left = true,
             }

@@ -150,6 +150,7 @@ impl Announcer {
                     self.check_soon(now);
                 }
             }
+            Command::AnnounceAgain => self.gratuitous.announce_again(now),
             Command::UseInterfaces(names) => {
                 self.named.extend(names.iter().cloned());
                 self.allowed[1] = names;
@@ -166,8 +167,8 @@ impl Announcer {
                 self.elsewhere = addresses;
                 self.check_soon(now);
             }
-            Command::HandOver => {
-                self.gratuitous.refresh_every(now, None);
+            Command::Leave => {
+                self.gratuitous = GratuitousScheduler::new(now);
                 self.conflicts = None;
                 for protocol in [Protocol::Arp, Protocol::Ndp] {
                     // If attaching the filter fails, announcements of other nodes are received and ignored.
@@ -227,6 +228,7 @@ impl Announcer {
         else {
             return;
         };
+        self.gratuitous.claim(now, ip);
         if let Some(conflicts) = &mut self.conflicts
             // The IP may have been withdrawn.
             && self.shared.count(ip, &interface, |_| {})

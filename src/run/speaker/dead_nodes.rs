@@ -9,17 +9,14 @@ use std::time::Duration;
 
 use ferrolb_core::dead_nodes::Ring;
 use ferrolb_protocols::memberlist::{Name, State};
-use futures::future::{BoxFuture, select_all};
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::net::liveness::Probe;
+use crate::net::liveness::{LivenessFn, Probe, kernel_replies};
 use crate::net::memberlist::Hosts;
-
-/// See [`crate::net::liveness::reply`].
-pub type LivenessFn = Arc<dyn Fn(IpAddr, Probe) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The range of the interval between two pings to a live node, in seconds.
 const INTERVAL: std::ops::Range<f64> = 10.0..20.0;
@@ -29,15 +26,6 @@ const MEMORY: Duration = Duration::from_secs(60);
 
 /// How long to wait for a reply. Nodes that need longer are never declared dead.
 const TIMEOUT: Duration = Duration::from_millis(50);
-
-/// The probes for a node whose speaker has failed, with their delays. The kubelet is probed only then, because it logs each connection.
-const PROBES: [(Duration, Probe); 4] = [
-    (Duration::ZERO, Probe::Ping),
-    (TIMEOUT, Probe::Ping),
-    (TIMEOUT, Probe::Connect),
-    (Duration::from_millis(100), Probe::Ping),
-];
-const TIMEOUT_OF_ALL: Duration = Duration::from_millis(150);
 
 /// How often the probes of a failed node are repeated, to notice when the node is back.
 const REPEAT: Duration = Duration::from_millis(500);
@@ -114,16 +102,8 @@ impl Host {
             return Some(reply.map(|reply| (false, reply.is_ok())).boxed());
         }
         self.probe_at = now + REPEAT;
-        let probes = PROBES.map(|(delay, kind)| {
-            let probe = probe.clone();
-            async move {
-                sleep(delay).await;
-                probe(address, kind).await;
-            }
-            .boxed()
-        });
-        let reply = timeout(TIMEOUT_OF_ALL, select_all(probes));
-        Some(reply.map(|reply| (true, reply.is_ok())).boxed())
+        let has_replied = kernel_replies(probe, address);
+        Some(has_replied.map(|has_replied| (true, has_replied)).boxed())
     }
 
     fn record_reply(&mut self, now: Instant, (was_full_set, has_replied): (bool, bool)) {

@@ -17,10 +17,11 @@ use tokio::time::{Instant, interval, interval_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::cluster::{Change, Cluster, Kind};
+use crate::net::liveness::LivenessFn;
 use crate::net::memberlist::{self, Hosts};
 use crate::net::sleep_until;
 use crate::run::TaskContext;
-use crate::run::speaker::dead_nodes::{LivenessFn, monitor};
+use crate::run::speaker::dead_nodes::monitor;
 use crate::run::speaker::probes::{ProbeFn, Probes, Surroundings};
 use crate::telemetry::metrics;
 use ferrolb_core::config::Protocol as ConfigProtocol;
@@ -36,7 +37,7 @@ use ferrolb_protocols::layer2::{Command, Problem};
 use ferrolb_protocols::memberlist::{Metadata, Status};
 use ferrolb_protocols::{bfd, bgp};
 
-mod handover;
+mod leaving;
 
 /// Changes that are applied before other work.
 const BATCH: usize = 256;
@@ -66,6 +67,9 @@ pub trait Membership {
     /// See [`memberlist::Handle::hosts`].
     fn hosts(&self) -> watch::Receiver<Hosts>;
 
+    /// See [`memberlist::Handle::revivals`].
+    fn revivals(&self) -> watch::Receiver<()>;
+
     /// See [`memberlist::Handle::set_peers`].
     fn set_peers(&self, addresses: Option<&BTreeSet<IpAddr>>);
 
@@ -83,6 +87,10 @@ impl Membership for Arc<memberlist::Handle> {
 
     fn hosts(&self) -> watch::Receiver<Hosts> {
         memberlist::Handle::hosts(self)
+    }
+
+    fn revivals(&self) -> watch::Receiver<()> {
+        memberlist::Handle::revivals(self)
     }
 
     fn set_peers(&self, addresses: Option<&BTreeSet<IpAddr>>) {
@@ -141,6 +149,7 @@ pub async fn drive<C: Cluster, M: Membership>(
 ) {
     let members = connections.members.as_ref();
     let mut status = members.map(Membership::status);
+    let mut revivals = members.map_or_else(|| watch::channel(()).1, Membership::revivals);
     let finds_dead = watch::Sender::new(false);
     let (report_without_ping, without_ping) = watch::channel(BTreeSet::new());
     let _monitor = members.map(|members| {
@@ -201,6 +210,7 @@ pub async fn drive<C: Cluster, M: Membership>(
                     driver.update_members(Status::Isolated);
                 }
             },
+            Ok(()) = revivals.changed() => (driver.connections.layer2)(Command::AnnounceAgain),
             Ok(()) = driver.connections.networks.changed() => {
                 let networks = driver.connections.networks.borrow_and_update().clone();
                 driver.speaker.set_networks(Instant::now().into_std(), &networks);

@@ -15,9 +15,8 @@ use ipnet::IpNet;
 use tokio::sync::watch;
 
 use super::{Host, INTERFACE, Lan, Occupant, PORT, Port, State, address, node_at, now};
-use crate::net::liveness::Probe;
+use crate::net::liveness::{LivenessFn, Probe};
 use crate::net::memberlist::Hosts;
-use crate::run::speaker::dead_nodes::LivenessFn;
 use crate::run::speaker::driver::{Membership, Protocol};
 use crate::run::speaker::probes::ProbeFn;
 use crate::simulation::node_name;
@@ -69,11 +68,12 @@ impl Connection {
                     layer2::Command::UseInterfaces(names) => {
                         host.is_silent = !names.is_empty() && !has_ours(&names);
                     }
-                    layer2::Command::RefreshEvery(_)
+                    layer2::Command::AnnounceAgain
+                    | layer2::Command::RefreshEvery(_)
                     | layer2::Command::AnswerPing(_)
                     | layer2::Command::Routed(_)
                     | layer2::Command::Elsewhere(_)
-                    | layer2::Command::HandOver => {}
+                    | layer2::Command::Leave => {}
                 }
             });
         })
@@ -175,6 +175,10 @@ impl Membership for Member {
 
     fn hosts(&self) -> watch::Receiver<Hosts> {
         self.0.lan.lock().hosts[self.0.node].members.subscribe()
+    }
+
+    fn revivals(&self) -> watch::Receiver<()> {
+        self.0.lan.lock().hosts[self.0.node].revivals.subscribe()
     }
 
     fn set_peers(&self, addresses: Option<&BTreeSet<IpAddr>>) {

@@ -16,11 +16,12 @@ use ferrolb_protocols::{bfd, bgp};
 use ipnet::IpNet;
 
 use super::{
-    ASNS, BFD, CLIENTS_V6, Event, Host, OTHER_ROUTERS, Occupant, PORT, Port, ROUTER, Route, State,
-    address, node_at, now,
+    ASNS, BFD, CLIENTS_V6, Event, Faults, Host, OTHER_ROUTERS, Occupant, PORT, Port, ROUTER, Route,
+    State, address, node_at, now,
 };
 use crate::net::layer2::probe::Replies;
 use crate::net::memberlist;
+use crate::simulation::node_name;
 
 /// The MAC address of the host with this IP.
 fn mac_of(ip: IpAddr) -> MacAddr {
@@ -307,6 +308,9 @@ impl State {
                 };
                 list.handle(now, input);
             }
+            Event::KernelReply(from) => {
+                list.handle(now, Input::KernelReplied(node_name(from).into()));
+            }
             Event::BgpUp(..) | Event::Bfd(_) => {}
         }
         self.drain(node);
@@ -350,6 +354,15 @@ impl State {
                         self.schedule(deadline, node, Event::Reply(to, life, None));
                     }
                 }
+                Output::ProbeKernel { ip, .. } => {
+                    let other = node_at(SocketAddr::new(ip, PORT));
+                    let Faults { closed, delay, .. } = &self.hosts[other].faults;
+                    let is_closed = closed.contains(&Port::Ping) && closed.contains(&Port::Kubelet);
+                    if self.reaches(node, other) && !is_closed {
+                        self.schedule(now + 2 * *delay, node, Event::KernelReply(other));
+                    }
+                }
+                Output::Revived => host.revivals.send_replace(()),
                 Output::Status(status) => {
                     let members = host.list.as_ref().map(memberlist::hosts);
                     host.members.send_replace(members.unwrap_or_default());

@@ -262,3 +262,36 @@ fn refreshes_only_announced_addresses() {
     assert_eq!(simulation.times(first, ETH0).len(), 0);
     assert_eq!(simulation.times(second, ETH0).len(), 3);
 }
+
+#[test]
+fn sends_nothing_between_the_claim_of_the_next_owner_and_the_withdrawal() {
+    let address = ip("192.0.2.1");
+    let mut simulation = Simulation::new(&[ETH0]);
+    simulation.announce(0, address);
+    simulation.at(1000, |gratuitous, now| gratuitous.claim(now, address));
+    simulation.at(1500, |gratuitous, _| gratuitous.withdraw(address));
+    simulation.run_until(20_000);
+    assert_eq!(simulation.times(address, ETH0), [0]);
+}
+
+#[test]
+fn constant_claims_only_delay_the_rounds() {
+    let address = ip("192.0.2.1");
+    let mut simulation = Simulation::new(&[ETH0]);
+    simulation.announce(0, address);
+    for ms in (100..20_000).step_by(100) {
+        simulation.at(ms, |gratuitous, now| gratuitous.claim(now, address));
+    }
+    assert_eq!(simulation.times(address, ETH0).len(), TIMES.len());
+}
+
+#[test]
+fn announcing_again_replaces_the_remaining_rounds() {
+    let address = ip("192.0.2.1");
+    let mut simulation = Simulation::new(&[ETH0]);
+    simulation.announce(0, address);
+    simulation.at(500, GratuitousScheduler::announce_again);
+    simulation.run_until(20_000);
+    let times = simulation.times(address, ETH0);
+    assert_eq!(times[1..], TIMES.map(|ms| 500 + ms));
+}

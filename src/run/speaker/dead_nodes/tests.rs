@@ -1,6 +1,7 @@
 use std::sync::Mutex;
 
 use tokio::task::JoinHandle;
+use tokio::time::sleep;
 
 use super::*;
 

@@ -62,6 +62,10 @@ impl Membership for FakeGossip {
         self.hosts.subscribe()
     }
 
+    fn revivals(&self) -> watch::Receiver<()> {
+        watch::channel(()).1
+    }
+
     fn set_peers(&self, addresses: Option<&BTreeSet<IpAddr>>) {
         self.peers.lock().unwrap().push(addresses.cloned());
     }

@@ -1,6 +1,6 @@
 //! Joining and leaving memberlist, and failures of other speakers.
 
-use super::super::handover::{HANDOVER_TIME, LEAVE_TIMEOUT};
+use super::super::leaving::{LEAVE_TIMEOUT, LINGER_TIME};
 use std::fmt::Display;
 
 use super::*;
@@ -194,7 +194,7 @@ async fn withdraws_after_leaving_memberlist() {
         .await;
     let elapsed = begun.elapsed();
     assert!(
-        (HANDOVER_TIME..2 * HANDOVER_TIME).contains(&elapsed),
+        (LINGER_TIME..2 * LINGER_TIME).contains(&elapsed),
         "{elapsed:?}"
     );
     let (left, commands) = driven.gossip.leaving.lock().unwrap().unwrap();
@@ -224,10 +224,10 @@ async fn shutdown_time(names: &[&str], is_announcing: bool) -> Duration {
     let commands = commands.lock().unwrap().clone();
     let elapsed = begun.elapsed();
     let (announce, withdraw) = (Command::Announce(address()), Command::Withdraw(address()));
-    let expected = if elapsed < HANDOVER_TIME {
+    let expected = if elapsed < LINGER_TIME {
         vec![announce, withdraw]
     } else {
-        vec![announce, Command::HandOver, withdraw]
+        vec![announce, Command::Leave, withdraw]
     };
     assert_eq!(commands, expected);
     elapsed
@@ -242,12 +242,12 @@ async fn waits_for_other_speakers_only_if_necessary() {
     let both = ["node-1", &other];
     let elapsed = shutdown_time(&both, true).await;
     assert!(
-        (HANDOVER_TIME..HANDOVER_TIME * 2).contains(&elapsed),
+        (LINGER_TIME..LINGER_TIME * 2).contains(&elapsed),
         "{elapsed:?}"
     );
     for (members, is_announcing) in [(&both[..1], true), (&both, false)] {
         let elapsed = shutdown_time(members, is_announcing).await;
-        assert!(elapsed < HANDOVER_TIME / 2, "{members:?}: {elapsed:?}");
+        assert!(elapsed < LINGER_TIME / 2, "{members:?}: {elapsed:?}");
     }
 }
 

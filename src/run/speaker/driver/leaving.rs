@@ -1,4 +1,4 @@
-//! Hands this node's load balancer IPs over to the other speakers, before maintenance and on shutdown.
+//! Moves this node's load balancer IPs to the other speakers, before maintenance and on shutdown.
 //!
 //! On shutdown the speaker closes the BGP sessions and leaves memberlist at once, but withdraws its layer 2 addresses only when the other
 //! speakers have had time to announce them. MetalLB's manifest gives the pod 2 s.
@@ -17,7 +17,7 @@ use crate::cluster::Cluster;
 
 /// How long this node keeps replying to ARP and NDP after it has left memberlist. The other speakers announce within milliseconds, or after
 /// 200 ms if the first packet is lost.
-pub(super) const HANDOVER_TIME: Duration = Duration::from_millis(250);
+pub(super) const LINGER_TIME: Duration = Duration::from_millis(250);
 
 /// When a drained node stops replying to ARP and NDP, and when it withdraws its routes. The other speakers learn of the drain within 200
 /// ms, and routers need a moment to change to other routes.
@@ -51,6 +51,8 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         if is_drained {
             self.continue_draining();
         } else {
+            // If the drain had only just begun, other nodes have announced IPs that this one never withdrew.
+            (self.connections.layer2)(Command::AnnounceAgain);
             self.handle(Event::Drain(Drain::No));
         }
         self.publish_metadata();
@@ -84,16 +86,16 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             .any(|one| one.protocol == Protocol::Layer2);
         // Routers use the other nodes' routes at once.
         self.handle(Event::CloseBgp);
-        let hands_over = has_others && is_announcing;
-        if hands_over {
+        let lingers = has_others && is_announcing;
+        if lingers {
             // Ignore the announcements of the other speakers, which may be thousands.
-            (self.connections.layer2)(Command::HandOver);
+            (self.connections.layer2)(Command::Leave);
         }
-        let handed_over_at = Instant::now() + HANDOVER_TIME;
+        let withdraw_at = Instant::now() + LINGER_TIME;
         let mut leaving = pin!(timeout(LEAVE_TIMEOUT, members.leave()));
-        let left = timeout_at(handed_over_at, &mut leaving).await.is_ok();
-        if hands_over {
-            sleep_until(handed_over_at).await;
+        let left = timeout_at(withdraw_at, &mut leaving).await.is_ok();
+        if lingers {
+            sleep_until(withdraw_at).await;
         }
         self.handle(Event::Shutdown);
         self.publish();
