@@ -32,7 +32,6 @@ use rules::{Rules, Translation};
 mod connections;
 mod conntrack;
 mod discovery;
-mod expressions;
 mod health;
 mod host;
 mod options;

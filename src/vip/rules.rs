@@ -34,14 +34,14 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ipnet::IpNet;
-use netlink_bindings::nftables::{Chained, Nfgenmsg, Request, SetFlags};
+use netlink_bindings::nftables::{Nfgenmsg, Request, SetFlags};
 use netlink_bindings::traits::Pusher as _;
 use netlink_socket2::NetlinkSocket;
 
 use super::conntrack::{self, Entries};
-use super::expressions::{self as nft, Expressions, octets, push};
 use super::options::Port;
-use crate::net::family;
+use crate::net::netfilter;
+use crate::net::netfilter::expressions::{self as nft, Expressions, octets};
 use crate::net::thread::{Commands, Thread};
 
 const TABLE: &CStr = c"ferrolb-vip";
@@ -59,12 +59,6 @@ const REFRESH: Duration = Duration::from_millis(500);
 
 /// The chains run before kube-proxy's chains at `NF_IP_PRI_NAT_DST`, so that a Service with the VIP cannot take the API server's port.
 const DNAT_PRIORITY: i32 = libc::NF_IP_PRI_NAT_DST - 10;
-
-/// linux/netfilter/nf_tables.h: `NFTA_SET_ELEM_TIMEOUT`.
-const SET_ELEM_TIMEOUT: u16 = 4;
-
-/// More than the requests that install the table with the largest number of ports.
-const MAX_REQUESTS: u32 = 128;
 
 /// The handle of the thread that maintains the rules. Its commands say whether this node is the owner. Dropping it deletes the rules.
 pub(super) type Rules = Thread<bool>;
@@ -164,10 +158,7 @@ pub(super) fn start(translation: &Translation) -> anyhow::Result<Rules> {
             }
             commands.wait(iter::empty(), Some(REFRESH));
             let Some(changes) = commands.take() else {
-                let _ = table.transaction(|_, header, batch| {
-                    let mut request = batch.request().op_deltable_do(header);
-                    request.encode().push_name(TABLE);
-                });
+                let _ = netfilter::delete_table(&mut table.socket, table.address, TABLE);
                 return;
             };
             is_owner = changes.last().copied().unwrap_or(is_owner);
@@ -188,24 +179,9 @@ struct Table {
 }
 
 impl Table {
-    /// Makes all changes at once, or none. `change` gets the header of each request.
-    fn transaction(
-        &mut self,
-        change: impl FnOnce(&Self, &Nfgenmsg, &mut Chained<'static>),
-    ) -> io::Result<()> {
-        let (mut header, mut batch_header) = (Nfgenmsg::new(), Nfgenmsg::new());
-        header.nfgen_family = family(self.address);
-        batch_header.set_res_id(u16::try_from(libc::NFNL_SUBSYS_NFTABLES).unwrap_or_default());
-        let mut batch = Chained::new(self.socket.reserve_seq(MAX_REQUESTS));
-        batch.request().op_batch_begin_do(&batch_header);
-        change(self, &header, &mut batch);
-        batch.request().op_batch_end_do(&batch_header);
-        Ok(self.socket.request_chained(&batch.finalize())?.recv_all()?)
-    }
-
     /// Replaces the table. The set `own` is empty afterwards.
     fn install(&mut self) -> io::Result<()> {
-        self.transaction(|table, header, batch| {
+        netfilter::transaction(&mut self.socket, self.address, |header, batch| {
             // Create, delete and create again, because deleting a table that does not exist fails.
             for is_new in [true, false, true] {
                 let request = batch.request();
@@ -216,11 +192,7 @@ impl Table {
                     request.op_deltable_do(header).encode().push_name(TABLE);
                 }
             }
-            // The numbers by which `nft` knows the types ipv4_addr and ipv6_addr.
-            let (key_type, length) = match table.address {
-                IpAddr::V4(_) => (7, 4),
-                IpAddr::V6(_) => (8, 16),
-            };
+            let (key_type, length) = netfilter::address_type(self.address);
             let mut set = batch.request().set_create().op_newset_do(header);
             set.encode()
                 .push_table(TABLE)
@@ -249,7 +221,7 @@ impl Table {
                     .push_num(hook.cast_unsigned());
                 hook.push_priority(priority);
             }
-            for (chain, expressions) in &table.rules {
+            for (chain, expressions) in &self.rules {
                 let request = batch.request().set_create().set_append();
                 let mut rule = request.op_newrule_do(header);
                 let rule = rule.encode().push_table(TABLE).push_chain(chain);
@@ -260,8 +232,7 @@ impl Table {
 
     /// Counts the installed rules. `nft flush table` keeps the table and its set, so only the number of rules reveals a flush.
     fn count_rules(&mut self) -> io::Result<usize> {
-        let mut header = Nfgenmsg::new();
-        header.nfgen_family = family(self.address);
+        let header = netfilter::header(self.address);
         let mut request = Request::new().op_getrule_dump(&header);
         request.encode().push_table(TABLE);
         let mut rules = self.socket.request(&request)?;
@@ -305,23 +276,17 @@ impl Table {
 
     /// Renews the VIP's timeout by flushing and refilling the set. Adding an existing element again would not renew it.
     fn renew(&mut self, is_owner: bool) -> io::Result<()> {
-        self.transaction(|table, header, batch| {
+        netfilter::transaction(&mut self.socket, self.address, |header, batch| {
             // A delete request without elements flushes the set.
             let mut all = batch.request().op_delsetelem_do(header);
             all.encode().push_table(TABLE).push_set(OWN);
             drop(all);
             if is_owner {
-                let timeout = u64::try_from(OWN_TIMEOUT.as_millis()).unwrap_or_default();
                 let mut request = batch.request().set_create().op_newsetelem_do(header);
                 let list = request.encode().push_table(TABLE).push_set(OWN);
                 let mut element = list.nested_elements().nested_elem();
-                // netlink-bindings 0.3.5 encodes the timeout in the wrong byte order.
-                push(
-                    element.as_vec_mut(),
-                    SET_ELEM_TIMEOUT,
-                    &timeout.to_be_bytes(),
-                );
-                element.nested_key().push_value(&octets(table.address));
+                netfilter::push_element_timeout(&mut element, OWN_TIMEOUT);
+                element.nested_key().push_value(&octets(self.address));
             }
         })
     }

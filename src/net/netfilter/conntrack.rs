@@ -1,0 +1,111 @@
+//! Reads the kernel's table of tracked connections.
+
+use std::io;
+use std::net::IpAddr;
+
+use netlink_bindings::conntrack::{IterableConntrackAttrs, IterableTupleAttrs, Nfgenmsg, Request};
+use netlink_socket2::NetlinkSocket;
+
+use crate::net::family;
+
+/// net/netfilter/nf_internals.h: `CTA_FILTER_F_CTA_IP_DST`.
+const FILTER_DESTINATION: u32 = 1 << 1;
+
+/// linux/netfilter/nf_conntrack_common.h: `IPS_SEEN_REPLY`.
+const SEEN_REPLY: u32 = 1 << 1;
+
+pub(crate) struct Entry<'a> {
+    attributes: IterableConntrackAttrs<'a>,
+    /// The addresses and ports of the first packet, before NAT.
+    pub(crate) original: IterableTupleAttrs<'a>,
+    pub(crate) source: IpAddr,
+    pub(crate) destination: IpAddr,
+}
+
+impl<'a> Entry<'a> {
+    fn read(attributes: IterableConntrackAttrs<'a>) -> Option<Self> {
+        let original = attributes.get_tuple_orig().ok()?;
+        let ips = original.get_tuple_ip().ok()?;
+        let v4 = ips.get_ip_v4_dst().map(IpAddr::from);
+        Some(Self {
+            source: source(&original)?,
+            destination: v4.or_else(|_| ips.get_ip_v6_dst().map(IpAddr::from)).ok()?,
+            original,
+            attributes,
+        })
+    }
+
+    /// An `NfCtTcpState`, or `None` for other protocols.
+    pub(crate) fn tcp_state(&self) -> Option<u8> {
+        let tcp = self.attributes.get_protoinfo().ok()?.get_protoinfo_tcp();
+        tcp.ok()?.get_tcp_state().ok()
+    }
+
+    pub(crate) fn has_reply(&self) -> bool {
+        let status = self.attributes.get_status();
+        status.is_ok_and(|status| status & SEEN_REPLY != 0)
+    }
+
+    /// Whether netfilter or IPVS has changed the destination. Open vSwitch keeps its translations in other zones.
+    pub(crate) fn is_translated(&self) -> bool {
+        let reply = self.attributes.get_tuple_reply().ok();
+        let responder = reply.and_then(|reply| source(&reply));
+        responder.is_some_and(|responder| responder != self.destination)
+            && self.attributes.get_zone().is_err()
+    }
+}
+
+fn source(tuple: &IterableTupleAttrs<'_>) -> Option<IpAddr> {
+    let ips = tuple.get_tuple_ip().ok()?;
+    let v4 = ips.get_ip_v4_src().map(IpAddr::from);
+    v4.or_else(|_| ips.get_ip_v6_src().map(IpAddr::from)).ok()
+}
+
+/// Visits the entries of all IP families.
+pub(crate) fn for_each(
+    socket: &mut NetlinkSocket,
+    visit: impl FnMut(&Entry<'_>),
+) -> io::Result<()> {
+    dump(socket, None, visit)
+}
+
+/// Visits the entries with this original destination.
+pub(crate) fn for_each_to(
+    socket: &mut NetlinkSocket,
+    destination: IpAddr,
+    visit: impl FnMut(&Entry<'_>),
+) -> io::Result<()> {
+    dump(socket, Some(destination), visit)
+}
+
+fn dump(
+    socket: &mut NetlinkSocket,
+    destination: Option<IpAddr>,
+    mut visit: impl FnMut(&Entry<'_>),
+) -> io::Result<()> {
+    let mut header = Nfgenmsg::new();
+    header.nfgen_family = destination.map_or(0, family);
+    let mut request = Request::new().op_get_dump(&header);
+    // Kernels before 5.8 ignore the filter, and many later ones invert it for IPv6 addresses.
+    if let Some(IpAddr::V4(destination)) = destination {
+        request
+            .encode()
+            .nested_tuple_orig()
+            .nested_tuple_ip()
+            .push_ip_v4_dst(destination);
+        request
+            .encode()
+            .nested_filter()
+            .push_orig_flags(FILTER_DESTINATION);
+    }
+    let mut entries = socket.request(&request)?;
+    while let Some(entry) = entries.recv() {
+        let (_, attributes) = entry?;
+        if let Some(entry) = Entry::read(attributes)
+            && destination.is_none_or(|wanted| wanted == entry.destination)
+        {
+            visit(&entry);
+        }
+    }
+    Ok(())
+}
