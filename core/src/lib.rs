@@ -6,6 +6,7 @@ pub mod allocator;
 pub mod config;
 pub mod controller;
 pub mod dead_nodes;
+pub mod handover;
 pub mod ip;
 pub mod ip_conflicts;
 mod log;

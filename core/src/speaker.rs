@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 use ferrolb_compat::go::ip::parse_ip;
 use ferrolb_protocols::layer2::interfaces::LocalNetwork;
@@ -86,6 +87,10 @@ pub struct Speaker {
     missing_interfaces: BTreeSet<String>,
     /// The subnets in which clients reach this node.
     own_networks: BTreeMap<IpNet, Return>,
+    /// The subnets whose link is down, and until when they stay in `own_networks` nevertheless.
+    lost_networks: BTreeMap<IpNet, Instant>,
+    /// See [`Speaker::set_handover_gap`].
+    has_handover_gap: bool,
     hold_down: HoldDown,
     reboot: Option<RebootHoldDown>,
     /// Effects for the protocols.
@@ -123,6 +128,7 @@ impl Speaker {
                     self.hold_down.tick(now, length);
                 }
                 self.tick_reboot_hold_down(now);
+                self.expire_lost_networks(now);
                 self.update_registrations(now);
             }
             Event::Members(members) => self.set_members(members),
@@ -254,6 +260,16 @@ impl Speaker {
         let targets =
             targets.flat_map(|(all, target)| all.iter().map(move |ip| (*ip, target.clone())));
         targets.filter(|(ip, _)| self.new_ips.owner(*ip).is_none() && !self.prober.is_taken(*ip))
+    }
+
+    /// The IPs of all Services in pools that use layer 2.
+    pub fn layer2_ips(&self) -> BTreeSet<IpAddr> {
+        self.services
+            .values()
+            .filter_map(|entry| self.pools.state_of(entry).ok())
+            .filter(|state| !state.pool.layer2.is_empty())
+            .flat_map(|state| state.service.addresses.iter().copied())
+            .collect()
     }
 
     /// The status of the configuration and of all announced Services. Empty with the ConfigMap, `None` while not running.

@@ -31,6 +31,7 @@ use ferrolb_protocols::{bfd, bgp};
 
 pub mod dead_nodes;
 pub mod driver;
+pub mod handover;
 pub mod probes;
 
 use driver::{Connections, Protocol, drive};
@@ -124,6 +125,7 @@ impl Protocols {
                 reports: self.bfd_reports,
             },
             members,
+            netfilter: Some(Box::new(handover::Linux::new(net::handover::api_service()))),
             probe: Arc::new(|ips, time| Box::pin(probe(ips, time))),
             check_forwarding: Box::new(|target| Box::pin(net::forwarding::check(target))),
             probe_node: net::liveness::by_sockets(),

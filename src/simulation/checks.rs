@@ -172,6 +172,12 @@ impl Model {
                     "{name} with {ip}: owners {owners:?}, routes {routes:?}"
                 ));
             }
+            let neighbour = lan.neighbour(ip);
+            if !is_routed && neighbour != Some(owners[0]) {
+                return Err(format!(
+                    "{name} with {ip}: owners {owners:?}, but clients use {neighbour:?}"
+                ));
+            }
         }
         let old: Vec<IpAddr> = lan.announced().difference(&assigned).copied().collect();
         if !old.is_empty() {

@@ -30,6 +30,8 @@ pub(super) enum Event {
     CutNode(usize, u64),
     /// A node loses its cable to the clients, until another one does. The nodes still reach each other.
     Unplug(usize),
+    /// A node is drained for these seconds.
+    Drain(usize, u64),
     /// A program does not reach the API server for these seconds.
     CutProgram(usize, u64),
     /// The API server is down for these seconds. Then it has forgotten the last changes, and forbids everything until it has loaded its roles.
@@ -70,7 +72,7 @@ impl Event {
                 [Deletion::Resources, Deletion::Pools, Deletion::Definitions][random.index(3)]
             }
         };
-        match random.index(25) {
+        match random.index(28) {
             0 | 1 => Self::Write(format, u8::try_from(2 + random.below(200)).unwrap()),
             2 => Self::Break(format),
             // With its roles, a controller that restarts accepts it.
@@ -84,6 +86,7 @@ impl Event {
             8 | 9 => Self::AddService,
             10 => Self::DeleteService(random.index(4)),
             24 => Self::Conflict(random.index(4), seconds),
+            25..=27 => Self::Drain(program, seconds - 1),
             _ => Self::fault(random, program),
         }
     }
@@ -97,6 +100,16 @@ impl Event {
             | Self::Delete(_) => false,
             Self::Replace(.., Some(meanwhile)) => meanwhile.is_survived(),
             _ => true,
+        }
+    }
+
+    /// Whether only memberlist's timeout moves the IPs: the node's kernel still replies, or the speakers have no connection handover.
+    pub(super) fn is_detected_slowly(&self, manifest: Manifest) -> bool {
+        match self {
+            Self::Restart(_, is_graceful, _) => !is_graceful,
+            Self::CutNode(..) | Self::Unplug(_) => manifest == Manifest::Metallb,
+            Self::Replace(.., Some(meanwhile)) => meanwhile.is_detected_slowly(manifest),
+            _ => false,
         }
     }
 

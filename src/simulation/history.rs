@@ -27,6 +27,9 @@ const STABLE: u64 = 10;
 /// The longest time for which a single fault may interrupt announcements.
 const LONGEST_GAP: Duration = Duration::from_secs(1);
 
+/// The same if the speakers wait for memberlist's timeout.
+const LONGEST_SLOW_GAP: Duration = Duration::from_secs(12);
+
 /// How long it may take until everything works again after the last event.
 const RECOVERY: u64 = 180;
 
@@ -150,11 +153,20 @@ impl History {
             cluster.wait(*pause).await;
         }
         cluster.recover().await?;
+        let lost = cluster.programs.lan.take_lost_connections();
+        if self.manifest != Manifest::Metallb && !lost.is_empty() {
+            return Err(lost.join(", "));
+        }
         if let [(event, _)] = &self.events[..]
             && event.is_survived()
         {
+            let longest = if event.is_detected_slowly(self.manifest) {
+                LONGEST_SLOW_GAP
+            } else {
+                LONGEST_GAP
+            };
             let gaps = cluster.programs.lan.take_gaps().into_iter();
-            let long: Vec<_> = gaps.filter(|(_, gap)| *gap > LONGEST_GAP).collect();
+            let long: Vec<_> = gaps.filter(|(_, gap)| *gap > longest).collect();
             if !long.is_empty() {
                 return Err(format!("not announced: {long:?}"));
             }
@@ -218,6 +230,11 @@ impl Cluster {
     pub(super) async fn wait(&mut self, seconds: u64) {
         self.programs.run_for(Duration::from_secs(seconds)).await;
         self.programs.continue_update();
+        let services = self.programs.api.all("services");
+        let ips = services
+            .iter()
+            .filter_map(|(_, service)| super::checks::address(service));
+        self.programs.lan.keep_clients_of(&ips.collect());
     }
 
     /// Waits until everything is as it should be, and stays like that.
@@ -348,6 +365,12 @@ impl Cluster {
                 api.change_faults(&client, |faults| faults.is_cut = false);
             }
             Event::Unplug(node) => self.programs.lan.unplug(node % self.nodes),
+            Event::Drain(node, seconds) => {
+                set_drained(&api, node % self.nodes, true);
+                self.programs.run_for(Duration::from_millis(100)).await;
+                self.wait(*seconds).await;
+                set_drained(&api, node % self.nodes, false);
+            }
             Event::CutProgram(index, seconds) => {
                 let client = client(*index);
                 api.change_faults(&client, |faults| faults.is_cut = true);
@@ -386,6 +409,15 @@ impl Cluster {
             }
         }
     }
+}
+
+pub(super) fn set_drained(api: &Api, node: usize, is_drained: bool) {
+    api.change("nodes", "", &super::node_name(node), |node| {
+        node["metadata"]["annotations"] = match is_drained {
+            true => json!({"ferrolb.io/drain": "true"}),
+            false => json!({}),
+        };
+    });
 }
 
 pub(super) fn create_nodes(api: &Api, nodes: usize) {

@@ -192,6 +192,7 @@ fn silent_prober_costs_two_seconds_and_a_dead_one_is_replaced() {
         tokio::time::sleep(Duration::from_millis(200)).await;
         assert_eq!(address_of(api, SERVICE), Some(FIRST_FREE));
 
+        cluster.programs.lan.cut(node, true);
         cluster.programs.stop(2 + node, false).await;
         cluster.wait(3).await;
         assert_ne!(prober(api), node);

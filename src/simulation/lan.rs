@@ -18,9 +18,11 @@ use tokio::sync::{Notify, mpsc, watch};
 use crate::net::memberlist::Hosts;
 use crate::run::speaker::driver::Protocol;
 
+mod clients;
 mod connection;
 mod state;
 
+use clients::Clients;
 use connection::{Connection, Plug};
 
 /// All nodes have a BGP session with it. Configurations have other peers, too.
@@ -34,6 +36,7 @@ const OTHER_ROUTERS: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 9, 0, 0), 2
 
 /// The interface of each node. The driver asks the machine where the tests run for its name, and all have this one.
 const INTERFACE: &str = "lo";
+const INTERFACE_INDEX: u32 = 1;
 
 /// The network of the addresses that layer 2 announces.
 const CLIENTS: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 15);
@@ -55,6 +58,8 @@ pub(super) struct Site {
     pub(super) has_proxy_arp: bool,
     pub(super) gateway: Option<IpAddr>,
     pub(super) has_ipvs: bool,
+    /// Whether the switch drops the packets that nodes send with the source IP of a client.
+    pub(super) has_source_guard: bool,
 }
 
 /// What replies for an IP, other than a speaker.
@@ -77,6 +82,7 @@ impl Default for Site {
             has_proxy_arp: false,
             gateway: None,
             has_ipvs: false,
+            has_source_guard: false,
         }
     }
 }
@@ -128,6 +134,7 @@ struct State {
     /// The password of the router, or empty.
     password: String,
     site: Site,
+    clients: Clients,
 }
 
 /// What a speaker advertises to each peer.
@@ -215,6 +222,7 @@ impl Lan {
             gaps: BTreeMap::new(),
             password: String::new(),
             site: Site::default(),
+            clients: Clients::default(),
         };
         let lan = Self(Arc::new((Mutex::new(state), Notify::new())));
         tokio::spawn(lan.clone().run());
@@ -330,9 +338,12 @@ impl Lan {
     }
 
     /// Takes the cable to the clients from a node, and gives it back to another one that lacks it.
-    pub(super) fn unplug(&self, node: usize) {
+    pub(super) fn unplug(&self, node: impl Into<Option<usize>>) {
+        let node = node.into();
         self.act(|state| {
-            state.unplugged = Some(node);
+            if let Some(before) = std::mem::replace(&mut state.unplugged, node) {
+                state.announce_again(before);
+            }
             state.publish_networks();
             state.update_gaps();
         });

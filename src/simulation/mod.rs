@@ -10,6 +10,7 @@ mod configuration;
 mod dead_nodes;
 mod event;
 mod first_start;
+mod handover;
 mod history;
 mod ip_conflicts;
 mod lan;

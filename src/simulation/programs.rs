@@ -24,7 +24,7 @@ use crate::telemetry::metrics::{self, Registry};
 /// Which manifest the cluster uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Manifest {
-    /// Of MetalLB 0.12, whose roles permit neither Leases nor custom resources.
+    /// Of MetalLB 0.12, whose roles permit neither Leases nor custom resources, and whose speakers lack `NET_ADMIN`.
     Metallb,
     /// Ours for the ConfigMap.
     ConfigMap,
@@ -550,6 +550,7 @@ fn start(api: &Api, lan: &Lan, manifest: Manifest, pod: &Pod) -> Process {
         let connections = Connections {
             cluster,
             layer2: connection.layer2(),
+            netfilter: Some(connection.netfilter(manifest != Manifest::Metallb)),
             probe_node: connection.probe_node(),
             probe: connection.probe(),
             check_forwarding: connection.check_forwarding(),

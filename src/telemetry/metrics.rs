@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use ferrolb_compat::names::metric;
 use ferrolb_core::reason::Problem;
 use ferrolb_core::reason::report::Reporter;
@@ -19,7 +19,8 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use crate::cluster::WriteError;
 use crate::telemetry::logging;
 use crate::telemetry::state::{
-    Announced, ComponentState, PoolUsage, ProblemList, ProblemReport, ServiceDecision,
+    Announced, ComponentState, HandoverState, PoolUsage, ProblemList, ProblemReport,
+    ServiceDecision,
 };
 
 mod process;
@@ -302,6 +303,7 @@ pub struct Speaker {
     state: ArcSwap<(speaker::Stats, Vec<speaker::Announcement>, Networks)>,
     /// The probed IPs of other nodes, and when each last replied.
     answers: ArcSwap<Vec<(IpAddr, u64)>>,
+    handover: ArcSwapOption<HandoverState>,
     query_sender: mpsc::Sender<Query>,
     queries: Mutex<mpsc::Receiver<Query>>,
 }
@@ -314,6 +316,7 @@ impl Speaker {
             node,
             state: ArcSwap::default(),
             answers: ArcSwap::default(),
+            handover: ArcSwapOption::default(),
             query_sender,
             queries: Mutex::new(queries),
         }
@@ -336,6 +339,7 @@ impl Speaker {
         let (stats, announcements, _) = &*published;
         (state.has_config, state.is_config_stale) = (stats.config_loaded, stats.config_stale);
         state.is_drained = Some(stats.is_drained);
+        state.handover = self.handover.load().as_deref().cloned();
         self.problems.fill(state);
         state
             .announced
@@ -349,6 +353,10 @@ impl Speaker {
         state
             .probe_replies
             .extend(replies.iter().map(|(ip, time)| (ip.to_string(), *time)));
+    }
+
+    pub fn publish_handover(&self, state: HandoverState) {
+        self.handover.store(Some(Arc::new(state)));
     }
 
     pub fn publish_answers(&self, answers: Vec<(IpAddr, u64)>) {
@@ -384,6 +392,9 @@ impl Speaker {
         samples! { out, &[],
             /// 1 if the addresses of this node have moved to others, before maintenance.
             Gauge "ferrolb_drained" => stats.is_drained;
+        }
+        if let Some(state) = &*self.handover.load() {
+            protocols::handover(state, out);
         }
         for (network, reach) in &networks.0 {
             if matches!(reach, Reach::Yes | Reach::Recently) {

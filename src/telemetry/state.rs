@@ -39,6 +39,30 @@ pub struct ComponentState {
     /// The members of memberlist, including this component.
     pub members: Option<u64>,
     pub vip: Option<VipState>,
+    /// `None`: the component has no connection handover.
+    pub handover: Option<HandoverState>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct HandoverState {
+    /// `None`: connection handover is active.
+    pub why_inactive: Option<String>,
+    /// Whether a pool uses layer 2.
+    pub is_needed: bool,
+    /// Why the speaker does without fast detection, although no setting turns that off.
+    pub why_slow: Option<String>,
+    /// The IPs that several nodes have connections to, or that this node has stopped announcing.
+    pub moved: BTreeMap<String, MovedIp>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MovedIp {
+    /// The node to which this one passes unknown packets.
+    pub next: Option<String>,
+    /// The connections that still go through this node. `None`: it announces the IP, or has not counted them yet.
+    pub connections: Option<u32>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

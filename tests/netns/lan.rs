@@ -234,6 +234,7 @@ impl Lan {
                 reports: mpsc::unbounded_channel().1,
             },
             members: Some(gossip.clone()),
+            netfilter: None,
             probe_node: Arc::new(|_, _| Box::pin(std::future::pending())),
             local_network: layer2.local_network(),
             probe: Arc::new(|ips, time| Box::pin(probe(ips, time))),
@@ -434,7 +435,8 @@ fn config_map(config: &str) -> Change {
             key: ObjectKey::new("metallb-system", "config"),
             uid: "uid".into(),
             config: Some(config.into()),
-            settings: None,
+            // These speakers have no connection handover.
+            settings: Some("gossip: {fast-detection: true}".into()),
             ..ConfigSource::default()
         }
         .into(),

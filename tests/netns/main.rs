@@ -8,6 +8,7 @@ mod conflict;
 mod failover;
 mod forwarding;
 mod frames;
+mod handover;
 mod host;
 mod interfaces;
 mod lan;

@@ -12,12 +12,15 @@ pub(super) const DEFAULT_NETWORK_HOLD_DOWN: Duration = Duration::from_secs(300);
 /// Outlasts the start of kube-proxy and of a CNI agent whose images are already on the node.
 pub(super) const DEFAULT_REBOOT_HOLD_DOWN: Duration = Duration::from_secs(120);
 
+/// kube-proxy's timeout for the conntrack entry of an idle connection.
+pub(super) const DEFAULT_HANDOVER_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     pub bgp: BgpSettings,
     pub layer2: Layer2Settings,
-    /// Whether to detect failed speakers faster than HashiCorp's memberlist does.
-    pub fast_detection: bool,
+    /// Whether to detect failed speakers faster than HashiCorp's memberlist does. `None`: only if a false alarm resets no connections.
+    pub fast_detection: Option<bool>,
     /// Whether the pods of a dead node are marked NotReady, and so removed from their Services, before Kubernetes detects the failure.
     pub dead_nodes: bool,
     /// How long a node keeps its IPs although it has the condition `NetworkUnavailable`.
@@ -37,7 +40,7 @@ impl Default for Settings {
         Self {
             bgp: BgpSettings::default(),
             layer2: Layer2Settings::default(),
-            fast_detection: true,
+            fast_detection: None,
             dead_nodes: true,
             network_hold_down: Some(DEFAULT_NETWORK_HOLD_DOWN),
             reboot_hold_down: Some(DEFAULT_REBOOT_HOLD_DOWN),
@@ -111,6 +114,8 @@ pub struct Layer2Settings {
     pub answers_ping: bool,
     /// Whether speakers send reachability probes to the addresses that other nodes announce.
     pub tests_addresses: bool,
+    /// For how long at most packets are passed on to a node that has stopped announcing their IP. `None`: connection handover is off.
+    pub handover_timeout: Option<Duration>,
 }
 
 impl Default for Layer2Settings {
@@ -122,6 +127,7 @@ impl Default for Layer2Settings {
             prefers_reachable: true,
             answers_ping: true,
             tests_addresses: true,
+            handover_timeout: Some(DEFAULT_HANDOVER_TIMEOUT),
         }
     }
 }

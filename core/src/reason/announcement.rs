@@ -248,3 +248,24 @@ impl Describe for NoPing {
         "allow ICMP echo between the nodes, or set `failover.dead-nodes: false` in FerroLB's settings".to_owned()
     }
 }
+
+/// The packets that this node passes on to the named node for connection handover do not arrive.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HandoverDropped(pub Arc<str>);
+
+impl Describe for HandoverDropped {
+    fn class(&self) -> Class {
+        Class::warning("handover-dropped", "HandoverFailed")
+    }
+
+    fn message(&self) -> String {
+        format!(
+            "the packets of open connections that it passes on to {} do not arrive, so connection handover is off on this node for an hour, and connections are reset when an IP moves",
+            self.0
+        )
+    }
+
+    fn advice(&self) -> String {
+        "let the nodes send packets with the source IPs of clients (IP source guard of the switch, port security of the hypervisor, the node's output firewall), or set `layer2.handover: false` in FerroLB's settings".to_owned()
+    }
+}

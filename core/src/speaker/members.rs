@@ -38,11 +38,32 @@ impl Speaker {
         self.update_drained();
     }
 
+    /// Sets whether a false alarm would reset connections: see [`Handover::gap`](crate::handover::Handover::gap).
+    pub fn set_handover_gap(&mut self, has_gap: bool) {
+        self.has_handover_gap = has_gap;
+    }
+
+    /// Whether this speaker takes part in heartbeats.
+    pub fn detects_fast(&self) -> bool {
+        let setting = self
+            .config()
+            .and_then(|config| config.settings.fast_detection);
+        setting.unwrap_or(!self.has_handover_gap)
+    }
+
+    /// Whether the speaker waits as long as MetalLB does although the user has not asked for that.
+    pub fn is_slow_by_default(&self) -> bool {
+        let setting = self
+            .config()
+            .and_then(|config| config.settings.fast_detection);
+        setting.is_none() && self.has_handover_gap
+    }
+
     /// The metadata that this speaker gossips to the other speakers. `None`: there is no configuration yet.
     pub fn metadata(&self, now: Instant) -> Option<Metadata> {
         let settings = &self.config()?.settings;
         Some(Metadata {
-            fast_detection: settings.fast_detection,
+            fast_detection: self.detects_fast(),
             pod_network: settings.network_hold_down.map(|_| self.hold_down.verdict()),
             can_drain: true,
             is_drained: self.drain != Drain::No,

@@ -14,12 +14,30 @@ const DEBOUNCE: Duration = Duration::from_secs(1);
 /// By then, switches with spanning tree forward packets (IEEE 802.1D: after two forward delays of 15 s).
 const SETTLED: Duration = Duration::from_secs(35);
 
+/// How long a lost subnet still counts while a move would reset connections. MetalLB's speakers declare a node dead after 5 to 8 s.
+const CARRIER_HOLD_DOWN: Duration = Duration::from_secs(7);
+
 /// When a subnet that came back starts to count, and when it counts in full. `None`: the subnet has been reachable since startup.
 pub(super) type Return = Option<(Instant, Instant)>;
 
 impl Speaker {
     /// Sets the subnets in which clients reach this node.
     pub fn set_networks(&mut self, now: Instant, networks: &BTreeSet<IpNet>) {
+        self.expire_lost_networks(now);
+        self.lost_networks
+            .retain(|network, _| !networks.contains(network));
+        if self.is_slow_by_default() {
+            // Until the interfaces are known, the subnets cover all addresses.
+            let real = self
+                .own_networks
+                .keys()
+                .filter(|network| network.prefix_len() > 0);
+            for lost in real.filter(|network| !networks.contains(network)) {
+                self.lost_networks
+                    .entry(*lost)
+                    .or_insert(now + CARRIER_HOLD_DOWN);
+            }
+        }
         let known = |network: &IpNet| {
             let known = self.own_networks.iter();
             let known = known.filter(|(subnet, _)| subnet.contains(network));
@@ -34,10 +52,16 @@ impl Speaker {
             };
             Some((now + DEBOUNCE, now + settling))
         };
-        let networks = networks.iter();
+        let networks = networks.iter().chain(self.lost_networks.keys());
         let networks =
             networks.map(|subnet| (*subnet, known(subnet).unwrap_or_else(|| returned(subnet))));
         self.own_networks = networks.collect();
+    }
+
+    pub(super) fn expire_lost_networks(&mut self, now: Instant) {
+        for (network, _) in self.lost_networks.extract_if(.., |_, until| *until <= now) {
+            self.own_networks.remove(&network);
+        }
     }
 
     /// The subnets of this node to gossip to the other speakers, if the election prefers nodes that clients can reach.

@@ -29,11 +29,20 @@ const CNI_DEVICES: [&str; 7] = [
 /// What Calico, Cilium and the other plugins call the node's end of a pod's veth pair.
 const POD_DEVICES: [&str; 3] = ["cali", "lxc", "veth"];
 
-/// What conflict detection has to know about this node.
+/// An interface on which clients' packets can arrive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Link {
+    pub index: u32,
+    pub has_carrier: bool,
+}
+
+/// What conflict detection and connection handover have to know about this node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LocalNetwork {
     /// The IPs on interfaces that use ARP, with their prefix length and the interface's MAC address.
     pub addresses: BTreeMap<IpNet, MacAddr>,
+    /// Those of the addresses that will stay on this node, and that other nodes in their subnet can use as a next hop.
+    pub links: BTreeMap<IpNet, Link>,
     pub bond_ports: BTreeSet<MacAddr>,
     pub gateways: BTreeSet<IpAddr>,
     /// Whether kube-proxy is in IPVS mode.
@@ -49,12 +58,26 @@ impl LocalNetwork {
                 let addresses = interface.addresses.iter();
                 addresses.filter_map(|address| Some((address.net, interface.mac?)))
             });
+        let links = interfaces
+            .iter()
+            .filter(|interface| interface.serves(Protocol::Arp) && !interface.is_of_cni_plugin())
+            .flat_map(|interface| {
+                let link = Link {
+                    index: interface.index,
+                    has_carrier: interface.carrier.is_some(),
+                };
+                let networks = interface.networks().into_iter();
+                networks.filter_map(move |network| {
+                    Some((interface.address_near(network.addr())?, link))
+                })
+            });
         let bond_ports = interfaces
             .iter()
             .filter(|interface| interface.is_bond_port)
             .filter_map(|interface| interface.mac);
         Self {
             addresses: addresses.collect(),
+            links: links.collect(),
             bond_ports: bond_ports.collect(),
             gateways,
             has_ipvs: interfaces

@@ -9,7 +9,7 @@ use super::event::{Config, Counters, Input, Output, Status};
 use super::heartbeat::{self, Heartbeats};
 use super::held::Sharing;
 use super::members::{Member, Members};
-use super::message::{Message, Node, State};
+use super::message::{Message, Node, State, Topic};
 use super::metadata::Metadata;
 use super::probe::Prober;
 use super::push_pull::PushPull;
@@ -35,7 +35,8 @@ pub struct Memberlist {
     prober: Prober,
     push_pull: PushPull,
     pub(super) heartbeats: Heartbeats,
-    sharing: Sharing,
+    /// By [`Topic`].
+    sharing: [Sharing; 2],
     status: Status,
     status_at: Option<Instant>,
     pub(super) counters: Counters,
@@ -48,7 +49,7 @@ impl Memberlist {
         let own = Node {
             ip: config.address.ip(),
             port: config.address.port(),
-            meta: config.metadata.encode(process),
+            meta: config.metadata.encode([process; 2]),
             incarnation: 1,
             name: config.name,
         };
@@ -60,7 +61,8 @@ impl Memberlist {
             prober: Prober::new(now, &mut random),
             push_pull: PushPull::new(now, &mut random),
             heartbeats: Heartbeats::new(&own.name, &mut random),
-            sharing: Sharing::new(process, config.metadata.held),
+            sharing: Topic::ALL
+                .map(|topic| Sharing::new(topic, process, config.metadata.shared(topic))),
             status: Status::Joining,
             status_at: None,
             counters: Counters::default(),
@@ -150,7 +152,8 @@ impl Memberlist {
             Message::Alive(node) => self.alive(node),
             Message::Held(message) => {
                 let own = &self.members.own.name;
-                let (is_new, answer) = self.sharing.receive(self.members.now, own, message);
+                let sharing = &mut self.sharing[message.topic as usize];
+                let (is_new, answer) = sharing.receive(self.members.now, own, message);
                 self.members_changed |= is_new;
                 if let Some((to, answer)) = answer {
                     self.members.send(to, &[Message::Held(answer)]);
@@ -210,14 +213,18 @@ impl Memberlist {
         }
         if std::mem::take(&mut self.members_changed) {
             self.heartbeats.update(&mut self.members);
-            self.sharing.update(&self.members);
+            for sharing in &mut self.sharing {
+                sharing.update(&self.members);
+            }
             self.status_at = Some(now);
         }
         if self.status_at.is_some_and(|at| at <= now) {
             self.update_status();
         }
-        for (to, message) in self.sharing.tick(now, &self.members.own.name) {
-            self.members.send(to, &[Message::Held(message)]);
+        for sharing in &mut self.sharing {
+            for (to, message) in sharing.tick(now, &self.members.own.name) {
+                self.members.send(to, &[Message::Held(message)]);
+            }
         }
         if self.revived_at.take_if(|at| *at <= now).is_some() {
             self.members.outputs.push_back(Output::Revived);
@@ -230,10 +237,16 @@ impl Memberlist {
         let has_joined = self.push_pull.joining.remove(&with);
         match result {
             Ok(nodes) => {
+                let is_first = self.status == Status::Joining;
                 self.merge(nodes);
                 if has_joined && !self.members.is_leaving {
                     // This node may have changed since the request, and had no member to notify.
                     self.broadcast_own();
+                    if is_first && self.sharing[Topic::Handover as usize].is_on() {
+                        // The first status waits for the addresses of all members, and they send them only to nodes that they know.
+                        self.members
+                            .send_to_all(&Message::Alive(self.members.own.clone()));
+                    }
                 }
                 self.members_changed |= self.push_pull.joining.is_empty();
             }
@@ -264,9 +277,11 @@ impl Memberlist {
         // Until then, speakers may still respond for the first time.
         let joins_until = self.push_pull.first_join_until.filter(|at| *at > now);
         if known.is_none() {
-            // Otherwise, this speaker would take addresses that the others hold.
-            let waits = self.sharing.is_on() && !self.push_pull.joining.is_empty();
-            self.status_at = joins_until.filter(|_| waits).or(self.sharing.wait(now));
+            // Otherwise, this speaker would take addresses that the others hold, or reset their connections.
+            let [ownership, handover] = &mut self.sharing;
+            let waits = ownership.is_on() && !self.push_pull.joining.is_empty();
+            let arrival = ownership.wait(now).or(handover.wait(now));
+            self.status_at = joins_until.filter(|_| waits).or(arrival);
             if self.status_at.is_some() {
                 return;
             }
@@ -282,9 +297,16 @@ impl Memberlist {
             let others = visible.into_iter().map(|member| &member.node);
             let own = Some(&self.members.own).filter(|_| !self.members.is_leaving);
             let metadata = |node: &Node| {
-                let metadata = Metadata::decode(&node.meta);
-                let held = metadata.held.map(|_| self.sharing.held_by(&node.name));
-                (node.name.clone(), Metadata { held, ..metadata })
+                let [held, holdings] = self
+                    .sharing
+                    .each_ref()
+                    .map(|sharing| sharing.held_by(&node.name));
+                let mut metadata = Metadata::decode(&node.meta);
+                metadata.held = metadata.held.map(|_| held.unwrap_or_default());
+                if let Some(handover) = &mut metadata.handover {
+                    handover.holdings = holdings;
+                }
+                (node.name.clone(), metadata)
             };
             Status::Members(others.chain(own).map(metadata).collect())
         } else if let Some(until) = joins_until {
@@ -300,9 +322,10 @@ impl Memberlist {
     }
 
     fn set_metadata(&mut self, metadata: &Metadata) {
-        self.sharing
-            .set_own(self.members.now, metadata.held.clone());
-        let meta = metadata.encode(self.sharing.process);
+        for topic in Topic::ALL {
+            self.sharing[topic as usize].set_own(self.members.now, metadata.shared(topic));
+        }
+        let meta = metadata.encode(self.sharing.each_ref().map(|sharing| sharing.process));
         let own = &mut self.members.own;
         if meta != own.meta && !self.members.is_leaving {
             own.meta = meta;
@@ -384,7 +407,7 @@ impl Memberlist {
             self.gossip.deadline(),
             self.prober.deadline(),
             self.heartbeats.deadline(),
-            self.sharing.deadline(),
+            self.sharing.iter().filter_map(Sharing::deadline).min(),
             suspicions.map(Suspicion::deadline).min(),
             self.push_pull.deadline(),
             self.leaving_until,

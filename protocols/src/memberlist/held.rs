@@ -1,4 +1,4 @@
-//! Replicates which addresses each speaker holds, for sticky ownership.
+//! Replicates which addresses each speaker holds, for sticky ownership and for connection handover. Each has its own [`Sharing`].
 //!
 //! A speaker sends its addresses to each of the others, one datagram at a time, until they are confirmed. Without changes it sends nothing.
 //! The metadata of a member contains a random number for each process, so that data of a former process is ignored.
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::members::{Member, Members};
-use super::message::{Content, Held, HeldMessage, Name};
+use super::message::{Content, Held, HeldMessage, Name, Topic};
 use super::metadata::Metadata;
 
 #[cfg(test)]
@@ -21,12 +21,15 @@ const MAX_ADDRESSES: usize = 100_000;
 /// Longer than any live speaker takes to respond.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 
+/// For handover the wait is shorter, because the other speakers withdraw this one's addresses meanwhile.
+const MAX_HANDOVER_WAIT: Duration = Duration::from_secs(1);
+
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The number of changes that fit into a datagram together with the longest node name.
 const MAX_CHANGES: usize = 20;
 
-/// Another speaker that uses sticky ownership.
+/// Another speaker that takes part in the topic.
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) address: SocketAddr,
@@ -48,19 +51,21 @@ struct State {
 }
 
 impl State {
-    fn confirm(&self, own_name: &Name) -> HeldMessage {
+    fn confirm(&self, own_name: &Name, topic: Topic) -> HeldMessage {
         HeldMessage {
             node: own_name.to_string(),
             process: self.peer.process,
             content: Content::Confirmed(self.received),
+            topic,
         }
     }
 }
 
 #[derive(Debug)]
 pub(super) struct Sharing {
+    topic: Topic,
     pub(super) process: u32,
-    /// The addresses that this speaker holds. `None`: it does not use sticky ownership.
+    /// The addresses that this speaker holds. `None`: it does not take part in the topic.
     own: Option<Arc<Held>>,
     version: u64,
     /// The last change of each address, keyed by the version that made the change.
@@ -70,19 +75,22 @@ pub(super) struct Sharing {
 }
 
 impl Sharing {
-    pub(super) fn new(process: u32, own: Option<Arc<Held>>) -> Self {
+    pub(super) fn new(topic: Topic, process: u32, own: Option<Arc<Held>>) -> Self {
+        // Versions start at 1, because a confirmation of version 0 confirms nothing.
+        let addresses = own.iter().flat_map(|own| own.keys().copied());
+        let changes: BTreeMap<u64, IpAddr> = (2..).zip(addresses).collect();
         Self {
+            topic,
             process,
             own,
-            // Versions start at 1, because a confirmation of version 0 confirms nothing.
-            version: 1,
-            changes: BTreeMap::new(),
+            version: changes.last_key_value().map_or(1, |(version, _)| *version),
+            changes,
             others: BTreeMap::new(),
             wait_until: None,
         }
     }
 
-    /// Whether this speaker uses sticky ownership.
+    /// Whether this speaker takes part in the topic.
     pub(super) fn is_on(&self) -> bool {
         self.own.is_some()
     }
@@ -92,7 +100,7 @@ impl Sharing {
             return;
         }
         if self.own.is_none() && own.is_some() {
-            // The other speakers may not have noticed that sticky ownership was off.
+            // The other speakers may not have noticed that this one did not take part.
             self.process = self.process.wrapping_add(1);
         }
         let before = std::mem::replace(&mut self.own, own).unwrap_or_default();
@@ -122,7 +130,7 @@ impl Sharing {
         let peer = |member: &Member| {
             let peer = Peer {
                 address: member.node.address(),
-                process: Metadata::process(&member.node.meta)?,
+                process: Metadata::process(&member.node.meta, self.topic)?,
                 is_live: member.is_live(),
             };
             Some((member.node.name.clone(), peer))
@@ -131,7 +139,7 @@ impl Sharing {
         self.set_peers(members.now, peers.collect());
     }
 
-    /// Replaces the other speakers that use sticky ownership.
+    /// Replaces the other speakers that take part in the topic.
     fn set_peers(&mut self, now: Instant, peers: BTreeMap<Name, Peer>) {
         let mut before = std::mem::take(&mut self.others);
         let state = |(name, peer): (Name, Peer)| {
@@ -160,15 +168,17 @@ impl Sharing {
         if live.all(|state| state.held.is_some()) {
             return None;
         }
-        let until = *self.wait_until.get_or_insert(now + MAX_WAIT);
+        let longest = match self.topic {
+            Topic::Ownership => MAX_WAIT,
+            Topic::Handover => MAX_HANDOVER_WAIT,
+        };
+        let until = *self.wait_until.get_or_insert(now + longest);
         Some(until).filter(|until| *until > now)
     }
 
-    pub(super) fn held_by(&self, name: &Name) -> Arc<Held> {
-        let other = self.others.get(name);
-        other
-            .and_then(|state| state.held.clone())
-            .unwrap_or_default()
+    /// `None`: the addresses of that speaker's process have not arrived yet.
+    pub(super) fn held_by(&self, name: &Name) -> Option<Arc<Held>> {
+        self.others.get(name)?.held.clone()
     }
 
     /// Returns whether the addresses of a speaker have changed, and the response.
@@ -218,7 +228,7 @@ impl Sharing {
                 if is_complete {
                     other.held = Some(Arc::new(other.arriving.clone()));
                 }
-                let answer = other.confirm(own_name);
+                let answer = other.confirm(own_name, self.topic);
                 (is_complete, Some((other.peer.address, answer)))
             }
         }
@@ -260,7 +270,7 @@ impl Sharing {
             }
             if other.held.is_none() {
                 // The peer may have sent its addresses before this speaker forgot the peer.
-                messages.push((other.peer.address, other.confirm(own_name)));
+                messages.push((other.peer.address, other.confirm(own_name, self.topic)));
             }
         }
         if messages.is_empty() {
@@ -287,6 +297,7 @@ impl Sharing {
         HeldMessage {
             node: own_name.to_string(),
             process: self.process,
+            topic: self.topic,
             content: Content::Changes {
                 after,
                 version,

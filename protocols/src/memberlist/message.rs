@@ -64,7 +64,7 @@ pub struct Claim {
     pub from: Name,
 }
 
-/// The addresses that a speaker holds, each with a number. The lower it is, the longer the address was held.
+/// The addresses that a speaker holds, each with a number. For sticky ownership, the lower it is, the longer the address was held.
 pub type Held = BTreeMap<IpAddr, u32>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +74,25 @@ pub struct HeldMessage {
     /// The process number of the speaker that holds the addresses.
     pub(super) process: u32,
     pub(super) content: Content,
+    /// Left out for sticky ownership, whose messages `1cc7f43e` and its predecessors read.
+    #[serde(default, skip_serializing_if = "Topic::is_ownership")]
+    pub(super) topic: Topic,
+}
+
+/// What the addresses and numbers of a [`Held`] are about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) enum Topic {
+    #[default]
+    Ownership,
+    Handover,
+}
+
+impl Topic {
+    pub(super) const ALL: [Self; 2] = [Self::Ownership, Self::Handover];
+
+    fn is_ownership(&self) -> bool {
+        *self == Self::Ownership
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

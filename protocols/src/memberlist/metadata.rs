@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use pnet_base::MacAddr;
 
-use super::message::{Held, MAX_META};
+use super::message::{Held, MAX_META, Topic};
 use super::reach::{Networks, Reach};
 use crate::bgp::{Families, Sessions};
 
@@ -19,6 +20,15 @@ pub enum PodNetwork {
     /// The condition is not set, or has not outlasted the hold-down yet.
     Up,
     Down,
+}
+
+/// What a speaker with active connection handover reports.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct HandoverReport {
+    /// The node's own IPs to which packets can be passed, with their prefix length.
+    pub addresses: BTreeSet<IpNet>,
+    /// The load balancer IPs for which the node may have connections, each with flags. `None`: they have not arrived yet.
+    pub holdings: Option<Arc<Held>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -44,11 +54,21 @@ pub struct Metadata {
     pub sessions: Option<Sessions>,
     /// The MAC addresses with which the speaker's node can reply for IPs of pools.
     pub macs: BTreeSet<MacAddr>,
+    /// `None`: connection handover is inactive.
+    pub handover: Option<HandoverReport>,
 }
 
 impl Metadata {
-    /// Encodes the metadata. `process` distinguishes successive speaker processes on a node.
-    pub(super) fn encode(&self, process: u32) -> Vec<u8> {
+    /// The addresses that the speaker shares on a topic, if it takes part.
+    pub(super) fn shared(&self, topic: Topic) -> Option<Arc<Held>> {
+        match topic {
+            Topic::Ownership => self.held.clone(),
+            Topic::Handover => Some(self.handover.as_ref()?.holdings.clone().unwrap_or_default()),
+        }
+    }
+
+    /// Encodes the metadata. For each [`Topic`], a number distinguishes successive speaker processes on a node.
+    pub(super) fn encode(&self, [process, handover_process]: [u32; 2]) -> Vec<u8> {
         if *self == Self::default() {
             return Vec::new();
         }
@@ -103,6 +123,15 @@ impl Metadata {
                 text.push_str(&word);
             }
         }
+        if let Some(handover) = &self.handover {
+            let mut word = format!(" handover={handover_process:x}");
+            for address in &handover.addresses {
+                word = format!("{word},{address}");
+            }
+            if text.len() + word.len() <= MAX_META {
+                text.push_str(&word);
+            }
+        }
         text.into_bytes()
     }
 
@@ -126,6 +155,12 @@ impl Metadata {
                 ("silent", all) => {
                     metadata.silent = Some(all.split(',').flat_map(str::parse).collect());
                 }
+                ("handover", all) => {
+                    metadata.handover = Some(HandoverReport {
+                        addresses: all.split(',').skip(1).flat_map(str::parse).collect(),
+                        holdings: None,
+                    });
+                }
                 ("mac", mac) => metadata.macs.extend(mac.parse::<MacAddr>()),
                 ("networks", all) => metadata.networks = Some(Networks::decode(all)),
                 // Unknown words come from a later release.
@@ -148,12 +183,16 @@ impl Metadata {
         metadata
     }
 
-    /// The process number of a speaker that uses sticky ownership.
-    pub(super) fn process(bytes: &[u8]) -> Option<u32> {
+    /// The process number of a speaker that takes part in a topic.
+    pub(super) fn process(bytes: &[u8], topic: Topic) -> Option<u32> {
+        let name = match topic {
+            Topic::Ownership => "process=",
+            Topic::Handover => "handover=",
+        };
         let text = std::str::from_utf8(bytes).ok()?.strip_prefix(PREFIX)?;
         let process = text
             .split(' ')
-            .find_map(|word| word.strip_prefix("process="))?;
+            .find_map(|word| word.strip_prefix(name)?.split(',').next())?;
         u32::from_str_radix(process, 16).ok()
     }
 }
@@ -229,6 +268,18 @@ mod tests {
                 },
                 "ferrolb/1 mac=02:00:00:00:00:01 mac=02:00:00:00:00:ab",
             ),
+            (
+                Metadata {
+                    handover: Some(HandoverReport {
+                        addresses: ["10.0.0.1/24", "fd00::1/64"]
+                            .map(|text| text.parse().unwrap())
+                            .into(),
+                        holdings: None,
+                    }),
+                    ..Metadata::default()
+                },
+                "ferrolb/1 handover=2b,10.0.0.1/24,fd00::1/64",
+            ),
             (with_verdict(PodNetwork::Up), "ferrolb/1 cni=up"),
             (with_verdict(PodNetwork::Down), "ferrolb/1 cni=down"),
             (testing(&[]), "ferrolb/1 fast silent= -eth1"),
@@ -256,10 +307,21 @@ mod tests {
                 "ferrolb/1 fast -- -eth1.7",
             ),
         ] {
-            assert_eq!(String::from_utf8(metadata.encode(0x2a)).unwrap(), bytes);
+            assert_eq!(
+                String::from_utf8(metadata.encode([0x2a, 0x2b])).unwrap(),
+                bytes
+            );
             assert_eq!(Metadata::decode(bytes.as_bytes()), metadata);
             let process = metadata.held.map(|_| 0x2a);
-            assert_eq!(Metadata::process(bytes.as_bytes()), process);
+            assert_eq!(
+                Metadata::process(bytes.as_bytes(), Topic::Ownership),
+                process
+            );
+            let process = metadata.handover.map(|_| 0x2b);
+            assert_eq!(
+                Metadata::process(bytes.as_bytes(), Topic::Handover),
+                process
+            );
         }
         assert_eq!(Metadata::decode(b"other fast"), Metadata::default());
     }
@@ -272,7 +334,7 @@ mod tests {
                 networks: Some(Networks((0..count).map(network).collect())),
                 ..Metadata::default()
             };
-            let bytes = metadata.encode(1);
+            let bytes = metadata.encode([1, 1]);
             assert!(bytes.len() <= MAX_META);
             let networks = Metadata::decode(&bytes).networks.unwrap();
             assert_eq!(networks.reach([10, 0, 0, 1].into()), Reach::Yes);
@@ -294,7 +356,7 @@ mod tests {
                 sessions: Some(sessions.collect()),
                 ..Metadata::default()
             };
-            Metadata::decode(&metadata.encode(1))
+            Metadata::decode(&metadata.encode([1, 1]))
                 .sessions
                 .map(|sessions| sessions.len())
         };
@@ -310,7 +372,7 @@ mod tests {
             missing_interfaces: names.collect(),
             ..Metadata::default()
         }
-        .encode(1);
+        .encode([1, 1]);
         assert!((MAX_META - 20..=MAX_META).contains(&encoded.len()));
         assert!(Metadata::decode(&encoded).fast_detection);
     }

@@ -3,7 +3,6 @@
 //! The speaker joins memberlist only after its initial sync, because the other speakers withdraw the IPs that it wins as soon as it joins.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +17,15 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::cluster::{Change, Cluster, Kind};
 use crate::net::liveness::LivenessFn;
-use crate::net::memberlist::{self, Hosts};
+use crate::net::memberlist::Hosts;
 use crate::net::sleep_until;
 use crate::run::TaskContext;
 use crate::run::speaker::dead_nodes::monitor;
+use crate::run::speaker::handover::{HandoverDriver, Netfilter};
 use crate::run::speaker::probes::{ProbeFn, Probes, Surroundings};
 use crate::telemetry::metrics;
 use ferrolb_core::config::Protocol as ConfigProtocol;
+use ferrolb_core::handover::Inactive;
 use ferrolb_core::reachability::Reachability;
 use ferrolb_core::reason::causes::remove_symptoms;
 use ferrolb_core::reason::report::Reporter;
@@ -38,6 +39,9 @@ use ferrolb_protocols::memberlist::{Metadata, Status};
 use ferrolb_protocols::{bfd, bgp};
 
 mod leaving;
+mod membership;
+
+pub use membership::Membership;
 
 /// Changes that are applied before other work.
 const BATCH: usize = 256;
@@ -59,55 +63,6 @@ const EPOCH: i64 = 1_767_225_600;
 
 /// How often IPs with a conflict are probed again.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The part of memberlist that [`drive`] uses.
-pub trait Membership {
-    fn status(&self) -> watch::Receiver<Status>;
-
-    /// See [`memberlist::Handle::hosts`].
-    fn hosts(&self) -> watch::Receiver<Hosts>;
-
-    /// See [`memberlist::Handle::revivals`].
-    fn revivals(&self) -> watch::Receiver<()>;
-
-    /// See [`memberlist::Handle::set_peers`].
-    fn set_peers(&self, addresses: Option<&BTreeSet<IpAddr>>);
-
-    /// Sets what this speaker gossips about itself, such as its subnets and whether it is drained.
-    fn set_metadata(&self, metadata: Metadata);
-
-    /// See [`memberlist::Handle::leave`].
-    fn leave(&self) -> impl Future<Output = ()> + Send;
-}
-
-impl Membership for Arc<memberlist::Handle> {
-    fn status(&self) -> watch::Receiver<Status> {
-        memberlist::Handle::status(self)
-    }
-
-    fn hosts(&self) -> watch::Receiver<Hosts> {
-        memberlist::Handle::hosts(self)
-    }
-
-    fn revivals(&self) -> watch::Receiver<()> {
-        memberlist::Handle::revivals(self)
-    }
-
-    fn set_peers(&self, addresses: Option<&BTreeSet<IpAddr>>) {
-        // Upstream: all speakers have the same port.
-        let port = self.address().port();
-        let peer = |ip: &IpAddr| SocketAddr::new(*ip, port);
-        memberlist::Handle::set_peers(self, addresses.map(|all| all.iter().map(peer).collect()));
-    }
-
-    fn set_metadata(&self, metadata: Metadata) {
-        memberlist::Handle::set_metadata(self, metadata);
-    }
-
-    fn leave(&self) -> impl Future<Output = ()> + Send {
-        memberlist::Handle::leave(self)
-    }
-}
 
 /// Sends a command to a protocol without blocking.
 type SendFn<'a, C> = Box<dyn FnMut(C) + Send + 'a>;
@@ -133,6 +88,8 @@ pub struct Connections<'a, C, M> {
     pub bfd: Protocol<'a, bfd::Command, bfd::Report>,
     /// `None`: memberlist is disabled.
     pub members: Option<M>,
+    /// For connection handover, which also needs memberlist.
+    pub netfilter: Option<Box<dyn Netfilter>>,
     pub probe_node: LivenessFn,
     pub probe: ProbeFn,
     /// See [`crate::net::forwarding::check`].
@@ -166,6 +123,11 @@ pub async fn drive<C: Cluster, M: Membership>(
         );
         AbortOnDropHandle::new(tokio::spawn(monitor))
     });
+    let netfilter = connections
+        .netfilter
+        .take()
+        .filter(|_| connections.members.is_some());
+    let handover = HandoverDriver::new(node.clone(), netfilter, connections.probe_node.clone());
     let probes = Probes::new(connections.probe.clone());
     connections.local_network.mark_changed();
     connections.layer2_problems.mark_changed();
@@ -189,6 +151,7 @@ pub async fn drive<C: Cluster, M: Membership>(
         routed: BTreeSet::new(),
         elsewhere: BTreeSet::new(),
         probes,
+        handover,
         forwarding_check: JoinSet::new(),
     };
     let mut beat = interval(Duration::from_secs(1));
@@ -219,8 +182,10 @@ pub async fn drive<C: Cluster, M: Membership>(
             }
             Ok(()) = driver.connections.local_network.changed() => {
                 let local = driver.connections.local_network.borrow_and_update().clone();
+                driver.handover.decisions.set_links(local.links.clone());
                 driver.handle(Event::LocalNetwork(local));
             }
+            () = driver.handover.progress() => driver.continue_start(),
             () = sleep_until(next_step) => driver.continue_draining(),
             () = sleep_until(publish_at) => {
                 driver.publish();
@@ -250,8 +215,10 @@ pub async fn drive<C: Cluster, M: Membership>(
                 driver.handle(Event::Time(Instant::now().into_std()));
                 driver.update_reachability();
                 driver.speaker.update_weights(Instant::now().into_std());
+                driver.handover.tick(&driver.speaker);
                 driver.update_settings();
                 driver.publish_metadata();
+                driver.context.metrics.publish_handover(driver.handover.state(&driver.speaker));
                 driver.report_problems();
                 continue;
             }
@@ -294,6 +261,8 @@ fn hosts<M: Membership>(members: Option<&M>) -> Hosts {
 enum Start {
     /// Waiting for the initial sync of these kinds, then for a configuration with which the speaker may start.
     Reading(BTreeSet<Kind>),
+    /// Finding out whether connection handover works, so that the other speakers never see it change in a restart.
+    Checking,
     /// The speaker has joined memberlist, and is waiting for the list of live speakers.
     Joining,
     Done,
@@ -326,6 +295,7 @@ struct Driver<'a, C, M> {
     /// The addresses of the last [`Command::Elsewhere`].
     elsewhere: BTreeSet<IpAddr>,
     probes: Probes,
+    handover: HandoverDriver,
     /// The check whether this node can forward to pods yet. It runs only after a reboot.
     forwarding_check: JoinSet<bool>,
 }
@@ -348,9 +318,14 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
                 if node.name == self.node {
                     self.set_drained(node.is_drained);
                 }
+                self.handover.decisions.set_node_deleted(&node.name, false);
                 self.handle(Event::Change(change));
                 // Upstream: a changed Node may be one that has recovered.
                 self.join();
+            }
+            Change::NodeDeleted(name) => {
+                self.handover.decisions.set_node_deleted(name, true);
+                self.handle(Event::Change(change));
             }
             Change::Speakers(_) => {
                 self.handle(Event::Change(change));
@@ -368,6 +343,10 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             && self.speaker.config_state().may_start()
         {
             self.context.health.known(Kind::Config);
+            self.start = Start::Checking;
+            self.update_settings();
+        }
+        if self.start == Start::Checking && !self.handover.is_checking() {
             self.start = Start::Joining;
             self.update_settings();
             self.join();
@@ -375,13 +354,14 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         if self.start == Start::Joining && self.knows_speakers {
             self.context.health.known(Kind::Speakers);
             self.start = Start::Done;
+            self.handover.start();
             self.handle(Event::Start);
         }
     }
 
     /// Joins memberlist, but not before the speaker can announce: the other speakers then withdraw the IPs that this one wins.
     fn join(&self) {
-        if matches!(self.start, Start::Reading(_)) {
+        if matches!(self.start, Start::Reading(_) | Start::Checking) {
             return;
         }
         self.publish_metadata();
@@ -400,6 +380,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         };
         let now = Instant::now().into_std();
         self.reachability.set_speakers(now, members.as_ref());
+        self.handover.decisions.set_members(now, members.as_ref());
         let hosts = hosts(self.connections.members.as_ref()).into_iter();
         let hosts = hosts.map(|(name, (ip, _))| (ip, name));
         self.handle(Event::Hosts(hosts.collect()));
@@ -410,7 +391,16 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
 
     fn handle(&mut self, event: Event) {
         self.speaker.handle(event);
-        while let Some(effect) = self.speaker.poll_effect() {
+        let effects: Vec<Effect> = std::iter::from_fn(|| self.speaker.poll_effect()).collect();
+        // The kernel must pass unknown packets on before gratuitous packets draw them here.
+        let now = Instant::now().into_std();
+        for effect in &effects {
+            if let Effect::Layer2(command) = effect {
+                self.handover.decisions.follow(now, command);
+            }
+        }
+        self.handover.apply();
+        for effect in effects {
             match effect {
                 Effect::Layer2(command) => (self.connections.layer2)(command),
                 Effect::Bgp(command) => (self.connections.bgp.send)(command),
@@ -445,6 +435,11 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
     fn update_settings(&mut self) {
         let time = crate::process::system::time().as_second() - EPOCH;
         self.speaker.set_time(time.try_into().unwrap_or_default());
+        if !matches!(self.start, Start::Reading(_)) {
+            self.handover.configure(&self.speaker);
+        }
+        self.speaker
+            .set_handover_gap(self.handover.decisions.gap().is_some());
         let Some(config) = self.speaker.config() else {
             return;
         };
@@ -470,7 +465,12 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             && let Some(metadata) = self.speaker.metadata(now)
         {
             let silent = self.reachability.listed(now);
-            members.set_metadata(Metadata { silent, ..metadata });
+            let handover = self.handover.decisions.report();
+            members.set_metadata(Metadata {
+                silent,
+                handover,
+                ..metadata
+            });
         }
     }
 
@@ -486,20 +486,21 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             outside.is_none_or(|outside| !is_requested(outside.address))
         });
         let mut problems: Vec<_> = problems.collect();
-        // Without fast detection, the user has chosen slow failover.
-        if self
-            .speaker
-            .config()
-            .is_some_and(|config| config.settings.fast_detection)
-        {
+        let about_node = |node: &str, reason| reason::Problem {
+            about: ObjectReference::new("Node", &ObjectKey::new("", node), &node.into()),
+            reason,
+        };
+        if let Some(Inactive::Dropped(to)) = self.handover.why_inactive() {
+            let reason = Reason::new(reason::HandoverDropped(to.clone()));
+            problems.push(about_node(&self.node, reason));
+        }
+        // Without fast detection, failover is slow anyway.
+        if self.speaker.detects_fast() {
             problems.extend(
                 self.without_ping
                     .borrow()
                     .iter()
-                    .map(|node| reason::Problem {
-                        about: ObjectReference::new("Node", &ObjectKey::new("", node), node),
-                        reason: Reason::new(reason::NoPing),
-                    }),
+                    .map(|node| about_node(node, Reason::new(reason::NoPing))),
             );
         }
         remove_symptoms(&mut problems, |problem| {

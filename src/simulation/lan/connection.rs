@@ -14,10 +14,12 @@ use futures::future::BoxFuture;
 use ipnet::IpNet;
 use tokio::sync::watch;
 
+use super::clients::Kernel;
 use super::{Host, INTERFACE, Lan, Occupant, PORT, Port, State, address, node_at, now};
 use crate::net::liveness::{LivenessFn, Probe};
 use crate::net::memberlist::Hosts;
 use crate::run::speaker::driver::{Membership, Protocol};
+use crate::run::speaker::handover::Netfilter;
 use crate::run::speaker::probes::ProbeFn;
 use crate::simulation::node_name;
 
@@ -60,22 +62,34 @@ impl Connection {
                     }
                     layer2::Command::Announce(ip) | layer2::Command::AnnounceOn(ip, _) => {
                         host.layer2.insert(ip);
+                        state.send_gratuitous(plug.node, ip);
                         if let Some(Occupant::Device | Occupant::Vip(_)) = state.others.get(&ip) {
                             state.stolen.insert(ip);
                         }
                     }
-                    layer2::Command::Withdraw(ip) => drop(host.layer2.remove(&ip)),
+                    layer2::Command::Withdraw(ip) => {
+                        host.layer2.remove(&ip);
+                        state.repeat_gratuitous(ip);
+                    }
                     layer2::Command::UseInterfaces(names) => {
                         host.is_silent = !names.is_empty() && !has_ours(&names);
                     }
-                    layer2::Command::AnnounceAgain
-                    | layer2::Command::RefreshEvery(_)
+                    layer2::Command::AnnounceAgain => state.announce_again(plug.node),
+                    layer2::Command::RefreshEvery(_)
                     | layer2::Command::AnswerPing(_)
                     | layer2::Command::Routed(_)
                     | layer2::Command::Elsewhere(_)
                     | layer2::Command::Leave => {}
                 }
             });
+        })
+    }
+
+    /// `has_capability` says whether the speaker has `NET_ADMIN`.
+    pub(in crate::simulation) fn netfilter(&self, has_capability: bool) -> Box<dyn Netfilter> {
+        Box::new(Kernel {
+            plug: self.plug.clone(),
+            has_capability,
         })
     }
 

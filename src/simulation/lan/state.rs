@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use ferrolb_protocols::bgp::session::{connect_timeout, received};
 use ferrolb_protocols::layer2::MacAddr;
 use ferrolb_protocols::layer2::client::Outcome;
-use ferrolb_protocols::layer2::interfaces::LocalNetwork;
+use ferrolb_protocols::layer2::interfaces::{Link, LocalNetwork};
 use ferrolb_protocols::memberlist::{Input, Memberlist, Message, Output, decode_datagram};
 use ferrolb_protocols::{bfd, bgp};
 use ipnet::IpNet;
 
 use super::{
-    ASNS, BFD, CLIENTS_V6, Event, Faults, Host, OTHER_ROUTERS, Occupant, PORT, Port, ROUTER, Route,
-    State, address, node_at, now,
+    ASNS, BFD, CLIENTS_V6, Event, Faults, Host, INTERFACE_INDEX, OTHER_ROUTERS, Occupant, PORT,
+    Port, ROUTER, Route, State, address, node_at, now,
 };
 use crate::net::layer2::probe::Replies;
 use crate::net::memberlist;
@@ -35,8 +35,13 @@ fn mac_of(ip: IpAddr) -> MacAddr {
 impl State {
     pub(super) fn local_network(&self, node: usize) -> LocalNetwork {
         let own = IpNet::new(address(node), self.site.network.prefix_len()).unwrap();
+        let link = Link {
+            index: INTERFACE_INDEX,
+            has_carrier: self.unplugged != Some(node),
+        };
         LocalNetwork {
             addresses: [(own, mac_of(address(node)))].into(),
+            links: [(own, link)].into(),
             gateways: self.site.gateway.into_iter().collect(),
             has_ipvs: self.site.has_ipvs,
             ..LocalNetwork::default()
@@ -63,6 +68,12 @@ impl State {
             .map(|(node, _)| node)
             .filter(|node| self.unplugged != Some(*node))
             .collect()
+    }
+
+    pub(super) fn announce_again(&mut self, node: usize) {
+        for ip in self.hosts[node].layer2.clone() {
+            self.send_gratuitous(node, ip);
+        }
     }
 
     /// Whether a client on a node can connect to an address.
@@ -125,6 +136,7 @@ impl State {
 
     /// Whether packets to an address arrive: a router also uses the route of a node that is cut off.
     pub(super) fn update_gaps(&mut self) {
+        self.exchange_packets();
         let all = self
             .hosts
             .iter()

@@ -10,7 +10,7 @@ use ferrolb_protocols::memberlist::DecodeError;
 
 use super::{Exposition, Type, float, samples};
 use crate::net;
-use crate::telemetry::state::{ComponentState, Session};
+use crate::telemetry::state::{ComponentState, HandoverState, Session};
 
 pub fn layer2(addresses: &[(IpAddr, layer2::Counters)], out: &mut Exposition) {
     for (ip, it) in addresses {
@@ -168,6 +168,21 @@ pub fn memberlist(all: &net::memberlist::Counters, out: &mut Exposition) {
         samples! { out, &[("reason", error.reason())],
             /// Received packets and messages that were dropped, by reason.
             Counter "ferrolb_memberlist_packets_dropped_total" => count;
+        }
+    }
+}
+
+pub(super) fn handover(state: &HandoverState, out: &mut Exposition) {
+    samples! { out, &[],
+        /// 1 if open connections survive when an IP moves to or from this node.
+        Gauge "ferrolb_handover_active" => state.why_inactive.is_none();
+    }
+    for (ip, moved) in &state.moved {
+        if let Some(connections) = moved.connections {
+            samples! { out, &[("ip", ip)],
+                /// Open connections that still go through this node, although it no longer announces their IP.
+                Gauge "ferrolb_handover_connections" => connections;
+            }
         }
     }
 }

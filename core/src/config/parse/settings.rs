@@ -15,8 +15,8 @@ use ferrolb_compat::yaml::{Document, NodeRef};
 use super::{Scope, Validation, valid};
 use crate::config::error::Diagnostic;
 use crate::config::settings::{
-    BgpSettings, DEFAULT_NETWORK_HOLD_DOWN, DEFAULT_REBOOT_HOLD_DOWN, Layer2Settings, PeerEntry,
-    PeerSettings, Settings,
+    BgpSettings, DEFAULT_HANDOVER_TIMEOUT, DEFAULT_NETWORK_HOLD_DOWN, DEFAULT_REBOOT_HOLD_DOWN,
+    Layer2Settings, PeerEntry, PeerSettings, Settings,
 };
 use crate::config::{Config, Peer, Pool};
 use crate::text::excerpt;
@@ -38,6 +38,8 @@ const MAX_PREPEND: u8 = 10;
 const REFRESH_INTERVAL: RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_secs(3600);
 const HOLD_DOWN: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
+const HANDOVER_TIMEOUT: RangeInclusive<Duration> =
+    Duration::from_secs(10)..=Duration::from_secs(30 * 24 * 3600);
 /// Linux: `IFNAMSIZ` without the terminating null byte.
 const MAX_INTERFACE_NAME: usize = 15;
 
@@ -102,6 +104,8 @@ record! {
         "prefer-reachable" => prefer_reachable: Option<bool>,
         "ping" => ping: Option<bool>,
         "test-addresses" => test_addresses: Option<bool>,
+        "handover" => handover: Option<bool>,
+        "handover-timeout" => handover_timeout: String,
     }
 }
 
@@ -169,14 +173,27 @@ pub(super) fn parse(
     }
     let refresh_interval = duration(place, &layer2.refresh_interval, REFRESH_INTERVAL);
     let refresh_interval = valid(refresh_interval, &mut validation.errors).flatten();
-    let mut hold_down = |field, default| {
-        valid(duration(place, field, HOLD_DOWN), &mut validation.errors)
+    let mut duration_or = |field, range, default| {
+        valid(duration(place, field, range), &mut validation.errors)
             .flatten()
             .unwrap_or(Some(default))
     };
     let failover = &raw.failover.value;
-    let network_hold_down = hold_down(&failover.network_hold_down, DEFAULT_NETWORK_HOLD_DOWN);
-    let reboot_hold_down = hold_down(&failover.reboot_hold_down, DEFAULT_REBOOT_HOLD_DOWN);
+    let network_hold_down = duration_or(
+        &failover.network_hold_down,
+        HOLD_DOWN,
+        DEFAULT_NETWORK_HOLD_DOWN,
+    );
+    let reboot_hold_down = duration_or(
+        &failover.reboot_hold_down,
+        HOLD_DOWN,
+        DEFAULT_REBOOT_HOLD_DOWN,
+    );
+    let handover_timeout = duration_or(
+        &layer2.handover_timeout,
+        HANDOVER_TIMEOUT,
+        DEFAULT_HANDOVER_TIMEOUT,
+    );
     let ownership = &layer2.ownership;
     let is_sticky = ownership.value.eq_ignore_ascii_case("sticky");
     if !is_sticky && !["", "hash"].contains(&&*ownership.value.to_ascii_lowercase()) {
@@ -193,8 +210,9 @@ pub(super) fn parse(
             prefers_reachable: layer2.prefer_reachable.value.unwrap_or(true),
             answers_ping: layer2.ping.value.unwrap_or(true),
             tests_addresses: layer2.test_addresses.value.unwrap_or(true),
+            handover_timeout: handover_timeout.filter(|_| layer2.handover.value.unwrap_or(true)),
         },
-        fast_detection: raw.gossip.value.fast_detection.value.unwrap_or(true),
+        fast_detection: raw.gossip.value.fast_detection.value,
         dead_nodes: raw.failover.value.dead_nodes.value.unwrap_or(true),
         network_hold_down,
         reboot_hold_down,

@@ -6,7 +6,7 @@ use crate::random::Random;
 fn longest_message_fits_into_a_datagram() {
     #[expect(clippy::disallowed_methods, reason = "only the start of virtual time")]
     let now = Instant::now();
-    let mut sharing = Sharing::new(u32::MAX, Some(Arc::default()));
+    let mut sharing = Sharing::new(Topic::Handover, u32::MAX, Some(Arc::default()));
     let address = |number: u16| {
         IpAddr::from([
             0xffff, 0xffff, 0xffff, 0xffff, 0xffff, 0xffff, 0xffff, number,
@@ -43,7 +43,8 @@ impl Pair {
         let mut pair = Self {
             now,
             random: Random::seeded(seed),
-            speakers: [1, 2].map(|process| Sharing::new(process, Some(Arc::default()))),
+            speakers: [1, 2]
+                .map(|process| Sharing::new(Topic::Ownership, process, Some(Arc::default()))),
         };
         pair.introduce();
         pair
@@ -110,13 +111,19 @@ fn others_learn_all_changes_despite_packet_loss() {
             pair.hold(0, &held);
             match pair.random.index(8) {
                 // The other speaker restarts, or forgets this one after a while without a connection.
-                0 => pair.speakers[1] = Sharing::new(100 + round, Some(Arc::default())),
+                0 => {
+                    pair.speakers[1] =
+                        Sharing::new(Topic::Ownership, 100 + round, Some(Arc::default()))
+                }
                 1 => pair.speakers[1].set_peers(pair.now, BTreeMap::new()),
                 _ => {}
             }
             pair.introduce();
             pair.exchange(3);
-            assert_eq!(*pair.speakers[1].held_by(&name(0)), held);
+            assert_eq!(
+                *pair.speakers[1].held_by(&name(0)).unwrap_or_default(),
+                held
+            );
         }
         assert!(pair.speakers[0].changes.len() <= 2 * held.len() + 144);
     }
@@ -129,11 +136,17 @@ fn ignores_messages_older_than_the_last() {
     pair.hold(0, &held);
     let recorded = pair.speakers[0].changes_after(&name(0), None);
     pair.exchange(0);
-    assert_eq!(*pair.speakers[1].held_by(&name(0)), held);
+    assert_eq!(
+        *pair.speakers[1].held_by(&name(0)).unwrap_or_default(),
+        held
+    );
     pair.hold(0, &Held::new());
     pair.exchange(0);
     pair.speakers[1].receive(pair.now, &name(1), recorded);
-    assert_eq!(*pair.speakers[1].held_by(&name(0)), Held::new());
+    assert_eq!(
+        *pair.speakers[1].held_by(&name(0)).unwrap_or_default(),
+        Held::new()
+    );
 }
 
 #[test]
@@ -148,5 +161,8 @@ fn messages_grow_with_the_changes_and_not_with_the_addresses() {
     held.remove(&address(77));
     pair.hold(0, &held);
     assert_eq!(pair.exchange(0), 1);
-    assert_eq!(pair.speakers[1].held_by(&name(0)).len(), 9_999);
+    assert_eq!(
+        pair.speakers[1].held_by(&name(0)).unwrap_or_default().len(),
+        9_999
+    );
 }

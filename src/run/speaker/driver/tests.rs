@@ -177,6 +177,7 @@ fn driven_with(has_memberlist: bool) -> Driven {
             reports: bfd_reported,
         },
         members: has_memberlist.then(|| gossip.clone()),
+        netfilter: None,
         probe_node: Arc::new(|_, _| Box::pin(std::future::pending())),
         local_network: watch::Sender::default().subscribe(),
         probe: Arc::new(|_, _| Box::pin(std::future::ready(Default::default()))),

@@ -58,7 +58,7 @@ assignment: {remember-released: true, pools: [{name: a, share: ports}]}
     assert_eq!(refresh, Some(Duration::from_secs(10)));
     assert!(!config.settings.layer2.answers_ping && !config.settings.layer2.tests_addresses);
     assert!(config.settings.layer2.is_sticky && config.settings.remember_released);
-    assert!(!config.settings.fast_detection);
+    assert_eq!(config.settings.fast_detection, Some(false));
     assert!(!config.settings.dead_nodes && config.settings.bgp.weight_by_pods);
     let general = PeerSettings {
         graceful_restart: Some(Duration::from_secs(120)),

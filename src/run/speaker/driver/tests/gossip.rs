@@ -125,6 +125,7 @@ async fn start(number: usize, gossip: Arc<memberlist::Handle>, timeline: &Timeli
         bgp: silent(),
         bfd: silent(),
         members: Some(gossip),
+        netfilter: None,
         probe_node: Arc::new(|_, _| Box::pin(std::future::pending())),
         local_network: watch::Sender::default().subscribe(),
         probe: Arc::new(|_, _| Box::pin(std::future::ready(Default::default()))),

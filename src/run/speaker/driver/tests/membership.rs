@@ -312,6 +312,7 @@ async fn announces_all_addresses_before_recording_events() {
         bgp: silent(),
         bfd: silent(),
         members: Some(gossip.clone()),
+        netfilter: None,
         probe_node: Arc::new(|_, _| Box::pin(std::future::pending())),
         local_network: watch::Sender::default().subscribe(),
         probe: Arc::new(|_, _| Box::pin(std::future::ready(Default::default()))),

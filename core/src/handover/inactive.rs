@@ -1,0 +1,46 @@
+//! Why connection handover is not active on a node.
+
+use std::fmt;
+
+use ferrolb_protocols::memberlist::Name;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Inactive {
+    /// The speaker has no configuration yet, or is still checking the kernel.
+    Starting,
+    TurnedOff,
+    NoLayer2,
+    NoMemberlist,
+    NoCapability,
+    /// The kernel's error.
+    Kernel(String),
+    NoTranslation,
+    StrictConntrack,
+    /// The packets for this node did not arrive.
+    Dropped(Name),
+}
+
+impl fmt::Display for Inactive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Starting => write!(f, "the speaker is starting"),
+            Self::TurnedOff => write!(f, "FerroLB's settings turn it off"),
+            Self::NoLayer2 => write!(f, "no pool uses layer 2"),
+            Self::NoMemberlist => write!(f, "memberlist is disabled"),
+            Self::NoCapability => write!(f, "the speaker lacks the capability NET_ADMIN"),
+            Self::Kernel(error) => write!(
+                f,
+                "it needs the kernel modules nf_conntrack_netlink, nf_tables, nft_ct, nft_dup_ipv4 and nft_dup_ipv6 ({error})"
+            ),
+            Self::NoTranslation => write!(
+                f,
+                "netfilter does not translate the cluster IP of default/kubernetes, as with Cilium or Calico's eBPF data plane"
+            ),
+            Self::StrictConntrack => write!(f, "the sysctl nf_conntrack_tcp_loose is 0"),
+            Self::Dropped(node) => write!(
+                f,
+                "the network drops the packets that are passed on to {node}"
+            ),
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! The kernel's side of connection handover. [`ferrolb_core::handover`] decides where packets go.
+
+use std::collections::{BTreeSet, HashMap};
+use std::fs;
+use std::io;
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::time::Duration;
+
+use ferrolb_core::handover::{ConnectionCounts, Inactive};
+use netlink_bindings::conntrack::NfCtTcpState;
+use netlink_socket2::NetlinkSocket;
+
+use super::netfilter::conntrack;
+use super::{interfaces, return_path};
+
+mod rules;
+
+pub use rules::Rules;
+
+/// The first packet is enough for a conntrack entry, so the connection need not succeed.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The states in which a client can still send data, or wait for it.
+const OPEN: [u8; 3] = [
+    NfCtTcpState::Established as u8,
+    NfCtTcpState::FinWait as u8,
+    NfCtTcpState::CloseWait as u8,
+];
+
+/// The cluster IP and port of the Service `default/kubernetes`, as the kubelet passes them to each pod.
+pub fn api_service() -> Option<SocketAddr> {
+    let variable = |name| std::env::var(name).ok();
+    let ip = variable("KUBERNETES_SERVICE_HOST")?.parse().ok()?;
+    let port = variable("KUBERNETES_SERVICE_PORT")?.parse().ok()?;
+    Some(SocketAddr::new(ip, port))
+}
+
+/// Finds out whether conntrack can tell the connections of this node from others. Blocks.
+///
+/// The sign is a translated connection to `service`, a cluster IP. An eBPF data plane translates without netfilter. Every packet of an open
+/// connection would look unknown there, and be passed on.
+///
+/// # Errors
+/// Why handover cannot work on this node.
+pub fn check(service: Option<SocketAddr>) -> Result<(), Inactive> {
+    let service = service.ok_or(Inactive::NoTranslation)?;
+    let has_translation = || -> Result<bool, Inactive> {
+        let mut is_found = false;
+        let visit = |entry: &conntrack::Entry<'_>| is_found |= entry.is_translated();
+        conntrack::for_each_to(&mut NetlinkSocket::new(), service.ip(), visit)
+            .map_err(why_inactive)?;
+        Ok(is_found)
+    };
+    if !has_translation()? {
+        // After a reboot, the speaker may have connected through a router before kube-proxy had any rules.
+        let _ = TcpStream::connect_timeout(&service, CONNECT_TIMEOUT);
+        if !has_translation()? {
+            return Err(Inactive::NoTranslation);
+        }
+    }
+    match fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_tcp_loose") {
+        Ok(value) if value.trim() == "0" => Err(Inactive::StrictConntrack),
+        _ => Ok(()),
+    }
+}
+
+/// Counts the open TCP connections of clients to these IPs. Blocks.
+///
+/// The connections of this node's own processes and pods do not count, because they do not depend on which node announces the IP.
+///
+/// # Errors
+/// The kernel does not list its connections.
+pub fn count_connections(ips: &BTreeSet<IpAddr>) -> Result<ConnectionCounts, Inactive> {
+    let mut by_client: HashMap<IpAddr, Vec<IpAddr>> = HashMap::new();
+    conntrack::for_each(&mut NetlinkSocket::new(), |entry| {
+        // A stray ACK leaves an established entry too, but one without a reply.
+        if ips.contains(&entry.destination)
+            && entry.tcp_state().is_some_and(|state| OPEN.contains(&state))
+            && entry.has_reply()
+        {
+            by_client
+                .entry(entry.source)
+                .or_default()
+                .push(entry.destination);
+        }
+    })
+    .map_err(why_inactive)?;
+    let mut counts = ConnectionCounts::new();
+    if by_client.is_empty() {
+        return Ok(counts);
+    }
+    let internal: BTreeSet<String> = interfaces::list()
+        .map_err(why_inactive)?
+        .into_iter()
+        .filter(|interface| interface.is_loopback || interface.is_of_cni_plugin())
+        .map(|interface| interface.name)
+        .collect();
+    for (client, destinations) in by_client {
+        let route = return_path::route_to(client);
+        if !route.is_ok_and(|route| internal.contains(&route.interface)) {
+            for ip in destinations {
+                *counts.entry(ip).or_default() += 1;
+            }
+        }
+    }
+    Ok(counts)
+}
+
+fn why_inactive(error: io::Error) -> Inactive {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => Inactive::NoCapability,
+        _ => Inactive::Kernel(error.to_string()),
+    }
+}

@@ -1,0 +1,396 @@
+//! The rules of connection handover on real kernels: which packets are passed on, and how often.
+
+use std::collections::BTreeSet;
+use std::io::{Read as _, Write as _};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::time::Duration;
+
+use ferrolb::net::handover::{Rules, check, count_connections};
+use ferrolb_core::handover::{Inactive, Ingress, MAX_PASSES, NextHops};
+use socket2::{Domain, Protocol, Socket, Type};
+
+use crate::world::{Namespace, eventually};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+const PORT: u16 = 80;
+
+const FIN: u8 = 0x01;
+const ACK: u8 = 0x10;
+
+#[derive(Clone, Copy)]
+struct Family {
+    table: &'static str,
+    subnet: &'static str,
+    prefix: u8,
+}
+
+const FAMILIES: [Family; 2] = [
+    Family {
+        table: "ip",
+        subnet: "172.31.0.",
+        prefix: 24,
+    },
+    Family {
+        table: "ip6",
+        subnet: "fd31::",
+        prefix: 64,
+    },
+];
+
+/// A client, and three nodes that translate the load balancer IP to a server of their own.
+struct Ring {
+    family: Family,
+    client: Namespace,
+    nodes: Vec<Namespace>,
+    servers: Vec<TcpListener>,
+}
+
+fn nft(node: &Namespace, command: &str) -> String {
+    let output = node.exec("nft", &[command]);
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+impl Ring {
+    fn new(family: Family) -> Self {
+        let Family {
+            table,
+            subnet,
+            prefix,
+        } = family;
+        let client = Namespace::new("client");
+        client.unfilter_bridges();
+        client.ip("link add lan type bridge");
+        client.ip("link set lan up");
+        client.ip(&format!("address add {subnet}9/{prefix} dev lan"));
+        let nodes: Vec<Namespace> = (0..3).map(|_| Namespace::new("node")).collect();
+        for (number, node) in (1..).zip(&nodes) {
+            let peer = format!("eth0 address 02:00:00:00:00:0{number} netns {}", node.name);
+            client.ip(&format!("link add port{number} type veth peer name {peer}"));
+            client.ip(&format!("link set port{number} master lan up"));
+            node.ip("link set eth0 up");
+            node.ip(&format!("address add {subnet}{number}/{prefix} dev eth0"));
+            node.write("net/ipv4/ip_forward", "1");
+            node.write("net/ipv6/conf/all/forwarding", "1");
+            let rule =
+                format!("{table} daddr {subnet}100 tcp dport {PORT} dnat to {subnet}{number};");
+            let chains = ["prerouting", "output"].map(|hook| {
+                format!("chain {hook} {{ type nat hook {hook} priority -100; {rule} }};")
+            });
+            nft(
+                node,
+                &format!("table {table} proxy {{ {} }}", chains.concat()),
+            );
+        }
+        let listen = |node: &Namespace| node.enter(|| TcpListener::bind(("::", PORT)).unwrap());
+        let servers = nodes.iter().map(listen).collect();
+        Self {
+            family,
+            client,
+            nodes,
+            servers,
+        }
+    }
+
+    fn ip(&self, host: usize) -> IpAddr {
+        format!("{}{host}", self.family.subnet).parse().unwrap()
+    }
+
+    fn service(&self) -> SocketAddr {
+        SocketAddr::new(self.ip(100), PORT)
+    }
+
+    /// Makes everyone send the load balancer IP's packets to a node.
+    fn move_to(&self, node: usize) {
+        let entry = format!(
+            "neighbour replace {} lladdr 02:00:00:00:00:0{}",
+            self.ip(100),
+            node + 1
+        );
+        self.client.ip(&format!("{entry} dev lan"));
+        for other in (0..3).filter(|other| *other != node) {
+            self.nodes[other].ip(&format!("{entry} dev eth0"));
+        }
+    }
+
+    /// Lets each node pass unknown packets on to the next one. The rules stay without their `Rules`.
+    fn close(&self) {
+        for (index, node) in self.nodes.iter().enumerate() {
+            let ingress = Ingress {
+                ip: self.ip(100),
+                interface: node.index("eth0"),
+            };
+            let next_hops = NextHops::from([(ingress, self.ip((index + 1) % 3 + 1))]);
+            node.enter(|| Rules::default().set_next_hops(&next_hops).unwrap());
+        }
+    }
+
+    /// Returns the client's and the server's end of a connection through a node.
+    fn connect(&self, node: usize) -> [TcpStream; 2] {
+        self.move_to(node);
+        let client = self
+            .client
+            .enter(|| TcpStream::connect_timeout(&self.service(), TIMEOUT).unwrap());
+        let ends = [client, self.servers[node].accept().unwrap().0];
+        for end in &ends {
+            end.set_read_timeout(Some(TIMEOUT)).unwrap();
+        }
+        ends
+    }
+
+    /// How many packets all nodes have passed on.
+    fn passed(&self) -> u64 {
+        let count = |node| -> u64 {
+            let rules = nft(
+                node,
+                &format!("list chain {} ferrolb-handover pass", self.family.table),
+            );
+            let (_, rest) = rules.split_once("counter packets ").unwrap();
+            rest.split(' ').next().unwrap().parse().unwrap()
+        };
+        self.nodes.iter().map(count).sum()
+    }
+
+    /// Sends a TCP segment without data from the client, with these ports and an arbitrary sequence number.
+    fn send_segment(&self, [source, destination]: [u16; 2], flags: u8, ttl: u32) {
+        let mut segment = [
+            &source.to_be_bytes()[..],
+            &destination.to_be_bytes(),
+            &[0x55; 8],
+            &[0x50, flags, 1, 0, 0, 0, 0, 0],
+        ]
+        .concat();
+        let pseudo_header = [octets(self.ip(9)), octets(self.ip(100)), vec![0, 6, 0, 20]].concat();
+        let sum = checksum(&[pseudo_header, segment.clone()].concat());
+        segment[16..18].copy_from_slice(&sum);
+        self.send_raw(Protocol::TCP, &segment, ttl);
+    }
+
+    /// Sends "fragmentation needed" or "packet too big" about a segment of the server.
+    fn send_icmp_error(&self, client_port: u16) {
+        let addresses = [octets(self.ip(100)), octets(self.ip(9))].concat();
+        let segment = [
+            &PORT.to_be_bytes()[..],
+            &client_port.to_be_bytes(),
+            &[0; 16],
+        ]
+        .concat();
+        if self.ip(9).is_ipv4() {
+            let mut error = [
+                &[3, 4, 0, 0, 0, 0, 5, 0][..],
+                &[0x45, 0, 0, 40, 0, 0, 0x40, 0, 64, 6, 0, 0],
+                &addresses,
+                &segment,
+            ]
+            .concat();
+            let sum = checksum(&error);
+            error[2..4].copy_from_slice(&sum);
+            self.send_raw(Protocol::ICMPV4, &error, 64);
+        } else {
+            // The kernel adds the checksum.
+            let error = [
+                &[2, 0, 0, 0, 0, 0, 5, 0][..],
+                &[0x60, 0, 0, 0, 0, 20, 6, 64],
+                &addresses,
+                &segment,
+            ]
+            .concat();
+            self.send_raw(Protocol::ICMPV6, &error, 64);
+        }
+    }
+
+    fn send_raw(&self, protocol: Protocol, payload: &[u8], ttl: u32) {
+        let address = SocketAddr::new(self.ip(100), 0);
+        let socket = self.client.enter(|| {
+            Socket::new(Domain::for_address(address), Type::RAW, Some(protocol)).unwrap()
+        });
+        if address.is_ipv4() {
+            socket.set_ttl_v4(ttl).unwrap();
+        } else {
+            socket.set_unicast_hops_v6(ttl).unwrap();
+        }
+        socket.send_to(payload, &address.into()).unwrap();
+    }
+}
+
+fn octets(ip: IpAddr) -> Vec<u8> {
+    match ip {
+        IpAddr::V4(ip) => ip.octets().into(),
+        IpAddr::V6(ip) => ip.octets().into(),
+    }
+}
+
+/// RFC 1071, for an even number of bytes.
+fn checksum(bytes: &[u8]) -> [u8; 2] {
+    let words = bytes
+        .chunks(2)
+        .map(|word| u32::from(u16::from_be_bytes([word[0], word[1]])));
+    let sum = u16::try_from(words.sum::<u32>() % 0xffff).unwrap();
+    (!sum).to_be_bytes()
+}
+
+/// Sends data in both directions. Afterwards, the nodes have handled all earlier packets of the client.
+fn exchange([client, server]: &mut [TcpStream; 2]) {
+    let mut buffer = [0; 30_000];
+    client.write_all(&buffer).unwrap();
+    server.read_exact(&mut buffer).unwrap();
+    server.write_all(&buffer).unwrap();
+    client.read_exact(&mut buffer).unwrap();
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn connections_through_all_nodes_work_and_close_after_moves() {
+    for family in FAMILIES {
+        let ring = Ring::new(family);
+        ring.close();
+        let mut connections = [0, 1, 2].map(|node| ring.connect(node));
+        for node in 0..3 {
+            ring.move_to(node);
+            connections.iter_mut().for_each(exchange);
+        }
+        let ips = BTreeSet::from([ring.ip(100)]);
+        let traffic = ring.nodes[0].enter(|| Rules::default().traffic());
+        assert_eq!((&traffic.passed, &traffic.received), (&ips, &ips));
+
+        let count = || ring.nodes[0].enter(|| count_connections(&ips).unwrap());
+        // The node's own connections do not depend on the IP's announcement.
+        let _own = ring.nodes[0].enter(|| TcpStream::connect(ring.service()).unwrap());
+        assert_eq!(count(), [(ring.ip(100), 1)].into());
+        let [[client, mut server], ..] = connections;
+        drop(client);
+        assert_eq!(server.read(&mut [0]).unwrap(), 0);
+        drop(server);
+        eventually("the connection no longer counts", || count().is_empty());
+    }
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn unknown_packets_go_round_only_a_few_times() {
+    for family in FAMILIES {
+        let ring = Ring::new(family);
+        let mut own = ring.connect(0);
+        ring.close();
+        let mut expected = 0;
+        for (ttl, passes) in [(255, MAX_PASSES), (64, MAX_PASSES), (18, 2), (1, 0)] {
+            // No Service has this port, so the last node routes the packet back to the announcing one.
+            ring.send_segment([u16::try_from(4000 + ttl).unwrap(), 9], ACK, ttl);
+            expected += u64::from(passes);
+            eventually("the packet is passed on", || ring.passed() >= expected);
+            exchange(&mut own);
+            assert_eq!(ring.passed(), expected, "{} with TTL {ttl}", family.table);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn connection_that_no_node_knows_is_reset() {
+    for family in FAMILIES {
+        let ring = Ring::new(family);
+        let [mut client, _server] = ring.connect(0);
+        ring.close();
+        ring.move_to(1);
+        // Node 0 has left the ring.
+        let ingress = Ingress {
+            ip: ring.ip(100),
+            interface: ring.nodes[2].index("eth0"),
+        };
+        ring.nodes[2].enter(|| {
+            Rules::default()
+                .set_next_hops(&[(ingress, ring.ip(2))].into())
+                .unwrap()
+        });
+        client.write_all(b"x").unwrap();
+        let error = client.read(&mut [0]).unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+    }
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn out_of_window_segments_of_own_connections_reset_nothing() {
+    for family in FAMILIES {
+        let ring = Ring::new(family);
+        let mut own = ring.connect(0);
+        ring.close();
+        let ports = [own[0].local_addr().unwrap().port(), PORT];
+        ring.send_segment(ports, ACK, 64);
+        ring.send_icmp_error(ports[0]);
+        exchange(&mut own);
+        assert_eq!(ring.passed(), 0);
+        // Conntrack cannot tell this one from the FIN of another node's connection. It comes back to this node.
+        ring.send_segment(ports, FIN | ACK, 64);
+        exchange(&mut own);
+        exchange(&mut own);
+    }
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn icmp_error_reaches_the_node_with_the_connection() {
+    for family in FAMILIES {
+        let ring = Ring::new(family);
+        let [client, _server] = ring.connect(1);
+        let mut own = ring.connect(0);
+        ring.close();
+        ring.send_icmp_error(client.local_addr().unwrap().port());
+        eventually("the error is passed on", || ring.passed() > 0);
+        exchange(&mut own);
+        assert_eq!(ring.passed(), 1);
+    }
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn handover_needs_a_translated_cluster_ip_and_loose_tracking() {
+    for family in FAMILIES {
+        let ring = Ring::new(family);
+        let node = &ring.nodes[0];
+        let untranslated = SocketAddr::new(ring.ip(2), PORT);
+        assert_eq!(
+            node.enter(|| check(Some(untranslated))),
+            Err(Inactive::NoTranslation)
+        );
+        assert_eq!(node.enter(|| check(Some(ring.service()))), Ok(()));
+        node.write("net/netfilter/nf_conntrack_tcp_loose", "0");
+        assert_eq!(
+            node.enter(|| check(Some(ring.service()))),
+            Err(Inactive::StrictConntrack)
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn thousands_of_next_hops_expire_and_survive_a_flush() {
+    let node = Namespace::new("node");
+    let next_hops = |count: u32, next: u8| -> NextHops {
+        let hop = |number| {
+            let ip = std::net::Ipv4Addr::from(0x0a00_0000 + number).into();
+            (Ingress { ip, interface: 1 }, [192, 0, 2, next].into())
+        };
+        (0..count).map(hop).collect()
+    };
+    let map = || nft(&node, "list map ip ferrolb-handover next");
+    let mut rules = Rules::default();
+    for (count, next) in [(10_000, 1), (3_000, 2), (0, 3), (5, 4)] {
+        node.enter(|| rules.set_next_hops(&next_hops(count, next)).unwrap());
+        let map = map();
+        assert_eq!(map.matches(" timeout 1m55s").count(), count as usize);
+        assert_eq!(
+            map.matches(&format!(": 192.0.2.{next}")).count(),
+            count as usize
+        );
+    }
+    // A new speaker leaves the next hops of its predecessor in place until it has its own.
+    node.enter(|| Rules::default().install().unwrap());
+    assert_eq!(map().matches(": 192.0.2.4").count(), 5);
+
+    nft(&node, "flush ruleset");
+    node.enter(|| rules.set_next_hops(&next_hops(6, 4)).unwrap());
+    assert_eq!(map().matches(": 192.0.2.4").count(), 6);
+    rules.remove();
+    assert_eq!(nft(&node, "list ruleset"), "");
+}
