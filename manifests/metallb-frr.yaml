@@ -87,6 +87,8 @@ spec:
           capabilities:
             add:
             - NET_RAW
+            # Optional: keeps connections open when an IP moves.
+            - NET_ADMIN
             drop:
             - ALL
           readOnlyRootFilesystem: true

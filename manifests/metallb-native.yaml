@@ -6,7 +6,7 @@ metadata:
   name: metallb-system
   labels:
     app: metallb
-    # The speaker needs the host's network and NET_RAW.
+    # The speaker needs the host's network, NET_RAW and, optionally, NET_ADMIN.
     pod-security.kubernetes.io/enforce: privileged
     pod-security.kubernetes.io/audit: privileged
     pod-security.kubernetes.io/warn: privileged
@@ -1658,6 +1658,8 @@ spec:
           capabilities:
             add:
             - NET_RAW
+            # Optional: keeps connections open when an IP moves.
+            - NET_ADMIN
             drop:
             - ALL
           readOnlyRootFilesystem: true

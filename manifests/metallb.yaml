@@ -54,6 +54,7 @@ spec:
   allowPrivilegeEscalation: false
   allowedCapabilities:
   - NET_RAW
+  - NET_ADMIN
   allowedHostPaths: []
   defaultAddCapabilities: []
   defaultAllowPrivilegeEscalation: false
@@ -543,6 +544,8 @@ spec:
           capabilities:
             add:
             - NET_RAW
+            # Optional: keeps connections open when an IP moves.
+            - NET_ADMIN
             drop:
             - ALL
           readOnlyRootFilesystem: true

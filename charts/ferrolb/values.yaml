@@ -129,6 +129,8 @@ speaker:
   logLevel: info
   # Runs a speaker on control plane nodes, too.
   tolerateMaster: true
+  # Adds the capability NET_ADMIN, with which open connections survive when an IP moves.
+  netAdmin: true
   memberlist:
     enabled: true
     mlBindPort: 7946

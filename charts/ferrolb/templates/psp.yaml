@@ -28,7 +28,7 @@ spec:
   fsGroup: {rule: MustRunAs, ranges: [{min: 1, max: 65535}]}
   supplementalGroups: {rule: MustRunAs, ranges: [{min: 1, max: 65535}]}
   {{- else }}
-  allowedCapabilities: [NET_RAW]
+  allowedCapabilities: [NET_RAW{{ if ne (toString $.Values.speaker.netAdmin) "false" }}, NET_ADMIN{{ end }}]
   hostNetwork: true
   hostPorts:
   - min: {{ $.Values.prometheus.metricsPort }}

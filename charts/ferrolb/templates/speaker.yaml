@@ -112,7 +112,8 @@ spec:
           readOnlyRootFilesystem: true
           capabilities:
             drop: [ALL]
-            add: [NET_RAW]
+            {{- /* `helm upgrade --reuse-values` leaves a new value unset. */}}
+            add: [NET_RAW{{ if ne (toString .Values.speaker.netAdmin) "false" }}, NET_ADMIN{{ end }}]
         volumeMounts:
         - name: metallb-excludel2
           mountPath: /etc/metallb
