@@ -24,6 +24,7 @@ mod degraded;
 pub mod drain;
 pub mod explain;
 mod finding;
+mod handover;
 mod installation;
 mod legacy;
 mod permissions;

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use ferrolb_core::view::ObjectKey;
 
@@ -66,6 +67,9 @@ pub struct DrainArgs {
     /// Let the node announce addresses again
     #[arg(long)]
     undo: bool,
+    /// Wait until the open connections through the node have ended, at most for TIMEOUT, such as 10m
+    #[arg(long, value_name = "TIMEOUT", num_args = 0..=1, require_equals = true, value_parser = humantime::parse_duration, conflicts_with = "undo")]
+    wait: Option<Option<Duration>>,
     #[command(flatten)]
     place: PlaceArgs,
 }
@@ -195,7 +199,12 @@ pub fn drain(args: &DrainArgs, out: &mut dyn Write) -> anyhow::Result<bool> {
     let node = &args.node;
     block_on(async {
         if !args.undo {
-            return drain::drain(&args.place.find().await?, node, out).await;
+            let observer = args.place.find().await?;
+            let is_drained = drain::drain(&observer, node, args.wait.is_some(), out).await?;
+            return match args.wait {
+                Some(timeout) if is_drained => drain::wait(&observer, node, timeout, out).await,
+                _ => Ok(is_drained),
+            };
         }
         args.place.connect().await?.set_drained(node, false).await?;
         writeln!(out, "{node} announces addresses again")?;

@@ -1,17 +1,22 @@
 //! `ferrolb drain NODE`: moves the addresses of a node to others before maintenance.
 
 use std::collections::BTreeSet;
-use std::io::Write;
+use std::io::{IsTerminal as _, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_core::view::ObjectKey;
+use tokio::time::{Instant, sleep};
 
+use super::handover::connections_text;
 use super::{Cluster, Component, names, text_or};
 use crate::kubernetes::Observer;
 
 /// How long to wait for the drain. The speaker withdraws its routes after 5 s.
 const TIME: Duration = Duration::from_secs(8);
+
+/// How long to wait for the speaker to count the connections of the IPs that have moved.
+const COUNT_TIME: Duration = Duration::from_secs(4);
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
@@ -23,11 +28,92 @@ fn announced(speaker: &Component) -> Announced {
         .collect()
 }
 
-/// Drains a node. Returns whether it no longer announces anything.
+/// Reads the state of a speaker again, after a pause.
+async fn poll(observer: &Observer, speaker: &Component) -> anyhow::Result<Component> {
+    sleep(INTERVAL).await;
+    let speaker = Component::read(observer, speaker.pod.clone()).await;
+    anyhow::ensure!(
+        speaker.is_reachable(),
+        "the speaker on {} no longer replies",
+        speaker.pod.node
+    );
+    Ok(speaker)
+}
+
+/// The connections that still go through a node, or `None` without handover. `moved` are the layer 2 IPs that have just left the node.
+async fn count_connections(
+    observer: &Observer,
+    speaker: &Component,
+    moved: &[&String],
+) -> anyhow::Result<Option<u32>> {
+    if !speaker.has_handover() {
+        return Ok(None);
+    }
+    let end = Instant::now() + COUNT_TIME;
+    loop {
+        let speaker = poll(observer, speaker).await?;
+        let is_counted = |ip: &&String| {
+            let moved = speaker
+                .state
+                .handover
+                .as_ref()
+                .and_then(|state| state.moved.get(*ip));
+            moved.is_some_and(|moved| moved.connections.is_some())
+        };
+        if moved.iter().all(is_counted) || Instant::now() >= end {
+            return Ok(Some(speaker.remaining_connections()));
+        }
+    }
+}
+
+/// Waits until no connection goes through a drained node any more. Returns whether that has happened within the timeout.
+///
+/// # Errors
+/// The node's speaker stops replying.
+pub async fn wait(
+    observer: &Observer,
+    node: &str,
+    timeout: Option<Duration>,
+    out: &mut dyn Write,
+) -> anyhow::Result<bool> {
+    let started = Instant::now();
+    let cluster = Cluster::read(observer, None).await?;
+    let speaker = cluster.speaker_on(node)?;
+    let is_terminal = std::io::stdout().is_terminal();
+    let (mut count, mut shown) = (speaker.remaining_connections(), None);
+    while count > 0 && timeout.is_none_or(|timeout| started.elapsed() < timeout) {
+        let elapsed = humantime::format_duration(Duration::from_secs(started.elapsed().as_secs()));
+        let progress = format!("waiting for {} ({elapsed})", connections_text(count));
+        if is_terminal {
+            write!(out, "\r{progress}\x1b[K")?;
+        } else if shown != Some(count) {
+            writeln!(out, "{progress}")?;
+        }
+        out.flush()?;
+        shown = Some(count);
+        count = poll(observer, speaker).await?.remaining_connections();
+    }
+    if is_terminal && shown.is_some() {
+        writeln!(out)?;
+    }
+    match count {
+        0 if !speaker.has_handover() => {}
+        0 => writeln!(out, "{node} has no open layer 2 connections")?,
+        _ => writeln!(out, "timeout: {node} still has {}", connections_text(count))?,
+    }
+    Ok(count == 0)
+}
+
+/// Drains a node. Returns whether it no longer announces anything. `will_wait` says whether [`wait`] follows.
 ///
 /// # Errors
 /// There is no such node, a speaker does not support draining, or the API server rejects a request.
-pub async fn drain(observer: &Observer, node: &str, out: &mut dyn Write) -> anyhow::Result<bool> {
+pub async fn drain(
+    observer: &Observer,
+    node: &str,
+    will_wait: bool,
+    out: &mut dyn Write,
+) -> anyhow::Result<bool> {
     let cluster = Cluster::read(observer, None).await?;
     let cannot = cluster
         .speakers()
@@ -42,16 +128,20 @@ pub async fn drain(observer: &Observer, node: &str, out: &mut dyn Write) -> anyh
     let before = announced(speaker);
     observer.set_drained(node, true).await?;
     let mut left = before.clone();
-    let end = tokio::time::Instant::now() + TIME;
-    while !left.is_empty() && tokio::time::Instant::now() < end {
-        tokio::time::sleep(INTERVAL).await;
-        let speaker = Component::read(observer, speaker.pod.clone()).await;
-        anyhow::ensure!(
-            speaker.is_reachable(),
-            "the speaker on {node} no longer replies"
-        );
-        left = announced(&speaker);
+    let end = Instant::now() + TIME;
+    while !left.is_empty() && Instant::now() < end {
+        left = announced(&poll(observer, speaker).await?);
     }
+    let moved: Vec<&String> = speaker
+        .state
+        .announced
+        .iter()
+        .filter(|one| {
+            one.protocol == "layer2" && !left.contains(&(one.ip.clone(), one.service.clone()))
+        })
+        .map(|one| &one.ip)
+        .collect();
+    let connections = count_connections(observer, speaker, &moved).await?;
     let cluster = Cluster::read(observer, None).await?;
     let decisions = cluster
         .decisions_about(observer, left.iter().map(|(_, service)| service))
@@ -76,6 +166,22 @@ pub async fn drain(observer: &Observer, node: &str, out: &mut dyn Write) -> anyh
         } else {
             writeln!(out, "{ip:<16} {service}  {node} -> {}", names(&others))?;
         }
+    }
+    match (
+        cluster.why_no_handover().filter(|_| !moved.is_empty()),
+        connections,
+    ) {
+        (Some(why), _) => writeln!(
+            out,
+            "open connections may have been reset, because handover is inactive: {why}"
+        )?,
+        (None, Some(0)) if !will_wait => writeln!(out, "{node} has no open layer 2 connections")?,
+        (None, Some(count)) if !will_wait => writeln!(
+            out,
+            "{node} still has {}; --wait waits for their end",
+            connections_text(count)
+        )?,
+        (None, _) => {}
     }
     let undo = format!("To undo: ferrolb drain{} --undo {node}", observer.flags);
     match left.len() {

@@ -320,6 +320,13 @@ impl Cluster {
                 add("network", text);
             }
         }
+        for text in self
+            .handover_lines(&service.ingress)
+            .into_iter()
+            .take(MAX_NODES)
+        {
+            add("handover", text);
+        }
         if self.backends.block_only_probes(&self.node_ips()) {
             add(
                 "answer",

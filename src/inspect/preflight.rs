@@ -25,6 +25,8 @@ const TO_MARK_PODS: [(&str, &str, &str); 3] = [
 pub struct Preflight {
     cluster: Cluster,
     kubernetes: String,
+    /// Lines about connection handover and failover.
+    handover: String,
 }
 
 impl Preflight {
@@ -73,10 +75,13 @@ impl Preflight {
             }
         }
         problems.extend(cluster.pod_security(observer).await?);
+        let (handover, rejection) = cluster.handover_outlook(observer).await?;
+        problems.extend(rejection);
         cluster.findings.extend(problems);
         Ok(Self {
             cluster,
             kubernetes: observer.version().await?,
+            handover,
         })
     }
 
@@ -108,6 +113,7 @@ impl Preflight {
             let old = service.ingress.join(" and ");
             writeln!(out, "  {}: {old} -> {new}", write.key)?;
         }
+        out.write_all(self.handover.as_bytes())?;
         cluster.write_findings(out)?;
         let is_ready = changed.is_empty() && !cluster.has_errors();
         if is_ready {

@@ -204,6 +204,7 @@ impl Cluster {
         if !drained.is_empty() {
             writeln!(out, "drained         {}", names(&drained))?;
         }
+        self.write_handover(out)?;
         self.write_findings(out)?;
         if !self.has_errors() {
             write_verdict(out, self.grouped().len())?;
@@ -264,6 +265,7 @@ impl Cluster {
             "bgpSessions": share(all.sessions),
             "services": {"announced": all.announced, "pending": all.pending, "notAnnounced": all.not_announced, "unknown": all.unknown, "otherClass": all.others},
             "untriedAddresses": all.untried,
+            "handover": self.handover_json(),
             "apiServerAddresses": self.vips.summary_json(),
             "problems": problems.iter().map(|(finding, objects)| finding.to_json(objects)).collect::<Vec<_>>(),
         })

@@ -28,8 +28,10 @@ use super::{CHANGES, Tasks, endpoints, ip_conflicts, node_changed, service_chang
 use crate::cluster::Change;
 use crate::http::client as http_client;
 
+mod dry_run;
 mod pod;
 
+pub use dry_run::DryRun;
 pub use pod::Pod;
 pub(crate) use pod::why_not_ready;
 
