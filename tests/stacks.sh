@@ -18,6 +18,13 @@ acceptance() {
   local without=()
   [[ $STACK == ipvs ]] || without+=(--skip without_strict_arp)
   [[ $STACK == kubeadm ]] || without+=(--skip acceptance::vip::)
+  [[ ! ${QUICK:-} ]] || without+=(--skip handover::slow)
+  case $STACK in
+  # Netfilter does not see the packets of Services.
+  cilium) without+=(--skip handover::) ;;
+  # An emulated node has no fast detection, and its speaker takes minutes to restart.
+  ipvs) without+=(--skip=handover::{slow,drain_counts,connections_survive_{an_update,short,until}}) ;;
+  esac
   # Each test takes an emulated node minutes. Those in which IPVS matters least are left to the nightly run.
   [[ $STACK != ipvs || ! ${QUICK:-} ]] || without+=(--skip={node_failure::,restarts::,healthy_cluster})
   test_with_root "$STACK: acceptance tests" e2e --test-threads=1 --nocapture acceptance:: "${without[@]}"

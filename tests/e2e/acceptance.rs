@@ -5,10 +5,16 @@
 
 #[path = "acceptance/connections.rs"]
 mod connections;
+#[path = "acceptance/echo.rs"]
+mod echo;
+#[path = "acceptance/handover.rs"]
+mod handover;
 #[path = "acceptance/ip_conflicts.rs"]
 mod ip_conflicts;
 #[path = "acceptance/known_failures.rs"]
 mod known_failures;
+#[path = "acceptance/long_lived.rs"]
+mod long_lived;
 #[path = "acceptance/node_failure.rs"]
 mod node_failure;
 #[path = "acceptance/restarts.rs"]
@@ -55,17 +61,40 @@ fn worker() -> usize {
     *stack::nodes().end()
 }
 
-/// The IP of the Service `web-N`, which that node announces.
-fn ip_announced_by(node: usize) -> String {
-    // As in MetalLB, the node with the lowest hash of its name and the IP wins the election.
-    let hash = |node: usize, ip: &str| {
+/// As in MetalLB, the node with the lowest hash of its name and the IP wins the election.
+fn lowest_hash(ip: &str) -> usize {
+    let hash = |node: &usize| {
         let hash = digest(&SHA256, format!("node-{node}#{ip}").as_bytes());
         hash.as_ref().to_vec()
     };
+    stack::nodes().min_by_key(hash).unwrap()
+}
+
+fn ips_announced_by(node: usize) -> impl Iterator<Item = String> {
     (140..192)
         .map(|host| format!("172.30.0.{host}"))
-        .find(|ip| stack::nodes().min_by_key(|node| hash(*node, ip)) == Some(node))
-        .unwrap()
+        .filter(move |ip| lowest_hash(ip) == node)
+}
+
+/// The IP of the Service `web-N`, which that node announces.
+fn ip_announced_by(node: usize) -> String {
+    ips_announced_by(node).next().unwrap()
+}
+
+/// Applies the lab's pool with these lines in FerroLB's settings.
+fn configure(settings: &str) {
+    let mut config = std::fs::read_to_string(lab::root().join(LAYER2_CONFIG)).unwrap();
+    // An emulated speaker would spend a third of its CPU on heartbeats, and still be late with some.
+    let gossip = (!stack::guests().is_empty()).then_some("gossip: {fast-detection: false}");
+    let lines: String = settings
+        .lines()
+        .chain(gossip)
+        .map(|line| format!("    {line}\n"))
+        .collect();
+    if !lines.is_empty() {
+        config += &format!("  ferrolb: |\n{lines}");
+    }
+    apply(&config);
 }
 
 /// Installs what a new user of this version of Kubernetes would install.
@@ -107,13 +136,9 @@ fn prepare() -> String {
     // A failed test may have left these.
     kubectl(&["annotate", "nodes", "--all", "ferrolb.io/drain-"]);
     kubectl(&["delete", "pods,services", "-l", "app=single"]);
+    kubectl(&["delete", "services", "-l", "app=echo"]);
     install();
-    let mut config = std::fs::read_to_string(lab::root().join(LAYER2_CONFIG)).unwrap();
-    if !stack::guests().is_empty() {
-        // An emulated speaker would spend a third of its CPU on heartbeats, and still be late with some.
-        config += "  ferrolb: |\n    gossip: {fast-detection: false}\n";
-    }
-    apply(&config);
+    configure("");
     apply_file("manifests/tutorial-2.yaml");
     spread_pods();
     let announcers = [1, worker()];
@@ -130,6 +155,12 @@ fn prepare() -> String {
         wait_until_served(&ip);
     }
     ip_announced_by(worker())
+}
+
+/// After an earlier test has disconnected a node briefly, its pods would be left to Kubernetes.
+fn remove_hold_downs() {
+    let lease = ["-n", "metallb-system", "lease/ferrolb-controller"];
+    kubectl(&[&["annotate"], &lease[..], &["ferrolb.io/failover-pauses-"]].concat());
 }
 
 fn ferrolb(args: &[&str]) {

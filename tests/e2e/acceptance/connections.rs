@@ -30,7 +30,10 @@ impl Request {
 }
 
 /// Runs `work` beside `action`, and tells it when the action is over, also by a panic.
-fn beside<T: Send>(action: impl FnOnce(), work: impl FnOnce(&AtomicBool) -> T + Send) -> T {
+pub(super) fn beside<T: Send>(
+    action: impl FnOnce(),
+    work: impl FnOnce(&AtomicBool) -> T + Send,
+) -> T {
     struct SetOnDrop<'a>(&'a AtomicBool);
     impl Drop for SetOnDrop<'_> {
         fn drop(&mut self) {

@@ -1,10 +1,13 @@
 //! A node is drained, fails, and returns.
 
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::connections::new_connections_work;
-use super::{ferrolb, judge, nginx_pod, prepare, wait_until_served, worker};
+use super::{
+    echo, ferrolb, judge, long_lived, nginx_pod, prepare, remove_hold_downs, wait_until_served,
+    worker,
+};
 use crate::failover::wait_until_repaired;
 use crate::{LATER, curl, get, lab, lab_command, owner, stack, wait_for};
 
@@ -15,8 +18,9 @@ fn drain_moves_the_ip_while_clients_connect() {
     let ip = prepare();
     let name = format!("node-{node}");
 
-    // The IP moves twice. Each move can reset the connection that is being opened, because the other node's conntrack does not know it.
-    let verdict = new_connections_work(&ip, 2, || {
+    // Without handover, each of the two moves can reset the connection that is being opened.
+    let tolerated = if echo::has_handover() { 0 } else { 2 };
+    let verdict = new_connections_work(&ip, tolerated, || {
         ferrolb(&["drain", &name]);
         wait_for("another node has the IP", LATER, || {
             owner(&ip).filter(|owner| *owner != node)
@@ -73,24 +77,50 @@ fn ip_fails_over_and_returns_after_a_reboot() {
     let node = worker();
     let ip = prepare();
 
-    lab_command("node", &["off", &node.to_string()]);
-    wait_for("another node has the IP", LATER, || {
-        owner(&ip).filter(|owner| *owner != node)
-    });
-    wait_for("the client is served", LATER, || curl(&ip));
-    let marked = can_mark_pods.then(|| pod_is_marked_by_ferrolb(node));
-    wait_until_served(&ip);
+    echo::start_servers();
+    // With this policy, the next node sends no packet to the dead pod, where it would get no reset.
+    let echo_ip = echo::serve_from(node, "Local");
 
-    // The move itself can reset one connection.
-    let returned = new_connections_work(&ip, 1, || {
-        lab_command("node", &["start", &node.to_string()]);
-        wait_for("the node has the IP again", 3 * LATER, || {
-            owner(&ip).filter(|owner| *owner == node)
+    remove_hold_downs();
+    let (mut crashed_at, mut recovered_at, mut marked) = (Instant::now(), Instant::now(), None);
+    let crash = long_lived::during(&[&echo_ip], |_| {
+        crashed_at = Instant::now();
+        lab_command("node", &["off", &node.to_string()]);
+        wait_for("another node has the IP", LATER, || {
+            owner(&ip).filter(|owner| *owner != node)
         });
-        wait_until_repaired();
+        wait_for("the client is served", LATER, || curl(&ip));
+        marked = can_mark_pods.then(|| pod_is_marked_by_ferrolb(node));
         wait_until_served(&ip);
-        thread::sleep(Duration::from_secs(2));
+        recovered_at = Instant::now();
     });
+
+    let mut returned = Ok(());
+    let reboot = long_lived::during(&[&echo_ip], |_| {
+        returned = new_connections_work(&ip, usize::from(!echo::has_handover()), || {
+            lab_command("node", &["start", &node.to_string()]);
+            wait_for("the node has the IP again", 3 * LATER, || {
+                owner(&ip).filter(|owner| *owner == node)
+            });
+            wait_until_repaired();
+            wait_until_served(&ip);
+            thread::sleep(Duration::from_secs(2));
+        })
+    });
+    judge(
+        "a crash resets the node's connections",
+        crash.are_reset_until(crashed_at),
+    );
+    judge(
+        "connections from after a crash survive",
+        crash.survive_from(recovered_at),
+    );
+    if echo::has_handover() {
+        judge(
+            "open connections survive when a node returns",
+            reboot.all_survive(),
+        );
+    }
     if let Some(verdict) = marked {
         judge("pods of a dead node are marked NotReady", verdict);
     }

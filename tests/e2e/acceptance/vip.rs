@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 
-use super::{judge, prepare};
+use super::{judge, prepare, remove_hold_downs};
 use crate::failover::{AFTER, BEFORE, INTERVAL, is_served, measured, repeat, wait_until_repaired};
 use crate::{LATER, lab, lab_command, owner, stack, wait_for};
 
@@ -60,24 +60,8 @@ fn watches_and_services_recover_when_the_owner_crashes() {
     }
     let node = wait_for("one node has the VIP", LATER, || owner(VIP));
     let others: Vec<usize> = stack::nodes().filter(|other| *other != node).collect();
-    // After an earlier test has disconnected this node briefly, its pods would be left to Kubernetes.
-    let lease = [
-        "annotate",
-        "-n",
-        "metallb-system",
-        "lease/ferrolb-controller",
-    ];
-    let hold_downs = r"jsonpath={.metadata.annotations.ferrolb\.io/failover-pauses}";
-    let held_down = lab::kubectl(&[
-        "get",
-        "-n",
-        "metallb-system",
-        "lease/ferrolb-controller",
-        "-o",
-        hold_downs,
-    ]);
-    println!("the owner is node-{node}; removing the hold-downs {held_down}");
-    lab::kubectl(&[&lease[..], &["ferrolb.io/failover-pauses-"]].concat());
+    println!("the owner is node-{node}");
+    remove_hold_downs();
     let leader = lab::kubectl(&[
         "get",
         "lease",
