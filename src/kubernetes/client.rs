@@ -6,36 +6,34 @@
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::io::Read as _;
-use std::path::Path;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::Context as _;
 use bytes::Bytes;
 use flate2::read::GzDecoder;
-use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, RETRY_AFTER, USER_AGENT};
+use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, RETRY_AFTER};
 use http::response::Parts;
-use http::{HeaderValue, Request, Response, Uri};
+use http::{HeaderValue, Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full};
-use kube::client::{Body, ConfigExt as _};
-use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
+use kube::client::Body;
 use kube::core::Status;
-use secrecy::ExposeSecret as _;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tower::util::{BoxCloneService, MapRequestLayer, option_layer};
-use tower::{BoxError, Layer as _, ServiceExt as _};
+use tower::util::BoxCloneService;
+use tower::{BoxError, ServiceExt as _};
 
 use super::protobuf;
 use crate::process::system;
 
+mod connection;
 mod transport;
 
-use transport::Timeouts;
+pub(super) use connection::Credentials;
+use connection::Endpoint;
 
 /// Limit for a whole response; for a watch, for its headers. The API server itself gives up after 60 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -59,68 +57,6 @@ const LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// An HTTP client.
 pub(super) type Http =
     BoxCloneService<Request<Body>, Response<UnsyncBoxBody<Bytes, BoxError>>, BoxError>;
-
-/// Where the credentials come from.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Credentials<'a> {
-    /// The service account of this pod.
-    ServiceAccount,
-    /// As kubectl: this file, or `KUBECONFIG`, or `~/.kube/config`; without any of them, the pod's service account.
-    Kubeconfig {
-        path: Option<&'a Path>,
-        context: Option<&'a str>,
-    },
-}
-
-async fn configuration(credentials: Credentials<'_>) -> anyhow::Result<kube::Config> {
-    let Credentials::Kubeconfig { path, context } = credentials else {
-        return kube::Config::incluster()
-            .context("not running in a pod; outside of one, set -kubeconfig");
-    };
-    let options = KubeConfigOptions {
-        context: context.map(str::to_owned),
-        ..KubeConfigOptions::default()
-    };
-    let read = async {
-        anyhow::Ok(match (path, context) {
-            (Some(path), _) => {
-                let file = Kubeconfig::read_from(path)?;
-                kube::Config::from_custom_kubeconfig(file, &options).await?
-            }
-            (None, Some(_)) => kube::Config::from_kubeconfig(&options).await?,
-            (None, None) => kube::Config::infer().await?,
-        })
-    };
-    let config = read.await.map_err(|error| {
-        let invalid = error.chain().find_map(|cause| match cause.downcast_ref() {
-            Some(KubeconfigError::Parse(error)) => error.location(),
-            _ => None,
-        });
-        let error = match invalid {
-            // The error quotes lines of the file, which may contain a token.
-            Some(at) => anyhow::anyhow!("YAML error in line {}, column {}", at.line(), at.column()),
-            None => error,
-        };
-        match path {
-            Some(path) => anyhow::anyhow!("invalid kubeconfig {}: {error}", path.display()),
-            None => error.context("no valid kubeconfig"),
-        }
-    })?;
-    if let Some(proxy) = &config.proxy_url {
-        let proxy = without_password(proxy);
-        anyhow::bail!("kubeconfig uses the proxy {proxy}, which is not supported");
-    }
-    Ok(config)
-}
-
-/// The URL without its user and password.
-fn without_password(url: &Uri) -> String {
-    let authority = url.authority().map_or("", |authority| authority.as_str());
-    match authority.rsplit_once('@') {
-        Some((_, host)) => url.to_string().replacen(authority, host, 1),
-        None => url.to_string(),
-    }
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum State {
@@ -153,9 +89,9 @@ impl Server {
         credentials: Credentials<'_>,
         namespace: Option<&str>,
     ) -> anyhow::Result<Self> {
-        let (server, address) = Self::new(credentials, namespace).await?;
-        let answer = server.read_version(&address).await;
-        answer.map_err(cannot(format!("connect to {address}")))?;
+        let (server, endpoint) = Self::new(credentials, namespace).await?;
+        let answer = server.read_version(&endpoint.address).await;
+        answer.map_err(|error| endpoint.cannot_connect(&error))?;
         Ok(server)
     }
 
@@ -164,8 +100,8 @@ impl Server {
         credentials: Credentials<'_>,
         namespace: &str,
     ) -> anyhow::Result<Self> {
-        let (server, address) = Self::new(credentials, Some(namespace)).await?;
-        server.wait_for_version(&address).await;
+        let (server, endpoint) = Self::new(credentials, Some(namespace)).await?;
+        server.wait_for_version(&endpoint.address).await;
         Ok(server)
     }
 
@@ -180,26 +116,16 @@ impl Server {
     async fn new(
         credentials: Credentials<'_>,
         namespace: Option<&str>,
-    ) -> anyhow::Result<(Self, String)> {
-        let config = configuration(credentials).await;
-        let mut config = config.context("cannot find the API server")?;
-        if let Some(namespace) = namespace {
-            config.default_namespace = namespace.to_owned();
-        }
-        let address = without_password(&config.cluster_url);
+    ) -> anyhow::Result<(Self, Endpoint)> {
         let link = Arc::<Link>::default();
-        let timeouts = match credentials {
-            Credentials::ServiceAccount => Timeouts::POD,
-            Credentials::Kubeconfig { .. } => Timeouts::REMOTE,
-        };
-        let [client, failover_client] = clients(config, &link, [timeouts, Timeouts::FAILOVER])
-            .with_context(|| format!("cannot connect to {address}"))?;
+        let ([client, failover_client], endpoint) =
+            connection::prepare(credentials, namespace, |http| observed(http, &link)).await?;
         let server = Self {
             client,
             failover_client,
             link,
         };
-        Ok((server, address))
+        Ok((server, endpoint))
     }
 
     /// The same API server for requests about a dead node, which may have run the API server that this process is connected to.
@@ -350,62 +276,6 @@ impl Link {
             None => tracing::info!(event = "connected", "API server reachable again"),
         }
     }
-}
-
-/// Builds a client with its own connection for each set of timeouts. The clients share their credentials. Unlike kube's default client,
-/// they do not retry.
-fn clients(
-    mut config: kube::Config,
-    link: &Arc<Link>,
-    timeouts: [Timeouts; 2],
-) -> anyhow::Result<[kube::Client; 2]> {
-    let agent = HeaderValue::from_static(concat!("ferrolb/", env!("CARGO_PKG_VERSION")));
-    config.headers.push((USER_AGENT, agent));
-    let transports = transport::connections(&config, timeouts)?;
-    let headers = config.extra_headers_layer()?;
-    let base_uri = config.base_uri_layer();
-    let token_file = config.auth_info.token_file.take();
-    if let Some(token) = &mut config.auth_info.token {
-        // kube panics if this is not a valid header.
-        bearer(token.expose_secret())?;
-        *token = token.expose_secret().trim().into();
-    }
-    let auth = config.auth_layer()?;
-    let token = token_file.filter(|_| auth.is_none()).map(token_layer);
-    let (token, auth) = (option_layer(token.transpose()?), option_layer(auth));
-    Ok(transports.map(|http| {
-        let service = token.layer(headers.layer(observed(http, link)));
-        let service = base_uri.layer(auth.layer(service));
-        kube::Client::new(service, config.default_namespace.clone())
-    }))
-}
-
-/// Sends the token in this file, which may be replaced at any time. kube's own layer does not accept a line break at its end.
-fn token_layer(
-    path: String,
-) -> anyhow::Result<MapRequestLayer<impl Fn(Request<Body>) -> Request<Body> + Clone>> {
-    let read = move || {
-        let token = std::fs::read_to_string(&path).map_err(anyhow::Error::from);
-        token
-            .and_then(|token| bearer(&token))
-            .with_context(|| format!("cannot read the token in {path}"))
-    };
-    let last = Arc::new(Mutex::new(read()?));
-    Ok(MapRequestLayer::new(move |mut request: Request<Body>| {
-        let mut token = last.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Ok(new) = read() {
-            *token = new;
-        }
-        request.headers_mut().insert(AUTHORIZATION, token.clone());
-        request
-    }))
-}
-
-fn bearer(token: &str) -> anyhow::Result<HeaderValue> {
-    let header = HeaderValue::try_from(format!("Bearer {}", token.trim()));
-    let mut header = header.context("invalid token")?;
-    header.set_sensitive(true);
-    Ok(header)
 }
 
 /// Limits the time of each request, accepts compressed responses, and reports to `link` whether the API server responds.
