@@ -89,6 +89,28 @@ pub(super) fn set_option<T>(socket: &Socket, level: i32, name: i32, value: &T) -
     Ok(())
 }
 
+/// How many packets for this socket the kernel has dropped. Needs Linux 4.12.
+#[expect(unsafe_code, reason = "getsockopt")]
+pub(super) fn dropped_packets(socket: &Socket) -> io::Result<u32> {
+    const DROPS: usize = libc::SK_MEMINFO_DROPS as usize;
+    let mut counters = [0_u32; DROPS + 1];
+    let mut length = libc::socklen_t::try_from(size_of_val(&counters)).map_err(io::Error::other)?;
+    // SAFETY: the kernel writes at most `length` bytes, which is the size of `counters`.
+    let result = unsafe {
+        libc::getsockopt(
+            socket.as_raw_fd(),
+            libc::SOL_SOCKET,
+            libc::SO_MEMINFO,
+            counters.as_mut_ptr().cast(),
+            &raw mut length,
+        )
+    };
+    if result < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(counters[DROPS])
+}
+
 /// Switches the interface to promiscuous mode until the packet socket is closed.
 pub(super) fn set_promiscuous(socket: &Socket, interface: u32) -> io::Result<()> {
     let membership = libc::packet_mreq {
