@@ -114,9 +114,10 @@ pub struct Service {
     pub external_ips: Vec<IpAddr>,
     /// Whether `spec.externalTrafficPolicy` is `Local`.
     pub local_traffic_policy: bool,
+    pub internal_traffic: InternalTraffic,
     /// Whether `spec.loadBalancerSourceRanges` allows only some clients.
     pub has_source_ranges: bool,
-    /// Whether an annotation disables the TCP connections of reachability probes for the Service.
+    /// Whether an annotation disables all TCP probes of the Service: those for reachability, and the check after a reboot.
     pub declines_probes: bool,
     pub selector: BTreeMap<String, String>,
     pub ports: Vec<Port>,
@@ -130,6 +131,18 @@ pub struct Service {
     pub sharing_key: String,
     /// `status.loadBalancer.ingress[].ip` as written. Empty for an entry that has only a host name.
     pub ingress: Vec<String>,
+}
+
+/// Which endpoints kube-proxy selects for the connections of a node to a cluster IP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum InternalTraffic {
+    /// Each connection can go to another endpoint.
+    #[default]
+    Spread,
+    /// If the node has an endpoint, all connections may go there: `trafficDistribution: PreferSameNode` or `sessionAffinity: ClientIP`.
+    MayStayLocal,
+    /// `internalTrafficPolicy: Local`.
+    Local,
 }
 
 /// A port of a Service.

@@ -11,7 +11,7 @@ use ferrolb_core::dead_nodes;
 use ferrolb_core::text::MAX_NAMES;
 use ferrolb_core::view::{self, ObjectKey};
 use k8s_openapi::api::core::v1::{
-    ConfigMap, EndpointSubset, Node, Pod, PodCondition, Service, ServicePort,
+    ConfigMap, EndpointSubset, Node, Pod, PodCondition, Service, ServicePort, ServiceSpec,
 };
 use k8s_openapi::api::discovery::v1::{EndpointConditions, EndpointPort};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -67,6 +67,7 @@ fn exactly<T>(items: impl Iterator<Item = T>) -> Vec<T> {
 pub(crate) fn service(service: Service) -> view::Service {
     let key = key(&service);
     let spec = service.spec.unwrap_or_default();
+    let internal_traffic = internal_traffic(&spec);
     let load_balancer = service.status.unwrap_or_default().load_balancer;
     let ingress = load_balancer.unwrap_or_default().ingress;
     let ingress = ingress.into_iter().flatten();
@@ -136,6 +137,7 @@ pub(crate) fn service(service: Service) -> view::Service {
         load_balancer_ip: spec.load_balancer_ip.unwrap_or_default(),
         external_ips: external_ips.filter_map(|ip| ip.parse().ok()).collect(),
         local_traffic_policy: spec.external_traffic_policy.as_deref() == Some("Local"),
+        internal_traffic,
         declines_probes: probes.is_some_and(|value| value == "false"),
         has_source_ranges: !source_ranges.is_empty(),
         selector: spec.selector.unwrap_or_default(),
@@ -144,6 +146,18 @@ pub(crate) fn service(service: Service) -> view::Service {
         annotation_ips,
         sharing_key: sharing_key.unwrap_or_default(),
         ingress: exactly(ingress.map(|entry| entry.ip.unwrap_or_default())),
+    }
+}
+
+fn internal_traffic(spec: &ServiceSpec) -> view::InternalTraffic {
+    if spec.internal_traffic_policy.as_deref() == Some("Local") {
+        view::InternalTraffic::Local
+    } else if spec.traffic_distribution.as_deref() == Some("PreferSameNode")
+        || spec.session_affinity.as_deref() == Some("ClientIP")
+    {
+        view::InternalTraffic::MayStayLocal
+    } else {
+        view::InternalTraffic::Spread
     }
 }
 

@@ -1154,6 +1154,7 @@ fn reads_services_of_all_api_versions() {
             external_ips: Vec::new(),
             port_names: vec![String::new(); 3],
             local_traffic_policy: true,
+            internal_traffic: view::InternalTraffic::Spread,
             has_source_ranges: true,
             declines_probes: false,
             selector: [("app".to_owned(), "web".to_owned())].into(),
@@ -1179,6 +1180,23 @@ fn reads_services_of_all_api_versions() {
         "metallb.io/address-pool": "gold",
     }}}));
     assert_eq!(foreign.unknown_annotations, ["lbipam.cilium.io/ips"]);
+}
+
+#[test]
+fn reads_whether_connections_to_a_cluster_ip_stay_on_the_node() {
+    use view::InternalTraffic::{Local, MayStayLocal, Spread};
+    for (field, value, expected) in [
+        ("internalTrafficPolicy", "Cluster", Spread),
+        ("internalTrafficPolicy", "Local", Local),
+        ("trafficDistribution", "PreferSameZone", Spread),
+        ("trafficDistribution", "PreferSameNode", MayStayLocal),
+        ("sessionAffinity", "None", Spread),
+        ("sessionAffinity", "ClientIP", MayStayLocal),
+    ] {
+        let service = serde_json::from_value(json!({"spec": {field: value}})).unwrap();
+        let found = objects::service(service).internal_traffic;
+        assert_eq!(found, expected, "{field}: {value}");
+    }
 }
 
 #[test]

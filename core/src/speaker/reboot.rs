@@ -1,37 +1,69 @@
 //! Lets a rebooted node rank last until it can forward.
 //!
 //! The speaker uses the host's network, so it runs before kube-proxy has written its rules and before the CNI agent has restored the routes
-//! to other nodes. No Node condition shows that. The speaker therefore connects to the cluster IP of a Service with endpoints on other nodes,
+//! to other nodes. No Node condition shows that. The speaker therefore probes the cluster IP of a Service with endpoints on other nodes,
 //! which needs both. If that never succeeds, for example because of a NetworkPolicy, the hold-down ends by itself.
+//!
+//! The checks run in rounds through all Services, because some may be broken. The speaker backs off between rounds.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Bound::{Excluded, Unbounded};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ferrolb_compat::go::ip::parse_ip;
 
 use super::{Effect, Speaker};
-use crate::view::{ObjectKey, Service};
+use crate::view::{InternalTraffic, ObjectKey, Service};
+
+/// The interval between rounds is the time that the hold-down has lasted, divided by this. It thus grows exponentially.
+const BACKOFF_DIVISOR: u32 = 4;
+
+/// The longest interval between rounds, which is how much later than necessary a node may take its IPs back.
+const MAX_BACKOFF: Duration = Duration::from_secs(8);
 
 /// Exists while the node ranks last.
 #[derive(Debug, Default)]
 pub(super) struct RebootHoldDown {
     /// When the hold-down started. `None` until the first tick after startup.
     since: Option<Instant>,
-    /// The cluster IP and a TCP port of each Service.
-    targets: BTreeMap<ObjectKey, SocketAddr>,
-    /// The Service that was checked last. Checks rotate through the Services, because some may be broken.
-    last_checked: Option<ObjectKey>,
+    targets: BTreeMap<ObjectKey, Target>,
+    round: Round,
+    /// When the next round starts. Set by the first tick after a failed round.
+    next_round_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Target {
+    /// The cluster IP and a TCP port of the Service.
+    address: SocketAddr,
+    traffic: InternalTraffic,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Round {
+    /// The speaker has not started yet.
+    #[default]
+    NotStarted,
+    /// The check of this Service is running.
+    Checking(ObjectKey),
+    /// The checks of all Services have failed.
+    Failed,
 }
 
 impl RebootHoldDown {
     pub(super) fn add_target(&mut self, service: &Service) {
         let ip = service.cluster_ips.first().and_then(|ip| parse_ip(ip));
         let port = service.ports.iter().find(|port| &*port.protocol == "TCP");
-        if let Some((ip, port)) = ip.zip(port) {
-            let target = SocketAddr::new(ip, port.port);
-            self.targets.insert(service.key.clone(), target);
+        match ip.zip(port) {
+            Some((ip, port)) if !service.declines_probes => {
+                let target = Target {
+                    address: SocketAddr::new(ip, port.port),
+                    traffic: service.internal_traffic,
+                };
+                self.targets.insert(service.key.clone(), target);
+            }
+            _ => drop(self.targets.remove(&service.key)),
         }
     }
 }
@@ -48,34 +80,58 @@ impl Speaker {
         self.reboot.is_some() && settings.any(|settings| settings.reboot_hold_down.is_some())
     }
 
-    /// Starts the next check. Without a Service to check, no connection can fail either.
+    /// Starts a round of checks. Without a Service to check, the hold-down ends.
     pub(super) fn check_forwarding(&mut self) {
-        let Some(reboot) = &self.reboot else {
+        if self.reboot.is_none() {
             return;
+        }
+        if self.is_held_down_after_reboot() && self.check_next_service() {
+            self.update_drained();
+        } else {
+            self.end_reboot_hold_down();
+        }
+    }
+
+    /// Starts the next check of the round. Returns false if no Service is left.
+    fn check_next_service(&mut self) -> bool {
+        let Some(reboot) = &self.reboot else {
+            return false;
         };
-        let has_remote_endpoint = |key: &ObjectKey| {
-            let entry = self.services.get(key);
-            let state = entry.and_then(|entry| self.pools.state_of(entry).ok());
-            state.is_some_and(|state| {
-                let mut nodes = state.endpoints.nodes.iter();
-                nodes.any(|node| *node != self.params.node_name)
-            })
+        let after = match &reboot.round {
+            Round::Checking(key) => Excluded(key),
+            Round::NotStarted | Round::Failed => Unbounded,
         };
-        let after = reboot.last_checked.as_ref().map_or(Unbounded, Excluded);
         let next = reboot
             .targets
             .range::<ObjectKey, _>((after, Unbounded))
-            .chain(&reboot.targets)
-            .find(|(key, _)| has_remote_endpoint(key))
-            .filter(|_| self.is_held_down_after_reboot())
-            .map(|(key, target)| (key.clone(), *target));
-        match (next, &mut self.reboot) {
-            (Some((key, target)), Some(reboot)) => {
-                reboot.last_checked = Some(key);
-                self.commands.push_back(Effect::CheckForwarding(target));
-                self.update_drained();
+            .find(|(key, target)| self.leads_to_other_nodes(key, target.traffic));
+        let round = match next {
+            Some((key, target)) => {
+                self.commands
+                    .push_back(Effect::CheckForwarding(target.address));
+                Round::Checking(key.clone())
             }
-            _ => self.end_reboot_hold_down(),
+            None => Round::Failed,
+        };
+        let has_started = round != Round::Failed;
+        if let Some(reboot) = &mut self.reboot {
+            reboot.round = round;
+        }
+        has_started
+    }
+
+    /// Whether kube-proxy sends some of this node's connections to a Service to other nodes.
+    fn leads_to_other_nodes(&self, service: &ObjectKey, traffic: InternalTraffic) -> bool {
+        let entry = self.services.get(service);
+        let Some(state) = entry.and_then(|entry| self.pools.state_of(entry).ok()) else {
+            return false;
+        };
+        let (nodes, this_node) = (&state.endpoints.nodes, &self.params.node_name);
+        let has_remote_endpoint = nodes.iter().any(|node| node != this_node);
+        match traffic {
+            InternalTraffic::Spread => has_remote_endpoint,
+            InternalTraffic::MayStayLocal => has_remote_endpoint && !nodes.contains(this_node),
+            InternalTraffic::Local => false,
         }
     }
 
@@ -87,22 +143,30 @@ impl Speaker {
             );
             self.end_reboot_hold_down();
         }
-        self.check_forwarding();
+        self.check_next_service();
     }
 
     pub(super) fn tick_reboot_hold_down(&mut self, now: Instant) {
         let length = self
             .config()
             .and_then(|config| config.settings.reboot_hold_down);
-        if let Some(reboot) = &mut self.reboot
-            && reboot.last_checked.is_some()
-            && now >= *reboot.since.get_or_insert(now) + length.unwrap_or_default()
-        {
+        let started = self.reboot.as_mut();
+        let Some(reboot) = started.filter(|reboot| reboot.round != Round::NotStarted) else {
+            return;
+        };
+        let elapsed = now.saturating_duration_since(*reboot.since.get_or_insert(now));
+        if elapsed >= length.unwrap_or_default() {
             tracing::warn!(
                 event = "forwardingUnverified",
-                "no connection from this node to a Service has succeeded since its reboot, taking its IPs back regardless"
+                "no Service has replied to this node since its reboot, taking its IPs back regardless"
             );
             self.end_reboot_hold_down();
+        } else if reboot.round == Round::Failed {
+            let backoff = (elapsed / BACKOFF_DIVISOR).min(MAX_BACKOFF);
+            if now >= *reboot.next_round_at.get_or_insert(now + backoff) {
+                reboot.next_round_at = None;
+                self.check_forwarding();
+            }
         }
     }
 
@@ -111,3 +175,6 @@ impl Speaker {
         self.update_drained();
     }
 }
+
+#[cfg(test)]
+mod tests;
