@@ -141,7 +141,7 @@ fn rebooted_node_ranks_last_until_it_forwards_or_the_hold_down_ends() {
                 .programs
                 .lan
                 .set_forwarding_after_boot(node, starts_to_forward);
-            cluster.wait(if starts_to_forward { 2 } else { 105 }).await;
+            cluster.wait(if starts_to_forward { 10 } else { 105 }).await;
             assert_eq!(announcers(cluster), before);
             assert_eq!(cluster.programs.lan.attributes(routed).len(), 1);
         }
