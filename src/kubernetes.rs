@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ferrolb_core::dead_nodes::ServiceSpecs;
 use ferrolb_core::ip_conflicts::Update;
 use ferrolb_core::status::ResourceStatus;
 use ferrolb_core::view::{ConfigSource, KubernetesEvent, ObjectKey, StatusWrite};
@@ -94,6 +95,8 @@ struct Inner {
     conflicts: value::Sender<Update>,
     /// Whether controllers mark the pods of dead nodes NotReady.
     marks_dead: value::Sender<bool>,
+    /// What a controller needs to know of each Service to mark its pods.
+    service_specs: value::Sender<ServiceSpecs>,
 }
 
 impl Kubernetes {
@@ -155,6 +158,7 @@ impl Kubernetes {
             dead_nodes: value::Sender::default(),
             conflicts: value::Sender::default(),
             marks_dead: value::Sender::default(),
+            service_specs: value::Sender::default(),
         };
         tasks.spawn(configuration::run(tasks.clone(), place, nodes.clone()));
         let writer = resource_status::Writer {
@@ -183,7 +187,8 @@ impl Kubernetes {
                 control_plane::watch_api_servers(&tasks),
                 control_plane::watch_endpoint(&tasks),
             ];
-            tasks.watch_services(client.pending.clone(), owners);
+            let specs = client.service_specs.clone();
+            tasks.watch_services(client.pending.clone(), specs, owners);
         }
         (Self(Arc::new(client)), changes)
     }
@@ -291,7 +296,12 @@ impl Tasks {
 
     /// The controller needs all Services, to clean up those that are no longer of type LoadBalancer. Before it assigns an IP, it waits for
     /// `owners`, the first lists of the IPs that are in use by something other than Services.
-    fn watch_services(&self, pending: Arc<Pending>, owners: Vec<FirstList>) {
+    fn watch_services(
+        &self,
+        pending: Arc<Pending>,
+        specs: value::Sender<ServiceSpecs>,
+        owners: Vec<FirstList>,
+    ) {
         let (watch, sender) = (self.services(None), self.sender.clone());
         let mut services = ObjectChanges::new(Some(Kind::Services), Change::ServiceDeleted);
         self.spawn(async move {
@@ -300,6 +310,7 @@ impl Tasks {
             let handle = |event, changes: &mut Vec<Change>| {
                 pending.observe(&event);
                 services.handle(event, service_changed, changes);
+                specs.send_modify(|specs| changes.iter().for_each(|change| specs.apply(change)));
             };
             watch.send(&sender, handle).await;
         });

@@ -13,7 +13,7 @@ use crate::view::ObjectKey;
 
 mod services;
 
-pub use services::{Endpoint, Services, Slice};
+pub use services::{Endpoint, ServiceSpecs, Services, Slice};
 
 /// How many other nodes monitor each node. This limits pings and reports in large clusters.
 const MONITORS: usize = 15;
@@ -84,6 +84,9 @@ pub struct Pod {
     pub is_marked: bool,
     /// Whether a label exempts the pod from being marked NotReady.
     pub is_excluded: bool,
+    /// Whether a StatefulSet or a DaemonSet owns the pod. A false alarm costs more for such a pod: during a rollout, its controller deletes
+    /// pods that are not ready regardless of `maxUnavailable`, and Longhorn disables a node whose manager pod is not ready.
+    pub is_sensitive: bool,
 }
 
 /// The controller that is the leader.
@@ -309,6 +312,7 @@ impl DeadNodes {
         is_node_ready: bool,
         pods: &[Pod],
         services: &Services,
+        specs: &ServiceSpecs,
     ) -> Vec<Pod> {
         let Some(mut current) = self.current.take() else {
             return Vec::new();
@@ -339,7 +343,7 @@ impl DeadNodes {
         }
         let is_dead = !current.is_false_alarm && self.is_dead(&node);
         let replaceable = if is_dead && self.decides(&node, current.renewed) {
-            services.replaceable(&node, &self.reported())
+            services.replaceable(specs, &node, pods, &self.reported())
         } else {
             BTreeSet::new()
         };

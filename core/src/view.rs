@@ -119,6 +119,8 @@ pub struct Service {
     pub has_source_ranges: bool,
     /// Whether an annotation disables all TCP probes of the Service: those for reachability, and the check after a reboot.
     pub declines_probes: bool,
+    /// `spec.publishNotReadyAddresses`.
+    pub publishes_not_ready: bool,
     pub selector: BTreeMap<String, String>,
     pub ports: Vec<Port>,
     /// The names of the ports. A name can be empty.

@@ -259,8 +259,9 @@ impl Marker<'_> {
             }
             Ok(())
         };
-        let (stored, ()) =
-            tokio::join!(store, slices::withdraw(self.server, self.services, &marked));
+        let specs = &self.kubernetes.0.service_specs;
+        let withdraw = slices::withdraw(self.server, self.services, specs, &marked);
+        let (stored, ()) = tokio::join!(store, withdraw);
         result.and(stored)
     }
 
@@ -293,9 +294,10 @@ impl Marker<'_> {
         let is_ready = found?.is_some_and(|node| objects::node(node).ready);
         let pods: Vec<Pod> = pods?.iter().map(|pod| objects::pod(pod, MARK)).collect();
         let now = Instant::now().into_std();
+        let (services, specs) = (self.services, &self.kubernetes.0.service_specs);
         let to_mark = self
             .state
-            .check(now, is_ready, &pods, &self.services.borrow());
+            .check(now, is_ready, &pods, &services.borrow(), &specs.borrow());
         let writes = to_mark
             .into_iter()
             .map(|pod| mark(server, pod, node.clone()));

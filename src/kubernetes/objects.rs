@@ -140,6 +140,7 @@ pub(crate) fn service(service: Service) -> view::Service {
         internal_traffic,
         declines_probes: probes.is_some_and(|value| value == "false"),
         has_source_ranges: !source_ranges.is_empty(),
+        publishes_not_ready: spec.publish_not_ready_addresses == Some(true),
         selector: spec.selector.unwrap_or_default(),
         ports: exactly(ports.filter_map(port)),
         annotation_pool,
@@ -244,6 +245,10 @@ pub(crate) fn pod(pod: &Pod, mark: &str) -> dead_nodes::Pod {
         is_ready,
         is_marked: !is_ready && reason == Some(mark),
         is_excluded: failover.is_some_and(|value| value == "false"),
+        is_sensitive: pod
+            .owner_references()
+            .iter()
+            .any(|owner| matches!(owner.kind.as_str(), "StatefulSet" | "DaemonSet")),
     }
 }
 

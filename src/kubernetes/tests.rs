@@ -44,7 +44,7 @@ fn run(answers: Vec<Answer>, start: impl FnOnce(&Tasks)) -> Running {
 
 fn watch_services(answers: Vec<Answer>) -> Running {
     run(answers, |tasks| {
-        tasks.watch_services(Arc::default(), Vec::new())
+        tasks.watch_services(Arc::default(), value::Sender::default(), Vec::new())
     })
 }
 
@@ -235,7 +235,7 @@ async fn retries_soon_after_an_outage() {
         }
     });
     let (sender, mut changes) = mpsc::channel(64);
-    Tasks { server, sender }.watch_services(Arc::default(), Vec::new());
+    Tasks { server, sender }.watch_services(Arc::default(), value::Sender::default(), Vec::new());
     changes.recv().await.unwrap();
     let times = times.lock().unwrap();
     assert!(times[7] - times[6] <= Duration::from_secs(1));
@@ -1157,6 +1157,7 @@ fn reads_services_of_all_api_versions() {
             internal_traffic: view::InternalTraffic::Spread,
             has_source_ranges: true,
             declines_probes: false,
+            publishes_not_ready: false,
             selector: [("app".to_owned(), "web".to_owned())].into(),
             ports: vec![port("TCP", 80), port("UDP", 53)],
             annotation_pool: Some("gold".to_owned()),

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::api::Api;
 use super::checks::Format;
 use super::history::{Cluster, History, in_virtual_time};
 use super::lan::Port;
+use super::nodes::{create_endpoints, set_ready};
 use super::programs::Manifest;
 use super::variable;
 
@@ -112,6 +114,87 @@ fn endpoints_of_a_dead_node_leave_without_kube_controller_manager() {
             }
         }
         assert!(withdrawn > 0, "{slices:?}");
+    });
+}
+
+/// Creates a pod `NAME-NODE` on each node, whose owner has this kind, and a Service `NAME` that selects these pods.
+fn create_workload(cluster: &Cluster, name: &str, kind: &str, service: Value) {
+    let api = &cluster.programs.api;
+    api.put("workloads", "default", name, json!({}));
+    let (_, workload) = api
+        .select("workloads", |workload| workload["metadata"]["name"] == name)
+        .remove(0);
+    let uid = &workload["metadata"]["uid"];
+    let owner = json!({"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": uid});
+    for node in 0..cluster.programs.kubelets.len() {
+        let spec = json!({"nodeName": super::node_name(node)});
+        let mut pod = json!({"metadata": {"ownerReferences": [owner]}, "spec": spec});
+        set_ready(&mut pod, true);
+        api.put("pods", "default", &format!("{name}-{node}"), pod);
+    }
+    create_endpoints(api, ("default", name), name);
+    api.put("services", "default", name, json!({"spec": service}));
+}
+
+fn was_marked(cluster: &Cluster, pod: &str) -> bool {
+    let mut transitions = cluster.programs.api.transitions().into_iter();
+    transitions.any(|transition| transition.is_marked && transition.pod == pod)
+}
+
+#[test]
+fn pods_of_stateful_sets_and_daemon_sets_need_a_load_balancer_and_ready_peers() {
+    simulate(1, async |cluster, node| {
+        // The owner, the type of the Service, whether another pod is not ready, and whether the dead node's pod is marked.
+        let workloads = [
+            ("StatefulSet", "LoadBalancer", false, true),
+            ("StatefulSet", "LoadBalancer", true, false),
+            ("StatefulSet", "ClusterIP", false, false),
+            ("DaemonSet", "LoadBalancer", false, true),
+            ("DaemonSet", "LoadBalancer", true, false),
+            ("DaemonSet", "ClusterIP", false, false),
+            ("ReplicaSet", "ClusterIP", true, true),
+        ];
+        let other = (node + 1) % cluster.programs.kubelets.len();
+        for (index, (kind, type_, is_degraded, _)) in workloads.into_iter().enumerate() {
+            let name = format!("workload-{index}");
+            create_workload(cluster, &name, kind, json!({"type": type_}));
+            let (api, pod) = (&cluster.programs.api, format!("{name}-{other}"));
+            api.change("pods", "default", &pod, |pod| set_ready(pod, !is_degraded));
+        }
+        cluster.programs.power_off(node).await;
+        cluster.wait(5).await;
+        for (index, workload @ (.., is_marked)) in workloads.into_iter().enumerate() {
+            let pod = format!("workload-{index}-{node}");
+            assert_eq!(was_marked(cluster, &pod), is_marked, "{workload:?}");
+        }
+    });
+}
+
+#[test]
+fn endpoints_stay_ready_with_publish_not_ready_addresses() {
+    simulate(1, async |cluster, node| {
+        let (api, spec) = (
+            cluster.programs.api.clone(),
+            json!({"publishNotReadyAddresses": true}),
+        );
+        // Other Services select the pods of `peers` too.
+        create_endpoints(&api, ("default", "peers"), "app-");
+        api.put("services", "default", "peers", json!({"spec": spec}));
+        create_workload(cluster, "quorum", "ReplicaSet", spec);
+        api.stop_controller_manager();
+        cluster.programs.power_off(node).await;
+        cluster.wait(5).await;
+        assert!(was_marked(cluster, &format!("app-{node}-0")));
+        let (_, slice) = api
+            .select("endpointslices", |slice| {
+                slice["metadata"]["name"] == "peers"
+            })
+            .remove(0);
+        for endpoint in slice["endpoints"].as_array().unwrap() {
+            assert_eq!(endpoint["conditions"]["ready"], true, "{endpoint}");
+        }
+        // Marking this pod would take no traffic away from it.
+        assert!(!was_marked(cluster, &format!("quorum-{node}")));
     });
 }
 

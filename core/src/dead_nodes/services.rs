@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::view::ObjectKey;
+use super::Pod;
+use crate::view::{Change, ObjectKey};
 
 /// A pod in an EndpointSlice.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +20,44 @@ pub struct Endpoint {
 pub struct Slice {
     pub service: ObjectKey,
     pub endpoints: Vec<Endpoint>,
+}
+
+/// The fields of a Service that its EndpointSlices do not show.
+#[derive(Debug, Clone, Copy)]
+struct Spec {
+    is_load_balancer: bool,
+    publishes_not_ready: bool,
+}
+
+/// The specs of all Services. A Service that is not known yet is no reason to mark a pod.
+#[derive(Debug, Default)]
+pub struct ServiceSpecs(BTreeMap<ObjectKey, Spec>);
+
+impl ServiceSpecs {
+    pub fn apply(&mut self, change: &Change) {
+        match change {
+            Change::Service(service) => {
+                let spec = Spec {
+                    is_load_balancer: service.is_load_balancer,
+                    publishes_not_ready: service.publishes_not_ready,
+                };
+                self.0.insert(service.key.clone(), spec);
+            }
+            Change::ServiceDeleted(key) => drop(self.0.remove(key)),
+            _ => {}
+        }
+    }
+
+    /// Whether the Service stops sending traffic to a pod that is not ready.
+    pub fn follows_readiness(&self, service: &ObjectKey) -> bool {
+        let spec = self.0.get(service);
+        spec.is_some_and(|spec| !spec.publishes_not_ready)
+    }
+
+    fn is_load_balancer(&self, service: &ObjectKey) -> bool {
+        let spec = self.0.get(service);
+        spec.is_some_and(|spec| spec.is_load_balancer)
+    }
 }
 
 /// What is known of the Services of all pods.
@@ -44,11 +83,11 @@ impl Services {
         }
     }
 
-    /// The names of the EndpointSlices in which one of these pods is ready.
+    /// The EndpointSlices, with their names, in which one of these pods is ready.
     pub fn slices_with_ready(
         &self,
         pods: &BTreeSet<ObjectKey>,
-    ) -> impl Iterator<Item = &ObjectKey> {
+    ) -> impl Iterator<Item = (&ObjectKey, &Slice)> {
         let slices = match self {
             Self::Unknown => None,
             Self::Known(slices) => Some(slices),
@@ -64,39 +103,52 @@ impl Services {
                         && pods.contains(&ObjectKey::new(name.namespace(), &endpoint.pod))
                 })
             })
-            .map(|(name, _)| name)
     }
 
-    /// The pods on a node that can be marked NotReady: each has a Service, and all its Services have another ready pod on a node that is
-    /// not reported.
+    /// Those of a node's pods that can be marked NotReady. That must take traffic away from the pod, and all its Services must be able to
+    /// do without it. Endpoints on a `reported` node do not count as ready.
     pub(super) fn replaceable(
         &self,
+        specs: &ServiceSpecs,
         node: &str,
+        pods: &[Pod],
         reported: &BTreeSet<Arc<str>>,
     ) -> BTreeSet<ObjectKey> {
-        let slices = match self {
-            Self::Unknown => return BTreeSet::new(),
-            Self::Known(slices) => slices.values(),
+        let Self::Known(slices) = self else {
+            return BTreeSet::new();
         };
-        let is_other =
-            |endpoint: &Endpoint| endpoint.is_ready && !reported.contains(&endpoint.node);
-        let have_others: BTreeSet<&ObjectKey> = slices
-            .clone()
-            .filter(|slice| slice.endpoints.iter().any(is_other))
-            .map(|slice| &slice.service)
-            .collect();
-        let mut found = BTreeMap::new();
-        for slice in slices {
-            let here = slice
-                .endpoints
-                .iter()
-                .filter(|endpoint| *endpoint.node == *node);
-            for endpoint in here {
-                let pod = ObjectKey::new(slice.service.namespace(), &endpoint.pod);
-                *found.entry(pod).or_insert(true) &= have_others.contains(&slice.service);
+        let mut endpoints_of_service: BTreeMap<&ObjectKey, Vec<&Endpoint>> = BTreeMap::new();
+        let mut services_of_pod: BTreeMap<ObjectKey, BTreeSet<&ObjectKey>> = BTreeMap::new();
+        for Slice { service, endpoints } in slices.values() {
+            let all = endpoints_of_service.entry(service).or_default();
+            all.extend(endpoints);
+            for endpoint in endpoints.iter().filter(|endpoint| *endpoint.node == *node) {
+                let pod = ObjectKey::new(service.namespace(), &endpoint.pod);
+                services_of_pod.entry(pod).or_default().insert(service);
             }
         }
-        let replaceable = found.into_iter().filter(|(_, can_leave)| *can_leave);
-        replaceable.map(|(pod, _)| pod).collect()
+        let is_ready =
+            |endpoint: &&Endpoint| endpoint.is_ready && !reported.contains(&endpoint.node);
+        let can_do_without = |service: &ObjectKey, pod: &Pod| {
+            let mut others = endpoints_of_service
+                .get(service)
+                .into_iter()
+                .flatten()
+                .filter(|endpoint| *endpoint.pod != *pod.key.name());
+            others.clone().any(is_ready) && (!pod.is_sensitive || others.all(is_ready))
+        };
+        let benefits = |service: &ObjectKey, pod: &Pod| {
+            specs.follows_readiness(service)
+                && (!pod.is_sensitive || specs.is_load_balancer(service))
+        };
+        pods.iter()
+            .filter(|pod| {
+                services_of_pod.get(&pod.key).is_some_and(|services| {
+                    services.iter().any(|service| benefits(service, pod))
+                        && services.iter().all(|service| can_do_without(service, pod))
+                })
+            })
+            .map(|pod| pod.key.clone())
+            .collect()
     }
 }

@@ -3,6 +3,7 @@
 use ferrolb_protocols::random::Random;
 
 use super::*;
+use crate::view::{Change, Service};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -22,6 +23,7 @@ struct Cluster {
     /// What is in the Lease.
     hold_downs: HoldDowns,
     services: Services,
+    specs: ServiceSpecs,
     pods: BTreeMap<Arc<str>, Vec<Pod>>,
     version: usize,
     not_ready_nodes: BTreeSet<Arc<str>>,
@@ -46,6 +48,19 @@ fn one_service(nodes: usize) -> Services {
     Services::Known([(service, slice)].into())
 }
 
+/// The Service `web` is of type LoadBalancer, and the others are not.
+fn specs() -> ServiceSpecs {
+    let mut specs = ServiceSpecs::default();
+    for name in ["web", "a", "all", "primary"] {
+        specs.apply(&Change::Service(Box::new(Service {
+            key: ObjectKey::new("shop", name),
+            is_load_balancer: name == "web",
+            ..Service::default()
+        })));
+    }
+    specs
+}
+
 impl Cluster {
     fn new(nodes: usize) -> Self {
         let state = || {
@@ -60,6 +75,7 @@ impl Cluster {
             is_ready: true,
             is_marked: false,
             is_excluded: false,
+            is_sensitive: false,
         };
         let pods = |node| (name(node), vec![pod(node, 0), pod(node, 1)]);
         let now = Instant::now();
@@ -74,6 +90,7 @@ impl Cluster {
             },
             hold_downs: HoldDowns::new(),
             services: one_service(nodes),
+            specs: specs(),
             pods: (0..nodes).map(pods).collect(),
             version: 1,
             not_ready_nodes: BTreeSet::new(),
@@ -127,7 +144,9 @@ impl Cluster {
         };
         let is_ready = !self.not_ready_nodes.contains(&node);
         let pods = self.pods[&node].clone();
-        let marked = self.state.check(self.now, is_ready, &pods, &self.services);
+        let marked = self
+            .state
+            .check(self.now, is_ready, &pods, &self.services, &self.specs);
         for pod in &marked {
             self.state.marked(pod);
             self.set(&pod.uid, false, true);
@@ -212,11 +231,17 @@ fn marks_pods_that_it_missed() {
     let node = cluster.current().unwrap();
     let pods = cluster.pods[&node].clone();
     let services = one_service(3);
-    let mut check = |pods| cluster.state.check(cluster.now, true, pods, &services);
+    let mut check = |pods| {
+        cluster
+            .state
+            .check(cluster.now, true, pods, &services, &specs())
+    };
     assert_eq!(check(&pods), pods);
     // The API server has accepted only the first, and the list is older than that.
     cluster.state.marked(&pods[0]);
-    let marked = cluster.state.check(cluster.now, true, &pods, &services);
+    let marked = cluster
+        .state
+        .check(cluster.now, true, &pods, &services, &specs());
     assert_eq!(marked, pods[1..]);
     cluster.set("0-0", false, true);
     assert_eq!(cluster.run(), ["0-1"]);
@@ -297,12 +322,65 @@ fn only_pods_leave_whose_services_all_have_others() {
         let node = cluster.current().unwrap();
         cluster.report([1], &[0, 2]);
         let pods = cluster.pods[&node].clone();
-        let marked = cluster
-            .state
-            .check(cluster.now, true, &pods, &cluster.services);
+        let marked =
+            cluster
+                .state
+                .check(cluster.now, true, &pods, &cluster.services, &cluster.specs);
         let marked: Vec<&str> = marked.iter().map(|pod| &*pod.uid).collect();
         assert_eq!(marked, expected, "{context}");
     }
+}
+
+#[test]
+fn sensitive_pod_needs_all_other_endpoints_of_all_its_services() {
+    let (own, ready, not_ready) = (("web-0-0", 0, true), ("x", 1, true), ("y", 2, false));
+    for (slices, is_marked) in [
+        (vec![slice("web", &[own, ready])], true),
+        // A dual-stack Service has the pod in two slices.
+        (
+            vec![slice("web", &[own, ready]), slice("web", &[own])],
+            true,
+        ),
+        (
+            vec![slice("web", &[own, ready]), slice("all", &[own, ready])],
+            true,
+        ),
+        (vec![slice("all", &[own, ready])], false),
+        (
+            vec![slice("web", &[own, ready]), slice("web", &[not_ready])],
+            false,
+        ),
+        (
+            vec![
+                slice("web", &[own, ready]),
+                slice("all", &[own, ready, not_ready]),
+            ],
+            false,
+        ),
+        // Marking both pods of the node could cost a quorum.
+        (
+            vec![slice("web", &[own, ("web-0-1", 0, true), ready])],
+            false,
+        ),
+    ] {
+        let context = format!("{slices:?}");
+        let mut cluster = Cluster::new(3);
+        cluster.services = Services::Known(slices.into_iter().collect());
+        for pod in cluster.pods.values_mut().flatten() {
+            pod.is_sensitive = true;
+        }
+        cluster.report(1..3, &[0]);
+        assert_eq!(cluster.run().len(), usize::from(is_marked), "{context}");
+    }
+}
+
+#[test]
+fn pods_of_a_deleted_service_stay() {
+    let mut cluster = Cluster::new(3);
+    let deleted = Change::ServiceDeleted(ObjectKey::new("shop", "web"));
+    cluster.specs.apply(&deleted);
+    cluster.report(1..3, &[0]);
+    assert!(cluster.run().is_empty());
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ferrolb_core::dead_nodes::{Endpoint, Services, Slice};
+use ferrolb_core::dead_nodes::{Endpoint, ServiceSpecs, Services, Slice};
 use ferrolb_core::view::ObjectKey;
 use futures::StreamExt as _;
 use k8s_openapi::api::discovery::v1::{Endpoint as SliceEndpoint, EndpointSlice};
@@ -122,18 +122,27 @@ pub(super) fn read_slice(slice: &EndpointSlice) -> Option<Slice> {
 
 /// Sets the endpoints of pods that were just marked NotReady to not ready, wherever Kubernetes has not done that in time.
 ///
-/// Each EndpointSlice gets one attempt. After a failure, it is left to Kubernetes.
+/// Each EndpointSlice gets one attempt. After a failure, it is left to Kubernetes. So are those of a Service with
+/// `publishNotReadyAddresses`, for which Kubernetes guarantees that every endpoint is ready.
 pub(super) async fn withdraw(
     server: &Server,
     services: &value::Sender<Services>,
+    specs: &value::Sender<ServiceSpecs>,
     pods: &BTreeSet<ObjectKey>,
 ) {
+    let stale_slices = |services: &Services| -> Vec<ObjectKey> {
+        services
+            .slices_with_ready(pods)
+            .filter(|(_, slice)| specs.borrow().follows_readiness(&slice.service))
+            .map(|(name, _)| name.clone())
+            .collect()
+    };
     let mut services = services.subscribe();
-    let updated = services.wait_for(|services| services.slices_with_ready(pods).next().is_none());
+    let updated = services.wait_for(|services| stale_slices(services).is_empty());
     if timeout(CONTROLLER_MANAGER_DELAY, updated).await.is_ok() {
         return;
     }
-    let stale: Vec<ObjectKey> = services.borrow().slices_with_ready(pods).cloned().collect();
+    let stale = stale_slices(&services.borrow());
     let results: Vec<kube::Result<bool>> = futures::stream::iter(stale)
         .map(|slice| withdraw_from(server, slice, pods))
         .buffer_unordered(WRITES)

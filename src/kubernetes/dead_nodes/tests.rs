@@ -282,6 +282,10 @@ impl Cluster {
             list(1, &[lease("node-3", 1, "node-1")], "")
         });
         let client = fake::client(server);
+        let service = json!({"metadata": {"namespace": "shop", "name": "web"}});
+        let service = crate::kubernetes::service_changed(serde_json::from_value(service).unwrap());
+        let specs = &client.0.service_specs;
+        specs.send_modify(|specs| specs.apply(&service));
         client.mark_dead(true);
         let marking = client.clone();
         client.0.role.send_replace(role);
@@ -487,8 +491,7 @@ async fn patches_a_stale_endpoint_slice_once_and_keeps_unknown_fields() {
 #[tokio::test(start_paused = true)]
 async fn leaves_updated_headless_and_foreign_endpoint_slices_alone() {
     let changes: [fn(&mut Value); 3] = [
-        // kube-controller-manager's result for a Service with `publishNotReadyAddresses`.
-        |slice| slice["endpoints"][0]["conditions"] = json!({"ready": true, "serving": false}),
+        |slice| slice["endpoints"][0]["conditions"] = json!({"ready": false, "serving": false}),
         |slice| slice["metadata"]["labels"]["service.kubernetes.io/headless"] = json!(""),
         |slice| {
             slice["metadata"]["labels"]["endpointslice.kubernetes.io/managed-by"] = json!("mesh")

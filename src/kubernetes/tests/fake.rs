@@ -205,5 +205,6 @@ pub(super) fn client(server: Server) -> super::Kubernetes {
         dead_nodes: Default::default(),
         conflicts: Default::default(),
         marks_dead: Default::default(),
+        service_specs: Default::default(),
     }))
 }
