@@ -73,7 +73,7 @@ fn ips_stay_during_a_restart_of_calico_and_leave_after_the_hold_down() {
         simulate(manifest, async |cluster, api| {
             let (node, before) = (layer2_announcer(cluster), announcers(cluster));
             // Each restart has its own hold-down.
-            for length in [20, 290] {
+            for length in [20, 100] {
                 set_network_unavailable(api, node, None);
                 cluster.wait(5).await;
                 set_network_unavailable(api, node, Some("CalicoIsDown"));
@@ -82,7 +82,8 @@ fn ips_stay_during_a_restart_of_calico_and_leave_after_the_hold_down() {
                     assert_eq!(announcers(cluster), before, "{manifest:?}, {second} s");
                 }
             }
-            cluster.wait(20).await;
+            // After 120 s, Calico's BGP peers drop the routes to the node's pods.
+            cluster.wait(15).await;
             assert_moved_away(cluster, node, &before);
             set_network_unavailable(api, node, None);
             cluster.wait(5).await;
@@ -100,7 +101,7 @@ fn other_reasons_are_held_down_only_with_the_config_map() {
             cluster.wait(5).await;
             if manifest == Manifest::ConfigMap {
                 assert_eq!(announcers(cluster), before);
-                cluster.wait(305).await;
+                cluster.wait(115).await;
             }
             assert_moved_away(cluster, node, &before);
         });

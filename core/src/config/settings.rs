@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use super::Peer;
 
-/// Outlasts the upgrade of a CNI agent, including the download of its image.
-pub(super) const DEFAULT_NETWORK_HOLD_DOWN: Duration = Duration::from_secs(300);
+/// Outlasts the restart of a CNI agent, but not Calico's BGP graceful restart. After 120 s (`nodeMeshMaxRestartTime`), the peers drop the
+/// routes to the node's pods.
+pub(super) const DEFAULT_NETWORK_HOLD_DOWN: Duration = Duration::from_secs(110);
 
 /// Outlasts the start of kube-proxy and of a CNI agent whose images are already on the node.
 pub(super) const DEFAULT_REBOOT_HOLD_DOWN: Duration = Duration::from_secs(120);
