@@ -40,6 +40,7 @@ mod ip_conflicts;
 mod lease;
 pub(crate) mod objects;
 mod observe;
+mod permissions;
 mod protobuf;
 mod resource_status;
 pub(crate) mod schema;

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 
 use super::client::{Credentials, Server, cannot, describe, status_code};
 use super::configuration::{self, AllNodes, ConfigOrigin, RESOURCES, namespace};
-use super::secrets::is_allowed;
+use super::permissions::is_allowed;
 use super::{CHANGES, Tasks, endpoints, ip_conflicts, node_changed, service_changed};
 use crate::cluster::Change;
 use crate::http::client as http_client;
