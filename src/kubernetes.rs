@@ -41,7 +41,6 @@ mod lease;
 pub(crate) mod objects;
 mod observe;
 mod permissions;
-mod protobuf;
 mod resource_status;
 pub(crate) mod schema;
 mod secrets;

@@ -26,7 +26,6 @@ use tokio::time::Instant;
 use tower::util::BoxCloneService;
 use tower::{BoxError, ServiceExt as _};
 
-use super::protobuf;
 use crate::process::system;
 
 mod connection;
@@ -295,10 +294,7 @@ fn observed(http: Http, link: &Arc<Link>) -> Http {
             let exchange = async {
                 let (parts, mut body) = http.oneshot(request).await?.into_parts();
                 if !is_watch || !parts.status.is_success() {
-                    let mut bytes = decompressed(&parts, body.collect().await?.to_bytes())?;
-                    if !parts.status.is_success() {
-                        bytes = protobuf::error_as_json(bytes);
-                    }
+                    let bytes = decompressed(&parts, body.collect().await?.to_bytes())?;
                     let whole = Full::new(with_retry_after(&parts, bytes));
                     body = whole.map_err(BoxError::from).boxed_unsync();
                 }

@@ -1,4 +1,4 @@
-//! The list of speaker pods, which the API server sends as protobuf.
+//! The list of speaker pods.
 
 use std::collections::BTreeSet;
 
