@@ -42,6 +42,7 @@ pub(crate) mod objects;
 mod observe;
 mod permissions;
 mod resource_status;
+pub(crate) mod retry;
 pub(crate) mod schema;
 mod secrets;
 mod speakers;

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use tower::util::BoxCloneService;
 use tower::{BoxError, ServiceExt as _};
 
-use crate::process::system;
+use super::retry::{Backoff, Limits};
 
 mod connection;
 mod transport;
@@ -41,14 +41,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// it has accepted a list request.
 const LOADING_ROLES: Duration = Duration::from_secs(10);
 
-/// The interval between connection attempts until the API server first responds.
-const CONNECT_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The initial and the maximum backoff between attempts. Random jitter adds up to 100%.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
-
-/// The delay before retrying a 403 response, which may only mean that the API server has not loaded its RBAC rules yet.
-pub(super) const FORBIDDEN_RETRY: Duration = Duration::from_millis(200);
+/// The backoff until the API server first responds. No other task runs yet that would notice the end of the outage.
+const CONNECT_BACKOFF: Limits = Limits::new(Duration::from_secs(1), Duration::from_secs(2));
 
 /// How often a request that keeps being rejected is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
@@ -105,9 +99,10 @@ impl Server {
     }
 
     async fn wait_for_version(&self, address: &str) {
+        let mut backoff = Backoff::new(CONNECT_BACKOFF);
         while let Err(error) = self.read_version(address).await {
             self.log_rejection("read the version of the API server", &error);
-            tokio::time::sleep(CONNECT_INTERVAL).await;
+            tokio::time::sleep(backoff.delay_after(&error)).await;
         }
     }
 
@@ -215,13 +210,9 @@ impl Server {
     where
         F: Future<Output = kube::Result<T>>,
     {
-        let mut backoff = Backoff::default();
+        let mut backoff = Backoff::new(Limits::DEFAULT);
         loop {
             match request().await {
-                // With MetalLB 0.12's RBAC, one of the first requests is forbidden. A short fixed delay keeps it from slowing the startup.
-                Err(error) if status_code(&error) == Some(403) && !self.is_forbidden(&error) => {
-                    tokio::time::sleep(FORBIDDEN_RETRY).await;
-                }
                 Err(error) if !self.is_permanent(&error) => {
                     self.log_rejection(operation, &error);
                     self.pause(&mut backoff, &error).await;
@@ -231,21 +222,18 @@ impl Server {
         }
     }
 
-    /// Backs off before a failed request is retried. The wait ends early when an unreachable API server responds again.
+    /// Backs off before a failed request is retried. The backoff ends when an unreachable API server responds again.
     pub(super) async fn pause(&self, backoff: &mut Backoff, error: &kube::Error) {
         let mut state = self.link.state.subscribe();
-        let current = *state.borrow();
-        // A restarted API server rejects requests for a moment, so reset the backoff that has grown during its outage.
-        if backoff.state.replace(current) != Some(current) {
-            backoff.last = Duration::ZERO;
-        }
-        backoff.last = (2 * backoff.last).clamp(BACKOFF.0, BACKOFF.1);
-        let pause = backoff.last.mul_f64(system::random(1.0..2.0));
-        tokio::select! {
-            biased;
-            () = tokio::time::sleep(pause.max(retry_after(error))) => {}
-            _ = state.wait_for(|state| *state != State::Unreachable), if current == State::Unreachable => {}
-        }
+        let is_unreachable = *state.borrow() == State::Unreachable;
+        let outage_ends = async {
+            if is_unreachable {
+                let _ = state.wait_for(|state| *state != State::Unreachable).await;
+            } else {
+                std::future::pending().await
+            }
+        };
+        backoff.wait(error, outage_ends).await;
     }
 }
 
@@ -335,16 +323,6 @@ fn with_retry_after(parts: &Parts, body: Bytes) -> Bytes {
     }
 }
 
-/// The delay that the API server requests with `Retry-After`.
-pub(super) fn retry_after(error: &kube::Error) -> Duration {
-    let details = match error {
-        kube::Error::Api(status) => status.details.as_ref(),
-        _ => None,
-    };
-    let seconds = details.map_or(0, |details| details.retry_after_seconds);
-    Duration::from_secs(seconds.min(60).into())
-}
-
 /// Returns `count` attempts, each of which starts `delay` after the previous one. The caller races them.
 pub(super) fn staggered<F: Future>(
     count: u32,
@@ -361,15 +339,6 @@ pub(super) fn staggered<F: Future>(
         })
     };
     (0..count).map(delayed).collect()
-}
-
-/// Exponential backoff: each delay is twice as long as the previous one.
-#[derive(Debug, Default)]
-pub(super) struct Backoff {
-    /// The previous delay, without jitter.
-    last: Duration,
-    /// The state of the API server during the last delay.
-    state: Option<State>,
 }
 
 /// For `map_err`: what has failed, and why.

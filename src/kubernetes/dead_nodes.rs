@@ -16,13 +16,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::runtime::watcher::Event;
 use kube::{Api, Resource as _, ResourceExt as _};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::{mpsc, watch as value};
 use tokio::time::{Instant, sleep};
 
 use super::client::{Server, status_code};
 use super::lease::{self, Role, pod_of_holder};
 use super::objects::{self, node_of};
+use super::retry::{Backoff, Limits};
 use super::watch::{DeletionTracker, Watch};
 use super::{Kubernetes, watch};
 use crate::cluster::Cluster as _;
@@ -48,9 +49,8 @@ const LABEL: (&str, &str) = ("ferrolb.io/reports", "dead-nodes");
 /// How often to list our own pods while a speaker reports a dead node. In a large cluster, the list has several megabytes.
 const LIST_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The initial and the maximum backoff between checks for a missing RBAC permission.
-const PERMISSION_BACKOFF: (Duration, Duration) =
-    (Duration::from_secs(10), Duration::from_secs(600));
+/// The backoff after a failed check. It stays short, because Kubernetes itself takes over after 40 s.
+const BACKOFF: Limits = Limits::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// The number of pods or EndpointSlices that are written concurrently.
 const WRITES: usize = 32;
@@ -99,18 +99,13 @@ impl Kubernetes {
     /// `loadBalancerClass` of this controller.
     pub async fn mark_pods_of_dead_nodes(self, class: Option<String>) {
         let permission = json!({"verb": "patch", "resource": "pods", "subresource": "status"});
-        let mut refusals = 0;
-        let refused = || {
-            refusals += 1;
-            // Log only the second denial: an API server that has just started has not loaded its RBAC rules yet.
-            if refusals == 2 {
-                tracing::info!(
-                    event = "deadNodesIgnored",
-                    "no permission to update pods/status, Kubernetes detects dead nodes by itself"
-                );
-            }
+        let report_missing = || {
+            tracing::info!(
+                event = "deadNodesIgnored",
+                "no permission to update pods/status, Kubernetes detects dead nodes by itself"
+            );
         };
-        self.wait_for_permission(&permission, refused).await;
+        self.wait_for_permission(&permission, report_missing).await;
         let mut is_on = self.0.marks_dead.subscribe();
         while is_on.wait_for(|is_on| *is_on).await.is_ok() {
             tokio::select! {
@@ -145,20 +140,6 @@ impl Kubernetes {
             self.watch_services_of_pods(&services),
             marker.run(received)
         );
-    }
-
-    /// Waits until this ServiceAccount has an RBAC permission. Calls `refused` after each denial.
-    async fn wait_for_permission(&self, attributes: &Value, mut refused: impl FnMut()) {
-        let mut pause = PERMISSION_BACKOFF.0;
-        loop {
-            match self.is_permitted(attributes.clone()).await {
-                Ok(true) => return,
-                Ok(false) => refused(),
-                Err(_) => {}
-            }
-            sleep(pause).await;
-            pause = (2 * pause).min(PERMISSION_BACKOFF.1);
-        }
     }
 
     fn record_dead(&self, node: &Arc<str>) {
@@ -198,8 +179,14 @@ struct Marker<'a> {
 impl Marker<'_> {
     async fn run(mut self, mut reports: mpsc::Receiver<Report>) {
         let mut role = self.kubernetes.role();
+        let mut backoff = Backoff::new(BACKOFF);
+        // After a failed check, neither a report nor a timer starts the next one before this time.
+        let mut retry_at: Option<Instant> = None;
         loop {
-            let pause = self.state.next_check(Instant::now().into_std());
+            let pause = match retry_at {
+                Some(retry_at) => Some(retry_at.saturating_duration_since(Instant::now())),
+                None => self.state.next_check(Instant::now().into_std()),
+            };
             let report = tokio::select! {
                 biased;
                 report = reports.recv() => match report {
@@ -214,11 +201,18 @@ impl Marker<'_> {
             for (speaker, dead) in report.into_iter().chain(more) {
                 self.state.report(now, speaker, dead);
             }
+            retry_at = retry_at.filter(|retry_at| Instant::now() < *retry_at);
+            if retry_at.is_some() {
+                continue;
+            }
             if self.state.next_check(now).is_some()
                 && let Err(error) = self.check().await
             {
                 self.server
                     .log_rejection("mark the pods of a dead node as not ready", &error);
+                retry_at = Some(Instant::now() + backoff.delay_after(&error));
+            } else {
+                backoff.reset();
             }
         }
     }

@@ -19,7 +19,8 @@ use serde_json::{Value, json};
 use tokio::sync::watch as value;
 use tokio::time::{sleep, timeout};
 
-use super::client::{Server, retry_after};
+use super::client::Server;
+use super::retry::{Backoff, Limits};
 use super::watch::Watch;
 use super::{Kubernetes, Tasks, objects, watch};
 use crate::cluster::Change;
@@ -31,22 +32,17 @@ const REQUEST: &str = "request";
 const SUBNET: &str = "subnet-";
 const IPVS_NODE: &str = "ipvs-node";
 
-/// The first backoff after a write that failed, which doubles up to [`MAX_RETRY`]. The controller waits only two seconds for a report.
-const RETRY: Duration = Duration::from_millis(250);
-const MAX_RETRY: Duration = Duration::from_secs(8);
+/// The backoff after a write that failed. It starts short, because the controller waits only two seconds for a report.
+const BACKOFF: Limits = Limits::new(Duration::from_millis(250), Duration::from_secs(8));
 
-/// The backoff after a write that was rejected, or that the watch does not show.
+/// The delay after a write that was rejected, or that the watch does not show.
 const REPEAT: Duration = Duration::from_secs(60);
 
 /// A probe that needs the list of nodes must still be reported in time.
 const NODES_TIMEOUT: Duration = Duration::from_millis(750);
 
-/// How often the controller checks that the ConfigMap exists, and, without the RBAC for it, whether that has been granted.
+/// How often the controller checks that the ConfigMap exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-const PERMISSION_INTERVAL: Duration = Duration::from_secs(600);
-
-/// Before the first check, because the API server can load a new role a moment after the controller has started.
-const CHECK_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
 struct StoredRequest {
@@ -200,25 +196,25 @@ pub(super) async fn write(tasks: Tasks, codec: Codec, mut updates: value::Receiv
     let server = &tasks.server;
     let config_maps: Api<ConfigMap> = Api::default_namespaced(server.client.clone());
     let params = PatchParams::default();
-    let mut retry = RETRY;
-    while updates.wait_for(|update| !update.is_empty()).await.is_ok() {
+    let mut backoff = Backoff::new(BACKOFF);
+    while updates.has_changed().is_ok()
+        && updates.wait_for(|update| !update.is_empty()).await.is_ok()
+    {
         let update = updates.borrow_and_update().clone();
         let has_request = update.request.is_some();
         let patch = Patch::Merge(codec.encode(update));
-        let mut backoff = REPEAT;
         if let Err(error) = config_maps.patch(NAME, &params, &patch).await {
             server.log_rejection(&format!("write ConfigMap {NAME}"), &error);
             if !server.is_permanent(&error) {
-                backoff = retry_after(&error).max(retry);
-            } else if has_request {
+                backoff.wait(&error, updates.changed()).await;
+                continue;
+            }
+            if has_request {
                 let _ = tasks.sender.send(Change::ProbesForbidden).await;
             }
         }
-        retry = match timeout(backoff, updates.changed()).await {
-            Ok(Ok(())) => RETRY,
-            Ok(Err(_)) => return,
-            Err(_) => (2 * retry).min(MAX_RETRY),
-        };
+        backoff.reset();
+        let _ = timeout(REPEAT, updates.changed()).await;
     }
 }
 
@@ -232,21 +228,14 @@ impl Kubernetes {
             "name": NAME,
             "namespace": server.client.default_namespace(),
         });
-        let may_patch = || server.ask("check RBAC", || self.is_permitted(may_patch.clone()));
-        sleep(CHECK_DELAY).await;
-        if !may_patch().await.unwrap_or(false) {
+        let report_missing = || {
             tracing::warn!(
                 event = "conflictDetectionInactive",
                 configmap = NAME,
                 "RBAC does not let the controller patch the ConfigMap, assigning IPs without probing them first; FerroLB's manifests and chart permit it"
             );
-            loop {
-                sleep(PERMISSION_INTERVAL).await;
-                if may_patch().await.unwrap_or(false) {
-                    break;
-                }
-            }
-        }
+        };
+        self.wait_for_permission(&may_patch, report_missing).await;
         loop {
             if let Err(error) = create_if_missing(server).await {
                 server.log_rejection(&format!("create ConfigMap {NAME}"), &error);

@@ -16,7 +16,8 @@ use tokio::sync::watch as value;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::client::{Server, retry_after, status_code};
+use super::client::{Server, status_code};
+use super::retry::{Backoff, Limits};
 use super::{Kubernetes, name_for_class, publish};
 use crate::cluster::WriteError;
 
@@ -36,8 +37,11 @@ const MARGIN: Duration = Duration::from_secs(1);
 /// How long the kubelet needs to stop a pod. A Deployment's status does not count terminating pods, which may still be running.
 const TERMINATION: Duration = Duration::from_secs(2);
 
-/// The maximum backoff before a forbidden Lease request is retried. RBAC rules can be loaded or granted later.
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// A failed renewal is retried no later than a successful one is repeated, so that it can still succeed before the Lease expires.
+const RENEW_BACKOFF: Limits = Limits::new(Duration::from_millis(500), INTERVAL);
+
+/// The backoff before a forbidden Lease request is retried. RBAC rules can be loaded or granted later.
+const FORBIDDEN_BACKOFF: Limits = Limits::new(INTERVAL, Duration::from_secs(60));
 
 /// What this controller may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,6 +103,7 @@ impl Kubernetes {
         let lock = |name| Lock::new(server, name, &identity);
         let mut locks: Vec<Lock> = names(class.as_deref()).map(lock).collect();
         let mut deadline = RENEW_DEADLINES.0;
+        let mut backoff = Backoff::new(RENEW_BACKOFF);
         loop {
             let begun = Instant::now();
             let end = begun + 2 * deadline - MARGIN;
@@ -113,6 +118,7 @@ impl Kubernetes {
             let mut pause = INTERVAL;
             match timeout(deadline, attempt(&mut locks, 2 * deadline)).await {
                 Ok(Ok(term)) => {
+                    backoff.reset();
                     let until = Some(end);
                     let leader = |term| Role::Leader { term, until };
                     publish(role, term.map_or(Role::Follower, leader));
@@ -122,7 +128,7 @@ impl Kubernetes {
                 Ok(Err(error)) if status_code(&error) == Some(409) => {}
                 Ok(Err(error)) => {
                     server.log_rejection("renew the Lease", &error);
-                    pause = pause.max(retry_after(&error));
+                    pause = backoff.delay_after(&error);
                 }
                 Err(_) => deadline = (2 * deadline).min(RENEW_DEADLINES.1),
             }
@@ -147,8 +153,10 @@ impl Kubernetes {
 
     async fn wait_for_older_controllers(&self, deployment: &str, identity: &str) {
         let mut has_waited = false;
+        let (server, deployments) = (&self.0.server, self.deployments());
         loop {
-            match self.deployments().get(deployment).await {
+            let found = server.ask("get deployments", || deployments.get(deployment));
+            match found.await {
                 Ok(deployment) if !has_older_pods(&deployment, identity) => break,
                 Ok(_) if !std::mem::replace(&mut has_waited, true) => tracing::info!(
                     event = "waitingForOlderController",
@@ -156,8 +164,7 @@ impl Kubernetes {
                     "a controller of an older revision still runs, waiting until it has ended"
                 ),
                 Ok(_) => {}
-                Err(error) if self.0.server.is_permanent(&error) => break,
-                Err(_) => {}
+                Err(_) => break,
             }
             sleep(INTERVAL / 2).await;
         }
@@ -242,9 +249,9 @@ struct Lock {
     other: Option<(LeaseSpec, Instant)>,
     /// Whether RBAC has ever allowed this ServiceAccount to use the Lease.
     is_in_use: bool,
-    /// While RBAC forbids the Lease: the time of the next attempt, and the current backoff.
+    /// While RBAC forbids the Lease: the time of the next attempt.
     retry_at: Instant,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Lock {
@@ -257,7 +264,7 @@ impl Lock {
             other: None,
             is_in_use: false,
             retry_at: Instant::now(),
-            pause: Duration::ZERO,
+            backoff: Backoff::new(FORBIDDEN_BACKOFF),
         }
     }
 
@@ -273,8 +280,7 @@ impl Lock {
         match self.take(duration, common).await {
             // A Lease that was in use stays in use: an error is an outage.
             Err(error) if !self.is_in_use && self.server.is_forbidden(&error) => {
-                self.pause = (2 * self.pause).clamp(INTERVAL, MAX_BACKOFF);
-                self.retry_at = Instant::now() + self.pause;
+                self.retry_at = Instant::now() + self.backoff.delay_after(&error);
                 Ok(None)
             }
             term => {

@@ -19,8 +19,9 @@ use serde_json::{Value, json};
 use tokio::sync::watch as value;
 use tokio::time::Instant;
 
-use super::client::{Backoff, Server, status_code};
+use super::client::{Server, status_code};
 use super::objects::resource;
+use super::retry::{Backoff, Limits};
 use super::watch::{Watch, config};
 use crate::process::system;
 
@@ -83,7 +84,7 @@ impl Writer {
         statuses.wait_for(|all| !all.is_empty()).await.ok()?;
         let mut known = Discovered::default();
         let mut check_at = Instant::now();
-        let mut backoff = Backoff::default();
+        let mut backoff = Backoff::new(Limits::DEFAULT);
         loop {
             if Instant::now() >= check_at {
                 if let Err(error) = self.check(&mut known).await {
@@ -127,7 +128,7 @@ impl Writer {
                         known.objects.remove(key);
                     }
                 } else {
-                    backoff = Backoff::default();
+                    backoff.reset();
                 }
                 tokio::time::sleep(WRITE_INTERVAL).await;
             }

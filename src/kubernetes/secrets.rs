@@ -22,6 +22,7 @@ use tokio::time::timeout;
 use super::Kubernetes;
 use super::client::{Server, cannot, status_code};
 use super::configuration::ConfigOrigin;
+use super::retry::{Backoff, Limits};
 
 /// The field of the Secret.
 const FIELD: &str = "configuration.json";
@@ -169,7 +170,7 @@ impl Kubernetes {
     }
 
     /// Creates the secret that encrypts gossip unless it exists; returns whether it was created. `known` is its last content: speakers with
-    /// different keys do not find each other.
+    /// different keys do not find each other. Fails only if the API server would reject a request again.
     ///
     /// Upstream: the key is `secretkey`, the value a random text, and the owner the controller's Deployment.
     pub async fn ensure_memberlist_secret(
@@ -180,8 +181,10 @@ impl Kubernetes {
     ) -> anyhow::Result<bool> {
         // MetalLB 0.12's RBAC allows `list`, not `get`.
         let only = ListParams::default().fields(&format!("metadata.name={name}"));
+        let (server, secrets) = (&self.0.server, self.secrets());
+        let mut backoff = Backoff::new(Limits::DEFAULT);
         loop {
-            let found = self.secrets().list(&only).await;
+            let found = server.ask("list secrets", || secrets.list(&only)).await;
             let found = found.map_err(cannot("list secrets"))?;
             if let Some(secret) = found.items.into_iter().next() {
                 *known = secret.data;
@@ -194,10 +197,14 @@ impl Kubernetes {
             };
             let data = known.get_or_insert_with(new_key).clone();
             let secret = owned_secret(name, &self.deployment(deployment).await?, data);
-            match self.secrets().create(&PostParams::default(), &secret).await {
+            let params = PostParams::default();
+            let create = || secrets.create(&params, &secret);
+            match server.ask("create the memberlist secret", create).await {
                 Ok(_) => return Ok(true),
                 // Another controller has created the Secret, with a different key.
-                Err(error) if status_code(&error) == Some(409) => {}
+                Err(error) if status_code(&error) == Some(409) => {
+                    server.pause(&mut backoff, &error).await;
+                }
                 Err(error) => return Err(cannot("create the secret")(error)),
             }
         }
@@ -229,7 +236,10 @@ impl Kubernetes {
             !name.is_empty(),
             "no Deployment given: set -deployment or METALLB_DEPLOYMENT"
         );
-        let deployment = self.deployments().get(name).await;
+        let (server, deployments) = (&self.0.server, self.deployments());
+        let deployment = server
+            .ask("get deployments", || deployments.get(name))
+            .await;
         deployment.map_err(cannot(format!("get deployment {name}")))
     }
 

@@ -12,8 +12,9 @@ use kube::api::{GetParams, PostParams};
 use kube::runtime::watcher::Event;
 
 use super::Kubernetes;
-use super::client::{describe, retry_after, status_code};
+use super::client::{describe, status_code};
 use super::objects::key;
+use super::retry::retry_after;
 use crate::cluster::WriteError;
 
 /// Services whose status will probably be written, as JSON. For others a write takes an additional request.

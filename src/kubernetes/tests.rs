@@ -153,10 +153,11 @@ async fn failed_write_of_ip_conflicts_backs_off() {
         codec,
         received,
     ));
-    // After 0, 0.25, 0.75 and 1.75 s, and then up to every 8 s.
-    for (seconds, count) in [(2, 4), (58, 12)] {
+    // Several times while the controller waits for a report, and then every 4 to 8 s.
+    for (seconds, expected) in [(2, 4..=5), (58, 12..=20)] {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
-        assert_eq!(requests.lock().unwrap().len(), count);
+        let count = requests.lock().unwrap().len();
+        assert!(expected.contains(&count), "{count}");
     }
 }
 
@@ -184,6 +185,39 @@ async fn lists_again_when_the_version_has_expired() {
             .await;
         assert!(running.log().is_empty());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn backs_off_if_only_a_later_step_of_a_watch_fails() {
+    let answers: [fn(&str) -> Answer; 3] = [
+        |request| match request.contains("continue=") {
+            true => error(500, "etcd"),
+            false => list(9, &[service("a", 1)], "more"),
+        },
+        |request| match request.contains("watch=true") {
+            true => error(410, "too old"),
+            false => list(9, &[], ""),
+        },
+        // A list without a resource version cannot be watched.
+        |_| Answer::Json(200, json!({"metadata": {}, "items": []})),
+    ];
+    let mut counts = Vec::new();
+    for answer in answers {
+        // Without a latency, a busy loop would stop the virtual clock.
+        let latency = Duration::from_millis(100);
+        let (server, requests) =
+            server(move |_, request| Answer::Late(latency, Box::new(answer(request))));
+        let (sender, mut changes) = mpsc::channel(64);
+        Tasks { server, sender }.watch_services(
+            Arc::default(),
+            value::Sender::default(),
+            Vec::new(),
+        );
+        let receive = async { while changes.recv().await.is_some() {} };
+        let _ = timeout(Duration::from_secs(120), receive).await;
+        counts.push(requests.lock().unwrap().len());
+    }
+    assert!(counts.iter().all(|count| *count < 40), "{counts:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -1101,6 +1135,20 @@ async fn keeps_the_memberlist_key_of_another_controller() {
     }
     let requests = requests.lock().unwrap();
     assert_eq!(requests.last().unwrap().body["data"], theirs["data"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn memberlist_secret_is_read_again_when_the_api_server_allows_it() {
+    let (server, requests) = server(|number, _| match number {
+        0 => Answer::TooManyRequests(20),
+        _ => list(9, &[json!({"metadata": {"name": "memberlist"}})], ""),
+    });
+    let (controller, start) = (super::fake::client(server), tokio::time::Instant::now());
+    let mut known = None;
+    let created = controller.ensure_memberlist_secret("memberlist", "controller", &mut known);
+    assert!(!created.await.unwrap());
+    assert_eq!(start.elapsed().as_secs(), 20);
+    assert_eq!(requests.lock().unwrap().len(), 2);
 }
 
 #[test]

@@ -13,13 +13,14 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{SetOnce, mpsc};
 use tokio::time::Instant;
 
-use super::client::{Backoff, FORBIDDEN_RETRY, Server, status_code};
+use super::client::{Server, status_code};
 use super::objects::key;
+use super::retry::{Backoff, Limits};
 use crate::cluster::{Change, Kind};
 use crate::process::system;
 use ferrolb_core::view::ObjectKey;
 
-/// A watch that has lasted this long is resumed without a backoff when its connection breaks, as in client-go.
+/// A watch that has lasted this long counts as a success. It is resumed without a backoff when its connection breaks, as in client-go.
 const ESTABLISHED: Duration = Duration::from_secs(1);
 
 /// client-go's watch timeout: five to ten minutes, so that the watches of many speakers do not end together.
@@ -57,7 +58,7 @@ where
             is_selector_optional: false,
             is_optional: false,
             known: FirstList::default(),
-            backoff: Backoff::default(),
+            backoff: Backoff::new(Limits::DEFAULT),
         }
     }
 
@@ -74,8 +75,11 @@ where
                 Ok(Some(event)) => {
                     // `Init` comes before the first request.
                     if !matches!(event, Event::Init) {
-                        self.backoff = Backoff::default();
                         self.server.has_loaded_roles();
+                    }
+                    // A list alone is no success: if its next page or the watch always fails, each retry lists again.
+                    if matches!(event, Event::Apply(_) | Event::Delete(_)) {
+                        self.backoff.reset();
                     }
                     return Ok(event);
                 }
@@ -83,11 +87,16 @@ where
                 Ok(None) => std::future::pending().await,
                 Err(error) => error,
             };
+            let was_established = start.elapsed() >= ESTABLISHED
+                && matches!(
+                    error,
+                    watcher::Error::WatchFailed(_) | watcher::Error::WatchError(_)
+                );
+            if was_established {
+                self.backoff.reset();
+            }
             let (verb, error) = match error {
-                watcher::Error::WatchFailed(kube::Error::ReadEvents(_))
-                    if start.elapsed() >= ESTABLISHED =>
-                {
-                    self.backoff = Backoff::default();
+                watcher::Error::WatchFailed(kube::Error::ReadEvents(_)) if was_established => {
                     continue;
                 }
                 watcher::Error::InitialListFailed(error) => ("list", error),
@@ -95,7 +104,9 @@ where
                     ("watch", error)
                 }
                 watcher::Error::WatchError(status) => ("watch", kube::Error::Api(status)),
-                watcher::Error::NoResourceVersion => continue,
+                error @ watcher::Error::NoResourceVersion => {
+                    ("list", kube::Error::Service(error.into()))
+                }
             };
             let code = status_code(&error);
             match code {
@@ -118,9 +129,6 @@ where
             if is_refused && self.is_optional {
                 // With MetalLB's RBAC, the controller must not start later by the length of the backoff.
                 let _ = self.known.set(());
-            } else if code == Some(403) && self.is_optional {
-                tokio::time::sleep(FORBIDDEN_RETRY).await;
-                continue;
             }
             self.server.pause(&mut self.backoff, &error).await;
             if is_refused {

@@ -16,6 +16,7 @@ use self::writes::WriteQueue;
 use super::TaskContext;
 use crate::cluster::{Change, Cluster, Kind, WriteError};
 use crate::http::server::Health;
+use crate::kubernetes::retry::{Backoff, Limits};
 use crate::kubernetes::{Kubernetes, Role};
 use crate::net::sleep_until;
 use crate::process::options::Controller as Options;
@@ -48,8 +49,8 @@ const REPLICAS_INTERVAL: Duration = Duration::from_secs(600);
 /// The delay before the first check, because the API server may load the RBAC rules for Leases a moment after the controller starts.
 const REPLICAS_DELAY: Duration = Duration::from_secs(5);
 
-/// The first and the longest delay before the memberlist secret is created again.
-const SECRET_RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(300));
+/// The backoff after the API server has rejected the memberlist secret.
+const SECRET_BACKOFF: Limits = Limits::new(Duration::from_secs(5), Duration::from_secs(300));
 
 /// How often to check whether the memberlist secret was deleted.
 const SECRET_INTERVAL: Duration = Duration::from_secs(60);
@@ -383,7 +384,7 @@ async fn watch_replicas(cluster: Kubernetes, deployment: String) {
 /// Creates the memberlist secret whenever it is missing: the pods of speakers cannot start without it.
 async fn keep_secret(cluster: Kubernetes, secret: String, deployment: String) {
     let mut known = None;
-    let mut retry = SECRET_RETRY.0;
+    let mut backoff = Backoff::new(SECRET_BACKOFF);
     loop {
         let created = cluster.ensure_memberlist_secret(&secret, &deployment, &mut known);
         let pause = match created.await {
@@ -395,7 +396,7 @@ async fn keep_secret(cluster: Kubernetes, secret: String, deployment: String) {
                         "created the memberlist secret"
                     );
                 }
-                retry = SECRET_RETRY.0;
+                backoff.reset();
                 SECRET_INTERVAL
             }
             Err(error) => {
@@ -405,8 +406,7 @@ async fn keep_secret(cluster: Kubernetes, secret: String, deployment: String) {
                     %error,
                     "cannot create the memberlist secret, retrying"
                 );
-                let longer = (retry * 2).min(SECRET_RETRY.1);
-                std::mem::replace(&mut retry, longer)
+                backoff.next_delay()
             }
         };
         tokio::time::sleep(pause).await;

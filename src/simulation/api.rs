@@ -23,9 +23,11 @@ use crate::telemetry::metrics::Registry;
 mod account;
 mod admission;
 mod requests;
+mod retries;
 
 pub(super) use account::Account;
 use requests::is_defined;
+use retries::FailedRequests;
 
 pub(super) const NAMESPACE: &str = "metallb-system";
 
@@ -77,6 +79,9 @@ struct State {
     writers: BTreeSet<String>,
     /// What a person has removed from the roles of the programs.
     revoked: Option<&'static str>,
+    /// Requests of all clients get HTTP 500 if they have this method, and their path contains this text.
+    failing: Option<(&'static str, &'static str)>,
+    failed_requests: FailedRequests,
     /// Of the programs.
     accounts: BTreeMap<&'static str, Arc<Account>>,
     /// The metrics and problems of pods.
@@ -160,6 +165,8 @@ impl Api {
             failures: Vec::new(),
             writers: BTreeSet::new(),
             revoked: None,
+            failing: None,
+            failed_requests: FailedRequests::default(),
             accounts: BTreeMap::new(),
             pages: BTreeMap::new(),
             log: has_log.then(Vec::new),
@@ -319,6 +326,11 @@ impl Api {
     pub(super) fn revoke(&self, resource: Option<&'static str>) {
         self.lock().revoked = resource;
         self.end_watches(None);
+    }
+
+    /// Makes one kind of request fail from now on: those with this method whose path contains this text.
+    pub(super) fn fail_requests(&self, kind: Option<(&'static str, &'static str)>) {
+        self.lock().failing = kind;
     }
 
     /// The API server is also the way to the pages of a pod.

@@ -198,6 +198,31 @@ fn endpoints_stay_ready_with_publish_not_ready_addresses() {
     });
 }
 
+/// The API server fails the simulation if a client repeats a failing request too often.
+#[test]
+fn components_back_off_if_one_kind_of_request_fails_during_a_node_failure() {
+    for failing in [
+        ("POST", "/leases"),
+        ("GET", "/leases"),
+        ("GET", "/nodes"),
+        ("GET", "/pods"),
+        ("PATCH", "/pods"),
+    ] {
+        simulate(1, async |cluster, node| {
+            let api = cluster.programs.api.clone();
+            api.fail_requests(Some(failing));
+            cluster.programs.power_off(node).await;
+            cluster.wait(32).await;
+            assert_eq!(interrupted(cluster), [""; 0], "{failing:?}");
+            // The failover is still faster than Kubernetes' 40 s.
+            api.fail_requests(None);
+            cluster.wait(6).await;
+            let expected = [super::node_name(node)];
+            assert_eq!(interrupted(cluster), expected, "{failing:?}");
+        });
+    }
+}
+
 /// The controller cannot tell whether a pod is the only one of its Service.
 #[test]
 fn no_pod_is_marked_without_rbac_for_endpoint_slices() {

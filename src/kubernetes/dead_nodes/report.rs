@@ -15,12 +15,13 @@ use serde_json::json;
 use tokio::sync::watch as value;
 use tokio::time::timeout;
 
-use super::super::client::{Server, retry_after, staggered, status_code};
+use super::super::client::{Server, staggered, status_code};
 use super::super::objects::node_of;
+use super::super::retry::{Backoff, Limits};
 use super::{ANNOTATION, LABEL, PREFIX};
 
-/// The delay before a failed report is retried.
-const REPORT_RETRY: Duration = Duration::from_millis(250);
+/// The backoff of a failed report. It allows many attempts before the previous report expires ([`REPORT_VALIDITY`]).
+const REPORT_BACKOFF: Limits = Limits::new(Duration::from_millis(250), Duration::from_secs(2));
 
 /// How long after the first report to add the Lease's owner reference. Until then, the API server has more urgent work.
 const OWNER_DELAY: Duration = Duration::from_secs(2);
@@ -45,7 +46,10 @@ pub(in crate::kubernetes) async fn report(
     let mut owner = None;
     // Whether the Lease exists. An earlier process may have left it.
     let mut has_reported = true;
-    loop {
+    let mut report_backoff = Backoff::new(REPORT_BACKOFF);
+    // A deletion has no deadline, because a report that is not renewed expires.
+    let mut deletion_backoff = Backoff::new(Limits::DEFAULT);
+    while dead.has_changed().is_ok() {
         let nodes = dead.borrow_and_update().clone();
         // Skip the owner lookup for the first report, which must not be delayed.
         let is_first = !has_reported;
@@ -55,16 +59,17 @@ pub(in crate::kubernetes) async fn report(
         let mut pause = Duration::MAX;
         if !nodes.is_empty() || has_reported {
             // Every speaker deletes its Lease at startup, which is not worth a second connection.
-            let leases = if nodes.is_empty() {
-                &leases
+            let (leases, backoff) = if nodes.is_empty() {
+                (&leases, &mut deletion_backoff)
             } else {
-                &failover_leases
+                (&failover_leases, &mut report_backoff)
             };
             let attempt = || write(leases, &node, &nodes, has_reported, owner.as_ref());
             let count = if is_first { ATTEMPTS } else { 1 };
             let (written, ..) = select_all(staggered(count, ATTEMPT_DELAY, attempt)).await;
             match written {
                 Ok(exists) => {
+                    backoff.reset();
                     has_reported = exists;
                     if exists {
                         pause = if is_first {
@@ -83,14 +88,13 @@ pub(in crate::kubernetes) async fn report(
                     has_reported &= status_code(&error) != Some(404);
                     server.log_rejection("report a dead node", &error);
                     if !server.is_forbidden(&error) {
-                        pause = retry_after(&error).max(REPORT_RETRY);
+                        backoff.wait(&error, dead.changed()).await;
+                        continue;
                     }
                 }
             }
         }
-        if let Ok(Err(_)) = timeout(pause, dead.changed()).await {
-            return;
-        }
+        let _ = timeout(pause, dead.changed()).await;
     }
 }
 

@@ -46,18 +46,13 @@ impl Kubernetes {
     pub(super) async fn watch_services_of_pods(&self, services: &value::Sender<Services>) {
         let permission =
             json!({"verb": "watch", "group": "discovery.k8s.io", "resource": "endpointslices"});
-        let mut denials = 0;
-        let forbidden = || {
-            denials += 1;
-            // An API server that has just started denies everything once.
-            if denials == 2 {
-                tracing::warn!(
-                    event = "endpointSlicesIgnored",
-                    "no permission to watch endpointslices, not marking the pods of dead nodes: apply dead-nodes.yaml of this release"
-                );
-            }
+        let report_missing = || {
+            tracing::warn!(
+                event = "endpointSlicesIgnored",
+                "no permission to watch endpointslices, not marking the pods of dead nodes: apply dead-nodes.yaml of this release"
+            );
         };
-        self.wait_for_permission(&permission, forbidden).await;
+        self.wait_for_permission(&permission, report_missing).await;
         let slices: Api<EndpointSlice> = Api::all(self.0.server.client.clone());
         // A single one can have a megabyte.
         let config = watch::config().page_size(100);

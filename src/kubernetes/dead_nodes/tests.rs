@@ -152,6 +152,41 @@ async fn first_report_does_not_wait_if_permission_came_later() {
     assert_eq!(first, "POST leases node-2");
 }
 
+/// Every speaker deletes its Lease at startup.
+#[tokio::test(start_paused = true)]
+async fn failing_deletion_backs_off_but_does_not_delay_a_report() {
+    let (server, requests) = fake::server(|_, seen| match seen {
+        _ if seen.starts_with("DELETE") => status(500, "etcd is down"),
+        _ if seen.contains("/pods") => pods_of_node(seen).unwrap(),
+        _ => Answer::Json(200, json!({"metadata": {}})),
+    });
+    let (dead, reported) = value::channel(BTreeSet::new());
+    tokio::spawn(super::report(server, "node-1".to_owned(), reported));
+    sleep(Duration::from_secs(600)).await;
+    let deletions = reports(&requests).len();
+    assert!((20..50).contains(&deletions), "{deletions}");
+    dead.send_replace(nodes(&["node-2"]));
+    sleep(Duration::from_millis(1)).await;
+    let last = reports(&requests).pop().unwrap();
+    assert_eq!(last, "PATCH ferrolb-speaker-node-1 node-2 new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_dead_node_does_not_shorten_retry_after() {
+    let (dead, requests) = report(|number, _| match number {
+        1 => Answer::TooManyRequests(5),
+        _ => Answer::Json(200, json!({"metadata": {}})),
+    })
+    .await;
+    dead.send_replace(nodes(&["node-2"]));
+    sleep(Duration::from_secs(1)).await;
+    dead.send_replace(nodes(&["node-2", "node-3"]));
+    sleep(Duration::from_millis(3900)).await;
+    assert_eq!(reports(&requests)[1..], ["POST leases node-2"]);
+    sleep(Duration::from_millis(200)).await;
+    assert_eq!(reports(&requests)[2..], ["POST leases node-2 node-3"]);
+}
+
 /// An API server with a pod on node-1 and speakers on three nodes.
 struct Cluster {
     state: Arc<Mutex<Pods>>,
@@ -172,6 +207,8 @@ struct Pods {
     slice: Value,
     /// The Lease of the controllers.
     lease: Option<Value>,
+    /// The response to every request except watches, while the API server has a problem.
+    error: Option<fn() -> Answer>,
     /// The latest watch of the reports.
     watch: Option<mpsc::UnboundedSender<String>>,
 }
@@ -188,6 +225,10 @@ impl Pods {
 
     fn answer(&mut self, seen: &fake::Seen) -> Answer {
         let request = &seen.request;
+        if let Some(error) = self.error {
+            // Without a latency, a busy loop would stop the virtual clock.
+            return Answer::Late(Duration::from_millis(2), Box::new(error()));
+        }
         if request.starts_with("POST /apis/authorization") {
             let is_slices = seen.body["spec"]["resourceAttributes"]["resource"] == "endpointslices";
             let is_allowed = !(self.forbids_slices && is_slices);
@@ -350,6 +391,35 @@ async fn marks_pods_when_enough_speakers_report() {
     cluster.report("node-3", 5).await;
     sleep(Duration::from_secs(5)).await;
     assert!(cluster.is_ready());
+}
+
+#[tokio::test(start_paused = true)]
+async fn backs_off_if_requests_fail_while_reports_settle() {
+    let errors: [(fn() -> Answer, usize); 2] = [
+        (|| Answer::TooManyRequests(5), 1),
+        (|| status(500, "etcd is down"), 10),
+    ];
+    for (error, limit) in errors {
+        let cluster = Cluster::new().await;
+        cluster.report("node-2", 2).await;
+        let second_report = cluster.report("node-3", 3);
+        let failure = async {
+            sleep(Duration::from_millis(50)).await;
+            cluster.state.lock().unwrap().error = Some(error);
+            cluster.requests.lock().unwrap().clear();
+        };
+        tokio::join!(second_report, failure);
+        // A further report does not end the backoff.
+        cluster.report("node-2", 4).await;
+        sleep(Duration::from_millis(4500)).await;
+        let requests = cluster.requests.lock().unwrap().len();
+        assert!((1..=limit).contains(&requests), "{requests}");
+
+        assert!(cluster.is_ready());
+        cluster.state.lock().unwrap().error = None;
+        sleep(Duration::from_secs(3)).await;
+        assert!(!cluster.is_ready());
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -360,7 +360,8 @@ async fn retries_after_short_pauses_or_as_the_api_server_asks() {
     assert_eq!(fake.state().writes.len(), 1);
     until("the address", || fake.assigned() == 1).await;
     assert_eq!(fake.state().writes.len(), 5);
-    let expected = Duration::from_secs(100 + 2 + 4 + 5);
+    // Jitter shortens each backoff by up to half.
+    let expected = Duration::from_secs(100) + Duration::from_secs(4 + 5 + 5) / 2;
     assert!(begun.elapsed() >= expected, "{:?}", begun.elapsed());
     assert!(
         driven
@@ -387,8 +388,8 @@ async fn repeats_refused_writes_until_they_succeed() {
         .await
         .unwrap();
     assert_eq!(fake.state().writes.len(), 11);
-    // 1, 2, 4 up to 60 s.
-    let expected = Duration::from_secs(4 * 60);
+    // At least 1, 2, 4 up to 30 s.
+    let expected = Duration::from_secs(3 * 60);
     assert!(begun.elapsed() >= expected, "{:?}", begun.elapsed());
     let events = std::mem::take(&mut fake.state().events);
     let refused = events
@@ -477,8 +478,8 @@ async fn another_writer_slows_writes_down() {
         }
     }
     let writes = fake.state().writes.len();
-    // Four at once, six with a growing pause, then one a minute.
-    assert!((10..25).contains(&writes), "{writes}");
+    // Four at once, six with a growing pause, then one or two a minute.
+    assert!((10..30).contains(&writes), "{writes}");
     assert!(driven.page().contains("code=\"other-writer\""));
     driven.end().await;
 }

@@ -8,23 +8,19 @@ use std::time::Duration;
 use ferrolb_core::view::ObjectKey;
 use tokio::time::Instant;
 
-/// The initial and the maximum backoff before a status is written again.
-const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+use crate::kubernetes::retry::Limits;
 
-/// The maximum backoff while the API server is unavailable. It is short because the API server may recover at any time.
-const LONGEST_RETRY: Duration = Duration::from_secs(5);
+/// The backoff of a status that the API server has rejected, or that another process has overwritten.
+const REJECTED_BACKOFF: Limits = Limits::new(Duration::from_secs(2), Duration::from_secs(60));
+
+/// The backoff while the API server is unavailable. It is short because the API server may recover at any time.
+const UNAVAILABLE_BACKOFF: Limits = Limits::new(Duration::from_secs(2), Duration::from_secs(5));
+
+/// How long a write that found the API server unavailable still counts towards the concurrency limit, at least.
+const SLOT_HOLD: Duration = Duration::from_secs(1);
 
 /// From this many writes in a row, the memory that they have used is worth returning to the system.
 const BURST: u64 = 1000;
-
-/// The backoff, which doubles with each failure.
-fn pause(failures: u32) -> Duration {
-    let Some(doubled) = failures.checked_sub(1) else {
-        return Duration::ZERO;
-    };
-    let factor = 1_u32.checked_shl(doubled).unwrap_or(u32::MAX);
-    BACKOFF.0.saturating_mul(factor).min(BACKOFF.1)
-}
 
 /// When the write may start. The number keeps the order of decisions.
 type Turn = (Instant, u64);
@@ -56,7 +52,7 @@ impl WriteQueue {
     /// Queues a Service whose status has to change. `replaced` is how often another process has overwritten our writes, which delays this
     /// write.
     pub(super) fn push(&mut self, service: &ObjectKey, replaced: u32, now: Instant) {
-        self.wait(service, now + pause(replaced));
+        self.wait(service, now + REJECTED_BACKOFF.delay(replaced));
     }
 
     fn wait(&mut self, service: &ObjectKey, start: Instant) {
@@ -99,23 +95,24 @@ impl WriteQueue {
 
     /// The API server rejected the write. A newer status can be written at once, because it may be accepted.
     pub(super) fn refuse(&mut self, service: &ObjectKey, now: Instant) {
-        let pause = self.fail(service);
+        let pause = REJECTED_BACKOFF.delay(self.count_failure(service));
         self.running.remove(service);
         self.wait(service, now + pause);
     }
 
     /// Schedules a retry after the API server was unavailable. `retry_after` is the delay that it requested.
     pub(super) fn retry(&mut self, service: &ObjectKey, retry_after: Duration, now: Instant) {
-        let pause = self.fail(service).min(LONGEST_RETRY);
-        let slot_end = now + BACKOFF.0.max(retry_after);
+        let pause = UNAVAILABLE_BACKOFF.delay(self.count_failure(service));
+        let slot_end = now + SLOT_HOLD.max(retry_after);
         self.running.insert(service.clone(), Some(slot_end));
         self.wait(service, slot_end.max(now + pause));
     }
 
-    fn fail(&mut self, service: &ObjectKey) -> Duration {
+    /// Returns how often the write has now failed in a row.
+    fn count_failure(&mut self, service: &ObjectKey) -> u32 {
         let failures = self.failures.entry(service.clone()).or_default();
         *failures += 1;
-        pause(*failures)
+        *failures
     }
 }
 

@@ -108,8 +108,13 @@ impl State {
         let slow = faults.slow.filter(|(slow, _)| path == *slow);
         let delay = faults.delay + slow.map_or(Duration::ZERO, |(_, delay)| delay);
         let is_denied = faults.denied.is_some_and(|denied| path.ends_with(denied));
+        let is_failing = self
+            .failing
+            .is_some_and(|(method, text)| parts.method == method && path.contains(text));
         let answer = if faults.is_cut {
             Answer::ConnectionRefused
+        } else if is_failing {
+            status(500, "failed by the simulation")
         } else if is_denied && parts.method != "GET" {
             status(403, "admission webhook denied the request")
         } else if let Some(code) = faults.refuse.pop() {
@@ -121,6 +126,9 @@ impl State {
             let is_forbidden = faults.is_forbidden;
             self.dispatch(client, account, is_forbidden, parts, body.clone())
         };
+        if let Err(error) = self.failed_requests.observe(client, parts, &answer) {
+            self.failures.push(error);
+        }
         // The controllers renew their Lease every second.
         if !path.ends_with("/ferrolb-controller") || !matches!(answer, Answer::Json(200, _)) {
             let result = match &answer {
