@@ -124,7 +124,8 @@ impl Server {
 
     /// The same API server for requests about a dead node, which may have run the API server that this process is connected to.
     ///
-    /// These requests use a second connection, so that its short timeouts cannot disturb anything else on a slow network.
+    /// These requests use a second connection with short timeouts, which a slow network can exceed. Only the main connection therefore
+    /// decides whether the API server counts as reachable.
     pub(super) fn for_failover(&self) -> Self {
         Self {
             client: self.failover_client.clone(),
@@ -265,11 +266,19 @@ impl Link {
     }
 }
 
-/// Limits the time of each request, accepts compressed responses, and reports to `link` whether the API server responds.
+/// The main connection: like [`with_limits`], and reports to `link` whether the API server responds.
 fn observed(http: Http, link: &Arc<Link>) -> Http {
     let link = link.clone();
+    BoxCloneService::new(with_limits(http).map_result(move |response| {
+        link.observe(response.as_ref().err());
+        response
+    }))
+}
+
+/// Limits the time of each request, and accepts compressed responses.
+fn with_limits(http: Http) -> Http {
     BoxCloneService::new(tower::service_fn(move |mut request: Request<Body>| {
-        let (http, link) = (http.clone(), link.clone());
+        let http = http.clone();
         async move {
             let query = request.uri().query().unwrap_or_default();
             let is_watch = query.contains("watch=true");
@@ -289,10 +298,8 @@ fn observed(http: Http, link: &Arc<Link>) -> Http {
                 Ok::<_, BoxError>(Response::from_parts(parts, body))
             };
             let response = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
-            let response = response
-                .unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}").into()));
-            link.observe(response.as_ref().err());
             response
+                .unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}").into()))
         }
     }))
 }

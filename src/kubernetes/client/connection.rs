@@ -92,7 +92,7 @@ impl Endpoint {
 
 /// Returns the normal client and the one for failover. Neither has sent a request yet.
 ///
-/// `namespace` defaults to the namespace of the credentials. `observe` wraps each connection.
+/// `namespace` defaults to the namespace of the credentials. `observe` wraps the main connection.
 pub(super) async fn prepare(
     credentials: Credentials<'_>,
     namespace: Option<&str>,
@@ -122,7 +122,8 @@ fn clients(
 ) -> anyhow::Result<[kube::Client; 2]> {
     let agent = HeaderValue::from_static(concat!("ferrolb/", env!("CARGO_PKG_VERSION")));
     config.headers.push((USER_AGENT, agent));
-    let transports = transport::connections(&config, timeouts)?;
+    let [main, failover] = transport::connections(&config, timeouts)?;
+    let transports = [observe(main), super::with_limits(failover)];
     let headers = config.extra_headers_layer()?;
     let base_uri = config.base_uri_layer();
     let token_file = config.auth_info.token_file.take();
@@ -135,7 +136,7 @@ fn clients(
     let token = token_file.filter(|_| auth.is_none()).map(token_layer);
     let (token, auth) = (option_layer(token.transpose()?), option_layer(auth));
     Ok(transports.map(|http| {
-        let service = token.layer(headers.layer(observe(http)));
+        let service = token.layer(headers.layer(http));
         let service = base_uri.layer(auth.layer(service));
         kube::Client::new(service, config.default_namespace.clone())
     }))

@@ -1,14 +1,14 @@
 use super::*;
+use crate::test_log::Log;
 
 impl Server {
     pub(in crate::kubernetes) fn fake(http: Http, namespace: &str) -> Self {
         let link = Arc::<Link>::default();
         let long_ago = Instant::now() - 2 * LOADING_ROLES;
         link.state.send_replace(State::Connected(long_ago));
-        let client = kube::Client::new(observed(http, &link), namespace);
         Self {
-            failover_client: client.clone(),
-            client,
+            client: kube::Client::new(observed(http.clone(), &link), namespace),
+            failover_client: kube::Client::new(with_limits(http), namespace),
             link,
         }
     }
@@ -46,4 +46,37 @@ async fn lists_without_pages_are_compressed() {
         let request = Request::get(path).body(Vec::new()).unwrap();
         assert_eq!(server.client.request_text(request).await.unwrap(), expected);
     }
+}
+
+#[tokio::test]
+async fn failure_of_the_failover_connection_does_not_affect_other_tasks() {
+    // A port that is bound, but refuses connections.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = format!("http://{}", socket.local_addr().unwrap());
+    let config = json!({
+        "current-context": "a",
+        "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
+        "clusters": [{"name": "a", "cluster": {"server": address}}],
+        "users": [{"name": "a", "user": {}}],
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, config.to_string()).unwrap();
+    let credentials = Credentials::Kubeconfig {
+        path: Some(file.path()),
+        context: None,
+    };
+    let (server, _) = Server::new(credentials, None).await.unwrap();
+    let connected = State::Connected(Instant::now());
+    server.link.state.send_replace(connected);
+    let log = Log::default();
+
+    let failover = server.for_failover().client;
+    failover.apiserver_version().await.unwrap_err();
+    assert_eq!(*server.link.state.borrow(), connected);
+    assert_eq!(log.take_names(), [""; 0]);
+
+    server.client.apiserver_version().await.unwrap_err();
+    assert_eq!(*server.link.state.borrow(), State::Unreachable);
+    assert_eq!(log.take_names(), ["apiRequest"]);
 }
