@@ -116,7 +116,8 @@ impl Kubernetes {
                 _ => false,
             });
             let mut pause = INTERVAL;
-            match timeout(deadline, attempt(&mut locks, 2 * deadline)).await {
+            let current = role.borrow().term();
+            match timeout(deadline, attempt(&mut locks, 2 * deadline, current)).await {
                 Ok(Ok(term)) => {
                     backoff.reset();
                     let until = Some(end);
@@ -224,8 +225,27 @@ fn names(class: Option<&str>) -> impl Iterator<Item = String> {
     class.into_iter().chain([NAME.to_owned()])
 }
 
-/// Acquires or renews, for `duration`, the first of these Leases that RBAC permits. If it permits none, the controller runs without a Lease.
-async fn attempt(mut locks: &mut [Lock], duration: Duration) -> kube::Result<Term> {
+/// Acquires or renews a Lease for `duration`. `current` is the term in which this controller leads, if it does.
+async fn attempt(locks: &mut [Lock], duration: Duration, current: Term) -> kube::Result<Term> {
+    let term = attempt_first_permitted(locks, duration).await?;
+    // The common Lease may have been free because RBAC now permits the Lease of the class, and the leader has moved there. A new leader
+    // must not wait for its backoff to find that out.
+    if let [class, common] = locks
+        && !class.is_in_use
+        && term.is_some()
+        && term != current
+    {
+        class.retry_at = Instant::now();
+        if let Some(term) = class.attempt(duration, Some(&mut *common)).await? {
+            let _ = common.release().await;
+            return Ok(term);
+        }
+    }
+    Ok(term)
+}
+
+/// Uses the first of these Leases that RBAC permits. If it permits none, the controller runs without a Lease.
+async fn attempt_first_permitted(mut locks: &mut [Lock], duration: Duration) -> kube::Result<Term> {
     while let [lock, others @ ..] = std::mem::take(&mut locks) {
         if let Some(term) = lock.attempt(duration, others.first_mut()).await? {
             return Ok(term);

@@ -254,23 +254,26 @@ async fn waits_for_a_controller_that_knows_no_lease_of_its_class() {
 
 #[tokio::test(start_paused = true)]
 async fn uses_the_common_lease_until_that_of_its_class_is_permitted() {
-    let store = Store::default();
-    store.0.lock().unwrap().forbids_classes = true;
-    let start = |name| store.start_for(Some("external"), name);
-    let controllers = [start("lb-1-a_1"), start("lb-1-b_2")];
-    seconds(2).await;
-    for second in 0..300 {
-        if second == 100 {
-            store.0.lock().unwrap().forbids_classes = false;
+    // Jitter decides which controller notices the permission first.
+    for _ in 0..10 {
+        let store = Store::default();
+        store.0.lock().unwrap().forbids_classes = true;
+        let start = |name| store.start_for(Some("external"), name);
+        let controllers = [start("lb-1-a_1"), start("lb-1-b_2")];
+        seconds(2).await;
+        for second in 0..300 {
+            if second == 100 {
+                store.0.lock().unwrap().forbids_classes = false;
+            }
+            let leaders = controllers
+                .iter()
+                .filter(|controller| controller.role().may_write());
+            assert_eq!(leaders.count(), 1, "{second}");
+            seconds(1).await;
         }
-        let leaders = controllers
-            .iter()
-            .filter(|controller| controller.role().may_write());
-        assert_eq!(leaders.count(), 1, "{second}");
-        seconds(1).await;
+        let leases = &store.0.lock().unwrap().leases;
+        assert_eq!(leases[NAME]["spec"]["holderIdentity"], "");
     }
-    let leases = &store.0.lock().unwrap().leases;
-    assert_eq!(leases[NAME]["spec"]["holderIdentity"], "");
 }
 
 #[tokio::test(start_paused = true)]
