@@ -6,36 +6,33 @@
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::io::Read as _;
-use std::path::Path;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::Context as _;
 use bytes::Bytes;
 use flate2::read::GzDecoder;
-use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, RETRY_AFTER, USER_AGENT};
+use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, RETRY_AFTER};
 use http::response::Parts;
-use http::{HeaderValue, Request, Response, Uri};
+use http::{HeaderValue, Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full};
-use kube::client::{Body, ConfigExt as _};
-use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
+use kube::client::Body;
 use kube::core::Status;
-use secrecy::ExposeSecret as _;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tower::util::{BoxCloneService, MapRequestLayer, option_layer};
-use tower::{BoxError, Layer as _, ServiceExt as _};
+use tower::util::BoxCloneService;
+use tower::{BoxError, ServiceExt as _};
 
-use super::protobuf;
-use crate::process::system;
+use super::retry::{Backoff, Limits};
 
+mod connection;
 mod transport;
 
-use transport::Timeouts;
+pub(super) use connection::Credentials;
+use connection::Endpoint;
 
 /// Limit for a whole response; for a watch, for its headers. The API server itself gives up after 60 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,14 +41,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// it has accepted a list request.
 const LOADING_ROLES: Duration = Duration::from_secs(10);
 
-/// The interval between connection attempts until the API server first responds.
-const CONNECT_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The initial and the maximum backoff between attempts. Random jitter adds up to 100%.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
-
-/// The delay before retrying a 403 response, which may only mean that the API server has not loaded its RBAC rules yet.
-pub(super) const FORBIDDEN_RETRY: Duration = Duration::from_millis(200);
+/// The backoff until the API server first responds. No other task runs yet that would notice the end of the outage.
+const CONNECT_BACKOFF: Limits = Limits::new(Duration::from_secs(1), Duration::from_secs(2));
 
 /// How often a request that keeps being rejected is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
@@ -59,68 +50,6 @@ const LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// An HTTP client.
 pub(super) type Http =
     BoxCloneService<Request<Body>, Response<UnsyncBoxBody<Bytes, BoxError>>, BoxError>;
-
-/// Where the credentials come from.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Credentials<'a> {
-    /// The service account of this pod.
-    ServiceAccount,
-    /// As kubectl: this file, or `KUBECONFIG`, or `~/.kube/config`; without any of them, the pod's service account.
-    Kubeconfig {
-        path: Option<&'a Path>,
-        context: Option<&'a str>,
-    },
-}
-
-async fn configuration(credentials: Credentials<'_>) -> anyhow::Result<kube::Config> {
-    let Credentials::Kubeconfig { path, context } = credentials else {
-        return kube::Config::incluster()
-            .context("not running in a pod; outside of one, set -kubeconfig");
-    };
-    let options = KubeConfigOptions {
-        context: context.map(str::to_owned),
-        ..KubeConfigOptions::default()
-    };
-    let read = async {
-        anyhow::Ok(match (path, context) {
-            (Some(path), _) => {
-                let file = Kubeconfig::read_from(path)?;
-                kube::Config::from_custom_kubeconfig(file, &options).await?
-            }
-            (None, Some(_)) => kube::Config::from_kubeconfig(&options).await?,
-            (None, None) => kube::Config::infer().await?,
-        })
-    };
-    let config = read.await.map_err(|error| {
-        let invalid = error.chain().find_map(|cause| match cause.downcast_ref() {
-            Some(KubeconfigError::Parse(error)) => error.location(),
-            _ => None,
-        });
-        let error = match invalid {
-            // The error quotes lines of the file, which may contain a token.
-            Some(at) => anyhow::anyhow!("YAML error in line {}, column {}", at.line(), at.column()),
-            None => error,
-        };
-        match path {
-            Some(path) => anyhow::anyhow!("invalid kubeconfig {}: {error}", path.display()),
-            None => error.context("no valid kubeconfig"),
-        }
-    })?;
-    if let Some(proxy) = &config.proxy_url {
-        let proxy = without_password(proxy);
-        anyhow::bail!("kubeconfig uses the proxy {proxy}, which is not supported");
-    }
-    Ok(config)
-}
-
-/// The URL without its user and password.
-fn without_password(url: &Uri) -> String {
-    let authority = url.authority().map_or("", |authority| authority.as_str());
-    match authority.rsplit_once('@') {
-        Some((_, host)) => url.to_string().replacen(authority, host, 1),
-        None => url.to_string(),
-    }
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum State {
@@ -153,9 +82,9 @@ impl Server {
         credentials: Credentials<'_>,
         namespace: Option<&str>,
     ) -> anyhow::Result<Self> {
-        let (server, address) = Self::new(credentials, namespace).await?;
-        let answer = server.read_version(&address).await;
-        answer.map_err(cannot(format!("connect to {address}")))?;
+        let (server, endpoint) = Self::new(credentials, namespace).await?;
+        let answer = server.read_version(&endpoint.address).await;
+        answer.map_err(|error| endpoint.cannot_connect(&error))?;
         Ok(server)
     }
 
@@ -164,15 +93,16 @@ impl Server {
         credentials: Credentials<'_>,
         namespace: &str,
     ) -> anyhow::Result<Self> {
-        let (server, address) = Self::new(credentials, Some(namespace)).await?;
-        server.wait_for_version(&address).await;
+        let (server, endpoint) = Self::new(credentials, Some(namespace)).await?;
+        server.wait_for_version(&endpoint.address).await;
         Ok(server)
     }
 
     async fn wait_for_version(&self, address: &str) {
+        let mut backoff = Backoff::new(CONNECT_BACKOFF);
         while let Err(error) = self.read_version(address).await {
             self.log_rejection("read the version of the API server", &error);
-            tokio::time::sleep(CONNECT_INTERVAL).await;
+            tokio::time::sleep(backoff.delay_after(&error)).await;
         }
     }
 
@@ -180,31 +110,22 @@ impl Server {
     async fn new(
         credentials: Credentials<'_>,
         namespace: Option<&str>,
-    ) -> anyhow::Result<(Self, String)> {
-        let config = configuration(credentials).await;
-        let mut config = config.context("cannot find the API server")?;
-        if let Some(namespace) = namespace {
-            config.default_namespace = namespace.to_owned();
-        }
-        let address = without_password(&config.cluster_url);
+    ) -> anyhow::Result<(Self, Endpoint)> {
         let link = Arc::<Link>::default();
-        let timeouts = match credentials {
-            Credentials::ServiceAccount => Timeouts::POD,
-            Credentials::Kubeconfig { .. } => Timeouts::REMOTE,
-        };
-        let [client, failover_client] = clients(config, &link, [timeouts, Timeouts::FAILOVER])
-            .with_context(|| format!("cannot connect to {address}"))?;
+        let ([client, failover_client], endpoint) =
+            connection::prepare(credentials, namespace, |http| observed(http, &link)).await?;
         let server = Self {
             client,
             failover_client,
             link,
         };
-        Ok((server, address))
+        Ok((server, endpoint))
     }
 
     /// The same API server for requests about a dead node, which may have run the API server that this process is connected to.
     ///
-    /// These requests use a second connection, so that its short timeouts cannot disturb anything else on a slow network.
+    /// These requests use a second connection with short timeouts, which a slow network can exceed. Only the main connection therefore
+    /// decides whether the API server counts as reachable.
     pub(super) fn for_failover(&self) -> Self {
         Self {
             client: self.failover_client.clone(),
@@ -290,13 +211,9 @@ impl Server {
     where
         F: Future<Output = kube::Result<T>>,
     {
-        let mut backoff = Backoff::default();
+        let mut backoff = Backoff::new(Limits::DEFAULT);
         loop {
             match request().await {
-                // With MetalLB 0.12's RBAC, one of the first requests is forbidden. A short fixed delay keeps it from slowing the startup.
-                Err(error) if status_code(&error) == Some(403) && !self.is_forbidden(&error) => {
-                    tokio::time::sleep(FORBIDDEN_RETRY).await;
-                }
                 Err(error) if !self.is_permanent(&error) => {
                     self.log_rejection(operation, &error);
                     self.pause(&mut backoff, &error).await;
@@ -306,21 +223,18 @@ impl Server {
         }
     }
 
-    /// Backs off before a failed request is retried. The wait ends early when an unreachable API server responds again.
+    /// Backs off before a failed request is retried. The backoff ends when an unreachable API server responds again.
     pub(super) async fn pause(&self, backoff: &mut Backoff, error: &kube::Error) {
         let mut state = self.link.state.subscribe();
-        let current = *state.borrow();
-        // A restarted API server rejects requests for a moment, so reset the backoff that has grown during its outage.
-        if backoff.state.replace(current) != Some(current) {
-            backoff.last = Duration::ZERO;
-        }
-        backoff.last = (2 * backoff.last).clamp(BACKOFF.0, BACKOFF.1);
-        let pause = backoff.last.mul_f64(system::random(1.0..2.0));
-        tokio::select! {
-            biased;
-            () = tokio::time::sleep(pause.max(retry_after(error))) => {}
-            _ = state.wait_for(|state| *state != State::Unreachable), if current == State::Unreachable => {}
-        }
+        let is_unreachable = *state.borrow() == State::Unreachable;
+        let outage_ends = async {
+            if is_unreachable {
+                let _ = state.wait_for(|state| *state != State::Unreachable).await;
+            } else {
+                std::future::pending().await
+            }
+        };
+        backoff.wait(error, outage_ends).await;
     }
 }
 
@@ -352,67 +266,19 @@ impl Link {
     }
 }
 
-/// Builds a client with its own connection for each set of timeouts. The clients share their credentials. Unlike kube's default client,
-/// they do not retry.
-fn clients(
-    mut config: kube::Config,
-    link: &Arc<Link>,
-    timeouts: [Timeouts; 2],
-) -> anyhow::Result<[kube::Client; 2]> {
-    let agent = HeaderValue::from_static(concat!("ferrolb/", env!("CARGO_PKG_VERSION")));
-    config.headers.push((USER_AGENT, agent));
-    let transports = transport::connections(&config, timeouts)?;
-    let headers = config.extra_headers_layer()?;
-    let base_uri = config.base_uri_layer();
-    let token_file = config.auth_info.token_file.take();
-    if let Some(token) = &mut config.auth_info.token {
-        // kube panics if this is not a valid header.
-        bearer(token.expose_secret())?;
-        *token = token.expose_secret().trim().into();
-    }
-    let auth = config.auth_layer()?;
-    let token = token_file.filter(|_| auth.is_none()).map(token_layer);
-    let (token, auth) = (option_layer(token.transpose()?), option_layer(auth));
-    Ok(transports.map(|http| {
-        let service = token.layer(headers.layer(observed(http, link)));
-        let service = base_uri.layer(auth.layer(service));
-        kube::Client::new(service, config.default_namespace.clone())
-    }))
-}
-
-/// Sends the token in this file, which may be replaced at any time. kube's own layer does not accept a line break at its end.
-fn token_layer(
-    path: String,
-) -> anyhow::Result<MapRequestLayer<impl Fn(Request<Body>) -> Request<Body> + Clone>> {
-    let read = move || {
-        let token = std::fs::read_to_string(&path).map_err(anyhow::Error::from);
-        token
-            .and_then(|token| bearer(&token))
-            .with_context(|| format!("cannot read the token in {path}"))
-    };
-    let last = Arc::new(Mutex::new(read()?));
-    Ok(MapRequestLayer::new(move |mut request: Request<Body>| {
-        let mut token = last.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Ok(new) = read() {
-            *token = new;
-        }
-        request.headers_mut().insert(AUTHORIZATION, token.clone());
-        request
-    }))
-}
-
-fn bearer(token: &str) -> anyhow::Result<HeaderValue> {
-    let header = HeaderValue::try_from(format!("Bearer {}", token.trim()));
-    let mut header = header.context("invalid token")?;
-    header.set_sensitive(true);
-    Ok(header)
-}
-
-/// Limits the time of each request, accepts compressed responses, and reports to `link` whether the API server responds.
+/// The main connection: like [`with_limits`], and reports to `link` whether the API server responds.
 fn observed(http: Http, link: &Arc<Link>) -> Http {
     let link = link.clone();
+    BoxCloneService::new(with_limits(http).map_result(move |response| {
+        link.observe(response.as_ref().err());
+        response
+    }))
+}
+
+/// Limits the time of each request, and accepts compressed responses.
+fn with_limits(http: Http) -> Http {
     BoxCloneService::new(tower::service_fn(move |mut request: Request<Body>| {
-        let (http, link) = (http.clone(), link.clone());
+        let http = http.clone();
         async move {
             let query = request.uri().query().unwrap_or_default();
             let is_watch = query.contains("watch=true");
@@ -425,20 +291,15 @@ fn observed(http: Http, link: &Arc<Link>) -> Http {
             let exchange = async {
                 let (parts, mut body) = http.oneshot(request).await?.into_parts();
                 if !is_watch || !parts.status.is_success() {
-                    let mut bytes = decompressed(&parts, body.collect().await?.to_bytes())?;
-                    if !parts.status.is_success() {
-                        bytes = protobuf::error_as_json(bytes);
-                    }
+                    let bytes = decompressed(&parts, body.collect().await?.to_bytes())?;
                     let whole = Full::new(with_retry_after(&parts, bytes));
                     body = whole.map_err(BoxError::from).boxed_unsync();
                 }
                 Ok::<_, BoxError>(Response::from_parts(parts, body))
             };
             let response = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
-            let response = response
-                .unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}").into()));
-            link.observe(response.as_ref().err());
             response
+                .unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}").into()))
         }
     }))
 }
@@ -469,16 +330,6 @@ fn with_retry_after(parts: &Parts, body: Bytes) -> Bytes {
     }
 }
 
-/// The delay that the API server requests with `Retry-After`.
-pub(super) fn retry_after(error: &kube::Error) -> Duration {
-    let details = match error {
-        kube::Error::Api(status) => status.details.as_ref(),
-        _ => None,
-    };
-    let seconds = details.map_or(0, |details| details.retry_after_seconds);
-    Duration::from_secs(seconds.min(60).into())
-}
-
 /// Returns `count` attempts, each of which starts `delay` after the previous one. The caller races them.
 pub(super) fn staggered<F: Future>(
     count: u32,
@@ -495,15 +346,6 @@ pub(super) fn staggered<F: Future>(
         })
     };
     (0..count).map(delayed).collect()
-}
-
-/// Exponential backoff: each delay is twice as long as the previous one.
-#[derive(Debug, Default)]
-pub(super) struct Backoff {
-    /// The previous delay, without jitter.
-    last: Duration,
-    /// The state of the API server during the last delay.
-    state: Option<State>,
 }
 
 /// For `map_err`: what has failed, and why.

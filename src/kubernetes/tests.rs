@@ -44,7 +44,7 @@ fn run(answers: Vec<Answer>, start: impl FnOnce(&Tasks)) -> Running {
 
 fn watch_services(answers: Vec<Answer>) -> Running {
     run(answers, |tasks| {
-        tasks.watch_services(Arc::default(), Vec::new())
+        tasks.watch_services(Arc::default(), value::Sender::default(), Vec::new())
     })
 }
 
@@ -153,10 +153,11 @@ async fn failed_write_of_ip_conflicts_backs_off() {
         codec,
         received,
     ));
-    // After 0, 0.25, 0.75 and 1.75 s, and then up to every 8 s.
-    for (seconds, count) in [(2, 4), (58, 12)] {
+    // Several times while the controller waits for a report, and then every 4 to 8 s.
+    for (seconds, expected) in [(2, 4..=5), (58, 12..=20)] {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
-        assert_eq!(requests.lock().unwrap().len(), count);
+        let count = requests.lock().unwrap().len();
+        assert!(expected.contains(&count), "{count}");
     }
 }
 
@@ -184,6 +185,39 @@ async fn lists_again_when_the_version_has_expired() {
             .await;
         assert!(running.log().is_empty());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn backs_off_if_only_a_later_step_of_a_watch_fails() {
+    let answers: [fn(&str) -> Answer; 3] = [
+        |request| match request.contains("continue=") {
+            true => error(500, "etcd"),
+            false => list(9, &[service("a", 1)], "more"),
+        },
+        |request| match request.contains("watch=true") {
+            true => error(410, "too old"),
+            false => list(9, &[], ""),
+        },
+        // A list without a resource version cannot be watched.
+        |_| Answer::Json(200, json!({"metadata": {}, "items": []})),
+    ];
+    let mut counts = Vec::new();
+    for answer in answers {
+        // Without a latency, a busy loop would stop the virtual clock.
+        let latency = Duration::from_millis(100);
+        let (server, requests) =
+            server(move |_, request| Answer::Late(latency, Box::new(answer(request))));
+        let (sender, mut changes) = mpsc::channel(64);
+        Tasks { server, sender }.watch_services(
+            Arc::default(),
+            value::Sender::default(),
+            Vec::new(),
+        );
+        let receive = async { while changes.recv().await.is_some() {} };
+        let _ = timeout(Duration::from_secs(120), receive).await;
+        counts.push(requests.lock().unwrap().len());
+    }
+    assert!(counts.iter().all(|count| *count < 40), "{counts:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -235,7 +269,7 @@ async fn retries_soon_after_an_outage() {
         }
     });
     let (sender, mut changes) = mpsc::channel(64);
-    Tasks { server, sender }.watch_services(Arc::default(), Vec::new());
+    Tasks { server, sender }.watch_services(Arc::default(), value::Sender::default(), Vec::new());
     changes.recv().await.unwrap();
     let times = times.lock().unwrap();
     assert!(times[7] - times[6] <= Duration::from_secs(1));
@@ -1103,6 +1137,20 @@ async fn keeps_the_memberlist_key_of_another_controller() {
     assert_eq!(requests.last().unwrap().body["data"], theirs["data"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn memberlist_secret_is_read_again_when_the_api_server_allows_it() {
+    let (server, requests) = server(|number, _| match number {
+        0 => Answer::TooManyRequests(20),
+        _ => list(9, &[json!({"metadata": {"name": "memberlist"}})], ""),
+    });
+    let (controller, start) = (super::fake::client(server), tokio::time::Instant::now());
+    let mut known = None;
+    let created = controller.ensure_memberlist_secret("memberlist", "controller", &mut known);
+    assert!(!created.await.unwrap());
+    assert_eq!(start.elapsed().as_secs(), 20);
+    assert_eq!(requests.lock().unwrap().len(), 2);
+}
+
 #[test]
 fn reads_services_of_all_api_versions() {
     let read = |json: Value| objects::service(serde_json::from_value(json).unwrap());
@@ -1154,8 +1202,10 @@ fn reads_services_of_all_api_versions() {
             external_ips: Vec::new(),
             port_names: vec![String::new(); 3],
             local_traffic_policy: true,
+            internal_traffic: view::InternalTraffic::Spread,
             has_source_ranges: true,
             declines_probes: false,
+            publishes_not_ready: false,
             selector: [("app".to_owned(), "web".to_owned())].into(),
             ports: vec![port("TCP", 80), port("UDP", 53)],
             annotation_pool: Some("gold".to_owned()),
@@ -1179,6 +1229,23 @@ fn reads_services_of_all_api_versions() {
         "metallb.io/address-pool": "gold",
     }}}));
     assert_eq!(foreign.unknown_annotations, ["lbipam.cilium.io/ips"]);
+}
+
+#[test]
+fn reads_whether_connections_to_a_cluster_ip_stay_on_the_node() {
+    use view::InternalTraffic::{Local, MayStayLocal, Spread};
+    for (field, value, expected) in [
+        ("internalTrafficPolicy", "Cluster", Spread),
+        ("internalTrafficPolicy", "Local", Local),
+        ("trafficDistribution", "PreferSameZone", Spread),
+        ("trafficDistribution", "PreferSameNode", MayStayLocal),
+        ("sessionAffinity", "None", Spread),
+        ("sessionAffinity", "ClientIP", MayStayLocal),
+    ] {
+        let service = serde_json::from_value(json!({"spec": {field: value}})).unwrap();
+        let found = objects::service(service).internal_traffic;
+        assert_eq!(found, expected, "{field}: {value}");
+    }
 }
 
 #[test]

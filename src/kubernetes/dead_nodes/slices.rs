@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ferrolb_core::dead_nodes::{Endpoint, Services, Slice};
+use ferrolb_core::dead_nodes::{Endpoint, ServiceSpecs, Services, Slice};
 use ferrolb_core::view::ObjectKey;
 use futures::StreamExt as _;
 use k8s_openapi::api::discovery::v1::{Endpoint as SliceEndpoint, EndpointSlice};
@@ -46,18 +46,13 @@ impl Kubernetes {
     pub(super) async fn watch_services_of_pods(&self, services: &value::Sender<Services>) {
         let permission =
             json!({"verb": "watch", "group": "discovery.k8s.io", "resource": "endpointslices"});
-        let mut denials = 0;
-        let forbidden = || {
-            denials += 1;
-            // An API server that has just started denies everything once.
-            if denials == 2 {
-                tracing::warn!(
-                    event = "endpointSlicesIgnored",
-                    "no permission to watch endpointslices, not marking the pods of dead nodes: apply dead-nodes.yaml of this release"
-                );
-            }
+        let report_missing = || {
+            tracing::warn!(
+                event = "endpointSlicesIgnored",
+                "no permission to watch endpointslices, not marking the pods of dead nodes: apply dead-nodes.yaml of this release"
+            );
         };
-        self.wait_for_permission(&permission, forbidden).await;
+        self.wait_for_permission(&permission, report_missing).await;
         let slices: Api<EndpointSlice> = Api::all(self.0.server.client.clone());
         // A single one can have a megabyte.
         let config = watch::config().page_size(100);
@@ -122,18 +117,27 @@ pub(super) fn read_slice(slice: &EndpointSlice) -> Option<Slice> {
 
 /// Sets the endpoints of pods that were just marked NotReady to not ready, wherever Kubernetes has not done that in time.
 ///
-/// Each EndpointSlice gets one attempt. After a failure, it is left to Kubernetes.
+/// Each EndpointSlice gets one attempt. After a failure, it is left to Kubernetes. So are those of a Service with
+/// `publishNotReadyAddresses`, for which Kubernetes guarantees that every endpoint is ready.
 pub(super) async fn withdraw(
     server: &Server,
     services: &value::Sender<Services>,
+    specs: &value::Sender<ServiceSpecs>,
     pods: &BTreeSet<ObjectKey>,
 ) {
+    let stale_slices = |services: &Services| -> Vec<ObjectKey> {
+        services
+            .slices_with_ready(pods)
+            .filter(|(_, slice)| specs.borrow().follows_readiness(&slice.service))
+            .map(|(name, _)| name.clone())
+            .collect()
+    };
     let mut services = services.subscribe();
-    let updated = services.wait_for(|services| services.slices_with_ready(pods).next().is_none());
+    let updated = services.wait_for(|services| stale_slices(services).is_empty());
     if timeout(CONTROLLER_MANAGER_DELAY, updated).await.is_ok() {
         return;
     }
-    let stale: Vec<ObjectKey> = services.borrow().slices_with_ready(pods).cloned().collect();
+    let stale = stale_slices(&services.borrow());
     let results: Vec<kube::Result<bool>> = futures::stream::iter(stale)
         .map(|slice| withdraw_from(server, slice, pods))
         .buffer_unordered(WRITES)
