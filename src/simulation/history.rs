@@ -348,6 +348,7 @@ impl Cluster {
                     self.programs.stop(index, false).await;
                 }
                 self.wait(*seconds).await;
+                self.programs.lan.excuse_losses_of_a_joint_start();
                 for index in speakers {
                     self.programs.start(index, false);
                 }

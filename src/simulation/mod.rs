@@ -156,6 +156,25 @@ fn configuration_is_known_after_two_quick_updates() {
     assert_eq!(history.run(false).0, Ok(()));
 }
 
+/// The returning node has missed that another one ranks first by now.
+#[test]
+fn revived_node_does_not_announce_from_an_outdated_view() {
+    let history = History {
+        seed: 149,
+        manifest: Manifest::Metallb,
+        nodes: 4,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::Unplug(1), 5),
+            (Event::Replace(Deletion::ConfigMap, 8, None), 1),
+            (Event::Unplug(3), 19),
+            (Event::Restart(3, false, 1), 2),
+            (Event::CutNode(0, 17), 4),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
 /// For two seconds, it forbids everything.
 #[test]
 fn only_pod_of_a_service_stays_after_a_restart_of_the_api_server() {

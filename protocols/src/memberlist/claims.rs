@@ -156,7 +156,11 @@ impl Memberlist {
 
     pub(super) fn dead(&mut self, claim: &Claim) {
         if claim.node == self.members.own.name {
-            self.revived_at.get_or_insert(self.members.now + REVIVAL);
+            if self.revived_at.is_none() {
+                self.revived_at = Some(self.members.now + REVIVAL);
+                // This node has missed gossip, and must not announce addresses that belong to others by now.
+                self.push_pull.next_sync = self.members.now;
+            }
             return self.refute(claim.incarnation, &claim.from, "dead");
         }
         let now = self.members.now;

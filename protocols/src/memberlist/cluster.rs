@@ -33,7 +33,7 @@ pub struct Memberlist {
     pub(super) revived_at: Option<Instant>,
     pub(super) gossip: Gossip,
     prober: Prober,
-    push_pull: PushPull,
+    pub(super) push_pull: PushPull,
     pub(super) heartbeats: Heartbeats,
     /// By [`Topic`].
     sharing: [Sharing; 2],

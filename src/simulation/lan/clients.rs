@@ -163,6 +163,11 @@ impl Lan {
         state.clients.lost.drain(..).map(|(_, loss)| loss).collect()
     }
 
+    /// Speakers that start at the same time may announce before they have found all others, and then know nothing of their connections.
+    pub(in crate::simulation) fn excuse_losses_of_a_joint_start(&self) {
+        self.lock().clients.healed_at = Some(now() + HEALING);
+    }
+
     /// Closes all connections. The clients open new ones through the nodes that announce the IPs now.
     pub(in crate::simulation) fn close_connections(&self) {
         self.lock().clients.open.clear();
