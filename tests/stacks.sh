@@ -10,7 +10,11 @@ stacks() {
   ((${#chosen_stacks[@]})) || chosen_stacks=(kubeadm ipvs)
   # The tests wait most of the time.
   together "${chosen_stacks[@]/#/on_stack }"
+  [[ " ${chosen_stacks[*]} " != *" basic "* ]] || STACK=basic in_lab 2 two_nodes
 }
+
+# Each of two nodes passes packets on to the other, and neither has a third one to confirm a failure.
+two_nodes() { test_with_root "two nodes: open connections" e2e --test-threads=1 --nocapture handover::connections_survive; }
 
 on_stack() { STACK=$1 in_lab "" acceptance; } # STACK
 

@@ -316,6 +316,36 @@ fn slow_connections_survive_the_shortest_faults() {
     survive_short_faults(SHORT_FAULTS[0]);
 }
 
+/// The policy exempts administrators, as many do.
+fn preflight_finds_a_policy_against_net_admin() {
+    lab::apply(
+        "apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: no-net-admin}
+spec:
+  matchConstraints: {resourceRules: [{apiGroups: [''], apiVersions: [v1], operations: [CREATE], resources: [pods]}]}
+  validations:
+  - expression: >-
+      !request.userInfo.username.startsWith('system:serviceaccount:') ||
+      !object.spec.containers.exists(c, c.name == 'speaker' && 'NET_ADMIN' in c.securityContext.capabilities.add)
+    message: NET_ADMIN is forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: no-net-admin}
+spec: {policyName: no-net-admin, validationActions: [Deny]}
+",
+    );
+    let output = wait_for("preflight reports the policy", LATER, || {
+        let output = lab::run(env!("CARGO_BIN_EXE_ferrolb"), &["preflight"]);
+        output.contains("capability-rejected").then_some(output)
+    });
+    let kinds = "validatingadmissionpolicybinding,validatingadmissionpolicy";
+    kubectl(&["delete", kinds, "no-net-admin"]);
+    println!("{output}");
+    assert!(output.contains("NET_ADMIN is forbidden"), "{output}");
+}
+
 #[test]
 #[ignore = "needs the lab: tests/run stacks"]
 fn slow_without_net_admin_short_faults_move_no_ip() {
@@ -342,6 +372,9 @@ fn slow_without_net_admin_short_faults_move_no_ip() {
         );
     }
     assert!(preflight.contains("accepts a speaker"), "{preflight}");
+    if stack::minor_version() >= 30 {
+        preflight_finds_a_policy_against_net_admin();
+    }
     for time in SHORT_FAULTS {
         assert_eq!(survive_short_faults(time), [""; 0]);
     }
