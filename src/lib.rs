@@ -17,6 +17,7 @@ pub mod process;
 pub mod run;
 pub mod telemetry;
 mod terminal;
+mod tls;
 #[cfg(target_os = "linux")]
 pub mod vip;
 

@@ -9,13 +9,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use ferrolb_core::vip::Check;
-use kube::client::ConfigExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
 use crate::http::client as http_client;
+use crate::tls::{Identity, client_config};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -159,16 +160,15 @@ fn connector(client_files: Option<&[PathBuf; 2]>) -> anyhow::Result<TlsConnector
     // The connection does not leave this node, and carries no secret: a TLS client does not reveal its key.
     config.accept_invalid_certs = true;
     config.root_cert = Some(Vec::new());
-    if let Some([certificate, key]) = client_files {
-        config.auth_info.client_certificate = Some(certificate.display().to_string());
-        config.auth_info.client_key = Some(key.display().to_string());
-        for file in [certificate, key] {
-            // kube would connect anonymously without saying so.
-            std::fs::File::open(file)
-                .map_err(|error| anyhow::anyhow!("{}: {error}", file.display()))?;
-        }
-    }
-    Ok(Arc::new(config.rustls_client_config()?).into())
+    let read = |file: &PathBuf| std::fs::read(file).with_context(|| file.display().to_string());
+    let identity = match client_files {
+        Some([certificate, key]) => Some(Identity {
+            certificate: read(certificate)?,
+            key: read(key)?,
+        }),
+        None => None,
+    };
+    Ok(Arc::new(client_config(&config, identity.as_ref())?).into())
 }
 
 /// Returns the status and the body.

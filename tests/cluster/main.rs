@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::filter::LevelFilter;
 
+mod connections;
 mod endpoint_policy;
 #[path = "../support/lab.rs"]
 #[expect(dead_code, reason = "shared with other tests")]

@@ -1,71 +1,121 @@
 //! Finds the API server and the credentials, and builds the clients that [`super::Server`] uses.
 
+use std::error::Error;
+use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
 
-use anyhow::Context as _;
-use http::header::{AUTHORIZATION, USER_AGENT};
-use http::{HeaderValue, Request, Uri};
-use kube::client::{Body, ConfigExt as _};
-use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
-use secrecy::ExposeSecret as _;
+use anyhow::{Context as _, anyhow};
+use http::header::USER_AGENT;
+use http::{HeaderValue, Uri};
+use kube::client::ConfigExt as _;
+use tokio_rustls::rustls::{self, CertificateError};
 use tower::Layer as _;
-use tower::util::{MapRequestLayer, option_layer};
+use tower::util::BoxCloneService;
 
-use super::transport::{self, Timeouts};
-use super::{Http, describe};
+use super::Http;
+use super::transport::{self, Proxy, ProxyError, Timeouts};
+use crate::tls;
+
+mod kubeconfig;
+mod user;
+
+use user::User;
 
 /// Where the credentials come from.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::kubernetes) enum Credentials<'a> {
-    /// The service account of this pod.
+    /// The ServiceAccount of this pod. No proxy is used.
     ServiceAccount,
-    /// As kubectl: this file, or `KUBECONFIG`, or `~/.kube/config`; without any of them, the pod's service account.
+    /// As kubectl: this file, or `KUBECONFIG`, or `~/.kube/config`. Without any of them, the pod's ServiceAccount, or the kubeconfig of
+    /// k3s, RKE2 or MicroK8s.
     Kubeconfig {
         path: Option<&'a Path>,
         context: Option<&'a str>,
     },
 }
 
-async fn configuration(credentials: Credentials<'_>) -> anyhow::Result<kube::Config> {
-    let Credentials::Kubeconfig { path, context } = credentials else {
-        return kube::Config::incluster()
-            .context("not running in a pod; outside of one, set -kubeconfig");
-    };
-    let options = KubeConfigOptions {
-        context: context.map(str::to_owned),
-        ..KubeConfigOptions::default()
-    };
-    let read = async {
-        anyhow::Ok(match (path, context) {
-            (Some(path), _) => {
-                let file = Kubeconfig::read_from(path)?;
-                kube::Config::from_custom_kubeconfig(file, &options).await?
-            }
-            (None, Some(_)) => kube::Config::from_kubeconfig(&options).await?,
-            (None, None) => kube::Config::infer().await?,
-        })
-    };
-    let config = read.await.map_err(|error| {
-        let invalid = error.chain().find_map(|cause| match cause.downcast_ref() {
-            Some(KubeconfigError::Parse(error)) => error.location(),
-            _ => None,
-        });
-        let error = match invalid {
-            // The error quotes lines of the file, which may contain a token.
-            Some(at) => anyhow::anyhow!("YAML error in line {}, column {}", at.line(), at.column()),
-            None => error,
-        };
-        match path {
-            Some(path) => anyhow::anyhow!("invalid kubeconfig {}: {error}", path.display()),
-            None => error.context("no valid kubeconfig"),
-        }
-    })?;
-    if let Some(proxy) = &config.proxy_url {
-        let proxy = without_password(proxy);
-        anyhow::bail!("kubeconfig uses the proxy {proxy}, which is not supported");
+/// The API server that the clients connect to.
+pub(super) struct Endpoint {
+    /// The URL, without a password.
+    pub(super) address: String,
+    proxy: Option<Proxy>,
+    /// Where the address and the credentials come from, for error messages.
+    origin: String,
+}
+
+/// Returns the normal client and the one for failover. Each has a connection of its own, and neither has sent a request yet. Unlike kube's
+/// default client, they do not retry.
+///
+/// `namespace` defaults to the namespace of the credentials. `observe` wraps each connection.
+pub(super) async fn prepare(
+    credentials: Credentials<'_>,
+    namespace: Option<&str>,
+    observe: impl Fn(Http) -> Http,
+) -> anyhow::Result<([kube::Client; 2], Endpoint)> {
+    let (mut config, endpoint) = locate(credentials)?;
+    if let Some(namespace) = namespace {
+        config.default_namespace = namespace.to_owned();
     }
-    Ok(config)
+    let agent = HeaderValue::from_static(concat!("ferrolb/", env!("CARGO_PKG_VERSION")));
+    config.headers.push((USER_AGENT, agent));
+    let timeouts = match credentials {
+        Credentials::ServiceAccount => Timeouts::POD,
+        Credentials::Kubeconfig { .. } => Timeouts::REMOTE,
+    };
+    let clients = async {
+        let user = User::load(&config.auth_info).await?;
+        let connections = transport::connections(
+            tls::client_config(&config, user.identity.as_ref())?,
+            config.tls_server_name.clone(),
+            endpoint.proxy.as_ref(),
+            [timeouts, Timeouts::FAILOVER],
+        )?;
+        let headers = config.extra_headers_layer()?;
+        anyhow::Ok(connections.map(|http| {
+            let http = user.authorize(BoxCloneService::new(headers.layer(observe(http))));
+            let service = config.base_uri_layer().layer(http);
+            kube::Client::new(service, config.default_namespace.clone())
+        }))
+    };
+    let clients = clients
+        .await
+        .with_context(|| format!("cannot use {}", endpoint.origin))?;
+    Ok((clients, endpoint))
+}
+
+fn locate(credentials: Credentials<'_>) -> anyhow::Result<(kube::Config, Endpoint)> {
+    let (selected, no_service_account) = match credentials {
+        Credentials::ServiceAccount => (
+            None,
+            "not running in a pod; outside of one, set -kubeconfig",
+        ),
+        Credentials::Kubeconfig { path, context } => (
+            kubeconfig::load(path, context)?,
+            "found neither a kubeconfig nor the token of a ServiceAccount; use --kubeconfig",
+        ),
+    };
+    let (config, proxy, origin) = match selected {
+        Some(selected) => {
+            let proxy = Proxy::select(
+                &selected.config.cluster_url,
+                selected.proxy_url.as_deref(),
+                |name| std::env::var(name).ok(),
+            )?;
+            let origin = format!("the kubeconfig {}", selected.files);
+            (selected.config, proxy, origin)
+        }
+        None => {
+            let config = kube::Config::incluster()
+                .map_err(|error| anyhow!("{no_service_account} ({error})"))?;
+            (config, None, "the pod's ServiceAccount".to_owned())
+        }
+    };
+    let endpoint = Endpoint {
+        address: without_password(&config.cluster_url),
+        proxy,
+        origin,
+    };
+    Ok((config, endpoint))
 }
 
 /// The URL without its user and password.
@@ -77,96 +127,60 @@ fn without_password(url: &Uri) -> String {
     }
 }
 
-/// The API server that the clients connect to.
-pub(super) struct Endpoint {
-    /// The URL, without a password.
-    pub(super) address: String,
-}
-
 impl Endpoint {
-    /// Explains why the first request has failed.
+    /// Explains in one line why the first request has failed, and what to do.
     pub(super) fn cannot_connect(&self, error: &kube::Error) -> anyhow::Error {
-        anyhow::anyhow!("cannot connect to {}: {}", self.address, describe(error))
+        let route = match &self.proxy {
+            Some(proxy) => format!("{} through {proxy}", self.address),
+            None => self.address.clone(),
+        };
+        anyhow!("cannot connect to {route}: {}", self.diagnose(error))
     }
-}
 
-/// Returns the normal client and the one for failover. Neither has sent a request yet.
-///
-/// `namespace` defaults to the namespace of the credentials. `observe` wraps each connection.
-pub(super) async fn prepare(
-    credentials: Credentials<'_>,
-    namespace: Option<&str>,
-    observe: impl Fn(Http) -> Http,
-) -> anyhow::Result<([kube::Client; 2], Endpoint)> {
-    let config = configuration(credentials).await;
-    let mut config = config.context("cannot find the API server")?;
-    if let Some(namespace) = namespace {
-        config.default_namespace = namespace.to_owned();
-    }
-    let address = without_password(&config.cluster_url);
-    let timeouts = match credentials {
-        Credentials::ServiceAccount => Timeouts::POD,
-        Credentials::Kubeconfig { .. } => Timeouts::REMOTE,
-    };
-    let clients = clients(config, observe, [timeouts, Timeouts::FAILOVER])
-        .with_context(|| format!("cannot connect to {address}"))?;
-    Ok((clients, Endpoint { address }))
-}
-
-/// Builds a client with its own connection for each set of timeouts. The clients share their credentials. Unlike kube's default client,
-/// they do not retry.
-fn clients(
-    mut config: kube::Config,
-    observe: impl Fn(Http) -> Http,
-    timeouts: [Timeouts; 2],
-) -> anyhow::Result<[kube::Client; 2]> {
-    let agent = HeaderValue::from_static(concat!("ferrolb/", env!("CARGO_PKG_VERSION")));
-    config.headers.push((USER_AGENT, agent));
-    let transports = transport::connections(&config, timeouts)?;
-    let headers = config.extra_headers_layer()?;
-    let base_uri = config.base_uri_layer();
-    let token_file = config.auth_info.token_file.take();
-    if let Some(token) = &mut config.auth_info.token {
-        // kube panics if this is not a valid header.
-        bearer(token.expose_secret())?;
-        *token = token.expose_secret().trim().into();
-    }
-    let auth = config.auth_layer()?;
-    let token = token_file.filter(|_| auth.is_none()).map(token_layer);
-    let (token, auth) = (option_layer(token.transpose()?), option_layer(auth));
-    Ok(transports.map(|http| {
-        let service = token.layer(headers.layer(observe(http)));
-        let service = base_uri.layer(auth.layer(service));
-        kube::Client::new(service, config.default_namespace.clone())
-    }))
-}
-
-/// Sends the token in this file, which may be replaced at any time. kube's own layer does not accept a line break at its end.
-fn token_layer(
-    path: String,
-) -> anyhow::Result<MapRequestLayer<impl Fn(Request<Body>) -> Request<Body> + Clone>> {
-    let read = move || {
-        let token = std::fs::read_to_string(&path).map_err(anyhow::Error::from);
-        token
-            .and_then(|token| bearer(&token))
-            .with_context(|| format!("cannot read the token in {path}"))
-    };
-    let last = Arc::new(Mutex::new(read()?));
-    Ok(MapRequestLayer::new(move |mut request: Request<Body>| {
-        let mut token = last.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Ok(new) = read() {
-            *token = new;
+    fn diagnose(&self, error: &kube::Error) -> String {
+        let origin = &self.origin;
+        let cause = root_cause(error);
+        if cause.is::<ProxyError>() {
+            return cause.to_string();
         }
-        request.headers_mut().insert(AUTHORIZATION, token.clone());
-        request
-    }))
+        match (error, cause.downcast_ref::<rustls::Error>()) {
+            (kube::Error::Api(status), _) if status.code == 401 => {
+                format!("the credentials were rejected (HTTP 401); renew them in {origin}")
+            }
+            // The body is left out, because a gateway in front of the API server replies with a whole HTML page.
+            (kube::Error::Api(status), _) => format!(
+                "HTTP {}; check that the API server is ready, and its URL in {origin}",
+                status.code
+            ),
+            (kube::Error::SerdeError(_), _) => {
+                format!("the reply is not that of an API server; check the URL in {origin}")
+            }
+            (_, Some(rustls::Error::InvalidCertificate(problem))) => match problem {
+                CertificateError::NotValidForName
+                | CertificateError::NotValidForNameContext { .. } => format!(
+                    "the server's certificate is for other names; set tls-server-name in {origin} to one of them, such as kubernetes"
+                ),
+                CertificateError::UnknownIssuer | CertificateError::BadSignature => format!(
+                    "the server's certificate is signed by an unknown CA; check certificate-authority in {origin}"
+                ),
+                _ => format!("{cause}; check this machine's clock and the server's certificate"),
+            },
+            _ => format!("{cause}; check that the API server runs, and its URL in {origin}"),
+        }
+    }
 }
 
-fn bearer(token: &str) -> anyhow::Result<HeaderValue> {
-    let header = HeaderValue::try_from(format!("Bearer {}", token.trim()));
-    let mut header = header.context("invalid token")?;
-    header.set_sensitive(true);
-    Ok(header)
+/// The innermost error. The outer ones only name the layers of the HTTP client.
+fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    // The `source` of an `io::Error` skips the error that it wraps.
+    let wrapped = error
+        .downcast_ref::<io::Error>()
+        .and_then(io::Error::get_ref);
+    match (wrapped, error.source()) {
+        (Some(inner), _) => root_cause(inner),
+        (None, Some(inner)) => root_cause(inner),
+        (None, None) => error,
+    }
 }
 
 #[cfg(test)]

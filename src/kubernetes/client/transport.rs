@@ -1,7 +1,9 @@
 //! HTTP/2 connections to the API server, and how quickly a dead one is replaced.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use futures::future::select_ok;
 use http::Uri;
 use http_body_util::BodyExt as _;
@@ -9,12 +11,17 @@ use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use kube::client::ConfigExt as _;
 use tokio::net::TcpStream;
+use tokio_rustls::rustls::ClientConfig;
 use tower::util::BoxCloneService;
 use tower::{BoxError, ServiceExt as _};
 
 use super::{Http, staggered};
+
+mod proxy;
+
+use proxy::Stream;
+pub(super) use proxy::{Proxy, ProxyError};
 
 /// The delay before another TCP connection attempt starts while the earlier ones are still pending.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
@@ -59,20 +66,33 @@ impl Timeouts {
 
 /// Returns an HTTP client for each set of timeouts. Each client connects when it sends its first request.
 pub(super) fn connections(
-    config: &kube::Config,
+    tls: ClientConfig,
+    server_name: Option<String>,
+    proxy: Option<&Proxy>,
     timeouts: [Timeouts; 2],
 ) -> anyhow::Result<[Http; 2]> {
-    let tls = config.rustls_client_config()?;
-    let server_name = config.tls_server_name.clone();
-    let server_name = server_name.map(TryInto::try_into).transpose()?;
+    let server_name = server_name
+        .map(TryInto::try_into)
+        .transpose()
+        .context("tls-server-name is neither a host name nor an IP")?;
+    let tls = Arc::new(tls);
     Ok(timeouts.map(|timeouts| {
         let mut https = HttpsConnectorBuilder::new()
-            .with_tls_config(tls.clone())
+            .with_tls_config(ClientConfig::clone(&tls))
             .https_or_http();
         if let Some(name) = server_name.clone() {
             https = https.with_server_name_resolver(FixedServerNameResolver::new(name));
         }
-        let tcp = tower::service_fn(move |uri| connect(uri, timeouts));
+        let (proxy, tls) = (proxy.cloned(), tls.clone());
+        let tcp = tower::service_fn(move |uri| {
+            let (proxy, tls) = (proxy.clone(), tls.clone());
+            async move {
+                match proxy {
+                    Some(proxy) => proxy.tunnel(uri, tls, timeouts).await,
+                    None => connect(uri, timeouts).await.map(Stream::Http),
+                }
+            }
+        });
         let http = Client::builder(TokioExecutor::new())
             .timer(TokioTimer::new())
             .http2_keep_alive_interval(timeouts.ping_interval)

@@ -87,6 +87,43 @@ async fn sends_tokens_without_line_breaks() {
 }
 
 #[tokio::test]
+async fn renews_the_token_of_a_plugin_when_it_expires() {
+    let output = file("");
+    let print = |token: &str, year: u32| {
+        let status =
+            json!({"token": token, "expirationTimestamp": format!("{year}-01-01T00:00:00Z")});
+        std::fs::write(&output, json!({"status": status}).to_string()).unwrap();
+    };
+    let (address, mut headers) = api_server().await;
+    let user = json!({"exec": {"command": "cat", "args": [output.path()]}});
+    let kubeconfig = kubeconfig(&json!({"server": address}), &user);
+    print("expired", 2000);
+    let (server, _) = Server::new(credentials(&kubeconfig), None).await.unwrap();
+    for token in ["renewed", "not requested"] {
+        print(token, 2999);
+        server.read_version("").await.unwrap();
+        assert_eq!(headers.recv().await.unwrap(), "Bearer renewed");
+    }
+}
+
+#[tokio::test]
+async fn sends_a_password_or_the_token_of_an_auth_provider() {
+    let oidc = json!({"name": "oidc", "config": {"id-token": "abc"}});
+    for (user, expected) in [
+        (json!({"username": "a", "password": "b"}), "Basic YTpi"),
+        (json!({"auth-provider": oidc}), "Bearer abc"),
+        (json!({"token": ""}), ""),
+    ] {
+        let (address, mut headers) = api_server().await;
+        let kubeconfig = kubeconfig(&json!({"server": address}), &user);
+        Server::connect(credentials(&kubeconfig), None)
+            .await
+            .unwrap();
+        assert_eq!(headers.recv().await.unwrap(), expected);
+    }
+}
+
+#[tokio::test]
 async fn refuses_invalid_tokens() {
     let token_file = file("a\nb");
     for user in [
@@ -100,14 +137,12 @@ async fn refuses_invalid_tokens() {
 
 #[tokio::test(start_paused = true)]
 async fn logs_why_it_waits() {
-    // The token is only read for the first request.
-    let credential = json!({
-        "apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential",
-        "status": {"token": "a\nb", "expirationTimestamp": "2999-01-01T00:00:00Z"},
-    });
+    // The plugin prints an expired token, and fails when the first request needs a new one.
+    let credential =
+        file(r#"{"status": {"token": "a", "expirationTimestamp": "2000-01-01T00:00:00Z"}}"#);
     let exec = json!({
         "apiVersion": "client.authentication.k8s.io/v1", "interactiveMode": "Never",
-        "command": "/bin/echo", "args": [credential.to_string()],
+        "command": "/bin/sh", "args": ["-c", r#"test -s "$0" && cat "$0" && : >"$0""#, credential.path()],
     });
     let kubeconfig = kubeconfig(
         &json!({"server": "http://127.0.0.1"}),
@@ -127,11 +162,22 @@ async fn logs_why_it_waits() {
 async fn shows_no_secrets_of_a_kubeconfig() {
     let user = json!({"token": "S3CRET"});
     let url = "http://user:S3CRET@127.0.0.1";
-    let proxy = json!({"server": "http://127.0.0.1", "proxy-url": url});
+    let proxy = json!({"server": "http://127.0.0.1", "proxy-url": url.replace("http", "ftp")});
+    let plugin = |script: &str| {
+        let env = json!([{"name": "PASSWORD", "value": "S3CRET"}]);
+        let exec = json!({"command": "/bin/sh", "args": ["-c", script], "env": env});
+        kubeconfig(
+            &json!({"server": "http://127.0.0.1"}),
+            &json!({"exec": exec}),
+        )
+    };
     for kubeconfig in [
         kubeconfig(&proxy, &user),
         file("users:\n- name: a\n  user:\n    token: S3CRET\n   x: [\n"),
         file("users:\n- name: a\n  user: S3CRET\n"),
+        plugin("echo S3CRET; exit 1"),
+        plugin("echo status: S3CRET"),
+        plugin(r#"printf %s '{"status": {"token": "S3CRET\nS3CRET"}}'"#),
     ] {
         let Err(error) = Server::new(credentials(&kubeconfig), None).await else {
             panic!("{kubeconfig:?} is valid");
