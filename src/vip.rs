@@ -5,7 +5,9 @@
 //! owner.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -132,11 +134,12 @@ pub async fn main(
 /// Reads the key that all nodes share.
 fn read_key(path: &Path) -> anyhow::Result<Key> {
     let shown = path.display();
-    let text = std::fs::read_to_string(path).with_context(|| {
-        format!("cannot read the key {shown}; copy vip.key there, owned by root and with mode 0600")
+    let text = std::fs::read_to_string(path).map_err(|error| {
+        let advice = advice_for_key(error.kind(), path);
+        anyhow::anyhow!("cannot read the key {shown}: {error}; {advice}")
     })?;
     if let Ok(metadata) = path.metadata()
-        && std::os::unix::fs::PermissionsExt::mode(&metadata.permissions()) & 0o077 != 0
+        && metadata.mode() & 0o077 != 0
     {
         tracing::warn!(
             event = "keyReadable",
@@ -145,6 +148,19 @@ fn read_key(path: &Path) -> anyhow::Result<Key> {
         );
     }
     Key::from_secret(text.trim().as_bytes()).with_context(|| format!("the key {shown} is empty"))
+}
+
+/// What to do if reading the key has failed with `error`.
+fn advice_for_key(error: ErrorKind, path: &Path) -> &'static str {
+    // The pod lacks CAP_DAC_OVERRIDE, so even root must own the key. SELinux may also deny reading the metadata.
+    let is_denied_by_mode = path.metadata().is_ok_and(|metadata| {
+        metadata.uid() != nix::unistd::geteuid().as_raw() || metadata.mode() & 0o400 == 0
+    });
+    if error == ErrorKind::PermissionDenied && !is_denied_by_mode {
+        "if SELinux is enforcing, the pod needs seLinuxOptions.type spc_t: write vip.yaml again with `ferrolb vip`"
+    } else {
+        "copy vip.key there, owned by root and with mode 0600"
+    }
 }
 
 fn log_health(readiness: Readiness, check: &str) {
@@ -372,6 +388,28 @@ impl VipMember {
             server::start(&self.host.ip.to_string(), self.options.metrics_port, pages)
         {
             tracing::warn!(op = "serveMetrics", %error, "not serving metrics (--metrics-port)");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{Permissions, set_permissions};
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn suspects_selinux_only_if_the_mode_permits_reading_the_key() {
+        let key = tempfile::NamedTempFile::new().unwrap();
+        for (error, mode, expected) in [
+            (ErrorKind::PermissionDenied, 0o600, true),
+            (ErrorKind::PermissionDenied, 0o200, false),
+            (ErrorKind::NotFound, 0o600, false),
+        ] {
+            set_permissions(&key, Permissions::from_mode(mode)).unwrap();
+            let advice = advice_for_key(error, key.path());
+            assert_eq!(advice.contains("spc_t"), expected, "{error}, {mode:o}");
         }
     }
 }

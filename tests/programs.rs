@@ -621,14 +621,14 @@ fn vip_writes_static_pod_and_key() {
     assert_eq!(container.image.as_deref(), Some("registry/ARGS:v9"));
     let seccomp = spec.security_context.unwrap().seccomp_profile.unwrap();
     assert_eq!(seccomp.type_, "RuntimeDefault");
-    let folder_of_certificate = "/etc/kubernetes/vip-client";
+    let certificate = "/etc/kubernetes/vip-client/client.pem";
     assert_eq!(
         container.volume_mounts.as_ref().unwrap()[1].mount_path,
-        folder_of_certificate
+        certificate
     );
     assert_eq!(
         spec.volumes.unwrap()[1].host_path.as_ref().unwrap().path,
-        folder_of_certificate
+        certificate
     );
     let capabilities = container
         .security_context

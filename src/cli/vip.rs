@@ -3,6 +3,7 @@
 #![expect(clippy::print_stderr, reason = "command line")]
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write as _};
 use std::net::{IpAddr, SocketAddr};
@@ -23,6 +24,19 @@ const POD: &str = include_str!("vip.yaml");
 
 /// Where the pod finds the key.
 const KEY_FILE: &str = "/etc/kubernetes/vip.key";
+
+/// Where the images of this build are published. `release/build` sets the variable, so that a fork's binary names the fork's images.
+const REGISTRY: &str = match option_env!("FERROLB_REGISTRY") {
+    Some(registry) => registry,
+    None => "ghcr.io/ferrolb",
+};
+
+/// The port on which RKE2's nodes register with a server.
+const RKE2_SUPERVISOR_PORT: u16 = 9345;
+
+/// The kubelet's client certificate, which only works with its folder mounted: it is a symbolic link that changes with each rotation, and
+/// the kubelet creates it only after it has reached the API server through the VIP.
+const KUBELET_CERTIFICATE: &str = "kubelet-client-current.pem";
 
 /// Give the API server one address that every control plane node can take over
 ///
@@ -103,14 +117,53 @@ fn write(args: &Args) -> anyhow::Result<()> {
             format!(", and kept {key}")
         }
     );
-    println!("On each control plane node, before kubeadm init and join:");
-    println!("  sudo install -m 0600 -D {key} {KEY_FILE}");
-    println!("  sudo install -m 0644 -D {pod} /etc/kubernetes/manifests/vip.yaml");
-    println!(
-        "Then: kubeadm init --control-plane-endpoint {} --upload-certs",
-        SocketAddr::new(address, args.network.api_server_port)
-    );
+    print_steps(address, &args.network, &pod, &key);
     Ok(())
+}
+
+/// Prints how to install the files `pod` and `key` with each distribution.
+fn print_steps(address: IpAddr, options: &vip::Options, pod: &impl Display, key: &impl Display) {
+    let api_server = SocketAddr::new(address, options.api_server_port);
+    println!("On each control plane node:");
+    println!("  sudo install -m 0600 -D {key} {KEY_FILE}");
+    for (path, kind) in client_mounts(options) {
+        if kind == "File" {
+            println!("  The pod starts only when {} exists.", path.display());
+        }
+    }
+    println!();
+    println!("With kubeadm, before kubeadm init and join:");
+    println!("  sudo install -m 0644 -D {pod} /etc/kubernetes/manifests/vip.yaml");
+    println!("  Then: kubeadm init --control-plane-endpoint {api_server} --upload-certs");
+    for (name, join_port) in [("k3s", api_server.port()), ("RKE2", RKE2_SUPERVISOR_PORT)] {
+        println!();
+        if !options.has_port(join_port) {
+            println!("With {name}, run this command again with --extra-ports {join_port}.");
+            continue;
+        }
+        let folder = name.to_lowercase();
+        let server = SocketAddr::new(address, join_port);
+        println!("With {name}:");
+        println!(
+            "  sudo install -m 0644 -D {pod} /var/lib/rancher/{folder}/agent/pod-manifests/vip.yaml"
+        );
+        println!("  Then add to /etc/rancher/{folder}/config.yaml, and start or restart {name}:");
+        println!("    tls-san: [\"{address}\"]  # on all servers");
+        println!("    server: https://{server}  # on all nodes but the first server");
+    }
+}
+
+/// The host paths that the pod needs for its client certificate, each with its `hostPath.type`.
+///
+/// Only the named files are mounted, because their folders hold other keys, such as that of the cluster's CA.
+fn client_mounts(options: &vip::Options) -> BTreeSet<(&Path, &'static str)> {
+    let files = options.client_files().into_iter().flatten();
+    files
+        .map(|file| match file.parent() {
+            Some(folder) if file.ends_with(KUBELET_CERTIFICATE) => (folder, "DirectoryOrCreate"),
+            _ => (file.as_path(), "File"),
+        })
+        .collect()
 }
 
 /// Writes a new key, but keeps an existing one, which nodes may already use. Returns whether the key is new.
@@ -137,16 +190,12 @@ fn manifest(address: IpAddr, args: &Args) -> String {
     ];
     flags.extend(args.network.to_args());
     let image = args.image.clone();
-    let image = image.unwrap_or_else(|| format!("ghcr.io/ferrolb/speaker:v{VERSION}"));
-    // Mount whole folders, because a certificate may not exist before `kubeadm init`, and is replaced when it is renewed.
-    let files = args.network.client_files().into_iter().flatten();
-    let folders: BTreeSet<&Path> = files.filter_map(|file| file.parent()).collect();
+    let image = image.unwrap_or_else(|| format!("{REGISTRY}/speaker:v{VERSION}"));
     let (mut mounts, mut volumes) = (String::new(), String::new());
-    for (number, folder) in folders.into_iter().enumerate() {
+    for (number, (path, kind)) in client_mounts(&args.network).into_iter().enumerate() {
         let name = format!("client-{number}");
-        let mount = json!({"name": name, "mountPath": folder, "readOnly": true});
-        let volume =
-            json!({"name": name, "hostPath": {"path": folder, "type": "DirectoryOrCreate"}});
+        let mount = json!({"name": name, "mountPath": path, "readOnly": true});
+        let volume = json!({"name": name, "hostPath": {"path": path, "type": kind}});
         mounts += &format!("        - {mount}\n");
         volumes += &format!("    - {volume}\n");
     }

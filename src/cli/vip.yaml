@@ -1,5 +1,5 @@
 # One address for the API servers of all control plane nodes: ferrolb vip.
-# Copy this file to /etc/kubernetes/manifests/ on each control plane node, and vip.key to /etc/kubernetes/.
+# On each control plane node, copy this file to the kubelet's folder for static pods, and vip.key to /etc/kubernetes/.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -13,6 +13,9 @@ spec:
   securityContext:
     seccompProfile:
       type: RuntimeDefault
+    # SELinux denies ordinary containers the node's files and nftables. Without SELinux, this has no effect.
+    seLinuxOptions:
+      type: spc_t
   containers:
     - name: vip
       image: IMAGE

@@ -90,6 +90,11 @@ impl Options {
         [&[api_server], &self.extra_ports[..]].concat()
     }
 
+    /// Whether the VIP accepts connections on this port.
+    pub fn has_port(&self, number: u16) -> bool {
+        self.ports().iter().any(|port| port.on_vip == number)
+    }
+
     /// The certificate and the key for the health check.
     pub fn client_files(&self) -> Option<[&PathBuf; 2]> {
         let certificate = self.client_cert.as_ref()?;
