@@ -250,6 +250,33 @@ fn refuses_the_images_of_metallb() {
     }
 }
 
+/// Argo CD renders each release without access to the cluster, and reports an object that two applications contain as a conflict.
+#[test]
+#[ignore = "needs helm: tests/run release"]
+fn rendered_releases_have_no_object_in_common() {
+    let mut all = Objects::new();
+    for (release, value) in [
+        ("default", "crds.enabled=true"),
+        ("first", "loadBalancerClass=example.org/first"),
+        ("second", "loadBalancerClass=example.org/second"),
+        ("speakers", "controller.enabled=false"),
+    ] {
+        let values = format!("--set=crds.enabled=false,{value}");
+        for (name, object) in objects(&run("helm", &["template", release, &chart(), &values])) {
+            assert!(
+                all.insert(name.clone(), object).is_none(),
+                "{name} is also in {release}"
+            );
+        }
+    }
+    let shared = &all["ConfigMap ferrolb-taken-addresses"];
+    assert_eq!(shared["data"], Value::Null);
+    assert_eq!(
+        shared["metadata"]["annotations"]["argocd.argoproj.io/sync-options"],
+        "Prune=false,Delete=false"
+    );
+}
+
 /// Values that MetalLB's charts after 0.12.1 have, as their users set them.
 const NEW_VALUES: &str = "
 loadBalancerClass: example.com/lb
@@ -647,6 +674,8 @@ fn upgrade_from_later_charts_keeps_custom_resources_and_settings() {
 fn two_releases_share_a_namespace() {
     let helm = |args: &[&str]| run("helm", &[args, &["-n", "two-releases"]].concat());
     let releases = ["first", "second"];
+    let shared = ["-n", "two-releases", "configmap", "ferrolb-taken-addresses"];
+    let entries = serde_json::json!({"192.0.2.1": "02:00:00:00:00:01"});
     // The second round is an upgrade.
     for name in releases.into_iter().cycle().take(4) {
         let class = format!("--set=loadBalancerClass=example.org/{name}");
@@ -661,13 +690,23 @@ fn two_releases_share_a_namespace() {
             ]
             .concat(),
         );
+        if get(&shared)["data"].is_null() {
+            assert_eq!(
+                helm(&["list", "--short"]).trim(),
+                "first",
+                "the entries are gone"
+            );
+            let patch = format!(r#"--patch={{"data": {entries}}}"#);
+            kubectl(&[&["patch", &patch], &shared[..]].concat());
+        }
     }
-    let records = get(&["-n", "two-releases", "configmap", "ferrolb-taken-addresses"]);
+    let records = get(&shared);
     assert_eq!(
         records["metadata"]["annotations"]["meta.helm.sh/release-name"],
         "first"
     );
     for name in releases {
         helm(&["uninstall", name]);
+        assert_eq!(get(&shared)["data"], entries);
     }
 }
