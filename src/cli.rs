@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::{io, iter};
 
-use clap::Parser;
+use clap::{CommandFactory as _, Parser};
 use ferrolb_compat::go::flag::{Flag, FlagSet, Parsed, Stop, Value};
 
 pub mod check;
@@ -69,8 +69,23 @@ enum Cli {
     Drain(inspect::DrainArgs),
     Rebalance(inspect::RebalanceArgs),
     Vip(Box<vip::Args>),
+    /// Print the script that completes commands and flags in a shell
+    #[command(after_help = "Examples:
+  echo 'source <(ferrolb completion bash)' >>~/.bashrc
+  echo 'source <(ferrolb completion zsh)' >>~/.zshrc    # after compinit
+  ferrolb completion fish >~/.config/fish/completions/ferrolb.fish")]
+    Completion {
+        shell: Shell,
+    },
     /// Print the version
     Version,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Shell {
+    Bash,
+    Zsh,
+    Fish,
 }
 
 /// Runs the component or command that `args` selects. The first argument is the name of the binary, as in `argv`.
@@ -129,6 +144,7 @@ fn run_ferrolb(args: &[String]) -> ExitCode {
         Cli::Drain(args) => inspected(inspect::drain(&args, out)),
         Cli::Rebalance(args) => inspected(inspect::rebalance(&args, out)),
         Cli::Vip(args) => vip::run(*args),
+        Cli::Completion { shell } => completion(shell),
         Cli::Version => version(),
     }
 }
@@ -143,6 +159,19 @@ fn inspected(result: anyhow::Result<bool>) -> ExitCode {
             ExitCode::from(2)
         }
     }
+}
+
+fn completion(shell: Shell) -> ExitCode {
+    let generator = match shell {
+        Shell::Bash => clap_complete::Shell::Bash,
+        Shell::Zsh => clap_complete::Shell::Zsh,
+        Shell::Fish => clap_complete::Shell::Fish,
+    };
+    // The generator panics if a write fails, so it writes to memory.
+    let mut script = Vec::new();
+    clap_complete::generate(generator, &mut Cli::command(), "ferrolb", &mut script);
+    println!("{}", String::from_utf8_lossy(&script).trim_end());
+    ExitCode::SUCCESS
 }
 
 fn version() -> ExitCode {
