@@ -1,10 +1,13 @@
 # Publishes a release when a tag such as v0.1.0 is pushed: images on ghcr.io, files on the release page.
+# A fork publishes to ghcr.io/OWNER, and its binaries, manifests and chart name those images.
 name: release
 on:
   push:
     tags: ["v*"]
 permissions:
   contents: read
+env:
+  REGISTRY: ghcr.io/${{ github.repository_owner }}
 
 jobs:
   check:
@@ -35,7 +38,7 @@ jobs:
       - run: release/build ${{ matrix.build }}
       - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
         with:
-          name: ${{ matrix.runner }}
+          name: binary-${{ matrix.runner }}
           path: dist
 
   publish:
@@ -47,22 +50,26 @@ jobs:
       id-token: write # signs the images and the provenance
       attestations: write
     env:
-      REGISTRY: ghcr.io/${{ github.repository_owner }}
       GH_TOKEN: ${{ github.token }}
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
       - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
         with:
+          pattern: binary-*
           path: dist
           merge-multiple: true
       - run: sudo apt-get update && sudo apt-get install -y busybox-static libc6-dev
+      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0 # for the SBOM
       - run: release/build images files
+      # Without Helm on the runner, there would be no chart.
+      - run: tests/fork dist "${REGISTRY,,}" "$GITHUB_REPOSITORY"
       # buildah and cosign both read the file that docker writes.
       - run: docker login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
       - run: release/build push
       - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2
       - run: release/build sign
       - uses: actions/attest-build-provenance@a2bbfa25375fe432b6a289bc6b6cd05ecd0c4c32 # v4.1.0
+        if: ${{ !github.event.repository.private }} # private repositories need GitHub Enterprise for attestations
         with:
           subject-checksums: dist/subjects
       - run: gh release create "$GITHUB_REF_NAME" dist/ferrolb-* dist/SHA256SUMS --verify-tag --notes "See CHANGELOG.md."

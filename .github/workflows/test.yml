@@ -21,7 +21,18 @@ jobs:
     container:
       image: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
       options: --privileged --init # for namespaces and cgroups; and the lab leaves orphans to reap
+      volumes:
+        - /lib/modules:/lib/modules:ro # tests/run loads br_netfilter, which the runner has not loaded
+        - /var/tmp # not on overlayfs, where the lab would keep the disks of its nodes in memory
+        - /usr/local/lib/android:/unused/android
+        - /usr/share/dotnet:/unused/dotnet
+    env: # smaller target folders
+      CARGO_INCREMENTAL: 0
+      CARGO_PROFILE_DEV_DEBUG: 0
+      CARGO_PROFILE_TEST_DEBUG: 0
     steps:
+      - name: free disk space, of which GitHub guarantees only 14 GB
+        run: rm -rf /unused/*/* && df -h .
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           fetch-depth: 0 # an earlier state is built, too
@@ -36,6 +47,7 @@ jobs:
       - run: rustup component add rustfmt clippy
       - run: git config --global --add safe.directory "$PWD"
       - run: ${{ matrix.command }}
+        timeout-minutes: 330 # GitHub cancels the job after 360, and would not upload the results then
         env:
           RESULTS: results-${{ strategy.job-index }}.txt
       - if: ${{ !cancelled() }}
