@@ -213,7 +213,6 @@ fn is_rejection_of(user: &str, error: &str) -> bool {
 #[track_caller]
 fn assert_advice(output: &Output, advice: &str) {
     let text = stderr(output);
-    println!("{text}");
     let error = &text[text.find("error: ").unwrap_or_default()..];
     assert_eq!(output.status.code(), Some(2), "{text}");
     assert!(error.contains(advice) && !text.contains("S3CRET"), "{text}");
