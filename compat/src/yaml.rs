@@ -19,6 +19,7 @@ use self::resolve::{ScalarValue, resolve};
 pub mod decode;
 mod diagnostic;
 pub mod emit;
+pub mod invisible;
 mod reader;
 pub mod resolve;
 mod syntax_error;
@@ -28,6 +29,9 @@ mod tests;
 
 /// The API server's limit for a ConfigMap.
 pub const MAX_TEXT: usize = 1 << 20;
+
+/// Kubernetes' limit for the length of a name.
+const MAX_NAME: usize = 253;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
@@ -85,7 +89,76 @@ impl Document {
     /// The text is not valid YAML.
     pub fn parse_all(text: &str) -> Result<Vec<Self>, Diagnostic> {
         let mut reader = Reader::new(text)?;
-        std::iter::from_fn(|| reader.next().transpose()).collect()
+        let documents = std::iter::from_fn(|| reader.next().transpose());
+        let mut documents = documents.collect::<Result<Vec<_>, _>>()?;
+        for document in &mut documents {
+            document.complete_typed_list();
+        }
+        Ok(documents)
+    }
+
+    /// Gives the items of a list such as `ConfigMapList` their `apiVersion` and `kind`, which the API server omits.
+    fn complete_typed_list(&mut self) {
+        let Some(root) = self.root().filter(|root| root.get(&["items"]).is_some()) else {
+            return;
+        };
+        let kind = root.text(&["kind"]).strip_suffix("List");
+        let Some(kind) = kind.filter(|kind| !kind.is_empty()) else {
+            return;
+        };
+        // Kubernetes allows no longer names, and each item gets a copy.
+        let fields = [("apiVersion", root.text(&["apiVersion"])), ("kind", kind)]
+            .map(|(key, value)| (key, crate::shorten(value, MAX_NAME)));
+        let items: Vec<NodeId> = self.objects().iter().map(|item| item.id).collect();
+        for id in items {
+            for (key, value) in &fields {
+                let document = &*self;
+                if (NodeRef { document, id }).get(&[key]).is_none() {
+                    self.add_field(id, key, value);
+                }
+            }
+        }
+    }
+
+    /// Appends a key and a text to a mapping. Both have the position of the mapping.
+    fn add_field(&mut self, mapping: NodeId, key: &str, value: &str) {
+        let (position, key_id) = (self.position(mapping), self.nodes.len());
+        let Content::Mapping(pairs) = &mut self.nodes[mapping].content else {
+            return;
+        };
+        let index = Some(pairs.len());
+        pairs.push((key_id, key_id + 1));
+        self.nodes.extend([key, value].map(|text| Node {
+            position,
+            content: Content::Scalar(text.into(), Style::DoubleQuoted),
+            parent: Some(mapping),
+            index,
+        }));
+    }
+
+    /// Builds a document from its leaves up: adds a node whose children were added before. The last node is the root.
+    pub fn push(&mut self, position: Position, content: Content) -> NodeId {
+        let id = self.nodes.len();
+        let children: Vec<(usize, NodeId)> = match &content {
+            Content::Scalar(..) => Vec::new(),
+            Content::Sequence(items) => items.iter().copied().enumerate().collect(),
+            Content::Mapping(pairs) => (pairs.iter().enumerate())
+                .flat_map(|(index, (key, value))| [(index, *key), (index, *value)])
+                .collect(),
+        };
+        for (index, child) in children {
+            if let Some(child) = self.nodes.get_mut(child) {
+                (child.parent, child.index) = (Some(id), Some(index));
+            }
+        }
+        self.nodes.push(Node {
+            position,
+            content,
+            parent: None,
+            index: None,
+        });
+        self.root = Some(id);
+        id
     }
 
     /// `None` for an empty document.

@@ -32,16 +32,20 @@ struct Open {
     key: Option<NodeId>,
 }
 
+pub(super) fn parser(text: &str) -> Parser<'_, granit_parser::StrInput<'_>> {
+    let mut options = granit_parser::options! {
+        // Like libyaml, which yaml.v2 is a port of.
+        block_scalar_eof_without_line_feed: true,
+        bom_inside_document_as_content: true,
+    };
+    options.set_emit_comments(false);
+    Parser::new_from_str_with_options(text, options)
+}
+
 impl<'t> Reader<'t> {
     pub(super) fn new(text: &'t str) -> Result<Self, Diagnostic> {
         reject_control_characters(text)?;
-        let mut options = granit_parser::options! {
-            // Like libyaml, which yaml.v2 is a port of.
-            block_scalar_eof_without_line_feed: true,
-            bom_inside_document_as_content: true,
-        };
-        options.set_emit_comments(false);
-        let parser = Parser::new_from_str_with_options(text, options);
+        let parser = parser(text);
         Ok(Self { text, parser })
     }
 

@@ -2,26 +2,19 @@
 
 use granit_parser::{ErrorKind, ScanError};
 
-use super::reader::MAX_LEVELS;
-use super::{Diagnostic, Position};
+use super::reader::{MAX_LEVELS, parser};
+use super::{Diagnostic, Position, invisible};
 
 pub(super) fn syntax_error(text: &str, error: &ScanError) -> Diagnostic {
     let position = Position::from(error.marker());
     let message = error.info().replace(char::is_control, " ");
-    // The parser reports the beginning of the value that the character is in.
-    let lines = text.lines().zip(1..).skip(position.line.saturating_sub(1));
-    let has_tab = message.contains("tab");
-    let mut blanks = lines.enumerate().filter_map(|(distance, (content, line))| {
-        let (c, column) = content.chars().zip(1..).find(|(c, _)| *c != ' ')?;
-        let name = match c {
-            '\t' if has_tab => "tab",
-            c if distance < 2 && !c.is_ascii() && c.is_whitespace() => "no-break space",
-            _ => return None,
-        };
-        Some((Position { line, column }, name))
-    });
-    if let Some((position, name)) = blanks.next() {
-        let message = format!("found a {name} in the indentation");
+    if let Some(cause) = invisible_cause(text, position) {
+        return cause;
+    }
+    if message.contains("tab")
+        && let Some(position) = tab_in_indentation(text, position)
+    {
+        let message = "found a tab in the indentation";
         return Diagnostic::new("syntax", "", position, message).help("indent with spaces");
     }
     if let Some(column) = escaped(text.lines().nth(position.line.saturating_sub(1))) {
@@ -43,6 +36,31 @@ pub(super) fn syntax_error(text: &str, error: &ScanError) -> Diagnostic {
             .or_else(|| wrong_indentation(text, position))
             .unwrap_or_else(|| diagnostic(message)),
     }
+}
+
+/// Names an invisible character, if the error is gone without such characters.
+fn invisible_cause(text: &str, error: Position) -> Option<Diagnostic> {
+    let seen = invisible::as_seen(text)?;
+    let mut parser = parser(&seen);
+    let remaining = std::iter::from_fn(|| parser.next_event()).find_map(Result::err);
+    if remaining.is_some_and(|remaining| remaining.marker().line() <= error.line) {
+        return None;
+    }
+    // The parser reports the end of the text that the character has joined, or the beginning of the value that the character is in.
+    let mut found = (text.lines().zip(1..))
+        .filter_map(|(content, line)| invisible::in_line(content, line))
+        .peekable();
+    let before = std::iter::from_fn(|| found.next_if(|cause| cause.position.line <= error.line));
+    before.last().or_else(|| found.next())
+}
+
+/// The first tab that indents a line, from the error on. The parser reports the beginning of the value that the tab is in.
+fn tab_in_indentation(text: &str, error: Position) -> Option<Position> {
+    let mut lines = text.lines().zip(1..).skip(error.line.saturating_sub(1));
+    lines.find_map(|(content, line)| {
+        let (c, column) = content.chars().zip(1..).find(|(c, _)| *c != ' ')?;
+        (c == '\t').then_some(Position { line, column })
+    })
 }
 
 /// The column of a backslash that was written to protect the next character from Markdown or a shell.

@@ -201,6 +201,30 @@ fn explains_missing_blanks() {
 }
 
 #[test]
+fn names_the_invisible_character_that_causes_an_error() {
+    for (text, place, cause) in [
+        ("a:\n- name:\u{a0}lan\n  protocol: bgp\n", (2, 8), "U+00A0"),
+        ("a:\n- name: lan\n  b:\u{a0}\n  - c\n", (3, 5), "U+00A0"),
+        ("a: 1\nb:\u{3000}2\nc: 3\n", (2, 3), "U+3000"),
+        ("a:\n- b: 1\n-\u{2003}b: 2\n  c: 3\n", (3, 2), "U+2003"),
+        ("a:\n  b: |\u{200b}\n    text\n", (2, 7), "U+200B"),
+        ("a: 1\r\nb:\u{a0}2\r\nc: 3\r\n", (2, 3), "U+00A0"),
+        // In a comment and inside a value, the character is harmless.
+        (
+            "a:\u{a0}1\n# b\u{a0}\nc: d\u{2003}e\n",
+            (1, 3),
+            "U+00A0",
+        ),
+    ] {
+        let error = Document::parse_all(text).unwrap_err();
+        assert!(error.message.contains(cause), "{text:?}: {error}");
+        assert_eq!((error.position.line, error.position.column), place);
+    }
+    let other_cause = Document::parse("a: b\u{a0}\nc: [\n").unwrap_err();
+    assert!(!other_cause.message.contains("U+"), "{other_cause}");
+}
+
+#[test]
 fn finds_a_backslash_from_markdown() {
     let text = "a:\n- \\{key: \"b\", values: [c]}\n";
     let error = Document::parse(text).unwrap_err();
