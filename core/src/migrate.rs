@@ -11,6 +11,7 @@ use crate::config::{BgpType, Config};
 pub mod compare;
 pub mod convert;
 pub mod names;
+pub mod nodes;
 pub mod reverse;
 pub mod services;
 mod write;

@@ -1,15 +1,15 @@
 //! `ferrolb check`: validates a configuration without a cluster.
 
-use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 
 use ferrolb_compat::yaml::Position;
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::config::{BgpType, Config};
+use ferrolb_core::view::ConfigSource;
 
 use crate::input::repository::{self, Group};
-use crate::input::{File, NOT_CHECKED, Source, not_found, unknown_values};
+use crate::input::{Causes, Contents, NOT_CHECKED, Source};
 use crate::terminal::plain::{Plain, write_json};
 
 mod backends;
@@ -17,7 +17,7 @@ mod objects;
 mod report;
 mod services;
 
-use report::Report;
+use report::{Pools, Report};
 
 #[cfg(test)]
 mod tests;
@@ -28,10 +28,10 @@ pub const USAGE: u8 = 2;
 
 /// Check a configuration without a cluster
 ///
-/// Reads a ConfigMap or its text, Helm values with `configInline` (also in a HelmRelease or an Argo CD Application), custom resources, and
-/// the annotations of Services.
+/// Reads a ConfigMap or its text, Helm values and parameters (also in a HelmRelease, an Argo CD Application or a k3s HelmChart), Kubespray's
+/// variables, custom resources, and the annotations of Services.
 ///
-/// Exit codes: 0 valid, 1 invalid, 2 usage error or unreadable file.
+/// Exit codes: 0 no errors, 1 errors or no configuration, 2 usage error or unreadable file.
 #[derive(Debug, Clone, clap::Args)]
 pub struct CheckArgs {
     /// A file, or a folder with its subfolders; `-` for standard input
@@ -43,6 +43,9 @@ pub struct CheckArgs {
     /// Write the result as JSON
     #[arg(long)]
     pub json: bool,
+    /// Also fail if there are warnings, or if input was not checked
+    #[arg(long)]
+    pub strict: bool,
 }
 
 fn parse_mode(mode: &str) -> Result<Option<BgpType>, String> {
@@ -86,80 +89,117 @@ pub fn run(
     } else {
         report::write(&reports, stdout)?;
     }
-    let is_valid = reports.iter().all(|report| report.errors() == 0);
-    Ok(if is_valid { VALID } else { INVALID })
+    if reports.iter().any(|report| report.errors() > 0) {
+        return Ok(INVALID);
+    }
+    if args.strict && !reports.iter().all(Report::is_clean) {
+        writeln!(
+            stderr,
+            "error: --strict accepts neither warnings nor input that was not checked"
+        )?;
+        return Ok(INVALID);
+    }
+    Ok(VALID)
+}
+
+/// A valid configuration, as controller and speaker read it from a cluster and as they understand it.
+type ValidConfig = (ConfigSource, Config);
+
+/// A group whose own configurations have been checked.
+struct CheckedGroup<'i> {
+    group: &'i Group,
+    report: Report<'i>,
+    configs: Vec<ValidConfig>,
+    /// Whether the group has, or may have, a configuration that is not in `configs`.
+    has_unknown_config: bool,
 }
 
 /// `name` is the file or folder that the user has named.
 fn check_all<'i>(name: &'i str, groups: &'i [Group], mode: Option<BgpType>) -> Vec<Report<'i>> {
-    let mut reports: Vec<Report<'_>> = groups.iter().map(|group| check(group, mode)).collect();
-    if let [only] = &mut reports[..]
-        && only.contents.is_empty()
-        && only.errors() == 0
-        && only
-            .problems
-            .iter()
-            .all(|problem| problem.diagnostic.code != NOT_CHECKED)
-    {
-        only.add("error", name, not_found());
-    }
-    reports.retain(|report| !report.is_empty());
-    if reports.is_empty() {
-        let mut report = Report {
-            name,
-            ..Report::default()
+    let checked: Vec<CheckedGroup<'_>> = groups
+        .iter()
+        .map(|group| check_configurations(group, mode))
+        .collect();
+    let only = only_configuration(&checked);
+    let (mut reports, others): (Vec<_>, Vec<_>) = checked
+        .into_iter()
+        .map(|group| check_objects(group, only.as_ref()))
+        .partition(Report::needs_own_verdict);
+    let is_alone = reports.is_empty();
+    let mut rest = Report::sum(if is_alone { name } else { "other files" }, others);
+    if is_alone && rest.services == 0 && !rest.has_helm_values {
+        let error = match groups {
+            [only] => only.input.not_found(),
+            _ => Contents::not_found(),
         };
-        report.add("error", name, not_found());
-        reports.push(report);
+        rest.add("error", name, error);
     }
+    if !is_alone {
+        rest.pools = match rest.pools {
+            _ if rest.services == 0 => Pools::NotNeeded,
+            Pools::Missing => Pools::Ambiguous,
+            pools => pools,
+        };
+    }
+    reports.push(rest);
     reports
 }
 
-fn check(group: &Group, mode: Option<BgpType>) -> Report<'_> {
+/// The configuration of a repository that has exactly one, and the name of its group. Several overlays or copies may have the same.
+fn only_configuration<'i>(groups: &[CheckedGroup<'i>]) -> Option<(&'i str, ValidConfig)> {
+    if groups.iter().any(|group| group.has_unknown_config) {
+        return None;
+    }
+    let mut all = groups.iter().flat_map(|group| {
+        let configs = group.configs.iter();
+        configs.map(|config| (group.report.name, config))
+    });
+    let (name, first) = all.next()?;
+    let is_only = !first.1.pools.is_empty() && all.all(|(_, other)| other.1 == first.1);
+    is_only.then(|| (name, first.clone()))
+}
+
+fn check_configurations(group: &Group, mode: Option<BgpType>) -> CheckedGroup<'_> {
     let input = &group.input;
+    let contents = input.contents();
     let mut report = Report {
         name: &input.name,
+        has_configuration: !contents.sources.is_empty(),
+        has_helm_values: contents.has_helm_values(),
         ..Report::default()
     };
-    let (sources, problems) = input.sources();
-    let has_resources = sources.iter().any(Source::is_resources);
-    let mut configs = Vec::new();
-    for source in &sources {
-        let config = check_source(source, has_resources, mode, &mut report);
-        configs.extend(config.map(|config| (source.to_view(), config)));
+    let has_resources = contents.sources.iter().any(Source::is_resources);
+    let configs: Vec<ValidConfig> = contents
+        .sources
+        .iter()
+        .filter_map(|source| check_source(source, has_resources, mode, &mut report))
+        .collect();
+    if configs.iter().any(|(_, config)| !config.pools.is_empty()) {
+        report.pools = Pools::Own {
+            pools: configs.iter().map(|(_, config)| config.pools.len()).sum(),
+            peers: configs.iter().map(|(_, config)| config.peers.len()).sum(),
+        };
     }
-    for (file, error) in problems {
-        report.add("error", file, error);
-    }
-    let services = objects::check(input, &configs, &mut report);
-    objects::check_schemas(input, &mut report);
-    match services {
-        0 => {}
-        _ if sources.is_empty() => report.contents.push(format!(
-            "Services: {services}, without pools to compare them with"
-        )),
-        _ => report.contents.push(format!("Services: {services}")),
-    }
-    let mut has_values = false;
-    for (file, values) in input.chart_values() {
-        has_values = true;
-        for warning in unknown_values(values) {
-            report.add("warning", &file.name, warning);
-        }
-    }
-    if has_values && sources.is_empty() {
-        report
-            .contents
-            .push("only the names of Helm values, which contain no pools".to_owned());
-    }
-    excuse_errors(group, &mut report);
-    for (file, warning) in input
-        .skipped()
-        .chain(group.doubt.clone().map(|doubt| (&*input.name, doubt)))
-    {
+    let has_unknown_config = configs.len() < contents.sources.len()
+        || !contents.errors.is_empty()
+        || !contents.skipped.is_empty()
+        || group.is_patched;
+    for (file, warning) in contents.unknown_helm_values() {
         report.add("warning", file, warning);
     }
-    report
+    for (file, error) in contents.errors {
+        report.add("error", file, error);
+    }
+    let doubt = group.doubt.clone().map(|doubt| (&*input.name, doubt));
+    for (file, warning) in contents.skipped.into_iter().chain(doubt) {
+        report.add("warning", file, warning);
+    }
+    CheckedGroup {
+        group,
+        report,
+        configs,
+        has_unknown_config,
+    }
 }
 
 /// Returns the configuration if it is valid.
@@ -168,15 +208,14 @@ fn check_source<'i>(
     has_resources: bool,
     mode: Option<BgpType>,
     report: &mut Report<'i>,
-) -> Option<Config> {
-    let validation = source.check(mode);
-    report.omitted += validation.omitted;
-    let file = source.files();
-    for error in validation.errors {
-        report.add("error", file(&error), error);
+) -> Option<ValidConfig> {
+    let checked = source.check(mode);
+    report.omitted += checked.omitted;
+    for (file, error) in checked.errors {
+        report.add("error", file, error);
     }
-    for warning in validation.warnings {
-        report.add("warning", file(&warning), warning);
+    for (file, warning) in checked.warnings {
+        report.add("warning", file, warning);
     }
     if has_resources && !source.is_resources() {
         let message = "there are also custom resources, and only one of the two is used";
@@ -184,44 +223,50 @@ fn check_source<'i>(
         let help = "remove one; with MetalLB 0.12's manifests, the ConfigMap is used";
         report.add("warning", source.name, warning.help(help));
     }
-    if source.namespace == "default" {
-        let message =
-            "the configuration is in the namespace default, but FerroLB reads only its own";
-        let warning = Diagnostic::new("not-read", "", Position::default(), message);
-        let help = "write the namespace where FerroLB runs, such as metallb-system";
-        report.add("warning", source.name, warning.help(help));
-    }
-    let config = validation.config?;
-    report.contents.push(format!(
-        "pools: {}, peers: {}",
-        config.pools.len(),
-        config.peers.len()
-    ));
-    Some(config)
+    checked.config.map(|config| (source.to_view(), config))
+}
+
+/// Checks the Services and other objects of a group. `only` is the configuration for a group that has none of its own.
+///
+/// Each group is compared with it separately: the folders of a repository are often alternatives, whose Services never meet in a cluster.
+fn check_objects<'i>(
+    checked: CheckedGroup<'i>,
+    only: Option<&(&'i str, ValidConfig)>,
+) -> Report<'i> {
+    let CheckedGroup {
+        group, mut report, ..
+    } = checked;
+    let configs = match only {
+        Some((name, config)) if !report.has_configuration => {
+            report.pools = Pools::Of(name);
+            std::slice::from_ref(config)
+        }
+        _ => &checked.configs,
+    };
+    report.services = objects::check(&group.input, configs, &mut report);
+    objects::check_schemas(&group.input, &mut report);
+    excuse_errors(group, &mut report);
+    report
 }
 
 /// Turns an error into a warning where the cluster may get something different from what the file says.
 fn excuse_errors(group: &Group, report: &mut Report<'_>) {
-    let files: HashMap<&str, &File> = group
-        .input
-        .files()
-        .map(|file| (&*file.name, file))
-        .collect();
-    for problem in report
-        .problems
-        .iter_mut()
-        .filter(|problem| problem.severity == "error")
-    {
-        let file = files.get(problem.file);
-        let diagnostic = &mut problem.diagnostic;
-        if let Some(warning) = file.and_then(|file| file.as_placeholder(diagnostic)) {
-            *diagnostic = warning;
-        } else if diagnostic.code == "unknown-secret" && group.input.is_folder {
-            // Repositories rarely contain plain Secrets. The error has aborted the check of that peer.
-            diagnostic.code = NOT_CHECKED;
-        } else if !group.is_patched && !file.is_some_and(|file| file.is_incidental) {
-            continue;
+    let mut causes = Causes::new(&group.input);
+    report.problems.retain_mut(|problem| {
+        if problem.severity != "error" {
+            return true;
         }
-        problem.severity = "warning";
-    }
+        let Some(mut cause) = causes.explain(problem.file, problem.diagnostic.clone()) else {
+            return false;
+        };
+        if cause.code == "unknown-secret" && group.input.is_folder {
+            // Repositories rarely contain plain Secrets. The error has aborted the check of that peer.
+            cause.code = NOT_CHECKED;
+        }
+        if cause.code == NOT_CHECKED || group.is_patched {
+            problem.severity = "warning";
+        }
+        problem.diagnostic = cause;
+        true
+    });
 }

@@ -8,23 +8,26 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use ferrolb_compat::go::flag::FlagSet;
+use ferrolb_compat::names::CONFIG_KEY;
 use ferrolb_compat::yaml::emit;
 use ferrolb_core::config::{BgpType, Config, parse};
 use ferrolb_core::migrate::convert::{Options, convert};
 use ferrolb_core::migrate::reverse::{check_peers, reverse};
-use ferrolb_core::migrate::{MigrationProblem, Release, compare, names, services, to_yaml};
+use ferrolb_core::migrate::{MigrationProblem, Release, compare, names, nodes, services, to_yaml};
+use ferrolb_core::view::SETTINGS_KEY;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
 use self::cluster::{Cluster, ClusterArgs};
 use super::{parse_flags, switch, text};
-use crate::input::{Input, not_found};
+use crate::input::{Input, NO_CONFIG};
 use crate::terminal::plain::Plain;
 
 mod cluster;
+mod files;
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 /// The volume of the image of `configmaptocrs`.
 const DIRECTORY: &str = "/var/input";
@@ -45,7 +48,7 @@ pub(super) enum MigrateCommand {
 /// Warnings and errors go to standard error. If there is an error, nothing is written.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct ConvertArgs {
-    /// A file or folder with the ConfigMap, its `config` text, or Helm values with `configInline`; `-` for standard input [default: from the cluster]
+    /// A file, or a folder with its subfolders, in any form that `ferrolb check` reads; `-` for standard input [default: from the cluster]
     #[arg(value_name = "FILE")]
     input: Option<PathBuf>,
     /// Write the resources to this file. It contains the passwords of BGP peers, so only you can read it [default: standard output]
@@ -68,6 +71,8 @@ pub(super) struct ConvertArgs {
 }
 
 /// Check whether custom resources are equivalent to a ConfigMap
+///
+/// Unless both come from files, this includes that the same nodes of the cluster announce.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct VerifyArgs {
     /// The ConfigMap, as for convert [default: from the cluster]
@@ -76,6 +81,9 @@ pub(super) struct VerifyArgs {
     /// The custom resources, and the Secrets of BGP peers if they have some [default: from the cluster]
     #[arg(long, value_name = "FILE")]
     resources: Option<PathBuf>,
+    /// Accept that nodes stop announcing, by the code in the error message
+    #[arg(long, value_name = "CODE", value_parser = nodes::CODES)]
+    allow: Vec<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -150,7 +158,12 @@ impl From<anyhow::Error> for Errors {
     }
 }
 
+fn nothing_to_convert(reason: &str) -> Errors {
+    Errors(vec![format!("nothing to convert: {reason} [{NO_CONFIG}]")])
+}
+
 /// A configuration, and the namespace that it is for.
+#[derive(PartialEq)]
 struct Source {
     config: Config,
     /// The namespace, or empty if it is unknown.
@@ -158,47 +171,44 @@ struct Source {
 }
 
 impl Source {
-    /// Reads what `ferrolb check` accepts. `is_resources` is whether custom resources are expected.
-    fn from_file(
-        path: &Path,
-        is_resources: bool,
+    /// Reads the ConfigMap from a file or the cluster. An empty one is an error: it is what remains after a migration.
+    fn config_map(
+        input: Option<&Path>,
+        args: &ClusterArgs,
         stdin: &mut dyn Read,
         stderr: &mut dyn Write,
     ) -> Result<Self, Errors> {
-        let input = read_input(path, stdin)?;
-        let Some(source) = input.source(is_resources).map_err(Errors)? else {
-            let has_other = input
-                .source(!is_resources)
-                .is_ok_and(|source| source.is_some());
-            let error: &str = match (has_other, is_resources) {
-                (false, _) => &not_found().to_string(),
-                (_, true) => {
-                    "expected custom resources, not a ConfigMap or Helm values [no-config]"
-                }
-                (_, false) => {
-                    "expected a ConfigMap or Helm values, not custom resources [no-config]"
-                }
-            };
-            return Err(Errors(vec![format!("{}: {error}", input.name)]));
+        let (source, name) = match input {
+            Some(path) => {
+                let source = files::read(path, false, stdin, stderr)?;
+                (source, "the configuration".to_owned())
+            }
+            None => {
+                let name = format!("ConfigMap {}/{}", args.namespace(), args.config_name());
+                (Self::from_cluster(args, &name)?, name)
+            }
         };
-        let validation = source.check(None);
-        let file = source.files();
-        for warning in &validation.warnings {
-            let _ = writeln!(stderr, "warning: {}: {warning}", file(warning));
+        let config = &source.config;
+        if config.pools.is_empty() && config.peers.is_empty() && config.bfd_profiles.is_empty() {
+            return Err(nothing_to_convert(&format!(
+                "{name} has no address pools and no BGP peers"
+            )));
         }
-        let errors = validation.errors.iter();
-        let errors = errors.map(|error| format!("{}: {error}", file(error)));
-        Ok(Self {
-            config: validation.config.ok_or_else(|| Errors(errors.collect()))?,
-            namespace: source.namespace.to_owned(),
-        })
+        Ok(source)
     }
 
-    fn config_map(cluster: &Cluster) -> anyhow::Result<Self> {
-        let (config, settings) = cluster.config_map()?;
+    /// `name` is the ConfigMap's name in messages.
+    fn from_cluster(args: &ClusterArgs, name: &str) -> Result<Self, Errors> {
+        let help = "if the cluster does not use custom resources yet, name MetalLB's ConfigMap with --namespace and --config-name";
+        let missing = |what: &str| nothing_to_convert(&format!("{name} {what} ({help})"));
+        let object = Cluster::connect(args)?.config_map()?;
+        let object = object.ok_or_else(|| missing("does not exist"))?;
+        let text = |key: &str| object["data"][key].as_str();
+        let config = text(CONFIG_KEY).ok_or_else(|| missing("has no key `config`"))?;
+        let config = parse::parse_with_settings(config, text(SETTINGS_KEY));
         Ok(Self {
-            config: parse::parse_with_settings(&config, settings.as_deref())?,
-            namespace: cluster.args.namespace().to_owned(),
+            config: config.map_err(anyhow::Error::from)?,
+            namespace: args.namespace().to_owned(),
         })
     }
 
@@ -210,7 +220,7 @@ impl Source {
         stderr: &mut dyn Write,
     ) -> Result<Self, Errors> {
         if let Some(path) = input {
-            return Self::from_file(path, true, stdin, stderr);
+            return files::read(path, true, stdin, stderr);
         }
         let resources = Cluster::connect(args)?.resources()?;
         let config = parse::parse_resources(&resources, None).map_err(anyhow::Error::from)?;
@@ -240,16 +250,13 @@ fn read_input(path: &Path, stdin: &mut dyn Read) -> anyhow::Result<Input> {
 
 impl ConvertArgs {
     fn run(&self, stdin: &mut dyn Read, stderr: &mut dyn Write) -> Result<String, Errors> {
+        let source = Source::config_map(self.input.as_deref(), &self.cluster, stdin, stderr)?;
         let (mut services, mut nodes) = (Vec::new(), Vec::new());
-        let source = match &self.input {
-            Some(path) => Source::from_file(path, false, stdin, stderr)?,
-            None => {
-                let cluster = Cluster::connect(&self.cluster)?;
-                services = cluster.list("/api/v1/services")?;
-                nodes = cluster.list("/api/v1/nodes")?;
-                Source::config_map(&cluster)?
-            }
-        };
+        if self.input.is_none() {
+            let cluster = Cluster::connect(&self.cluster)?;
+            services = cluster.list("/api/v1/services")?;
+            nodes = cluster.nodes()?;
+        }
         if let Some(path) = &self.services {
             let input = read_input(path, stdin)?;
             services = input.values("Service").map_err(Errors)?;
@@ -267,7 +274,7 @@ impl ConvertArgs {
             &conversion.renamed_pools,
             options.target,
         ));
-        problems.extend(services::check_nodes(&nodes, options.target));
+        problems.extend(nodes::check_labels(&nodes, options.target));
         let (errors, warnings): (Vec<_>, Vec<_>) =
             problems.into_iter().partition(|problem| problem.is_error);
         warn(stderr, &warnings);
@@ -288,15 +295,18 @@ fn warn(stderr: &mut dyn Write, warnings: &[MigrationProblem]) {
 
 impl VerifyArgs {
     fn run(&self, stdin: &mut dyn Read, stderr: &mut dyn Write) -> Result<String, Errors> {
-        let source = match &self.input {
-            Some(path) => Source::from_file(path, false, stdin, stderr)?,
-            None => Source::config_map(&Cluster::connect(&self.cluster)?)?,
-        };
+        let source = Source::config_map(self.input.as_deref(), &self.cluster, stdin, stderr)?;
         let parsed = self.resources.as_deref();
         let parsed = Source::resources(parsed, &self.cluster, stdin, stderr)?.config;
         let (config, _) = names::rename(&source.config);
         warn(stderr, &check_peers(&parsed, &config.settings));
-        let differences = compare::differences(&config, &parsed, BgpType::of(&config));
+        let mut differences = compare::differences(&config, &parsed, BgpType::of(&config));
+        let (errors, warnings): (Vec<_>, Vec<_>) = (self.check_nodes(&config).into_iter())
+            .partition(|problem| {
+                problem.is_error && !self.allow.iter().any(|code| code == problem.code)
+            });
+        warn(stderr, &warnings);
+        differences.extend(errors.iter().map(ToString::to_string));
         if !differences.is_empty() {
             return Err(Errors(differences));
         }
@@ -307,6 +317,17 @@ impl VerifyArgs {
         let pools = count(parsed.pools.len(), "pool");
         let peers = count(parsed.peers.len(), "BGP peer");
         Ok(format!("equivalent: {pools} and {peers}\n"))
+    }
+
+    /// Finds the nodes that announce with the ConfigMap, and would stop with custom resources.
+    fn check_nodes(&self, config: &Config) -> Vec<MigrationProblem> {
+        if self.input.is_some() && self.resources.is_some() {
+            return vec![nodes::not_compared()];
+        }
+        match Cluster::connect(&self.cluster).and_then(|cluster| cluster.speakers()) {
+            Ok(speakers) => nodes::check_speakers(&speakers, config),
+            Err(error) => vec![nodes::unreadable(&format!("{error:#}"))],
+        }
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::sync::LazyLock;
 
+use ferrolb_compat::yaml::Position;
 use ferrolb_compat::yaml::decode::similar;
-use ferrolb_compat::yaml::{Document, NodeRef};
 use ferrolb_core::config::error::Diagnostic;
 use serde_json::Value;
 
-use super::{File, Input};
+use super::tree::Tree;
+use super::{Input, Problem};
 
 static DEFAULTS: LazyLock<Value> = LazyLock::new(|| {
     let text = include_str!("../../charts/ferrolb/values.yaml");
@@ -53,49 +54,70 @@ const FLAGS: [(&str, &str); 4] = [
     ("ml-bindport", "speaker.memberlist.mlBindPort"),
 ];
 
-impl Input {
-    /// The values of the chart in each file that has some. They may be a part of a HelmRelease or an Application.
-    pub fn chart_values(&self) -> impl Iterator<Item = (&File, NodeRef<'_>)> {
-        self.files().filter_map(|file| {
-            // Many other charts also have a `controller` key.
-            let is_ours = !self.is_folder || file.name.contains("metallb");
-            let is_program = |(key, value): (&str, NodeRef<'_>)| {
-                (key == "speaker" || key == "controller" && is_ours)
-                    && value.pairs().next().is_some()
-            };
-            let mut mappings = file.documents.iter().flat_map(Document::mappings);
-            Some((
-                file,
-                mappings.find(|values| values.pairs().any(is_program))?,
-            ))
-        })
-    }
+/// Words in the addresses of other charts for MetalLB, which have other values: Bitnami's, and that of the repository `stable`.
+const OTHER_CHARTS: [&str; 4] = [
+    "bitnami",
+    "charts.helm.sh",
+    "kubernetes-charts",
+    "stable/metallb",
+];
+
+/// Whether a mapping without `configInline` has values of MetalLB's chart. Many other charts also have the key `controller`.
+pub(super) fn are_values(values: &Tree<'_>, names_metallb: bool, input: &Input) -> bool {
+    let has_mapping = |key: &str| {
+        values
+            .get(key)
+            .is_some_and(|value| !value.pairs().is_empty())
+    };
+    has_mapping("speaker")
+        || (has_mapping("controller") || values.get("existingConfigMap").is_some())
+            && (names_metallb || !input.is_folder && unknown(values).is_empty())
 }
 
-/// Finds values that neither MetalLB's nor FerroLB's chart has. Helm ignores them.
-pub fn unknown_values(values: NodeRef<'_>) -> Vec<Diagnostic> {
+/// Finds values that neither MetalLB's nor FerroLB's chart has, and that Helm therefore ignores.
+///
+/// A repository may use another chart. Unless the file names MetalLB's own, only names that look misspelt are reported there.
+pub(super) fn unknown_values<'i>(values: &Tree<'i>, input: &Input) -> Vec<Problem<'i>> {
+    let mut found = unknown(values);
+    if found.is_empty() {
+        return found;
+    }
+    let file = values.origin.file;
+    // The top-level values beside a `Chart.yaml` are those of that chart.
+    let is_of_own_chart = file.is_beside_chart && values.origin.position.column == 1;
+    if is_of_own_chart || OTHER_CHARTS.iter().any(|word| file.text.contains(word)) {
+        return Vec::new();
+    }
+    if input.is_folder && !file.text.contains("metallb.github.io") {
+        found.retain(|(_, warning)| warning.help.is_some());
+    }
+    found
+}
+
+fn unknown<'i>(values: &Tree<'i>) -> Vec<Problem<'i>> {
     let mut found = Vec::new();
     compare("", values, &DEFAULTS, &mut found);
     found
 }
 
-/// `prefix` is the path of `values`. The document's own path would be that of a YAML anchor.
-fn compare(prefix: &str, values: NodeRef<'_>, defaults: &Value, found: &mut Vec<Diagnostic>) {
+/// `prefix` is the path of `values`.
+fn compare<'i>(prefix: &str, values: &Tree<'i>, defaults: &Value, found: &mut Vec<Problem<'i>>) {
     let Some(known) = defaults.as_object().filter(|known| !known.is_empty()) else {
         return;
     };
     for (key, value) in values.pairs() {
+        let key = key.text();
         let path = format!("{prefix}{key}");
         // By convention, such keys only hold anchors.
         let is_anchor = key == "<<" || key.starts_with(['_', '.']) || key.starts_with("x-");
-        let is_switch_of_subchart = path == "frr-k8s" && value.get(&["enabled"]).is_some();
+        let is_switch_of_subchart = path == "frr-k8s" && value.get("enabled").is_some();
         match known.get(key) {
             Some(defaults) => compare(&format!("{path}."), value, defaults, found),
             None if is_anchor || UNUSED.contains(&&*path) && !is_switch_of_subchart => {}
             None => {
-                let message = format!("the chart has no value {key:?}");
-                let position = value.document.position(value.id);
-                let mut warning = Diagnostic::new("unknown-field", path, position, message);
+                let message = format!("MetalLB's and FerroLB's charts have no value {key:?}");
+                let mut warning =
+                    Diagnostic::new("unknown-field", path, Position::default(), message);
                 let flag = FLAGS
                     .iter()
                     .find(|(flag, _)| *flag == key.trim_start_matches('-'));
@@ -103,7 +125,7 @@ fn compare(prefix: &str, values: NodeRef<'_>, defaults: &Value, found: &mut Vec<
                     .map(|(_, value)| *value)
                     .or_else(|| similar(key, &mut known.keys().map(String::as_str)));
                 warning.help = meant.map(|name| format!("did you mean `{name}`?"));
-                found.push(warning);
+                found.push(value.origin.problem(warning));
             }
         }
     }

@@ -7,6 +7,35 @@ use std::path::{Path, PathBuf};
 /// Maximum total size of the files. 10,000 Services need a tenth of it.
 pub(super) const SIZE_LIMIT: u64 = 64 << 20;
 
+/// Larger files are data or binaries, unless they are YAML or JSON.
+pub(super) const MAX_OTHER_FILE: u64 = 1 << 20;
+
+pub(super) const KUSTOMIZATIONS: [&str; 3] =
+    ["kustomization.yaml", "kustomization.yml", "Kustomization"];
+
+pub(super) fn is_kustomization(path: &Path) -> bool {
+    KUSTOMIZATIONS.iter().any(|name| path.ends_with(name))
+}
+
+/// The folder of a file, also if the path has none.
+pub(super) fn folder_of(path: &Path) -> &Path {
+    let parent = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
+    parent.unwrap_or(Path::new("."))
+}
+
+/// The text of a file that the user has not asked for. `None` if it is large or cannot be read.
+pub(super) fn small_text(path: &Path) -> Option<String> {
+    read_text(&mut fs::File::open(path).ok()?, &mut { MAX_OTHER_FILE }).ok()
+}
+
+/// The texts of the manifests in the folder of a file.
+pub(super) fn texts_beside(path: &Path) -> impl Iterator<Item = String> {
+    let paths = manifests(folder_of(path)).unwrap_or_default();
+    paths.into_iter().filter_map(|path| small_text(&path))
+}
+
 pub(super) fn is_manifest(path: &Path) -> bool {
     let extension = path.extension().unwrap_or_default();
     ["yaml", "yml", "json"]

@@ -1,10 +1,10 @@
-//! Reads a folder with its subfolders, and sorts the files into the configurations that `ferrolb check` checks separately.
+//! Reads a folder with its subfolders, and sorts the files into separate configurations, for `ferrolb check` and `ferrolb migrate`.
 //!
 //! A repository can hold several clusters or overlays. What belongs together is decided in this order:
 //!
 //! 1. the files that one `kustomization.yaml` includes, if no other one includes that
 //! 2. the remaining files of one folder
-//! 3. A group with custom resources but no pool joins the nearest groups that have pools.
+//! 3. A group with custom resources but no pool joins the nearest groups that have pools, and a k3s HelmChart its HelmChartConfig.
 //! 4. If two files of a group define the same object, they are alternatives, and each is checked with the rest of the group.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,17 +13,17 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ferrolb_compat::yaml::{Document, NodeRef, Position};
 use ferrolb_core::config::error::Diagnostic;
-use ferrolb_core::view::RESOURCE_KINDS;
 
-use super::formats::{self, NOT_CHECKED};
-use super::{File, Input, SECTIONS, SIZE_LIMIT, is_manifest, read_text, to_value};
+use self::kustomization::Kustomization;
+use self::sets::FileSet;
+use super::files::{
+    MAX_OTHER_FILE, SIZE_LIMIT, folder_of, is_kustomization, is_manifest, read_text, small_text,
+};
+use super::{File, Input, config_map, formats, kubespray};
 
-const KUSTOMIZATIONS: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
-
-/// Larger files are data or binaries, unless they are YAML or JSON.
-const MAX_OTHER_FILE: u64 = 1 << 20;
+mod kustomization;
+mod sets;
 
 /// Extensions of documentation files, which only quote configurations as examples or describe their fields.
 const DOCUMENTATION: [&str; 7] = [
@@ -46,55 +46,46 @@ pub struct Group {
     pub is_patched: bool,
 }
 
-/// Reads a file, standard input (`-`), or a folder with its subfolders.
+/// Whether a path stands for other files: a folder, or a kustomization.
+pub fn is_repository(path: &Path) -> bool {
+    path.is_dir() || is_kustomization(path) && Kustomization::read(folder_of(path)).is_some()
+}
+
+/// Reads a file, standard input (`-`), a kustomization, or a folder with its subfolders.
 ///
 /// # Errors
 /// A file that may have a configuration cannot be read, or is not text.
 pub fn read(path: &Path, stdin: &mut dyn Read) -> io::Result<Vec<Group>> {
-    if !path.is_dir() {
-        let input = Input::read(path, stdin)?;
-        let (doubt, is_patched) = (None, false);
+    if !is_repository(path) {
         return Ok(vec![Group {
-            input,
-            doubt,
-            is_patched,
+            input: Input::read(path, stdin)?,
+            doubt: None,
+            is_patched: false,
         }]);
     }
+    let folder = if path.is_dir() { path } else { folder_of(path) };
+    let root = folder.canonicalize()?;
     let mut reader = Reader {
-        root: path.canonicalize()?,
-        name: path,
+        root: root.clone(),
+        name: folder,
         left: SIZE_LIMIT,
         files: BTreeMap::new(),
-        visited: BTreeSet::new(),
+        whole_folders: BTreeMap::new(),
         kustomizations: BTreeMap::new(),
+        selected: BTreeSet::new(),
     };
-    reader.walk(path)?;
-    let mut sets = reader.kustomized()?;
-    sets.extend(reader.others(&sets));
-    attach_to_pools(&mut sets);
-    Ok(sets.into_iter().flat_map(FileSet::into_groups).collect())
-}
-
-#[derive(Debug, Clone, Default)]
-struct FileSet {
-    name: String,
-    /// The canonical path of the folder. All paths that are used as keys here are canonical.
-    folder: PathBuf,
-    files: BTreeMap<PathBuf, Arc<File>>,
-    /// Patches are fragments of objects, and cannot be checked by themselves.
-    patches: BTreeSet<PathBuf>,
-    is_patched: bool,
-}
-
-/// What a `kustomization.yaml` refers to on this machine.
-#[derive(Debug, Clone, Default)]
-struct Kustomization {
-    name: String,
-    /// Files and folders.
-    resources: Vec<PathBuf>,
-    patches: Vec<PathBuf>,
-    /// Whether a patch or a replacement in the file itself names a kind of MetalLB.
-    has_own_patch: bool,
+    let sets = if path.is_dir() {
+        reader.walk()?;
+        let mut sets = reader.kustomized()?;
+        sets.extend(reader.others(&sets));
+        sets::attach_parts(&mut sets);
+        sets
+    } else {
+        vec![reader.follow(root)?]
+    };
+    let selected = Arc::new(reader.selected);
+    let groups = sets.into_iter().flat_map(|set| set.into_groups(&selected));
+    Ok(groups.collect())
 }
 
 struct Reader<'a> {
@@ -105,9 +96,12 @@ struct Reader<'a> {
     left: u64,
     /// `None`: the file has nothing to do with a load balancer.
     files: BTreeMap<PathBuf, Option<Arc<File>>>,
-    visited: BTreeSet<PathBuf>,
+    /// The results of [`Reader::is_read_whole`].
+    whole_folders: BTreeMap<PathBuf, bool>,
     /// The kustomizations by their folder.
     kustomizations: BTreeMap<PathBuf, Kustomization>,
+    /// See [`Input::selected`].
+    selected: BTreeSet<String>,
 }
 
 fn named(path: &Path) -> impl Fn(io::Error) -> io::Error {
@@ -123,11 +117,11 @@ impl Reader<'_> {
         }
     }
 
-    fn walk(&mut self, root: &Path) -> io::Result<()> {
-        let mut folders = vec![root.canonicalize()?];
+    fn walk(&mut self) -> io::Result<()> {
+        let (mut folders, mut visited) = (vec![self.root.clone()], BTreeSet::new());
         while let Some(folder) = folders.pop() {
             // Symbolic links can form a loop.
-            if !self.visited.insert(folder.clone()) {
+            if !visited.insert(folder.clone()) {
                 continue;
             }
             self.read_kustomization(&folder);
@@ -156,52 +150,63 @@ impl Reader<'_> {
         Ok(self.files[path].clone())
     }
 
+    /// Whether all manifests of a folder are checked: those of the folder that the user names, and those beside a configuration. The
+    /// verdict on a configuration therefore does not depend on the folder in which the check starts.
+    fn is_read_whole(&mut self, folder: &Path) -> bool {
+        if !self.whole_folders.contains_key(folder) {
+            let manifests = super::manifests(folder).unwrap_or_default();
+            let is_whole = folder == self.root
+                || (manifests.iter().filter_map(|path| small_text(path)))
+                    .any(|text| formats::has_configuration(&text));
+            self.whole_folders.insert(folder.to_owned(), is_whole);
+        }
+        self.whole_folders[folder]
+    }
+
     fn load(&mut self, path: &Path) -> io::Result<Option<File>> {
         let name = self.display(path);
         let lowercase = name.to_lowercase();
         let is_yaml = is_manifest(path);
-        if KUSTOMIZATIONS.iter().any(|known| path.ends_with(known))
-            || DOCUMENTATION
-                .iter()
-                .any(|ending| lowercase.ends_with(ending))
+        let is_documentation = |ending: &&str| lowercase.ends_with(ending);
+        if DOCUMENTATION.iter().any(is_documentation)
             || !is_yaml && fs::metadata(path)?.len() > MAX_OTHER_FILE
         {
             return Ok(None);
         }
-        // The manifests in the folder that the user names are all meant for the check.
-        let is_named = is_yaml && path.parent() == Some(&self.root);
+        let is_checked_whole = is_yaml && self.is_read_whole(folder_of(path));
         let mut left = self.left;
         let text = match read_text(&mut fs::File::open(path)?, &mut left) {
             Ok(text) => text,
-            Err(error)
-                if is_named
-                    || is_yaml
-                        && formats::has_configuration(&String::from_utf8_lossy(&fs::read(
-                            path,
-                        )?)) =>
-            {
-                return Err(error);
+            Err(error) if is_yaml => {
+                let text = lossy_text(path)?;
+                let matters = formats::has_configuration(&text)
+                    || is_checked_whole && formats::is_related(&text);
+                return if matters { Err(error) } else { Ok(None) };
             }
             Err(_) => return Ok(None),
         };
+        self.selected.extend(config_map::selected_names(&text));
         let has_configuration = formats::has_configuration(&text);
-        let is_related = is_yaml && (lowercase.contains("metallb") || formats::is_related(&text));
-        if !(is_named || has_configuration || is_related) {
+        let is_wanted = if is_kustomization(path) {
+            // A kustomization can hold Helm values or generate the ConfigMap. Its patches are reported as such.
+            let kustomization = self.read_kustomization(folder_of(path));
+            has_configuration && kustomization.is_none_or(|found| !found.has_own_patch)
+        } else {
+            let is_related = lowercase.contains("metallb") || formats::is_related(&text);
+            is_checked_whole || has_configuration || is_yaml && is_related
+        };
+        if !is_wanted || kubespray::is_template(&path.to_string_lossy(), &text) {
             return Ok(None);
         }
         self.left = left;
         let mut file = File::new(name, text);
-        file.is_incidental = !is_named && !has_configuration;
+        file.is_incidental = !is_checked_whole && !has_configuration;
         Ok(Some(file))
     }
 
     fn read_kustomization(&mut self, folder: &Path) -> Option<&Kustomization> {
         if !self.kustomizations.contains_key(folder) {
-            let mut paths = KUSTOMIZATIONS.iter().map(|name| folder.join(name));
-            let path = paths.find(|path| path.is_file())?;
-            let text = read_text(&mut fs::File::open(&path).ok()?, &mut { MAX_OTHER_FILE }).ok()?;
-            let document = Document::parse(&text).ok()?;
-            let kustomization = Kustomization::new(self.display(&path), folder, document.root()?);
+            let kustomization = Kustomization::read(folder)?;
             self.kustomizations.insert(folder.to_owned(), kustomization);
         }
         self.kustomizations.get(folder)
@@ -214,20 +219,23 @@ impl Reader<'_> {
             .values()
             .flat_map(|found| &found.resources)
             .collect();
-        let tops: Vec<FileSet> = self
+        let tops: Vec<PathBuf> = self
             .kustomizations
-            .iter()
-            .filter(|(folder, _)| !included.contains(folder))
-            .map(|(folder, found)| FileSet {
-                name: found.name.clone(),
-                folder: folder.clone(),
-                ..FileSet::default()
-            })
+            .keys()
+            .filter(|folder| !included.contains(folder))
+            .cloned()
             .collect();
-        tops.into_iter().map(|set| self.follow(set)).collect()
+        tops.into_iter().map(|top| self.follow(top)).collect()
     }
 
-    fn follow(&mut self, mut set: FileSet) -> io::Result<FileSet> {
+    /// The files that the kustomization in a folder uses.
+    fn follow(&mut self, folder: PathBuf) -> io::Result<FileSet> {
+        let top = self.read_kustomization(&folder).map(|top| top.path.clone());
+        let mut set = FileSet {
+            name: self.display(top.as_ref().unwrap_or(&folder)),
+            folder,
+            ..FileSet::default()
+        };
         let (mut paths, mut seen) = (vec![set.folder.clone()], BTreeSet::new());
         while let Some(path) = paths.pop() {
             if !seen.insert(path.clone()) {
@@ -236,6 +244,7 @@ impl Reader<'_> {
             if path.is_file() {
                 set.files.extend(self.file(&path)?.map(|file| (path, file)));
             } else if let Some(kustomization) = self.read_kustomization(&path).cloned() {
+                paths.push(kustomization.path);
                 paths.extend(kustomization.resources);
                 set.is_patched |= kustomization.has_own_patch;
                 for patch in kustomization.patches {
@@ -270,152 +279,11 @@ impl Reader<'_> {
     }
 }
 
-impl Kustomization {
-    fn new(name: String, folder: &Path, root: NodeRef<'_>) -> Self {
-        let items = |key: &'static str| root.get(&[key]).into_iter().flat_map(NodeRef::items);
-        // Keep only local paths, not URLs.
-        let local = |text: &str| {
-            folder
-                .join(text)
-                .canonicalize()
-                .ok()
-                .filter(|_| !text.is_empty())
-        };
-        let generated = items("configMapGenerator")
-            .filter_map(|generator| generator.get(&["files"]))
-            .flat_map(NodeRef::items)
-            .filter_map(|entry| entry.text(&[]).rsplit('=').next());
-        let resources = ["resources", "bases", "components"]
-            .into_iter()
-            .flat_map(items);
-        let patches: Vec<NodeRef<'_>> = [
-            "patches",
-            "patchesStrategicMerge",
-            "patchesJson6902",
-            "replacements",
-        ]
-        .into_iter()
-        .flat_map(items)
-        .collect();
-        let names_our_kind = |patch: NodeRef<'_>| {
-            let text = to_value(patch).to_string();
-            RESOURCE_KINDS
-                .iter()
-                .chain(&SECTIONS[..1])
-                .any(|kind| text.contains(kind))
-        };
-        Self {
-            name,
-            resources: resources
-                .map(|entry| entry.text(&[]))
-                .chain(generated)
-                .filter_map(local)
-                .collect(),
-            has_own_patch: patches.iter().copied().any(names_our_kind),
-            patches: patches
-                .iter()
-                .flat_map(|patch| [patch.text(&[]), patch.text(&["path"])])
-                .filter_map(local)
-                .filter(|path| path.is_file())
-                .collect(),
-        }
-    }
-}
-
-/// The kind and name of each object of a configuration in a file.
-fn definitions(file: &File) -> BTreeSet<(&str, &str)> {
-    file.objects()
-        .filter(|object| {
-            let is_resource = object.text(&["apiVersion"]).starts_with("metallb.io/");
-            is_resource || object.text(&["data", "config"]).contains(SECTIONS[0])
-        })
-        .map(|object| (object.text(&["kind"]), object.text(&["metadata", "name"])))
-        .filter(|(kind, _)| *kind == "ConfigMap" || RESOURCE_KINDS.contains(kind))
-        .collect()
-}
-
-/// Moves the files of each set that has custom resources but no pool into the nearest sets with pools.
-fn attach_to_pools(sets: &mut Vec<FileSet>) {
-    let with_pools: Vec<usize> = (0..sets.len())
-        .filter(|index| sets[*index].defines("AddressPool"))
-        .collect();
-    for index in 0..sets.len() {
-        let set = &sets[index];
-        if with_pools.is_empty()
-            || with_pools.contains(&index)
-            || !set.defines("")
-            || set.defines("ConfigMap")
-        {
-            continue;
-        }
-        let closeness = |other: &usize| {
-            let pairs = set
-                .folder
-                .components()
-                .zip(sets[*other].folder.components());
-            pairs.take_while(|(one, other)| one == other).count()
-        };
-        let best = with_pools.iter().map(closeness).max();
-        let nearest: Vec<usize> = with_pools
-            .iter()
-            .filter(|other| Some(closeness(other)) == best)
-            .copied()
-            .collect();
-        let set = std::mem::take(&mut sets[index]);
-        for other in nearest {
-            sets[other].files.extend(set.files.clone());
-            sets[other].is_patched |= set.is_patched;
-        }
-    }
-    sets.retain(|set| !set.files.is_empty() || set.is_patched);
-}
-
-impl FileSet {
-    /// Whether the set has an object whose kind ends with this text.
-    fn defines(&self, kind: &str) -> bool {
-        let mut objects = self.files.values().flat_map(|file| definitions(file));
-        objects.any(|(found, _)| found.ends_with(kind))
-    }
-
-    fn into_groups(self) -> Vec<Group> {
-        let mut definers: BTreeMap<(&str, &str), usize> = BTreeMap::new();
-        for object in self.files.values().flat_map(|file| definitions(file)) {
-            *definers.entry(object).or_default() += 1;
-        }
-        let is_alternative =
-            |file: &Arc<File>| definitions(file).iter().any(|object| definers[object] > 1);
-        let (alternatives, shared): (Vec<_>, Vec<_>) =
-            self.files.values().cloned().partition(is_alternative);
-        let group = |name: &str, files, doubt: Option<Diagnostic>| Group {
-            input: Input {
-                name: name.to_owned(),
-                files,
-                is_folder: true,
-            },
-            doubt: self.is_patched.then(|| self.patch_warning()).or(doubt),
-            is_patched: self.is_patched,
-        };
-        if alternatives.is_empty() {
-            return vec![group(&self.name, shared, None)];
-        }
-        let message = "another file defines an object with the same name, so each of them is checked as a separate configuration";
-        let doubt = Diagnostic::new("several-configurations", "", Position::default(), message)
-            .help("if both files are applied to one cluster, rename or remove one of the objects");
-        alternatives
-            .iter()
-            .map(|file| {
-                group(
-                    &file.name,
-                    [std::slice::from_ref(file), &shared].concat(),
-                    Some(doubt.clone()),
-                )
-            })
-            .collect()
-    }
-
-    fn patch_warning(&self) -> Diagnostic {
-        let message = "patches change the configuration, and were not applied";
-        Diagnostic::new(NOT_CHECKED, "", Position::default(), message)
-            .help("check the result in that folder: kubectl kustomize . | ferrolb check")
-    }
+/// The beginning of a file that is too large or not UTF-8, to find out whether it matters.
+fn lossy_text(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    fs::File::open(path)?
+        .take(SIZE_LIMIT)
+        .read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }

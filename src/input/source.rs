@@ -4,14 +4,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use ferrolb_compat::names::{CONFIG_KEY, DEFAULT_CONFIG_MAP};
-use ferrolb_compat::yaml::{Content, Document, NodeRef, Position, Style, emit};
-use ferrolb_core::config::BgpType;
+use ferrolb_compat::yaml::{Content, NodeRef, Position, Style, emit};
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::config::parse::{Validation, validate, validate_node, validate_resources};
+use ferrolb_core::config::{BgpType, Config};
 use ferrolb_core::view::{ConfigSource, ObjectKey, SETTINGS_KEY};
 use serde_json::Value;
 
-use super::{File, INLINE, is_name, to_value};
+use super::tree::{Assembled, Tree};
+use super::{File, Problem, config_map, to_value};
 
 /// A configuration in one of the formats.
 #[derive(Debug)]
@@ -27,127 +28,183 @@ pub struct Source<'i> {
 pub(super) enum Form<'i> {
     /// The text of the ConfigMap.
     Text(&'i str),
-    ConfigMap(&'i File, NodeRef<'i>),
-    /// Helm values that contain `configInline`.
-    Values(NodeRef<'i>),
-    /// Helm values as a text inside an object.
-    ValuesText(&'i File, NodeRef<'i>),
+    ConfigMap {
+        file: &'i File,
+        object: NodeRef<'i>,
+        /// Whether a workload or a chart selects the ConfigMap by a name other than the default.
+        is_selected: bool,
+    },
+    /// The YAML from which Helm, Kubespray or Terraform makes the keys `config` and `ferrolb` of the ConfigMap.
+    Assembled {
+        config: Tree<'i>,
+        settings: Option<Tree<'i>>,
+        /// Whether the configuration is made from parameters or variables, and is not written out in the file.
+        is_indirect: bool,
+    },
     /// Custom resources, and optionally the key `ferrolb` of a ConfigMap that has no other configuration.
     Resources(
         Vec<(&'i File, NodeRef<'i>)>,
         Option<(&'i File, NodeRef<'i>)>,
     ),
+    /// The list of custom resources that Kubespray makes.
+    AssembledResources(Tree<'i>),
+}
+
+/// The result of validating a [`Source`].
+#[derive(Debug)]
+pub struct Checked<'i> {
+    /// `None` if there are errors.
+    pub config: Option<Config>,
+    pub errors: Vec<Problem<'i>>,
+    /// The number of errors that are not in `errors`.
+    pub omitted: usize,
+    pub warnings: Vec<Problem<'i>>,
+}
+
+impl<'i> Checked<'i> {
+    /// `locate` finds the file of an error or a warning, and its position there.
+    fn new(validation: Validation, locate: impl Fn(Diagnostic) -> Problem<'i>) -> Self {
+        Self {
+            config: validation.config,
+            errors: validation.errors.into_iter().map(&locate).collect(),
+            omitted: validation.omitted,
+            warnings: validation.warnings.into_iter().map(&locate).collect(),
+        }
+    }
 }
 
 impl<'i> Source<'i> {
+    pub(super) fn new(file: &'i File, namespace: &'i str, form: Form<'i>) -> Self {
+        Self {
+            name: &file.name,
+            namespace,
+            form,
+        }
+    }
+
     pub fn is_resources(&self) -> bool {
-        matches!(self.form, Form::Resources(..))
+        matches!(self.form, Form::Resources(..) | Form::AssembledResources(_))
+    }
+
+    /// Among several configurations of one format, the one that is closest to what the cluster gets has the lowest rank.
+    pub(super) fn rank(&self) -> u8 {
+        match self.form {
+            Form::ConfigMap { .. } | Form::Resources(..) => 0,
+            Form::Text(_) => 1,
+            Form::Assembled { is_indirect, .. } => 1 + u8::from(is_indirect),
+            Form::AssembledResources(_) => 2,
+        }
     }
 
     /// Validates the configuration. Positions are those in the files.
-    pub fn check(&self, mode: Option<BgpType>) -> Validation {
-        match &self.form {
-            Form::Text(text) => validate(text, None, mode),
-            Form::ConfigMap(file, object) => {
+    pub fn check(&self, mode: Option<BgpType>) -> Checked<'i> {
+        let name = self.name;
+        let mut checked = match &self.form {
+            Form::Text(text) => Checked::new(validate(text, None, mode), |found| (name, found)),
+            Form::ConfigMap { file, object, .. } => {
                 let settings = object.get(&["data", SETTINGS_KEY]);
                 let settings = settings.map(|node| node.text(&[]));
-                let mut found = validate(object.text(&["data", CONFIG_KEY]), settings, mode);
-                for diagnostic in found.errors.iter_mut().chain(&mut found.warnings) {
-                    if let Some(node) = object.get(&["data", diagnostic.key]) {
-                        file.locate(diagnostic, node);
+                let validation = validate(object.text(&["data", CONFIG_KEY]), settings, mode);
+                Checked::new(validation, |mut found| {
+                    if let Some(node) = object.get(&["data", found.key]) {
+                        file.locate(&mut found, node);
                     }
-                }
-                let name = object.text(&["metadata", "name"]);
-                // A ConfigMap from Helm may have any name, because charts set `--config`.
-                let manager = ["metadata", "labels", "app.kubernetes.io/managed-by"];
-                if ![DEFAULT_CONFIG_MAP, ""].contains(&name) && object.text(&manager) != "Helm" {
-                    let node = object.get(&["metadata", "name"]).unwrap_or(*object);
-                    let position = object.document.position(node.id);
-                    let message =
-                        format!("the ConfigMap is called {name:?}, not {DEFAULT_CONFIG_MAP:?}");
-                    let warning = Diagnostic::new("not-read", "metadata.name", position, message);
-                    let help = if is_name(name) {
-                        format!("rename it, or start FerroLB with --config={name}")
-                    } else {
-                        "rename it".to_owned()
-                    };
-                    found.warnings.push(warning.help(help));
-                }
-                found
+                    (name, found)
+                })
             }
-            Form::Values(values) => validate_values(*values, mode),
-            Form::ValuesText(file, node) => {
-                let mut found = match Document::parse(node.text(&[])) {
-                    Ok(document) => find_values(&document)
-                        .map(|values| validate_values(values, mode))
-                        .unwrap_or_default(),
-                    Err(error) => Validation {
-                        errors: vec![error],
-                        ..Validation::default()
-                    },
-                };
-                for diagnostic in found.errors.iter_mut().chain(&mut found.warnings) {
-                    file.locate(diagnostic, *node);
-                }
-                found
+            Form::Assembled { config, .. } => {
+                let (config, (_, settings)) = (config.assemble(), self.texts());
+                let validation = validate_node(config.root(), settings.as_deref(), mode);
+                Checked::new(validation, |found| self.locate_assembled(&config, found))
             }
-            Form::Resources(objects, settings) => {
-                let objects: Vec<_> = objects.iter().map(|(_, object)| *object).collect();
-                let text = settings.map(|(_, node)| node.text(&[]));
-                let mut found = validate_resources(&objects, text).with_peer_errors();
-                let diagnostics = found.errors.iter_mut().chain(&mut found.warnings);
-                for diagnostic in diagnostics.filter(|diagnostic| diagnostic.key == SETTINGS_KEY) {
-                    settings.map(|(file, node)| file.locate(diagnostic, node));
-                }
-                found
+            Form::Resources(objects, settings) => self.check_resources(objects, *settings),
+            Form::AssembledResources(list) => {
+                let list = list.assemble();
+                let objects: Vec<_> = list.root().items().collect();
+                let validation = validate_resources(&objects, None).with_peer_errors();
+                Checked::new(validation, |found| self.locate_assembled(&list, found))
             }
+        };
+        let warnings = self.check_location().into_iter();
+        checked.warnings.extend(warnings.map(|found| (name, found)));
+        checked
+    }
+
+    /// The warnings about a name or a namespace that controller and speaker do not read by default.
+    fn check_location(&self) -> Vec<Diagnostic> {
+        let mut warnings = Vec::new();
+        match self.form {
+            Form::ConfigMap {
+                is_selected: true, ..
+            } => return warnings,
+            Form::ConfigMap { object, .. } => warnings.extend(config_map::check_name(object)),
+            _ => {}
+        }
+        if self.namespace == "default" {
+            let message =
+                "the configuration is in the namespace default, but FerroLB reads only its own";
+            let warning = Diagnostic::new("not-read", "", Position::default(), message);
+            let help = "write the namespace where FerroLB runs, such as metallb-system";
+            warnings.push(warning.help(help));
+        }
+        warnings
+    }
+
+    fn locate_assembled(&self, assembled: &Assembled<'i>, mut found: Diagnostic) -> Problem<'i> {
+        // A position in the settings refers to a generated text.
+        let position = std::mem::take(&mut found.position);
+        match assembled.origin(position) {
+            Some(origin) if found.key != SETTINGS_KEY => origin.problem(found),
+            _ => (self.name, found),
         }
     }
 
-    /// Returns a function that names the file of an error or a warning.
-    pub fn files(&self) -> impl Fn(&Diagnostic) -> &'i str {
+    fn check_resources(
+        &self,
+        objects: &[(&'i File, NodeRef<'i>)],
+        settings: Option<(&'i File, NodeRef<'i>)>,
+    ) -> Checked<'i> {
         // The first and the last file with an object of this name.
         let mut files: HashMap<String, (&'i str, &'i str)> = HashMap::new();
-        let mut name_of_settings = self.name;
-        if let Form::Resources(objects, settings) = &self.form {
-            name_of_settings = settings.map_or(self.name, |(file, _)| &file.name);
-            for (file, object) in objects {
-                let (kind, name) = (object.text(&["kind"]), object.text(&["metadata", "name"]));
-                let entry = files.entry(format!("{kind} {name}"));
-                entry.or_insert((&file.name, &file.name)).1 = &file.name;
+        for (file, object) in objects {
+            let (kind, name) = (object.text(&["kind"]), object.text(&["metadata", "name"]));
+            let entry = files.entry(format!("{kind} {name}"));
+            entry.or_insert((&file.name, &file.name)).1 = &file.name;
+        }
+        let objects: Vec<_> = objects.iter().map(|(_, object)| *object).collect();
+        let text = settings.map(|(_, node)| node.text(&[]));
+        let validation = validate_resources(&objects, text).with_peer_errors();
+        Checked::new(validation, |mut found| {
+            if let Some((file, node)) = settings.filter(|_| found.key == SETTINGS_KEY) {
+                file.locate(&mut found, node);
+                return (&file.name, found);
             }
-        }
-        let name = self.name;
-        move |diagnostic| match files.get(&*diagnostic.path) {
-            _ if diagnostic.key == SETTINGS_KEY => name_of_settings,
-            Some((_, last)) if diagnostic.code == "duplicate-resource" => last,
-            Some((first, _)) => first,
-            None => name,
-        }
+            let file = match files.get(&*found.path) {
+                Some((_, last)) if found.code == "duplicate-resource" => last,
+                Some((first, _)) => first,
+                None => self.name,
+            };
+            (file, found)
+        })
     }
 
     /// The texts of the ConfigMap's keys `config` and `ferrolb`.
-    pub fn texts(&self) -> (String, Option<String>) {
-        let text = |node: NodeRef<'_>| emit::to_string(&to_value(node));
-        let values = |values: NodeRef<'_>| {
-            let config = values.get(&[INLINE]).map(text).unwrap_or_default();
-            (config, values.get(&["settings"]).map(text))
-        };
+    fn texts(&self) -> (String, Option<String>) {
+        let emit = |tree: &Tree<'_>| emit::to_string(&tree.to_value());
         match &self.form {
             Form::Text(text) => ((*text).to_owned(), None),
-            Form::ConfigMap(_, object) => {
+            Form::ConfigMap { object, .. } => {
                 let text = |key| Some(object.get(&["data", key])?.text(&[]).to_owned());
                 (text(CONFIG_KEY).unwrap_or_default(), text(SETTINGS_KEY))
             }
-            Form::Values(node) => values(*node),
-            Form::ValuesText(_, node) => {
-                let document = Document::parse(node.text(&[])).unwrap_or_default();
-                find_values(&document).map(values).unwrap_or_default()
-            }
+            Form::Assembled {
+                config, settings, ..
+            } => (emit(config), settings.as_ref().map(emit)),
             Form::Resources(_, settings) => {
                 let settings = settings.map(|(_, node)| node.text(&[]).to_owned());
                 (String::new(), settings)
             }
+            Form::AssembledResources(_) => (String::new(), None),
         }
     }
 
@@ -169,12 +226,21 @@ impl<'i> Source<'i> {
 
     /// The custom resources, and Secrets that they may refer to.
     pub fn resources(&self) -> Vec<Value> {
-        let Form::Resources(objects, _) = &self.form else {
-            return Vec::new();
-        };
-        let objects = objects.iter();
-        objects.map(|(_, object)| to_value(*object)).collect()
+        match &self.form {
+            Form::Resources(objects, _) => {
+                let objects = objects.iter();
+                objects.map(|(_, object)| to_value(*object)).collect()
+            }
+            Form::AssembledResources(list) => list.items().iter().map(Tree::to_value).collect(),
+            _ => Vec::new(),
+        }
     }
+}
+
+/// The cause of a syntax error in a text that is written as a folded block.
+pub(super) fn folded_text() -> Diagnostic {
+    let message = "the lines of this text are joined";
+    Diagnostic::new("syntax", "", Position::default(), message).help("write `|` instead of `>`")
 }
 
 impl File {
@@ -185,9 +251,11 @@ impl File {
             return None;
         };
         if *style == Style::Folded && diagnostic.code == "syntax" {
-            diagnostic.message = "the lines of this text are joined".into();
-            diagnostic.help = Some("write `|` instead of `>`".to_owned());
-            diagnostic.position = node.position;
+            *diagnostic = Diagnostic {
+                key: diagnostic.key,
+                position: node.position,
+                ..folded_text()
+            };
             return None;
         }
         let position = diagnostic.position;
@@ -195,7 +263,7 @@ impl File {
         // The parser's position of a block is its first line that is not empty.
         let empty_lines = text.lines().take_while(|line| line.is_empty()).count();
         let line = (node.position.line + position.line).saturating_sub(1 + empty_lines);
-        let file_line = self.text.lines().nth(line.saturating_sub(1));
+        let file_line = self.line(line);
         if let Some(indent) = file_line.unwrap_or_default().strip_suffix(content)
             && *style == Style::Literal
         {
@@ -214,24 +282,4 @@ impl File {
         }
         Some(())
     }
-}
-
-fn find_values(document: &Document) -> Option<NodeRef<'_>> {
-    let mut mappings = document.mappings();
-    mappings.find(|values| values.get(&[INLINE]).is_some())
-}
-
-/// Validates `configInline`, and `settings` of FerroLB's chart.
-fn validate_values(values: NodeRef<'_>, mode: Option<BgpType>) -> Validation {
-    let settings = values.get(&["settings"]);
-    let settings = settings.map(|settings| emit::to_string(&to_value(settings)));
-    let config = values.get(&[INLINE]).unwrap_or(values);
-    let mut found = validate_node(config, settings.as_deref(), mode);
-    for diagnostic in found.errors.iter_mut().chain(&mut found.warnings) {
-        if diagnostic.key == SETTINGS_KEY {
-            // The position refers to the text generated above, not to the file.
-            diagnostic.position = Position::default();
-        }
-    }
-    found
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ferrolb_core::config::Config;
 
-use super::Input;
+use super::{Contents, Input};
 
 const CONFIG: &str = "\
 peers:
@@ -41,22 +41,31 @@ fn config_map() -> String {
 /// The configuration in an input with one source.
 fn config(bytes: impl AsRef<[u8]>) -> Config {
     let input = input(bytes);
-    let (sources, problems) = input.sources();
+    let Contents {
+        sources,
+        errors: problems,
+        ..
+    } = input.contents();
     assert!(problems.is_empty(), "{problems:?}");
     let [source] = &sources[..] else {
         panic!("{sources:?}")
     };
-    let validation = source.check(None);
-    validation.result().unwrap()
+    let checked = source.check(None);
+    assert!(checked.errors.is_empty(), "{:?}", checked.errors);
+    checked.config.unwrap()
 }
 
 /// The code and the position of the first problem.
 fn problem(text: &str) -> (&'static str, usize, usize) {
     let input = input(text);
-    let (sources, problems) = input.sources();
+    let Contents {
+        sources,
+        errors: problems,
+        ..
+    } = input.contents();
     let found = sources.first().map(|source| source.check(None).errors);
-    let mut errors = problems.into_iter().map(|(_, error)| error);
-    let first = errors.next().or_else(|| found?.into_iter().next()).unwrap();
+    let mut errors = problems.into_iter().chain(found.unwrap_or_default());
+    let (_, first) = errors.next().unwrap();
     (first.code, first.position.line, first.position.column)
 }
 
@@ -158,7 +167,11 @@ fn finds_a_configuration_that_lost_its_indentation() {
         (format!("{}  size: 5\n", config_map()), &[15]),
     ] {
         let input = input(&text);
-        let (sources, problems) = input.sources();
+        let Contents {
+            sources,
+            errors: problems,
+            ..
+        } = input.contents();
         assert!(sources.is_empty(), "{text}");
         let found = problems.iter().map(|(_, error)| {
             assert_eq!(error.code, "not-read");
@@ -207,7 +220,7 @@ fn folders_can_have_other_files() {
     let input = Input::read(folder.path(), &mut std::io::empty()).unwrap();
     let source = input.source(false).unwrap().unwrap();
     assert!(source.name.ends_with("metallb.yaml"));
-    assert_eq!(input.sources().0.len(), 1);
+    assert_eq!(input.contents().sources.len(), 1);
     assert!(input.source(true).unwrap().is_none());
 }
 
@@ -224,6 +237,6 @@ fn resources_can_be_in_several_files() {
     let input = Input::read(folder.path(), &mut std::io::empty()).unwrap();
     let source = input.source(true).unwrap().unwrap();
     let errors = source.check(None).errors;
-    assert_eq!((errors.len(), errors[0].code), (1, "cidr-overlap"));
-    assert!(source.files()(&errors[0]).ends_with("b.yaml"));
+    assert_eq!((errors.len(), errors[0].1.code), (1, "cidr-overlap"));
+    assert!(errors[0].0.ends_with("b.yaml"));
 }

@@ -192,6 +192,7 @@ fn run_check(objects: &[Value]) -> (u8, String) {
         file: "-".into(),
         mode: None,
         json: false,
+        strict: false,
     };
     let mut out = Vec::new();
     let text = text.join("---\n");

@@ -1,6 +1,6 @@
 //! Finds characters that look like a space or like nothing, but are ordinary text in YAML. They come from web pages and word processors.
 
-use super::{Diagnostic, Position};
+use super::{Content, Diagnostic, Document, Position, Style};
 
 /// Whether a character has no width, so that removing it does not change how the text looks.
 fn is_zero_width(c: char) -> bool {
@@ -56,4 +56,24 @@ pub fn in_line(content: &str, line: usize) -> Option<Diagnostic> {
     };
     let message = format!("found {name} (U+{:04X})", u32::from(c));
     Some(Diagnostic::new("syntax", "", Position { line, column }, message).help(help))
+}
+
+/// The error for the first key that starts or ends with an invisible character. A line that is indented with such characters is valid YAML,
+/// but its key belongs to another mapping than it seems to.
+pub fn in_keys(document: &Document) -> Option<Diagnostic> {
+    let pairs = document.nodes.iter().flat_map(|node| match &node.content {
+        Content::Mapping(pairs) => pairs.as_slice(),
+        _ => &[],
+    });
+    pairs
+        .filter_map(|(key, _)| {
+            let key = document.node(*key)?;
+            let Content::Scalar(text, Style::Plain) = &key.content else {
+                return None;
+            };
+            let mut error = in_line(text, key.position.line)?;
+            error.position.column += key.position.column.saturating_sub(1);
+            Some(error)
+        })
+        .min_by_key(|error| error.position.line)
 }

@@ -210,11 +210,7 @@ fn names_the_invisible_character_that_causes_an_error() {
         ("a:\n  b: |\u{200b}\n    text\n", (2, 7), "U+200B"),
         ("a: 1\r\nb:\u{a0}2\r\nc: 3\r\n", (2, 3), "U+00A0"),
         // In a comment and inside a value, the character is harmless.
-        (
-            "a:\u{a0}1\n# b\u{a0}\nc: d\u{2003}e\n",
-            (1, 3),
-            "U+00A0",
-        ),
+        ("a:\u{a0}1\n# b\u{a0}\nc: d\u{2003}e\n", (1, 3), "U+00A0"),
     ] {
         let error = Document::parse_all(text).unwrap_err();
         assert!(error.message.contains(cause), "{text:?}: {error}");

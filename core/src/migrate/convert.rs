@@ -323,8 +323,8 @@ impl Checks<'_> {
             }
         }
         if settings != Settings::default() {
-            let message = "the settings in data.ferrolb have no equivalent in MetalLB".to_owned();
-            self.warn("settings", message);
+            let message = "FerroLB keeps reading its settings from data.ferrolb, so remove only the key `config` from the ConfigMap; MetalLB ignores these settings";
+            self.warn("settings", message.to_owned());
         }
     }
 }

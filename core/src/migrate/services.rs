@@ -1,9 +1,9 @@
-//! Services and nodes that a migration affects.
+//! Services that a migration affects.
 
 use std::collections::BTreeMap;
 
 use ferrolb_compat::go::ip::parse_ip;
-use ferrolb_compat::names::{ANNOTATION_ADDRESS_POOL, LABEL_EXCLUDED_NODE};
+use ferrolb_compat::names::ANNOTATION_ADDRESS_POOL;
 use serde_json::Value;
 
 use super::{MigrationProblem, Release};
@@ -58,18 +58,6 @@ pub fn check_services(
         }
     }
     problems
-}
-
-/// Warns of nodes that announce with 0.12 and do not with newer releases.
-pub fn check_nodes(nodes: &[Value], target: Release) -> Option<MigrationProblem> {
-    let is_excluded = |node: &&Value| !node["metadata"]["labels"][LABEL_EXCLUDED_NODE].is_null();
-    let excluded = nodes.iter().filter(is_excluded).count();
-    (excluded > 0 && target >= Release::new(14, 2)).then(|| {
-        let message = format!(
-            "{excluded} nodes have the label {LABEL_EXCLUDED_NODE}: MetalLB {target} announces nothing from them, unless its speakers run with --ignore-exclude-lb"
-        );
-        MigrationProblem::warning("excluded-nodes", message)
-    })
 }
 
 fn text(value: &Value) -> &str {

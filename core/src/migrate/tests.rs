@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 
 use super::convert::{Conversion, Options, convert, verify};
 use super::reverse::{check_peers, reverse};
-use super::services::{check_nodes, check_services};
+use super::services::check_services;
 use super::{Release, compare, to_yaml};
 use crate::config::parse::tests::manifests;
 use crate::config::parse::{parse, parse_resources, parse_with_settings};
@@ -293,8 +293,6 @@ fn warns_of_services_that_lose_their_address() {
         );
         assert_eq!(problems.first().map(|problem| problem.code), code);
     }
-    let node = json!({"metadata": {"labels": {"node.kubernetes.io/exclude-from-external-load-balancers": ""}}});
-    assert!(check_nodes(&[node], Release::default()).is_some());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use ferrolb_core::config::{Config, Pool};
 use ferrolb_core::view::{Change, ConfigSource, REQUESTS};
 
 use super::backends::Workloads;
-use super::{Report, services};
+use super::{Report, ValidConfig, services};
 use crate::input::{Input, to_value};
 use crate::kubernetes::schema;
 
@@ -19,7 +19,7 @@ pub(super) type Found = (&'static str, Diagnostic);
 /// Checks all Services and Nodes, and returns the number of Services of type LoadBalancer. `configs` are the valid configurations.
 pub(super) fn check<'i>(
     input: &'i Input,
-    configs: &[(ConfigSource, Config)],
+    configs: &[ValidConfig],
     report: &mut Report<'i>,
 ) -> usize {
     let pools: Vec<&Pool> = configs
@@ -67,6 +67,7 @@ pub(super) fn check<'i>(
             }
             "ConfigMap"
                 if name == "config"
+                    && is_in_our_namespace(object, input)
                     && configs.is_empty()
                     && object.get(&["data", "config"]).is_none() =>
             {
@@ -87,6 +88,12 @@ pub(super) fn check<'i>(
         }
     }
     load_balancers
+}
+
+/// Whether an object is in MetalLB's namespace. In a folder, an object without a namespace belongs to some application.
+fn is_in_our_namespace(object: NodeRef<'_>, input: &Input) -> bool {
+    let namespace = object.text(&["metadata", "namespace"]);
+    namespace.contains("metallb") || namespace.is_empty() && !input.is_folder
 }
 
 /// Finds what Kubernetes rejects. Lines that have an error already are not reported again.

@@ -7,7 +7,7 @@ use ferrolb_compat::yaml::Position;
 use ferrolb_core::config::error::Diagnostic;
 use serde_json::{Value, json};
 
-use crate::input::NOT_CHECKED;
+use crate::input::{NO_CONFIG, NOT_CHECKED};
 
 /// The result for one group of files.
 #[derive(Debug, Default)]
@@ -17,8 +17,29 @@ pub(super) struct Report<'i> {
     pub(super) problems: Vec<ReportLine<'i>>,
     /// Errors beyond the number that a parser lists.
     pub(super) omitted: usize,
-    /// What was checked, such as `pools: 1, peers: 0`.
-    pub(super) contents: Vec<String>,
+    /// Whether the files have a configuration, even an invalid one.
+    pub(super) has_configuration: bool,
+    pub(super) has_helm_values: bool,
+    pub(super) pools: Pools<'i>,
+    /// The number of Services of type LoadBalancer.
+    pub(super) services: usize,
+}
+
+/// The pools that were checked, and that the Services were compared with.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Pools<'i> {
+    #[default]
+    Missing,
+    Own {
+        pools: usize,
+        peers: usize,
+    },
+    /// The pools of the group with this name, which has the only configuration of the repository.
+    Of(&'i str),
+    /// Other groups have configurations, but not exactly one that is valid and completely checked.
+    Ambiguous,
+    /// The files have neither a configuration nor Services, and get no verdict.
+    NotNeeded,
 }
 
 #[derive(Debug)]
@@ -53,20 +74,76 @@ impl<'i> Report<'i> {
         skipped.count()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.problems.is_empty() && self.contents.is_empty()
+    /// Other groups are unrelated to the load balancer or only have Services without errors. They share one line.
+    pub(super) fn needs_own_verdict(&self) -> bool {
+        self.has_configuration || self.errors() > 0 || self.skipped() > 0
     }
 
-    /// Says "valid" only if nothing was skipped.
-    fn verdict(&self) -> String {
-        let contents = self.contents.join(", ");
-        match (self.errors(), self.skipped()) {
-            (0, 0) if contents.is_empty() => "no configuration".to_owned(),
-            (0, 0) => format!("valid ({contents})"),
-            (0, skipped) if contents.is_empty() => format!("not checked (skipped: {skipped})"),
-            (0, skipped) => format!("partly checked, no errors ({contents}, skipped: {skipped})"),
-            (errors, _) => format!("invalid (errors: {errors})"),
+    /// Combines the reports that need no verdict of their own. All of them were compared with the same pools.
+    pub(super) fn sum(name: &'i str, reports: Vec<Self>) -> Self {
+        let mut sum = Self {
+            name,
+            ..Self::default()
+        };
+        for report in reports {
+            sum.problems.extend(report.problems);
+            sum.has_helm_values |= report.has_helm_values;
+            sum.pools = report.pools;
+            sum.services += report.services;
         }
+        sum
+    }
+
+    /// Whether pools were found and checked, without errors, and nothing was skipped. Only then is the verdict `valid`.
+    fn is_valid(&self) -> bool {
+        matches!(self.pools, Pools::Own { .. } | Pools::Of(_))
+            && self.errors() == 0
+            && self.skipped() == 0
+    }
+
+    /// Whether the report passes `--strict`.
+    pub(super) fn is_clean(&self) -> bool {
+        self.problems.is_empty() && (self.is_valid() || self.pools == Pools::NotNeeded)
+    }
+
+    fn verdict(&self) -> Option<String> {
+        let (errors, skipped) = (self.errors(), self.skipped());
+        let services = (self.services > 0).then(|| format!("Services: {}", self.services));
+        let skipped_text = (skipped > 0).then(|| format!("skipped: {skipped}"));
+        let list = |first: Option<String>, second: Option<String>| {
+            let parts = [first, second, skipped_text.clone()].into_iter().flatten();
+            parts.collect::<Vec<_>>().join(", ")
+        };
+        let is_no_config = |problem: &ReportLine<'_>| problem.diagnostic.code == NO_CONFIG;
+        let checked = match self.pools {
+            Pools::NotNeeded => return None,
+            _ if self.problems.iter().any(is_no_config) => {
+                return Some("no configuration".to_owned());
+            }
+            _ if errors > 0 => return Some(format!("invalid (errors: {errors})")),
+            Pools::Own { pools, peers } => {
+                list(Some(format!("pools: {pools}, peers: {peers}")), services)
+            }
+            Pools::Of(name) => list(services, Some(format!("with the pools of {name}"))),
+            Pools::Missing | Pools::Ambiguous => {
+                let reason = match self.pools {
+                    _ if skipped > 0 => None,
+                    Pools::Ambiguous => Some(
+                        "not compared with pools, because there is not exactly one checked configuration",
+                    ),
+                    _ => Some(
+                        "no address pools found; check these files together with those that have the pools",
+                    ),
+                };
+                let details = list(services, reason.map(str::to_owned));
+                return Some(format!("not checked ({details})"));
+            }
+        };
+        Some(if self.is_valid() {
+            format!("valid ({checked})")
+        } else {
+            format!("partly checked, no errors ({checked})")
+        })
     }
 }
 
@@ -96,13 +173,19 @@ pub(super) fn write(reports: &[Report<'_>], out: &mut dyn Write) -> io::Result<(
                 _ => writeln!(out, "{file}:{line}:{column}: {severity}: {diagnostic}")?,
             }
         }
-        writeln!(out, "{}: {}", report.name, report.verdict())?;
+        if let Some(verdict) = report.verdict() {
+            writeln!(out, "{}: {verdict}", report.name)?;
+        }
     }
+    let reports: Vec<&Report<'_>> = reports
+        .iter()
+        .filter(|report| report.pools != Pools::NotNeeded)
+        .collect();
     if reports.len() > 1 {
         let invalid = reports.iter().filter(|report| report.errors() > 0).count();
         let incomplete = reports
             .iter()
-            .filter(|report| report.errors() == 0 && report.skipped() > 0)
+            .filter(|report| report.errors() == 0 && !report.is_valid())
             .count();
         writeln!(
             out,

@@ -1,7 +1,10 @@
 use clap::Parser as _;
 use serde_json::{Value, json};
 
+mod folder;
+mod forms;
 mod repositories;
+mod verdicts;
 
 use super::{CheckArgs, INVALID, USAGE, VALID, run};
 
@@ -104,7 +107,7 @@ fn reports_files_without_a_configuration() {
         (format!("{map}---\n{map}"), "duplicate-resource"),
         ("\n".to_owned(), "no-config"),
         ("a: [\n".to_owned(), "syntax"),
-        ("hello\n".to_owned(), "wrong-type"),
+        ("hello\n".to_owned(), "no-config"),
     ] {
         let found = diagnostics(&file);
         assert!(found.iter().any(|(_, _, found)| found == code), "{found:?}");

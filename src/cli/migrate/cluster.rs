@@ -1,12 +1,15 @@
 //! Reads the configuration of a cluster.
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use ferrolb_core::migrate::nodes::Speaker;
+use ferrolb_core::view::Node;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use crate::kubernetes::{DEFAULT_NAMESPACE, Observer, RESOURCES};
+use crate::kubernetes::{DEFAULT_NAMESPACE, Observer, Pod, RESOURCES, objects};
 
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct ClusterArgs {
@@ -35,7 +38,7 @@ impl ClusterArgs {
 }
 
 pub(super) struct Cluster<'a> {
-    pub(super) args: &'a ClusterArgs,
+    args: &'a ClusterArgs,
     observer: Observer,
     runtime: Runtime,
 }
@@ -62,13 +65,39 @@ impl<'a> Cluster<'a> {
         list.with_context(|| format!("cannot read {path}"))
     }
 
-    /// The values of the ConfigMap's keys `config` and `ferrolb`.
-    pub(super) fn config_map(&self) -> anyhow::Result<(String, Option<String>)> {
+    /// MetalLB's ConfigMap, if it exists.
+    pub(super) fn config_map(&self) -> anyhow::Result<Option<Value>> {
         let (namespace, name) = (self.args.namespace(), self.args.config_name());
-        let object = self.get(&format!("/api/v1/namespaces/{namespace}/configmaps/{name}"))?;
-        let text = |key: &str| object["data"][key].as_str().map(str::to_owned);
-        // MetalLB 0.12 reads a ConfigMap without the key as an empty configuration.
-        Ok((text("config").unwrap_or_default(), text("ferrolb")))
+        match self.get(&format!("/api/v1/namespaces/{namespace}/configmaps/{name}")) {
+            Err(error) if error.root_cause().to_string().ends_with("(HTTP 404)") => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    pub(super) fn nodes(&self) -> anyhow::Result<Vec<Node>> {
+        self.list("/api/v1/nodes")?
+            .into_iter()
+            .map(|node| Ok(objects::node(serde_json::from_value(node)?)))
+            .collect()
+    }
+
+    /// The speakers that are ready, with their nodes.
+    pub(super) fn speakers(&self) -> anyhow::Result<Vec<Speaker>> {
+        let pods = self.runtime.block_on(self.observer.pods())?;
+        let pods: HashMap<&str, &Pod> = pods
+            .iter()
+            .filter(|pod| pod.is_speaker && pod.is_ready)
+            .map(|pod| (&*pod.node, pod))
+            .collect();
+        let speakers = self.nodes()?.into_iter().filter_map(|node| {
+            let flag = pods.get(&*node.name)?.flag("ignore-exclude-lb");
+            let is_on = |value| ["", "1", "t", "T", "true", "TRUE", "True"].contains(&value);
+            Some(Speaker {
+                node,
+                ignores_exclude_label: flag.is_some_and(is_on),
+            })
+        });
+        Ok(speakers.collect())
     }
 
     /// MetalLB's custom resources and the Secrets that they refer to.

@@ -15,7 +15,7 @@ struct Cli {
 }
 
 /// Runs a command without a process: exit status, standard output, standard error.
-fn migrate(args: &[&str], stdin: &str) -> (u8, String, String) {
+pub(in crate::cli) fn migrate(args: &[&str], stdin: &str) -> (u8, String, String) {
     let command = Cli::try_parse_from(["migrate"].iter().chain(args))
         .unwrap()
         .command;

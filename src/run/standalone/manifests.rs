@@ -9,7 +9,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use ferrolb_core::view::{self, ObjectKey};
 use serde::{Deserialize, Deserializer};
 
-use crate::input::{File, Input, not_found};
+use crate::input::{File, Input};
 use crate::kubernetes::objects;
 
 /// The objects that controller and speaker need.
@@ -65,10 +65,17 @@ impl Objects {
             match Option::<Header>::deserialize(header)? {
                 None => {}
                 Some(Header {
-                    items: Some(items), ..
+                    items: Some(items),
+                    kind,
+                    ..
                 }) => {
                     for item in &items {
-                        self.add(Header::deserialize(item)?, item)?;
+                        let mut header = Header::deserialize(item)?;
+                        // The API server omits the kind in the items of a list such as `ServiceList`.
+                        if header.kind.is_empty() {
+                            header.kind = kind.trim_end_matches("List").to_owned();
+                        }
+                        self.add(header, item)?;
                     }
                 }
                 Some(header) => self.add(header, document)?,
@@ -146,13 +153,12 @@ fn read_config(input: &Input) -> anyhow::Result<view::ConfigSource> {
         }
     }
     let Some(source) = sources().next() else {
-        warn(&input.name, &not_found());
+        warn(&input.name, &input.not_found());
         return Ok(view::ConfigSource::default());
     };
-    let file = source.files();
     let found = source.check(None);
-    for problem in found.errors.iter().chain(&found.warnings) {
-        warn(file(problem), problem);
+    for (file, problem) in found.errors.iter().chain(&found.warnings) {
+        warn(file, problem);
     }
     let view = source.to_view();
     Ok(view::ConfigSource {

@@ -1,7 +1,6 @@
 //! Folders and formats as people keep them.
 
-use std::fs;
-
+use super::folder::Folder;
 use super::{INVALID, VALID, check, diagnostics};
 
 const POOL: &str = "\
@@ -26,17 +25,7 @@ fn broken(text: &str) -> String {
 
 /// Checks a folder with these files, or the subfolder `start`. Paths in the output start with `.`.
 fn check_folder(files: &[(&str, &str)], start: &str) -> (u8, String) {
-    let folder = tempfile::tempdir().unwrap();
-    let root = folder.path().canonicalize().unwrap();
-    for (name, text) in files {
-        let path = root.join(name);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, text).unwrap();
-    }
-    std::os::unix::fs::symlink(&root, root.join("loop")).unwrap();
-    let root = root.to_str().unwrap();
-    let (code, output) = check("", &[&format!("{root}{start}")]);
-    (code, output.replace(root, "."))
+    Folder::new(files).check(start, &[])
 }
 
 #[test]
@@ -115,7 +104,7 @@ fn skipped_input_is_neither_an_error_nor_valid() {
     let in_text = format!("manifests: |\n  {}", POOL.replace('\n', "\n  "));
     for (name, text, advice) in [
         ("pool.yaml", &*with("${RANGE}"), "envsubst"),
-        ("pool.yaml", &with("\"{{ metallb_range }}\""), "envsubst"),
+        ("pool.yaml", &with("\"{{ metallb_range }}\""), "render"),
         (
             "templates/pool.yaml",
             &with("{{ .Values.range }}"),

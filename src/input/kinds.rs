@@ -1,0 +1,80 @@
+//! Finds mistakes in `apiVersion` and `kind`, with which an object of the configuration would not be recognised.
+
+use ferrolb_compat::yaml::NodeRef;
+use ferrolb_compat::yaml::decode::similar;
+use ferrolb_core::config::error::Diagnostic;
+use ferrolb_core::view::RESOURCE_KINDS;
+
+/// The kinds of `metallb.io` that are not configuration: the status resources, and the resource of MetalLB's operator.
+const OTHER_KINDS: [&str; 4] = [
+    "ConfigurationState",
+    "ServiceBGPStatus",
+    "ServiceL2Status",
+    "MetalLB",
+];
+
+/// The current `apiVersion` of a custom resource.
+pub(super) fn api_version(kind: &str) -> &'static str {
+    match kind {
+        "BGPPeer" => "metallb.io/v1beta2",
+        _ => "metallb.io/v1beta1",
+    }
+}
+
+/// Checks what Kubernetes needs in every object.
+pub(super) fn check_object(object: NodeRef<'_>) -> Option<Diagnostic> {
+    let error = |code, key: &str, node: NodeRef<'_>, message: String, help: &str| {
+        let position = object.document.position(node.id);
+        Some(Diagnostic::new(code, key, position, message).help(help))
+    };
+    let mut kinds = object.pairs().filter(|(key, _)| *key == "kind").skip(1);
+    if let Some((key, node)) = kinds.next() {
+        let message = "field \"kind\" is set twice".to_owned();
+        let help = "add `---` between the objects";
+        return error("duplicate-field", key, node, message, help);
+    }
+    let (kind, version) = (object.get(&["kind"])?, object.text(&["apiVersion"]));
+    if object.get(&["apiVersion"]).is_some() {
+        let known = RESOURCE_KINDS.into_iter().chain(["ConfigMap"]);
+        let name = kind.text(&[]);
+        let group = version.split('/').next().unwrap_or_default().to_lowercase();
+        let is_like_ours = group.contains("metallb") || group.contains("metalb");
+        if RESOURCE_KINDS.contains(&name)
+            && !version.starts_with("metallb.io/")
+            && (is_like_ours || !group.contains('.'))
+        {
+            let (message, help) = (
+                format!("{name} is not a kind of {version:?}"),
+                format!("write `apiVersion: {}`", api_version(name)),
+            );
+            return error(
+                "unknown-kind",
+                "apiVersion",
+                object.get(&["apiVersion"])?,
+                message,
+                &help,
+            );
+        }
+        let is_known = known.clone().chain(OTHER_KINDS).any(|known| known == name);
+        if is_known || group == "frrk8s.metallb.io" || version != "v1" && !is_like_ours {
+            return None;
+        }
+        let help = match similar(name, &mut known.clone()) {
+            Some(similar) => format!("did you mean `{similar}`?"),
+            None if is_like_ours => format!("MetalLB has the kinds {}", RESOURCE_KINDS.join(", ")),
+            None => return None,
+        };
+        return error(
+            "unknown-kind",
+            "kind",
+            kind,
+            format!("unknown kind {name:?}"),
+            &help,
+        );
+    }
+    let is_misspelt = |key: &str| key.to_lowercase().contains("apiversion");
+    let (key, node) = object.pairs().find(|(key, _)| is_misspelt(key))?;
+    let message = format!("unknown field {key:?}");
+    let help = "did you mean `apiVersion`?";
+    error("unknown-field", key, node, message, help)
+}
