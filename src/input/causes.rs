@@ -14,6 +14,9 @@ use super::{File, Input, NOT_CHECKED, unchecked};
 /// A syntax error shows up to this many lines below the variable that causes it.
 const LINES_AFTER_VARIABLE: usize = 3;
 
+/// A longer line is a whole file of JSON. A variable somewhere in it says nothing about an error.
+const MAX_LINE: usize = 16 << 10;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Placeholder {
     /// A value or the metadata of SOPS.
@@ -44,7 +47,11 @@ impl<'i> Causes<'i> {
         let Some(file) = self.files.get(file).filter(|_| error.code != NOT_CHECKED) else {
             return Some(error);
         };
-        if let Some(kind) = placeholder(file, &error) {
+        let number = error.position.line;
+        let Some(line) = file.line(number).filter(|line| line.len() <= MAX_LINE) else {
+            return Some(error);
+        };
+        if let Some(kind) = placeholder(file, line, &error) {
             return self
                 .reported
                 .insert((&file.name, kind))
@@ -55,19 +62,16 @@ impl<'i> Causes<'i> {
                     ..unchecked::placeholder(kind, &file.text)
                 });
         }
-        let number = error.position.line;
-        let character = file
-            .line(number)
-            .filter(|_| ["wrong-type", "unknown-field"].contains(&error.code))
-            .and_then(|line| invisible::in_line(line, number));
+        let is_about_structure = ["wrong-type", "unknown-field"].contains(&error.code);
+        let character = invisible::in_line(line, number).filter(|_| is_about_structure);
         character.or(Some(error))
     }
 }
 
-fn placeholder(file: &File, error: &Diagnostic) -> Option<Placeholder> {
+/// `line` is the line of the error.
+fn placeholder(file: &File, line: &str, error: &Diagnostic) -> Option<Placeholder> {
     let number = error.position.line;
-    let line = file.line(number)?;
-    if line.contains("ENC[") || &*error.field == "sops" && file.text.contains("ENC[") {
+    if line.contains("ENC[") || &*error.field == "sops" {
         return Some(Placeholder::Encrypted);
     }
     // Only these variables can break the structure around them. A dollar sign inside a value may be a part of a password.

@@ -8,7 +8,7 @@ use ferrolb_core::config::error::Diagnostic;
 use serde_json::Value;
 
 use super::tree::Tree;
-use super::{Input, Problem};
+use super::{File, Input, Problem};
 
 static DEFAULTS: LazyLock<Value> = LazyLock::new(|| {
     let text = include_str!("../../charts/ferrolb/values.yaml");
@@ -54,13 +54,33 @@ const FLAGS: [(&str, &str); 4] = [
     ("ml-bindport", "speaker.memberlist.mlBindPort"),
 ];
 
-/// Words in the addresses of other charts for MetalLB, which have other values: Bitnami's, and that of the repository `stable`.
-const OTHER_CHARTS: [&str; 4] = [
-    "bitnami",
-    "charts.helm.sh",
-    "kubernetes-charts",
-    "stable/metallb",
+/// The charts for MetalLB. They have different values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Publisher {
+    MetalLb,
+    Bitnami,
+    /// Helm's former repository `stable`.
+    Stable,
+}
+
+/// Words in the addresses of the charts and their images.
+const PUBLISHERS: [(&str, Publisher); 5] = [
+    ("bitnami", Publisher::Bitnami),
+    ("charts.helm.sh", Publisher::Stable),
+    ("kubernetes-charts", Publisher::Stable),
+    ("stable/metallb", Publisher::Stable),
+    ("metallb.github.io", Publisher::MetalLb),
 ];
+
+impl File {
+    /// Whose chart the file is for, if the file says so.
+    pub(super) fn publisher(&self) -> Option<Publisher> {
+        *self.publisher.get_or_init(|| {
+            let found = PUBLISHERS.iter().find(|(word, _)| self.text.contains(word));
+            found.map(|(_, publisher)| *publisher)
+        })
+    }
+}
 
 /// Whether a mapping without `configInline` has values of MetalLB's chart. Many other charts also have the key `controller`.
 pub(super) fn are_values(values: &Tree<'_>, names_metallb: bool, input: &Input) -> bool {
@@ -78,18 +98,16 @@ pub(super) fn are_values(values: &Tree<'_>, names_metallb: bool, input: &Input) 
 ///
 /// A repository may use another chart. Unless the file names MetalLB's own, only names that look misspelt are reported there.
 pub(super) fn unknown_values<'i>(values: &Tree<'i>, input: &Input) -> Vec<Problem<'i>> {
-    let mut found = unknown(values);
-    if found.is_empty() {
-        return found;
-    }
     let file = values.origin.file;
     // The top-level values beside a `Chart.yaml` are those of that chart.
-    let is_of_own_chart = file.is_beside_chart && values.origin.position.column == 1;
-    if is_of_own_chart || OTHER_CHARTS.iter().any(|word| file.text.contains(word)) {
+    if file.is_beside_chart && values.origin.position.column == 1 {
         return Vec::new();
     }
-    if input.is_folder && !file.text.contains("metallb.github.io") {
-        found.retain(|(_, warning)| warning.help.is_some());
+    let mut found = unknown(values);
+    match file.publisher() {
+        Some(Publisher::Bitnami | Publisher::Stable) => found.clear(),
+        None if input.is_folder => found.retain(|(_, warning)| warning.help.is_some()),
+        Some(Publisher::MetalLb) | None => {}
     }
     found
 }

@@ -9,6 +9,7 @@ use ferrolb_compat::yaml::{Document, NodeRef, invisible};
 use ferrolb_core::config::error::Diagnostic;
 use regex::Regex;
 
+use super::chart::Publisher;
 use super::files::{is_kustomization, is_manifest};
 use super::{SECTIONS, STDIN, formats, unchecked};
 
@@ -27,6 +28,8 @@ pub struct File {
     pub(super) is_incidental: bool,
     /// Whether the folder of the file is a Helm chart.
     pub(super) is_beside_chart: bool,
+    /// See [`File::publisher`].
+    pub(super) publisher: OnceLock<Option<Publisher>>,
     line_starts: OnceLock<Vec<usize>>,
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use ferrolb_compat::yaml::Document;
 use regex::Regex;
 
 pub(super) fn regex(pattern: &str) -> Regex {
@@ -67,6 +68,12 @@ pub(super) struct Embedded {
     pub(super) has_rest: bool,
 }
 
+/// Whether a block has a configuration, or manifests. A broken manifest of another application must not hide the configuration.
+fn is_wanted(block: &str) -> bool {
+    let has_kind = |line: &str| line.trim_start().starts_with("kind:");
+    has_configuration(block) || block.lines().any(has_kind) && Document::parse_all(block).is_ok()
+}
+
 /// Finds the YAML inside Markdown fences, inside here-documents, or below a shell prompt.
 pub(super) fn embedded(text: &str) -> Option<Embedded> {
     static OPENS: LazyLock<Regex> =
@@ -89,10 +96,7 @@ pub(super) fn embedded(text: &str) -> Option<Embedded> {
     for (number, line) in text.lines().enumerate() {
         if let Some((_, start)) = open.take_if(|(end, _)| line.trim() == *end) {
             let block = start + 1..number;
-            let has_kind = |line: &&str| line.trim_start().starts_with("kind:");
-            if has_configuration(&rest[block.clone()].join("\n"))
-                || rest[block.clone()].iter().any(has_kind)
-            {
+            if is_wanted(&rest[block.clone()].join("\n")) {
                 yaml[start] = "---";
                 yaml[block.clone()].swap_with_slice(&mut rest[block]);
             }

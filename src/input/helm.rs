@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use ferrolb_compat::yaml::NodeRef;
 
+use super::chart::Publisher;
 use super::source::{Form, Source};
 use super::tree::{Origin, Shape, Tree};
 use super::{Contents, File, Input, Problem, chart, unchecked};
@@ -129,7 +130,7 @@ impl<'i> Finder<'i, '_> {
                         .lines()
                         .any(|line| line.trim() == "configInline:") =>
                 {
-                    self.contents.errors.push(error);
+                    self.contents.errors.push(*error);
                 }
                 Err(_) => {}
             };
@@ -180,9 +181,9 @@ impl<'i> Finder<'i, '_> {
             }
             Ok(None) => {}
             Err(problem) if problem.1.code == super::NOT_CHECKED => {
-                self.contents.skipped.push(problem);
+                self.contents.skipped.push(*problem);
             }
-            Err(problem) => self.contents.errors.push(problem),
+            Err(problem) => self.contents.errors.push(*problem),
         }
     }
 
@@ -200,10 +201,12 @@ impl<'i> Finder<'i, '_> {
             Shape::Scalar(..) if inline.text().trim().is_empty() => None,
             Shape::Mapping(pairs) if pairs.is_empty() => None,
             // Bitnami's chart copies a text into the ConfigMap. MetalLB's chart needs a mapping.
-            Shape::Scalar(..) if file.text.contains("bitnami") => match inline.parse_text() {
-                Ok(config) => Some(config),
-                Err(error) => return self.contents.errors.push(error),
-            },
+            Shape::Scalar(..) if file.publisher() == Some(Publisher::Bitnami) => {
+                match inline.parse_text() {
+                    Ok(config) => Some(config),
+                    Err(error) => return self.contents.errors.push(*error),
+                }
+            }
             Shape::Scalar(..) => {
                 let warning = unchecked::inline_text();
                 return self.contents.skipped.push(inline.origin.problem(warning));
@@ -232,7 +235,7 @@ impl<'i> Finder<'i, '_> {
 fn merge_fields<'i>(
     holders: &[&Tree<'i>],
     mut context: Context,
-) -> Result<Option<(Tree<'i>, Context)>, Problem<'i>> {
+) -> Result<Option<(Tree<'i>, Context)>, Box<Problem<'i>>> {
     let fields = |names: &'static [&str]| {
         let holders = holders.iter();
         holders.flat_map(move |holder| names.iter().filter_map(|name| holder.get(name)))
@@ -267,7 +270,10 @@ fn merge_fields<'i>(
         let parameters = parameters::read(field)?;
         if parameters.iter().any(|found| found.is_configuration()) {
             if has_references {
-                return Err(field.origin.problem(unchecked::parameters_and_files()));
+                return Err(field
+                    .origin
+                    .problem(unchecked::parameters_and_files())
+                    .into());
             }
             context.has_parameters = true;
         }

@@ -68,7 +68,7 @@ impl<'i> Checked<'i> {
             config: validation.config,
             errors: validation.errors.into_iter().map(&locate).collect(),
             omitted: validation.omitted,
-            warnings: validation.warnings.into_iter().map(&locate).collect(),
+            warnings: validation.warnings.into_iter().map(locate).collect(),
         }
     }
 }

@@ -91,7 +91,7 @@ impl<'i> Tree<'i> {
     ///
     /// # Errors
     /// The text is not valid YAML.
-    pub(super) fn parse_text(&self) -> Result<Self, Problem<'i>> {
+    pub(super) fn parse_text(&self) -> Result<Self, Box<Problem<'i>>> {
         let Origin { file, position } = self.origin;
         let is_literal = matches!(self.shape, Shape::Scalar(_, Style::Literal));
         // The parser's position of a block is its first line that is not empty.
@@ -115,9 +115,9 @@ impl<'i> Tree<'i> {
                 None => self.origin.mapping([]),
             }),
             Err(_) if matches!(self.shape, Shape::Scalar(_, Style::Folded)) => {
-                Err(self.origin.problem(super::source::folded_text()))
+                Err(self.origin.problem(super::source::folded_text()).into())
             }
-            Err(error) => Err(origin(error.position).problem(error)),
+            Err(error) => Err(origin(error.position).problem(error).into()),
         }
     }
 

@@ -30,7 +30,7 @@ pub(super) struct Parameter<'i> {
 ///
 /// # Errors
 /// The name of a part of the configuration is malformed.
-pub(super) fn read<'i>(parameters: &Tree<'i>) -> Result<Vec<Parameter<'i>>, Problem<'i>> {
+pub(super) fn read<'i>(parameters: &Tree<'i>) -> Result<Vec<Parameter<'i>>, Box<Problem<'i>>> {
     let of_list = parameters.items().iter().filter_map(|item| {
         let is_text = item.get("forceString").map(Tree::text) == Some("true");
         Some((item.get("name")?, item.get("value")?, is_text))
@@ -60,8 +60,9 @@ pub(super) fn read<'i>(parameters: &Tree<'i>) -> Result<Vec<Parameter<'i>>, Prob
     Ok(found)
 }
 
-fn invalid<'i>(origin: Origin<'i>, message: String, help: &str) -> Problem<'i> {
-    origin.problem(Diagnostic::new("invalid-value", "", Position::default(), message).help(help))
+fn invalid<'i>(origin: Origin<'i>, message: String, help: &str) -> Box<Problem<'i>> {
+    let error = Diagnostic::new("invalid-value", "", Position::default(), message);
+    Box::new(origin.problem(error.help(help)))
 }
 
 /// Splits a name at its dots and indices. A backslash makes a dot a part of the key.
@@ -124,7 +125,7 @@ impl Parameter<'_> {
 pub(super) fn apply<'i>(
     values: &mut Tree<'i>,
     mut parameters: Vec<Parameter<'i>>,
-) -> Result<(), Problem<'i>> {
+) -> Result<(), Box<Problem<'i>>> {
     // The sort is stable, so the last of equal names wins.
     parameters.sort_by(|one, other| one.steps.cmp(&other.steps));
     apply_below(values, &parameters, 0)
@@ -135,7 +136,7 @@ fn apply_below<'i>(
     node: &mut Tree<'i>,
     parameters: &[Parameter<'i>],
     depth: usize,
-) -> Result<(), Problem<'i>> {
+) -> Result<(), Box<Problem<'i>>> {
     let mut indices: Option<HashMap<String, usize>> = None;
     for group in parameters.chunk_by(|one, other| one.steps.get(depth) == other.steps.get(depth)) {
         let Some(last) = group.last() else { continue };

@@ -182,6 +182,7 @@ fn objects_are_found_in_tasks_fences_and_commands() {
             8,
         ),
         (format!("$ cat pool.yaml\n{objects}"), 7),
+        (format!("```\nkind: [\n```\n```\n{objects}```\n"), 10),
     ] {
         assert_eq!(diagnostics(&text), [], "{text}");
         let found = diagnostics(&broken(&text));
