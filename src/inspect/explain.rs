@@ -5,10 +5,8 @@ use std::io::{self, Write};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use anyhow::Context as _;
-
 use ferrolb_compat::names::{ANNOTATION_LOAD_BALANCER_IPS, ANNOTATION_REACHABILITY_PROBE};
-use ferrolb_core::reason::{Description, MANUAL};
+use ferrolb_core::reason::MANUAL;
 use ferrolb_core::text::MAX_NAMES;
 use ferrolb_core::view::{ObjectKey, Service};
 use ferrolb_protocols::bgp::PeerKey;
@@ -139,7 +137,11 @@ impl Cluster {
     /// Adds whether the announcing node answers a client by the way of its requests. Runs on that node.
     #[cfg(target_os = "linux")]
     fn check_client(&mut self, service: &Service, client: IpAddr) -> anyhow::Result<()> {
+        use anyhow::Context as _;
+        use ferrolb_core::reason::Description;
+
         use crate::net::return_path::ReturnPath;
+
         let mut addresses = service.ingress.iter().filter_map(|ip| ip.parse().ok());
         let address = addresses
             .find(|ip: &IpAddr| ip.is_ipv4() == client.is_ipv4())
