@@ -266,8 +266,8 @@ fn connections_survive_until_a_local_pod_exits() {
     judge("policy Local, terminating pod", outcome.all_survive());
 }
 
-/// Causes each kind of short fault on a node of its own, if there are enough: after one false alarm, the next is detected slowly. Returns the faults
-/// that have moved the IP.
+/// Causes each kind of short fault on a node of its own: after one false alarm, the next is detected slowly. Returns the faults that have moved
+/// the IP.
 fn survive_short_faults(time: Duration) -> Vec<&'static str> {
     let mut moves = Vec::new();
     type Fault = fn(usize, Duration);
@@ -277,6 +277,10 @@ fn survive_short_faults(time: Duration) -> Vec<&'static str> {
         ("lost carrier", worker() - 1, lose_carrier),
     ];
     for (case, node, fault) in faults {
+        // Of two nodes, each has a false alarm about the other.
+        if stack::nodes().count() == 2 {
+            restart_speakers();
+        }
         let ip = echo::serve_from(node, "Cluster");
         let mut has_moved = false;
         let outcome = long_lived::during(&[&ip], |client| {
