@@ -49,6 +49,7 @@ mod speakers;
 mod status;
 mod watch;
 
+#[cfg(target_os = "linux")]
 pub(crate) use client::chain;
 use client::{Credentials, Server, cannot, status_code};
 pub(crate) use configuration::RESOURCES;
