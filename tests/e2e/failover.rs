@@ -270,12 +270,12 @@ fn serve(address: &str) {
 /// Waits until everything works as before a fault.
 pub(crate) fn wait_until_repaired() {
     wait_for("all nodes and pods are ready", LATER, || {
+        // A request is reset if the control plane VIP moves meanwhile.
         let is_ready = |kind: &[&str]| {
-            get(kind)["items"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .all(super::is_ready)
+            crate::lab::try_get(kind).is_ok_and(|list| {
+                let items = list["items"].as_array().unwrap();
+                items.iter().all(super::is_ready)
+            })
         };
         (is_ready(&["nodes"]) && is_ready(&["pods", "-A"])).then_some(())
     });

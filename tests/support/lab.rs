@@ -84,7 +84,7 @@ pub(crate) fn get(args: &[&str]) -> Value {
 }
 
 /// Asks the API server itself for frequent kinds, because kubectl needs ten times the processor time.
-fn try_get(args: &[&str]) -> Result<Value, String> {
+pub(crate) fn try_get(args: &[&str]) -> Result<Value, String> {
     let out = match url(args) {
         Some(url) => {
             let token = "Authorization: Bearer admintoken";
