@@ -1,5 +1,8 @@
 //! Peers in VRFs. These tests need a kernel with VRF devices: `tests/run guest`.
 
+use std::thread;
+use std::time::Duration;
+
 use crate::lan::{Lan, until};
 use crate::routers::{Bird, Neighbour, Peer as _, Router};
 use crate::speaker::{Folder, Service, Speaker};
@@ -53,6 +56,8 @@ fn wait_for_state(speaker: &Speaker, vrf: &str, state: u8) {
         format!("metallb_{protocol}_session_up{{peer=\"{peer}\"{label}}} {state}")
     });
     let has_state = || {
+        // Frequent requests take the only emulated CPU from BFD, whose sessions then flap.
+        thread::sleep(Duration::from_secs(1));
         let metrics = speaker.metrics();
         samples.iter().all(|sample| metrics.contains(sample))
     };
