@@ -27,6 +27,9 @@ const OPEN: [u8; 3] = [
     NfCtTcpState::CloseWait as u8,
 ];
 
+/// The states in which an entry has outlived its connection, by up to two minutes.
+const CLOSED: [u8; 2] = [NfCtTcpState::TimeWait as u8, NfCtTcpState::Close as u8];
+
 /// The cluster IP and port of the Service `default/kubernetes`, as the kubelet passes them to each pod.
 pub fn api_service() -> Option<SocketAddr> {
     let variable = |name| std::env::var(name).ok();
@@ -64,7 +67,10 @@ pub fn check(service: Option<SocketAddr>) -> Result<(), Inactive> {
     }
 }
 
-/// Counts the open TCP connections of clients to these IPs. Blocks.
+/// Counts the open TCP connections of clients to these IPs, and deletes the conntrack entries of closed ones. Blocks.
+///
+/// A client can reuse the port of a closed connection for one through another node. The old entry would make those packets look like
+/// out-of-window packets of this node, which are dropped instead of passed on.
 ///
 /// The connections of this node's own processes and pods do not count, because they do not depend on which node announces the IP.
 ///
@@ -72,12 +78,22 @@ pub fn check(service: Option<SocketAddr>) -> Result<(), Inactive> {
 /// The kernel does not list its connections.
 pub fn count_connections(ips: &BTreeSet<IpAddr>) -> Result<ConnectionCounts, Inactive> {
     let mut by_client: HashMap<IpAddr, Vec<IpAddr>> = HashMap::new();
+    let mut socket = NetlinkSocket::new();
     conntrack::for_each(&mut NetlinkSocket::new(), |entry| {
+        if !ips.contains(&entry.destination) {
+            return;
+        }
+        let is_in = |states: &[u8]| {
+            entry
+                .tcp_state()
+                .is_some_and(|state| states.contains(&state))
+        };
+        if is_in(&CLOSED) {
+            // An entry that stays expires by itself.
+            let _ = entry.delete(&mut socket);
+        }
         // A stray ACK leaves an established entry too, but one without a reply.
-        if ips.contains(&entry.destination)
-            && entry.tcp_state().is_some_and(|state| OPEN.contains(&state))
-            && entry.has_reply()
-        {
+        if is_in(&OPEN) && entry.has_reply() {
             by_client
                 .entry(entry.source)
                 .or_default()

@@ -37,6 +37,14 @@ const FAMILIES: [Family; 2] = [
     },
 ];
 
+/// The interface that has a node's IP.
+#[derive(Clone, Copy)]
+enum Uplink {
+    Plain,
+    Vlan,
+    VlanOnBond,
+}
+
 /// A client, and three nodes that translate the load balancer IP to a server of their own.
 struct Ring {
     family: Family,
@@ -53,6 +61,11 @@ fn nft(node: &Namespace, command: &str) -> String {
 
 impl Ring {
     fn new(family: Family) -> Self {
+        Self::on(Uplink::Plain, family)
+    }
+
+    /// The client's IP is on `lan`, and each node's on `eth0`.
+    fn on(uplink: Uplink, family: Family) -> Self {
         let Family {
             table,
             subnet,
@@ -60,14 +73,37 @@ impl Ring {
         } = family;
         let client = Namespace::new("client");
         client.unfilter_bridges();
-        client.ip("link add lan type bridge");
+        let switch = if let Uplink::Plain = uplink {
+            client.ip("link add lan type bridge");
+            "lan"
+        } else {
+            client.ip("link add switch up type bridge");
+            client.ip("link add lan link switch type vlan id 7");
+            "switch"
+        };
         client.ip("link set lan up");
         client.ip(&format!("address add {subnet}9/{prefix} dev lan"));
         let nodes: Vec<Namespace> = (0..3).map(|_| Namespace::new("node")).collect();
         for (number, node) in (1..).zip(&nodes) {
-            let peer = format!("eth0 address 02:00:00:00:00:0{number} netns {}", node.name);
+            let (nic, upper_links): (&str, &[&str]) = match uplink {
+                Uplink::Plain => ("eth0", &[]),
+                Uplink::Vlan => ("nic", &["set nic up", "add eth0 link nic type vlan id 7"]),
+                Uplink::VlanOnBond => (
+                    "nic",
+                    &[
+                        "add bond0 type bond mode active-backup",
+                        "set nic master bond0",
+                        "set bond0 up",
+                        "add eth0 link bond0 type vlan id 7",
+                    ],
+                ),
+            };
+            let peer = format!("{nic} address 02:00:00:00:00:0{number} netns {}", node.name);
             client.ip(&format!("link add port{number} type veth peer name {peer}"));
-            client.ip(&format!("link set port{number} master lan up"));
+            client.ip(&format!("link set port{number} master {switch} up"));
+            for command in upper_links {
+                node.ip(&format!("link {command}"));
+            }
             node.ip("link set eth0 up");
             node.ip(&format!("address add {subnet}{number}/{prefix} dev eth0"));
             node.write("net/ipv4/ip_forward", "1");
@@ -77,9 +113,12 @@ impl Ring {
             let chains = ["prerouting", "output"].map(|hook| {
                 format!("chain {hook} {{ type nat hook {hook} priority -100; {rule} }};")
             });
+            // kube-proxy has this rule, too.
+            let forward =
+                "chain forward { type filter hook forward priority 0; ct state invalid drop; };";
             nft(
                 node,
-                &format!("table {table} proxy {{ {} }}", chains.concat()),
+                &format!("table {table} proxy {{ {} {forward} }}", chains.concat()),
             );
         }
         let listen = |node: &Namespace| node.enter(|| TcpListener::bind(("::", PORT)).unwrap());
@@ -127,11 +166,20 @@ impl Ring {
 
     /// Returns the client's and the server's end of a connection through a node.
     fn connect(&self, node: usize) -> [TcpStream; 2] {
+        self.connect_from(0, node)
+    }
+
+    fn connect_from(&self, port: u16, node: usize) -> [TcpStream; 2] {
         self.move_to(node);
+        let source = SocketAddr::new(self.ip(9), port);
         let client = self
             .client
-            .enter(|| TcpStream::connect_timeout(&self.service(), TIMEOUT).unwrap());
-        let ends = [client, self.servers[node].accept().unwrap().0];
+            .enter(|| Socket::new(Domain::for_address(source), Type::STREAM, None).unwrap());
+        eventually("the port is free", || client.bind(&source.into()).is_ok());
+        client
+            .connect_timeout(&self.service().into(), TIMEOUT)
+            .unwrap();
+        let ends = [client.into(), self.servers[node].accept().unwrap().0];
         for end in &ends {
             end.set_read_timeout(Some(TIMEOUT)).unwrap();
         }
@@ -262,6 +310,40 @@ fn connections_through_all_nodes_work_and_close_after_moves() {
         assert_eq!(server.read(&mut [0]).unwrap(), 0);
         drop(server);
         eventually("the connection no longer counts", || count().is_empty());
+    }
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn needs_vlan_and_needs_bond_connections_work_after_moves() {
+    for (uplink, family) in [Uplink::Vlan, Uplink::VlanOnBond].into_iter().zip(FAMILIES) {
+        let ring = Ring::on(uplink, family);
+        ring.close();
+        let mut connections = [0, 1, 2].map(|node| ring.connect(node));
+        for node in 0..3 {
+            ring.move_to(node);
+            connections.iter_mut().for_each(exchange);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn closed_connection_does_not_capture_a_later_one_from_the_same_port() {
+    for family in FAMILIES {
+        let ring = Ring::new(family);
+        ring.close();
+        let [mut client, server] = ring.connect_from(4000, 0);
+        drop(server);
+        assert_eq!(client.read(&mut [0]).unwrap(), 0);
+        drop(client);
+
+        let mut later = ring.connect_from(4000, 1);
+        let ips = BTreeSet::from([ring.ip(100)]);
+        let counts = ring.nodes[0].enter(|| count_connections(&ips).unwrap());
+        assert!(counts.is_empty());
+        ring.move_to(0);
+        exchange(&mut later);
     }
 }
 

@@ -1,11 +1,15 @@
-//! Reads the kernel's table of tracked connections.
+//! Reads and deletes the kernel's entries of tracked connections.
 
 use std::io;
 use std::net::IpAddr;
 
 use netlink_bindings::conntrack::{IterableConntrackAttrs, IterableTupleAttrs, Nfgenmsg, Request};
+use netlink_bindings::nftables;
+use netlink_bindings::traits::Pusher as _;
 use netlink_socket2::NetlinkSocket;
 
+use super::expressions::push;
+use super::header;
 use crate::net::family;
 
 /// net/netfilter/nf_internals.h: `CTA_FILTER_F_CTA_IP_DST`.
@@ -13,6 +17,12 @@ const FILTER_DESTINATION: u32 = 1 << 1;
 
 /// linux/netfilter/nf_conntrack_common.h: `IPS_SEEN_REPLY`.
 const SEEN_REPLY: u32 = 1 << 1;
+
+/// linux/netfilter/nfnetlink_conntrack.h: `CTA_TUPLE_ORIG` and `CTA_ID`.
+const TUPLE_ORIG: u16 = 1;
+const ID: u16 = 12;
+/// linux/netfilter/nfnetlink.h: `NFNL_SUBSYS_CTNETLINK`, and `IPCTNL_MSG_CT_DELETE`.
+const DELETE: u16 = 1 << 8 | 2;
 
 pub(crate) struct Entry<'a> {
     attributes: IterableConntrackAttrs<'a>,
@@ -33,6 +43,23 @@ impl<'a> Entry<'a> {
             original,
             attributes,
         })
+    }
+
+    /// Deletes the entry, but not a newer one with the same addresses and ports. `socket` is not the one that lists the entries.
+    pub(crate) fn delete(&self, socket: &mut NetlinkSocket) -> io::Result<()> {
+        // The netlink crate has no conntrack delete request, but its nftables request has the same format.
+        let mut request = nftables::Request::new().op_do(DELETE, &header(self.destination));
+        push(
+            request.encode().as_vec_mut(),
+            TUPLE_ORIG,
+            self.original.get_buf(),
+        );
+        if let Ok(id) = self.attributes.get_id() {
+            push(request.encode().as_vec_mut(), ID, &id.to_be_bytes());
+        }
+        // The entry may have expired.
+        let _ = socket.request(&request)?.recv_ack();
+        Ok(())
     }
 
     /// An `NfCtTcpState`, or `None` for other protocols.
