@@ -1,6 +1,6 @@
 //! MetalLB 0.12's annotations, Event reasons and metric names.
 //!
-//! Upstream: annotations in `internal/k8s`, metrics in the packages that own them.
+//! In MetalLB: annotations in `internal/k8s`, metrics in the packages that own them.
 
 /// Annotation of a Service: the node that takes its address, if it can. Only with sticky ownership. FerroLB only.
 pub const ANNOTATION_MOVE_TO: &str = "ferrolb.io/move-to";

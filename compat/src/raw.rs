@@ -1,7 +1,7 @@
 //! The schema of the configuration, in the 0.12 ConfigMap and in the custom resources of 0.13 and later. Types are checked, values
 //! are not: a pool may have any protocol.
 //!
-//! Upstream: `internal/config` of 0.12.1, `api/v1beta1` and `api/v1beta2` of 0.16.1.
+//! In MetalLB: `internal/config` of 0.12.1, `api/v1beta1` and `api/v1beta2` of 0.16.1.
 
 use crate::yaml::decode::{Field, TextMap};
 

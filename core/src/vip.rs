@@ -89,7 +89,7 @@ impl Member {
     }
 
     /// Of two nodes with a claim, the one with the higher precedence is the owner. [`Readiness::Unknown`] counts as ready here, because
-    /// members of earlier releases must come to the same result.
+    /// members that run `aa74c831` must come to the same result.
     fn precedence(self, name: &Name) -> (bool, Option<u32>, &Name) {
         (self.readiness != Readiness::NotReady, self.claim, name)
     }

@@ -393,7 +393,7 @@ fn same_yaml_errors(yaml: &str, error: &ConfigError) -> Result<(), String> {
         } else if let Some(rest) = error.strip_prefix("key \"") {
             ("duplicate-key", rest.split('"').next().unwrap())
         } else {
-            // Upstream cuts a text of more than ten characters.
+            // MetalLB cuts a text of more than ten characters.
             let name = error
                 .split('`')
                 .nth(1)

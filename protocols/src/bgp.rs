@@ -71,7 +71,7 @@ pub struct Params {
     pub is_dual_stack: bool,
     /// Defaults to the session's local IPv4 address, the first one of its interface, or `fallback_router_id`.
     pub router_id: Option<Ipv4Addr>,
-    /// Upstream: the CRC-32 of the node's name.
+    /// In MetalLB: the CRC-32 of the node's name.
     pub fallback_router_id: Ipv4Addr,
     /// For TCP MD5 (RFC 2385), if not empty.
     pub password: Password,
@@ -124,7 +124,7 @@ impl fmt::Debug for Password {
 /// The path attributes of a route, without AS_PATH and NEXT_HOP, which depend on the session.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Attributes {
-    /// Upstream: INCOMPLETE in native mode, IGP in FRR mode.
+    /// In MetalLB: INCOMPLETE in native mode, IGP in FRR mode.
     pub origin: Origin,
     /// Only sent to internal peers.
     pub local_pref: u32,

@@ -112,8 +112,8 @@ impl PlaceArgs {
         Ok(observer)
     }
 
-    /// Finds the load balancer and the Service. As for kubectl, the namespace is that of the Service; earlier releases expected the load
-    /// balancer's namespace.
+    /// Finds the load balancer and the Service. As for kubectl, the namespace is that of the Service; commits before `54f30248` expected the
+    /// load balancer's namespace.
     async fn find_service(&self, service: &ObjectKey) -> anyhow::Result<(Observer, ObjectKey)> {
         let mut observer = self.connect().await?;
         let given = observer.namespace.clone();

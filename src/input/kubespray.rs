@@ -1,6 +1,6 @@
 //! Kubespray's variables for MetalLB, translated as its templates do.
 //!
-//! Upstream: `roles/kubernetes-apps/metallb/templates`. Up to Kubespray 2.21, `metallb_ip_range` and its neighbours become the ConfigMap.
+//! In Kubespray: `roles/kubernetes-apps/metallb/templates`. Up to Kubespray 2.21, `metallb_ip_range` and its neighbours become the ConfigMap.
 //! Later releases make custom resources from `metallb_config`.
 
 use std::collections::HashMap;

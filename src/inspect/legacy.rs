@@ -1,4 +1,4 @@
-//! Support for components without the route `/state`: MetalLB, and FerroLB releases that precede the route.
+//! Support for components without the route `/state`: MetalLB, and FerroLB up to `aa74c831`.
 //!
 //! Their state is derived from their metrics. Their speakers cannot be queried about a Service, so a [`Replay`] repeats the election from
 //! the same objects. It approximates memberlist with the Ready pods, and assumes that the node that announces an IP has won. The replay is
@@ -27,14 +27,14 @@ pub(super) async fn read(
     pod: &Pod,
 ) -> Option<(ComponentState, ElectionInputs)> {
     let (mut state, inputs) = metrics::parse(&observer.page(pod, "metrics").await.ok()?);
-    // The metric has only the codes, and the first release has only the metric.
+    // The metric has only the codes, and commits before `5c687b88` have only the metric.
     if !state.problems.is_empty()
         && let Ok(page) = observer.page(pod, "problems").await
         && let Ok(ProblemList { problems }) = serde_json::from_str(&page)
     {
         state.problems = problems;
         for problem in &mut state.problems {
-            // Parsing the message is safe, because the messages of those releases no longer change.
+            // Parsing the message is safe, because the messages of `aa74c831` and its predecessors no longer change.
             if let Some((_, rest)) = problem.message.split_once("BGP session with ") {
                 problem.subject = rest.split(' ').next().unwrap_or_default().to_owned();
             }

@@ -110,8 +110,8 @@ async fn other_version(server: &Server, used: Option<&str>) -> Option<&'static s
 
 /// The version of EndpointSlices to use; `None` if there are none or reading them is forbidden.
 ///
-/// Upstream: the slice of `default/kubernetes` exists wherever slices are maintained. Kubernetes 1.17 serves them
-/// without maintaining them.
+/// As in MetalLB, this relies on the slice of `default/kubernetes`, which exists wherever slices are maintained. Kubernetes 1.17
+/// serves them without maintaining them.
 async fn slice_version(server: &Server) -> Option<&'static str> {
     for version in ["v1", "v1beta1"] {
         let resource = source(Some(version));

@@ -1,6 +1,6 @@
 //! Leader election. Only one controller may write, because two could assign the same IP to two Services.
 //!
-//! Controllers of an older revision of the Deployment take precedence, because MetalLB and the first releases of FerroLB use no Lease.
+//! Controllers of an older revision of the Deployment take precedence, because MetalLB and FerroLB before `cc58e6ce` use no Lease.
 //! After them, the holder of the Lease writes. MetalLB's RBAC does not permit Leases; with that RBAC, the only replica of the newest
 //! revision writes.
 
@@ -322,7 +322,7 @@ impl Lock {
         let spec = found.as_ref().and_then(|lease| lease.spec.clone());
         let spec = spec.unwrap_or_default();
         let is_ours = spec.holder_identity.as_ref() == Some(&self.identity);
-        // Older releases use only the common Lease, and so do controllers without permission for this one.
+        // Commits before `c5af96d1` use only the common Lease, and so do controllers without permission for this one.
         if !is_ours
             && let Some(common) = &mut common
             && common.is_held_by_same_deployment().await?

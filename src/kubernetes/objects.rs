@@ -339,7 +339,7 @@ impl From<AllEndpoints> for Endpoints {
             let hostname = topology.get("kubernetes.io/hostname");
             let node = endpoint.node_name.as_ref().or(hostname);
             let node: Option<Arc<str>> = node.map(|node| node.as_str().into());
-            // Upstream: a missing condition means ready.
+            // As in MetalLB, a missing condition means ready.
             let conditions = endpoint.conditions.unwrap_or_default();
             let ready = conditions.ready != Some(false);
             let serving = ready || conditions.serving == Some(true);
@@ -366,7 +366,7 @@ impl From<AllEndpoints> for Endpoints {
 /// Keeps one endpoint for each node, because no decision depends on more: a ready endpoint, or else a serving one. If there is neither, a
 /// single placeholder represents all endpoints.
 ///
-/// Upstream: for BGP, an address that is ready in one subset and not in another is not ready. Where a node has no other ready address, both
+/// As in MetalLB, for BGP, an address that is ready in one subset and not in another is not ready. Where a node has no other ready address, both
 /// entries are kept.
 pub(crate) fn reduce<'a>(
     all: impl IntoIterator<Item = &'a view::Endpoint> + Clone,

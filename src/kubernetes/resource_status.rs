@@ -390,7 +390,7 @@ impl Writer {
             }
             ResourceStatus::Layer2(service, interfaces) => {
                 let names = interfaces.iter().map(|name| json!({ "name": name }));
-                // Upstream: absent for all interfaces.
+                // As in MetalLB, the field is absent for all interfaces.
                 let names = (!interfaces.is_empty()).then(|| names.collect::<Vec<_>>());
                 of_service(service, json!({ "interfaces": names }))
             }

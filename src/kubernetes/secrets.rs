@@ -172,7 +172,7 @@ impl Kubernetes {
     /// Creates the secret that encrypts gossip unless it exists; returns whether it was created. `known` is its last content: speakers with
     /// different keys do not find each other. Fails only if the API server would reject a request again.
     ///
-    /// Upstream: the key is `secretkey`, the value a random text, and the owner the controller's Deployment.
+    /// As in MetalLB, the key is `secretkey`, the value a random text, and the owner the controller's Deployment.
     pub async fn ensure_memberlist_secret(
         &self,
         name: &str,

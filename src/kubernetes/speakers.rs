@@ -20,7 +20,7 @@ use crate::cluster::{Change, Kind};
 /// Without gossip, this list is the only way to detect a failed speaker.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Upstream's interval. With gossip the list is only needed to find members after a partition.
+/// MetalLB's interval. With gossip the list is only needed to find members after a partition.
 const INTERVAL_WITH_GOSSIP: Duration = Duration::from_secs(300);
 
 /// Reports the speakers, once if there are no labels to select them by.

@@ -30,7 +30,7 @@ pub(super) enum Manifest {
     ConfigMap,
     /// Ours for custom resources.
     Resources,
-    /// Ours for the ConfigMap, with the `dead-nodes.yaml` of the first releases: the controller may not read EndpointSlices.
+    /// Ours for the ConfigMap, with the `dead-nodes.yaml` of `ae52d10e`: the controller may not read EndpointSlices.
     Earlier,
 }
 

@@ -274,7 +274,7 @@ mod tests {
 
     const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-    /// A check whose etcd does not run.
+    /// A health check that is pointed at a port where no etcd listens.
     async fn without_etcd(api_server: &Server, certificate: Option<PathBuf>) -> HealthCheck {
         let unused = TcpListener::bind("127.0.0.2:0")
             .await

@@ -1,8 +1,8 @@
 //! The histories in `tests/golden/histories`: what MetalLB 0.12.1's controller did on a real API server, step by step.
 //!
 //! After each step, addresses, pools and configuration metrics must be equal. Events must have the same type, reason and
-//! Service, and FerroLB's message must begin with upstream's. FerroLB may omit repeated Events, and add those with reasons that
-//! upstream does not have. [`DEVIATIONS`] lists all other differences.
+//! Service, and FerroLB's message must begin with MetalLB's. FerroLB may omit repeated Events, and add those with reasons that
+//! MetalLB does not have. [`DEVIATIONS`] lists all other differences.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -112,7 +112,7 @@ const fn deleted_pool(step: u64) -> Deviation {
     }
 }
 
-/// Reasons that upstream does not have.
+/// Reasons that MetalLB does not have.
 const OURS: &[&str] = &[
     "AnnotationIgnored",
     "ConfigRefused",
@@ -346,9 +346,9 @@ impl Comparison {
     }
 }
 
-/// Whether `ours` is the same Event, with a message that begins with upstream's.
+/// Whether `ours` is the same Event, with a message that begins with MetalLB's.
 fn same(upstream: &RecordedEvent, ours: &RecordedEvent) -> bool {
-    // Upstream's message contains the name of a Go function.
+    // MetalLB's message contains the name of a Go function.
     let message = upstream.message.replace("IPFamilyForAddresses: ", "");
     let advice = ours.message.strip_prefix(&message);
     upstream.kind == ours.kind

@@ -85,7 +85,8 @@ impl LiveConfig {
         }
         self.source.clone_from(&source);
         self.refused = None;
-        // An undecided candidate is the last valid configuration, so it is kept even if the next one is invalid.
+        // A candidate that the component has neither accepted nor rejected is the last valid configuration, so it is kept even if the next
+        // one is invalid.
         self.candidate.take_if(|_| self.is_decided);
         if let Some(source) = source {
             match parse_source(&source) {

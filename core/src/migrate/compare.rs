@@ -128,7 +128,7 @@ fn routes(config: &Config, pool: &Pool, mode: BgpType) -> Routes {
             (true, it.aggregation_length_v6),
         ] {
             let (local_pref, communities) = routes.entry(key).or_default();
-            // Upstream: native mode announces the last advertisement, FRR mode merges them.
+            // MetalLB's native mode announces the last advertisement, FRR mode merges them.
             if mode == BgpType::Native {
                 (*local_pref, *communities) = Default::default();
             }

@@ -88,7 +88,7 @@ impl Speaker {
         }
         if protocol == Protocol::Layer2 {
             let selected: Vec<_> = pool.layer2_for(&service.labels).collect();
-            // Upstream calls it notOwner also if no endpoint is ready.
+            // MetalLB calls it notOwner also if no endpoint is ready.
             return if !endpoints.any {
                 Err("noEndpoints")
             } else if selected.is_empty() {
@@ -156,7 +156,7 @@ impl Speaker {
             protocol = protocol.as_str(),
             "service has IP, announcing"
         );
-        // Upstream records this at every resync.
+        // MetalLB records this at every resync.
         self.reports.push_back(Effect::Record(KubernetesEvent {
             about,
             warning: false,

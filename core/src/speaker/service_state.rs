@@ -56,7 +56,7 @@ pub(super) struct ServiceState<'a> {
     pub(super) endpoints: &'a Readiness,
 }
 
-/// Why this speaker ignores a Service: upstream's reason string, if there is one, and the problem that the user needs to fix.
+/// Why this speaker ignores a Service: MetalLB's reason string, if there is one, and the problem that the user needs to fix.
 pub(super) type Ignored = (&'static str, Option<Reason>);
 
 impl Pools {
@@ -81,7 +81,7 @@ impl Pools {
         }
     }
 
-    /// The pool of a Service's addresses. Upstream takes the pool of any one of them.
+    /// The pool of a Service's addresses. MetalLB takes the pool of any one of them.
     pub(super) fn find(&self, ips: &[IpAddr]) -> Result<&Pool, PoolError> {
         match self.index.find_all(ips) {
             Ok(index) => Ok(&self.pools[index]),

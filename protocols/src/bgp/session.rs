@@ -41,7 +41,7 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// RFC 9687 §3.2: the send hold time is this or twice the hold time, whichever is longer.
 pub const MIN_SEND_HOLD_TIME: Duration = Duration::from_secs(8 * 60);
 
-/// The maximum backoff between connection attempts. A router that was down has no routes for up to this long after it is back. Upstream:
+/// The maximum backoff between connection attempts. A router that was down has no routes for up to this long after it is back. In MetalLB:
 /// 120 s.
 const LONGEST_DELAY: Duration = Duration::from_secs(10);
 
@@ -51,7 +51,7 @@ pub const STABLE: Duration = Duration::from_secs(60);
 /// later reject a neighbour of a `listen range` for the whole restart time, and then remove its routes.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 
-/// The peer may notice the end of the last session this much later than we do: upstream's default hold time.
+/// The peer may notice the end of the last session this much later than we do: MetalLB's default hold time.
 const RESTART_MARGIN: Duration = Duration::from_secs(90);
 
 /// A Pod has 2 s to shut down.

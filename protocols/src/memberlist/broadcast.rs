@@ -66,7 +66,7 @@ impl Gossip {
 
     /// As many messages as fit into one datagram. `size` is the number of known nodes.
     fn take(&mut self, size: usize) -> Vec<Vec<u8>> {
-        // Upstream: RetransmitMult (4) · ⌈log₁₀(size + 1)⌉
+        // In HashiCorp's memberlist: RetransmitMult (4) · ⌈log₁₀(size + 1)⌉
         let limit = 4 * size.max(1).ilog10() + 4;
         // Type byte and number of parts.
         let mut room = MAX_PACKET - 2;

@@ -3,7 +3,7 @@
 //! Of contradicting messages, the one with the higher incarnation number is valid. Only the node itself increases its number, to
 //! refute that it is suspect or dead.
 //!
-//! Upstream: `aliveNode`, `suspectNode`, `deadNode` and `refute`.
+//! In HashiCorp's memberlist: `aliveNode`, `suspectNode`, `deadNode` and `refute`.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ const DIRECT_REFUTATIONS: Duration = Duration::from_millis(200);
 impl Memberlist {
     pub(super) fn alive(&mut self, mut node: Node) {
         if node.port == 0 {
-            // Upstream: nodes of protocol 1 do not send their port.
+            // In HashiCorp's memberlist, nodes of protocol 1 do not send their port.
             node.port = self.members.own.port;
         }
         if node.name == self.members.own.name {

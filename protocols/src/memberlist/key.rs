@@ -38,7 +38,7 @@ impl fmt::Debug for Key {
 impl Key {
     /// Derives the key from `METALLB_ML_SECRET_KEY`. `None` if it is empty, which disables encryption.
     ///
-    /// Upstream: MetalLB computes `sha256.New().Sum(secret)[:16]`, which does not hash the secret but appends the hash of
+    /// MetalLB computes `sha256.New().Sum(secret)[:16]`, which does not hash the secret but appends the hash of
     /// the empty string to it. Since 0.14, it takes 32 bytes.
     pub fn from_secret(secret: &[u8]) -> Option<Self> {
         if secret.is_empty() {

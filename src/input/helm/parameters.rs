@@ -1,6 +1,6 @@
 //! Helm values in the syntax of `helm --set`, such as `configInline.address-pools[0].name`.
 //!
-//! Upstream: `pkg/strvals` of Helm 3.
+//! The reference is `pkg/strvals` of Helm 3.
 
 use std::collections::HashMap;
 

@@ -1,6 +1,6 @@
 //! Establishes the TCP connection to a peer.
 //!
-//! The TTL is the kernel's default, 64, as in upstream's native mode: an external peer several hops away is reached without
+//! The TTL is the kernel's default, 64, as in MetalLB's native mode: an external peer several hops away is reached without
 //! `ebgp-multihop` too. It is 255 with `ebgp-multihop` and with GTSM.
 
 use std::fs::File;

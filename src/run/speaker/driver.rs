@@ -320,7 +320,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
                 }
                 self.handover.decisions.set_node_deleted(&node.name, false);
                 self.handle(Event::Change(change));
-                // Upstream: a changed Node may be one that has recovered.
+                // As in MetalLB, a changed Node may be one that has recovered.
                 self.join();
             }
             Change::NodeDeleted(name) => {

@@ -30,7 +30,7 @@ pub(super) fn parse(place: &Scope<'_>, raw: &LabelSelector) -> Result<Selector, 
         requirement.map_err(|reason| place.error("invalid-node-selector", node, reason))
     });
     let mut requirements: Vec<_> = requirements.collect::<Result<_, _>>()?;
-    // The sort is stable, like upstream's order of requirements with the same key.
+    // The sort is stable, like MetalLB's order of requirements with the same key.
     requirements.sort_by(|a: &Requirement, b| a.key.cmp(&b.key));
     Ok(Selector { requirements })
 }

@@ -101,7 +101,7 @@ fn params(peer: &Peer, settings: &PeerSettings, node_name: &str) -> Params {
     }
 }
 
-/// As upstream, the CRC-32 of the node name, lowest octet first. Quagga and FRR before 7.5 reject 224.0.0.0 and above.
+/// As in MetalLB, the CRC-32 of the node name, lowest octet first. Quagga and FRR before 7.5 reject 224.0.0.0 and above.
 fn fallback_router_id(node_name: &str) -> Ipv4Addr {
     let id = crc32fast::hash(node_name.as_bytes()).swap_bytes();
     Ipv4Addr::from_bits(if id < 0xe000_0000 {

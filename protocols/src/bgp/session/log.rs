@@ -1,4 +1,4 @@
-//! The log lines of a session. Events and fields are upstream's.
+//! The log lines of a session. Events and fields are MetalLB's.
 
 use std::time::{Duration, Instant};
 

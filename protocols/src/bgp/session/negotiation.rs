@@ -18,7 +18,7 @@ pub struct Local {
 }
 
 impl Local {
-    /// Like upstream: the configured router ID, the local IPv4 address, the interface's IPv4 address, or an ID derived from the node name.
+    /// Like MetalLB: the configured router ID, the local IPv4 address, the interface's IPv4 address, or an ID derived from the node name.
     fn router_id(&self, params: &Params) -> Ipv4Addr {
         params
             .router_id

@@ -43,7 +43,7 @@ impl Membership for Arc<memberlist::Handle> {
     }
 
     fn set_peers(&self, addresses: Option<&BTreeSet<IpAddr>>) {
-        // Upstream: all speakers have the same port.
+        // As in MetalLB, all speakers have the same port.
         let port = self.address().port();
         let peer = |ip: &IpAddr| SocketAddr::new(*ip, port);
         memberlist::Handle::set_peers(self, addresses.map(|all| all.iter().map(peer).collect()));
