@@ -40,7 +40,7 @@ impl Controller {
         self.resume(&unprobed);
         self.probes.start_request(now, random);
         let mut update = self.probes.update();
-        // After a rollback, an earlier release would renumber a Service whose IP has an entry.
+        // After a rollback, `aa74c831` would renumber a Service whose IP has an entry.
         update.taken.retain(|ip, _| !self.is_in_a_status(*ip));
         update
     }

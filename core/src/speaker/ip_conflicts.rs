@@ -93,7 +93,7 @@ impl Speaker {
         }
     }
 
-    /// Probes the requested IPs that have an entry in the ConfigMap. An earlier release may have held back their announcement.
+    /// Probes the requested IPs that have an entry in the ConfigMap. `aa74c831` may have held back their announcement.
     pub(super) fn probe_withheld_ips(&mut self) {
         let withheld: Vec<IpAddr> = self
             .load_balancers()
