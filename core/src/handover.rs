@@ -207,9 +207,10 @@ impl Handover {
         self.peers.confirm(now, address);
     }
 
-    /// The IPs whose connections to count now, if a count is due.
-    pub fn ips_to_count(&self, now: Instant) -> Option<BTreeSet<IpAddr>> {
-        self.own.ips_to_count(now)
+    /// The IPs whose connections to count now, if a count is due. A count also deletes the conntrack entries of closed connections, which
+    /// would keep the packets of another holder's connection from the same port on this node.
+    pub fn take_ips_to_count(&mut self, now: Instant) -> Option<BTreeSet<IpAddr>> {
+        self.own.take_ips_to_count(now)
     }
 
     /// Takes the result of a count that began at `started`.
@@ -259,6 +260,12 @@ impl Handover {
                     next_hops.insert(Ingress { ip, interface }, address);
                     successors.insert(ip, name.clone());
                 }
+            }
+        }
+        for (ip, name) in &successors {
+            // After a false alarm, another node has connections although this one has never withdrawn the IP.
+            if self.successors.get(ip) != Some(name) {
+                self.own.request_count(*ip);
             }
         }
         (self.next_hops, self.successors) = (next_hops, successors);

@@ -67,9 +67,9 @@ pub fn check(service: Option<SocketAddr>) -> Result<(), Inactive> {
     }
 }
 
-/// Counts the open TCP connections of clients to these IPs, and deletes the conntrack entries of closed ones. Blocks.
+/// Counts the open TCP connections of clients to these IPs, and deletes the conntrack entries of closed and failed ones. Blocks.
 ///
-/// A client can reuse the port of a closed connection for one through another node. The old entry would make those packets look like
+/// A client can reuse the port of such a connection for one through another node. The old entry would make those packets look like
 /// out-of-window packets of this node, which are dropped instead of passed on.
 ///
 /// The connections of this node's own processes and pods do not count, because they do not depend on which node announces the IP.
@@ -80,20 +80,15 @@ pub fn count_connections(ips: &BTreeSet<IpAddr>) -> Result<ConnectionCounts, Ina
     let mut by_client: HashMap<IpAddr, Vec<IpAddr>> = HashMap::new();
     let mut socket = NetlinkSocket::new();
     conntrack::for_each(&mut NetlinkSocket::new(), |entry| {
-        if !ips.contains(&entry.destination) {
+        let is_wanted = ips.contains(&entry.destination);
+        let Some(state) = is_wanted.then(|| entry.tcp_state()).flatten() else {
             return;
-        }
-        let is_in = |states: &[u8]| {
-            entry
-                .tcp_state()
-                .is_some_and(|state| states.contains(&state))
         };
-        if is_in(&CLOSED) {
+        // A lost SYN and a stray ACK leave entries without a reply.
+        if CLOSED.contains(&state) || !entry.has_reply() {
             // An entry that stays expires by itself.
             let _ = entry.delete(&mut socket);
-        }
-        // A stray ACK leaves an established entry too, but one without a reply.
-        if is_in(&OPEN) && entry.has_reply() {
+        } else if OPEN.contains(&state) {
             by_client
                 .entry(entry.source)
                 .or_default()

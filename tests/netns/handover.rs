@@ -15,6 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const PORT: u16 = 80;
 
 const FIN: u8 = 0x01;
+const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
 
 #[derive(Clone, Copy)]
@@ -329,7 +330,7 @@ fn needs_vlan_and_needs_bond_connections_work_after_moves() {
 
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
-fn closed_connection_does_not_capture_a_later_one_from_the_same_port() {
+fn closed_or_failed_connection_does_not_capture_a_later_one_from_the_same_port() {
     for family in FAMILIES {
         let ring = Ring::new(family);
         ring.close();
@@ -338,12 +339,20 @@ fn closed_connection_does_not_capture_a_later_one_from_the_same_port() {
         assert_eq!(client.read(&mut [0]).unwrap(), 0);
         drop(client);
 
-        let mut later = ring.connect_from(4000, 1);
+        let lost_reply =
+            "chain output { type filter hook output priority raw; tcp dport 4001 drop; }";
+        nft(
+            &ring.nodes[0],
+            &format!("table inet fault {{ {lost_reply}; }}"),
+        );
+        ring.send_segment([4001, PORT], SYN, 64);
+
+        let mut later = [4000, 4001].map(|port| ring.connect_from(port, 1));
         let ips = BTreeSet::from([ring.ip(100)]);
         let counts = ring.nodes[0].enter(|| count_connections(&ips).unwrap());
         assert!(counts.is_empty());
         ring.move_to(0);
-        exchange(&mut later);
+        later.iter_mut().for_each(exchange);
     }
 }
 

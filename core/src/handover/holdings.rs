@@ -38,6 +38,8 @@ pub(super) struct Holdings {
     announced: BTreeSet<IpAddr>,
     former: BTreeMap<IpAddr, Former>,
     received: BTreeSet<IpAddr>,
+    /// The IPs to count once, even if this node announces them.
+    requested: BTreeSet<IpAddr>,
     /// When the last count began and ended.
     last_count: Option<(Instant, Instant)>,
 }
@@ -119,13 +121,25 @@ impl Holdings {
             .collect()
     }
 
-    pub(super) fn ips_to_count(&self, now: Instant) -> Option<BTreeSet<IpAddr>> {
-        let newest = self.open().map(|(_, former)| former.withdrawn_at).max()?;
-        let interval = (now.saturating_duration_since(newest) / 10).min(MAX_COUNT_INTERVAL);
+    pub(super) fn request_count(&mut self, ip: IpAddr) {
+        self.requested.insert(ip);
+    }
+
+    pub(super) fn take_ips_to_count(&mut self, now: Instant) -> Option<BTreeSet<IpAddr>> {
+        let interval = if self.requested.is_empty() {
+            let newest = self.open().map(|(_, former)| former.withdrawn_at).max()?;
+            (now.saturating_duration_since(newest) / 10).min(MAX_COUNT_INTERVAL)
+        } else {
+            Duration::ZERO
+        };
         let is_due = self.last_count.is_none_or(|(started, ended)| {
             now >= ended + interval.max((ended - started) * COUNT_PAUSE_FACTOR)
         });
-        is_due.then(|| self.open().map(|(ip, _)| *ip).collect())
+        is_due.then(|| {
+            let mut ips = std::mem::take(&mut self.requested);
+            ips.extend(self.open().map(|(ip, _)| *ip));
+            ips
+        })
     }
 
     pub(super) fn counted(&mut self, now: Instant, started: Instant, counts: &ConnectionCounts) {

@@ -118,3 +118,17 @@ fn only_packets_that_never_arrive_are_evidence_of_a_filter() {
     let verdict = (0..60).find_map(|second| observe(0, second % 20 < 5).err());
     assert_eq!(verdict, Some(Inactive::Dropped(name(2))));
 }
+
+#[test]
+fn announcing_node_counts_once_when_another_holder_appears() {
+    let (mut handover, now) = speaker(1, "10.0.0.96/28");
+    handover.follow(now, &Command::Announce(IP));
+    let mut count = |members: BTreeMap<Name, Metadata>| {
+        handover.set_members(now, Some(&members));
+        handover.update_next_hops();
+        handover.take_ips_to_count(now)
+    };
+    assert_eq!(count([].into()), None);
+    assert_eq!(count([holder(2, 0)].into()), Some([IP].into()));
+    assert_eq!(count([holder(2, HAS_RULE)].into()), None);
+}

@@ -249,7 +249,7 @@ impl HandoverDriver {
             );
         }
         if self.reading.is_none()
-            && let Some(mut ips) = self.decisions.ips_to_count(now.into_std())
+            && let Some(mut ips) = self.decisions.take_ips_to_count(now.into_std())
         {
             // The conntrack entries of a deleted Service can stay for a day.
             ips.retain(|ip| speaker.is_assigned(*ip));

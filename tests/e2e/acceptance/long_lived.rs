@@ -30,6 +30,8 @@ const HANG: Duration = Duration::from_secs(40);
 struct Connection {
     /// When the first echo arrived.
     opened_at: Instant,
+    /// The client's port, by which the nodes' conntrack entries can be found.
+    port: u16,
     error: Option<io::Error>,
 }
 
@@ -68,6 +70,7 @@ impl Client {
     ) -> Option<Connection> {
         let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(5)).ok()?;
         stream.set_read_timeout(Some(proxy_timeout(HANG))).unwrap();
+        let port = stream.local_addr().unwrap().port();
         let mut round = 0_u8;
         let mut echo = || {
             round = round.wrapping_add(1);
@@ -90,7 +93,11 @@ impl Client {
         };
         self.lost
             .fetch_add(usize::from(error.is_some()), Ordering::Relaxed);
-        Some(Connection { opened_at, error })
+        Some(Connection {
+            opened_at,
+            port,
+            error,
+        })
     }
 }
 
@@ -113,14 +120,14 @@ impl Outcome {
             .filter(|connection| counts(connection))
             .collect();
         assert!(!counted.is_empty(), "the action was too short");
-        let errors: Vec<&io::Error> = counted
+        let errors: Vec<(u16, &io::Error)> = counted
             .iter()
-            .filter_map(|connection| connection.error.as_ref())
+            .filter_map(|connection| Some((connection.port, connection.error.as_ref()?)))
             .collect();
         match errors.first() {
             None => Ok(()),
-            Some(error) => Err(format!(
-                "{} of {} open connections were lost: {error}",
+            Some((port, error)) => Err(format!(
+                "{} of {} open connections were lost, the first from port {port}: {error}",
                 errors.len(),
                 counted.len()
             )),
