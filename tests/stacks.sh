@@ -19,7 +19,7 @@ two_nodes() { test_with_root "two nodes: open connections" e2e --test-threads=1 
 on_stack() { STACK=$1 in_lab "" acceptance; } # STACK
 
 acceptance() {
-  local without=()
+  local without=(--skip guide::)
   [[ $STACK == ipvs ]] || without+=(--skip without_strict_arp)
   [[ $STACK == kubeadm ]] || without+=(--skip acceptance::vip::)
   [[ ! ${QUICK:-} ]] || without+=(--skip handover::slow)
@@ -33,6 +33,17 @@ acceptance() {
   [[ $STACK != ipvs || ! ${QUICK:-} ]] || without+=(--skip={node_failure::,restarts::,healthy_cluster})
   test_with_root "$STACK: acceptance tests" e2e --test-threads=1 --nocapture acceptance:: "${without[@]}"
 }
+
+# docs/replace-metallb.md, across the upgrade that removes PodSecurityPolicies.
+guide() {
+  if ! can_use_namespaces || ! install arping frr; then
+    skip "guide" "needs root, network namespaces, arping and frr"
+    return
+  fi
+  local -x KUBERNETES=1.24.3 UPGRADE_TO=1.25.3 PATH=$PATH
+  KUBERNETES=$UPGRADE_TO step "Kubernetes $UPGRADE_TO" lab/build && prepare_lab && STACK=flannel in_lab "" with_guide
+}
+with_guide() { test_with_root "from MetalLB 0.12 to custom resources" e2e --nocapture guide::; }
 
 guest() {
   if [[ $(id -u) != 0 ]] || ! install arping ndisc6 ethtool iproute2 iputils-ping nftables bird2 || ! lab/guest build; then

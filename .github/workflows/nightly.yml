@@ -25,6 +25,7 @@ jobs:
           "tests/run cluster chaos",
           "tests/run guest stacks kubeadm ipvs",
           "tests/run stacks flannel",
+          "tests/run guide",
           "tests/run stacks basic",
           "tests/run stacks cilium",
           "tests/run --kubernetes 1.37.2 cluster stacks kubeadm",

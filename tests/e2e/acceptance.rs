@@ -7,6 +7,8 @@
 mod connections;
 #[path = "acceptance/echo.rs"]
 mod echo;
+#[path = "acceptance/guide.rs"]
+mod guide;
 #[path = "acceptance/handover.rs"]
 mod handover;
 #[path = "acceptance/ip_conflicts.rs"]

@@ -25,7 +25,7 @@ use crate::{failover, kernel};
 const ADDRESS: &str = "198.51.100.1";
 pub(crate) const NODES: [&str; 3] = ["172.30.0.11", "172.30.0.12", "172.30.0.13"];
 /// The client on the LAN is the router here.
-const ROUTER: &str = "172.30.0.200";
+pub(crate) const ROUTER: &str = "172.30.0.200";
 
 const POOL: &str =
     "- {name: routed, protocol: bgp, avoid-buggy-ips: true, addresses: [198.51.100.0/24]}\n";
@@ -105,6 +105,17 @@ impl Router {
     fn vtysh(&self, command: &str) -> String {
         let directory = self.folder.path().to_str().unwrap();
         run("vtysh", &["--vty_socket", directory, "-c", command])
+    }
+
+    /// How often the session with each node has been established.
+    pub(crate) fn sessions_opened(&self) -> [u64; 3] {
+        let summary = self.vtysh("show bgp ipv4 unicast summary json");
+        let summary: serde_json::Value = serde_json::from_str(&summary).unwrap();
+        NODES.map(|node| {
+            summary["peers"][node]["connectionsEstablished"]
+                .as_u64()
+                .unwrap()
+        })
     }
 
     fn configure(&self, lines: &[&str]) {

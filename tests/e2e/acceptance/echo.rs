@@ -36,6 +36,10 @@ metadata: {{name: {name}, labels: {{app: echo}}}}
 spec: {{type: LoadBalancer, loadBalancerIP: '{ip}', ipFamilies: [{family}], externalTrafficPolicy: {policy}, selector: {{app: echo}}, ports: [{{port: {PORT}}}]}}
 "
     ));
+    wait_until_reachable(ip);
+}
+
+pub(super) fn wait_until_reachable(ip: &str) {
     let script = format!(
         "for _ in $(seq 20); do timeout 5 bash -c ': </dev/tcp/{ip}/{PORT}' || exit 1; done"
     );
