@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,9 @@ use crate::failover::{AFTER, BEFORE, INTERVAL, is_served, measured, repeat, wait
 use crate::{LATER, lab, lab_command, owner, stack, wait_for};
 
 const VIP: &str = "172.30.0.10";
+
+/// The Service has recovered when so many requests in a row succeed. A quarter of them would go to the dead node's pod.
+const RECOVERED: usize = 40;
 
 /// The local addresses of the connections to the VIP on these nodes.
 fn connections(nodes: &[usize]) -> BTreeSet<String> {
@@ -73,10 +77,20 @@ fn watches_and_services_recover_when_the_owner_crashes() {
     ]);
     let has_controller_manager = leader.starts_with(&format!("node-{node}_"));
     let (start, start_time) = (Instant::now(), Timestamp::now());
-    let is_over = |time| time >= BEFORE + AFTER;
+    let successes = AtomicUsize::new(0);
+    let has_recovered = || successes.load(Ordering::Relaxed) >= RECOVERED;
+    let is_over = |time| time >= BEFORE + AFTER && (has_recovered() || time >= LATER);
+    let attempt = || {
+        let is_served = is_served(service);
+        if is_served {
+            successes.fetch_add(1, Ordering::Relaxed);
+        } else {
+            successes.store(0, Ordering::Relaxed);
+        }
+        is_served
+    };
     let (attempts, fault, reset) = thread::scope(|scope| {
-        let attempts =
-            scope.spawn(|| repeat("labclient", start, INTERVAL, is_over, || is_served(service)));
+        let attempts = scope.spawn(|| repeat("labclient", start, INTERVAL, is_over, attempt));
         let watches = connections(&others);
         assert!(watches.len() >= others.len(), "{watches:?}");
         thread::sleep(BEFORE);
@@ -101,21 +115,18 @@ fn watches_and_services_recover_when_the_owner_crashes() {
     println!("the node had the leading kube-controller-manager: {has_controller_manager}");
     let election = etcd_election(others[0], start_time + BEFORE);
     println!("etcd had a leader after {election:.2?}");
-    // Without tickle ACKs, both take up to 30 s. On a busy machine, speakers may miss heartbeats and leave the node to Kubernetes.
-    let limits = if measured().is_some() {
-        [2, 2]
-    } else {
-        [10, 22]
+    let within = |time: Duration, limit| {
+        (time <= limit)
+            .then_some(())
+            .ok_or(format!("after {time:?}"))
     };
-    let [watch_limit, service_limit] = limits.map(Duration::from_secs);
-    for (case, time, limit) in [
-        ("watches reconnect", reset, watch_limit),
-        ("the Service recovers", outage, election + service_limit),
-    ] {
-        let is_in_time = time <= limit;
-        judge(
-            case,
-            is_in_time.then_some(()).ok_or(format!("after {time:?}")),
-        );
-    }
+    // Without tickle ACKs, the watches take up to 30 s.
+    let limit = Duration::from_secs(if measured().is_some() { 2 } else { 10 });
+    judge("watches reconnect", within(reset, limit));
+    // On a busy machine, speakers may miss heartbeats and leave the node to Kubernetes.
+    let recovery = match measured() {
+        Some(_) => within(outage, election + limit),
+        None => within(outage, LATER / 4 * 3),
+    };
+    judge("the Service recovers", recovery);
 }
