@@ -21,10 +21,9 @@ pub(super) enum Entries {
 pub(super) fn forget(socket: &mut NetlinkSocket, vip: IpAddr, which: Entries) -> io::Result<()> {
     let mut result = Ok(());
     for_each_to(&mut NetlinkSocket::new(), vip, |entry| {
-        if which == Entries::All || entry.tcp_state() == Some(NfCtTcpState::Close as u8) {
-            if let Err(error) = entry.delete(socket) {
-                result = Err(error);
-            }
+        let is_selected = which == Entries::All || entry.tcp_state() == Some(NfCtTcpState::Close as u8);
+        if is_selected && let Err(error) = entry.delete(socket) {
+            result = Err(error);
         }
     })?;
     result
