@@ -368,13 +368,7 @@ impl Tasks {
             let api = Api::all(server.client.clone());
             if !nodes.are_needed.initialized() {
                 let config = watch::config().fields(&format!("metadata.name={own}"));
-                let changed = |node| {
-                    let mut node = objects::node(node);
-                    // The other speakers do not see this node's readiness, and all speakers must elect the same node.
-                    node.ready = true;
-                    Change::Node(node)
-                };
-                let handle = |event, changes: &mut _| known.handle(event, changed, changes);
+                let handle = |event, changes: &mut _| known.handle(event, node_changed, changes);
                 let watch = Watch::new(&server, api.clone(), config);
                 tokio::select! {
                     biased;

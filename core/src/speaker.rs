@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use ferrolb_compat::go::ip::parse_ip;
 use ferrolb_protocols::layer2::interfaces::LocalNetwork;
-use ferrolb_protocols::memberlist::{EVERYWHERE, Held};
+use ferrolb_protocols::memberlist::{EVERYWHERE, Held, Metadata};
 use ipnet::IpNet;
 
 use self::bgp::Bgp;
@@ -49,9 +49,11 @@ mod networks;
 mod ownership;
 mod prober;
 mod problems;
+mod protected_ips;
 mod reboot;
 mod service;
 mod service_state;
+mod shared;
 #[cfg(test)]
 mod tests;
 mod weights;
@@ -72,6 +74,12 @@ pub struct Speaker {
     pools: Pools,
     services: BTreeMap<ObjectKey, Entry>,
     election: Election,
+    /// This speaker's Node. The election must not read it, because the other speakers may not watch it.
+    own_node: Option<Node>,
+    /// Everything that the speakers gossip, including signals that only some of them send.
+    speakers: BTreeMap<Arc<str>, Metadata>,
+    /// The other members by their IP, including those that have recently failed or left.
+    recent_members: BTreeMap<IpAddr, Arc<str>>,
     layer2: AnnouncedAddresses,
     local: LocalNetwork,
     new_ips: NewIps,
@@ -132,10 +140,7 @@ impl Speaker {
                 self.update_registrations(now);
             }
             Event::Members(members) => self.set_members(members),
-            Event::Hosts(hosts) => {
-                let changed = self.election.set_hosts(hosts);
-                self.elect_addresses(&changed);
-            }
+            Event::Hosts(members) => self.set_recent_members(members),
             Event::LocalNetwork(local) => self.set_local_network(local),
             Event::ProbeAgain => {
                 self.probe_conflicts_again();
@@ -383,6 +388,9 @@ impl Speaker {
 
     /// `None`: the Node was deleted.
     fn set_node(&mut self, name: &Arc<str>, node: Option<Node>) {
+        if *name == self.params.node_name {
+            self.own_node.clone_from(&node);
+        }
         let change = self.election.set_node(name, node);
         self.elect_all(&change);
     }

@@ -20,6 +20,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub use ferrolb_protocols::memberlist::Readiness;
 use ferrolb_protocols::memberlist::{Metadata, Name, Status};
 
 pub mod connections;
@@ -58,15 +59,6 @@ pub enum Check {
     Stopped,
 }
 
-/// The readiness of a node's API server. A node with a higher value is the better owner.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub enum Readiness {
-    #[default]
-    NotReady,
-    Unknown,
-    Ready,
-}
-
 /// What a node gossips.
 #[derive(Debug, Clone, Copy)]
 struct Member {
@@ -76,11 +68,7 @@ struct Member {
 
 impl Member {
     fn new(vip: IpAddr, metadata: &Metadata) -> Self {
-        let readiness = match (metadata.is_drained, metadata.is_unsure) {
-            (true, _) => Readiness::NotReady,
-            (false, true) => Readiness::Unknown,
-            (false, false) => Readiness::Ready,
-        };
+        let readiness = metadata.api_server.unwrap_or(Readiness::Ready);
         let claim = metadata
             .held
             .as_ref()
@@ -192,8 +180,7 @@ impl Election {
         let claim = own.claim.map(|number| (self.vip, number));
         Metadata {
             fast_detection: true,
-            is_drained: own.readiness == Readiness::NotReady,
-            is_unsure: own.readiness == Readiness::Unknown,
+            api_server: Some(own.readiness),
             held: Some(Arc::new(claim.into_iter().collect())),
             ..Metadata::default()
         }

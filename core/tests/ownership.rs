@@ -23,7 +23,7 @@ use ferrolb_protocols::memberlist::{Input, Metadata, Networks, Reach, Status};
 
 use network::{Network, millis, name, secs};
 
-const CONFIG: &str = "address-pools: [{name: lan, protocol: layer2, addresses: [10.0.0.0/24]}]";
+const CONFIG: &str = "address-pools: [{name: lan, protocol: layer2, addresses: [10.1.0.0/24]}]";
 const ADDRESSES: usize = 10;
 
 /// The Service with this number has endpoints only on the first two nodes, and needs one on the node that announces it.
@@ -61,7 +61,7 @@ fn service(number: usize) -> Service {
         key: key(number),
         is_load_balancer: true,
         cluster_ips: vec!["10.96.0.1".to_owned()],
-        ingress: vec![format!("10.0.0.{number}")],
+        ingress: vec![format!("10.1.0.{number}")],
         local_traffic_policy: number == LOCAL,
         ..Service::default()
     }

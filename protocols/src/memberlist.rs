@@ -31,6 +31,6 @@ pub use event::{Config, Counters, Input, Output, Status};
 pub use key::{Key, Nonce};
 pub use members::{MAX_MEMBERS, Member};
 pub use message::{Claim, Held, HeldMessage, Message, Name, Node, State, valid_name};
-pub use metadata::{HandoverReport, Metadata, PodNetwork};
+pub use metadata::{Forwarding, HandoverReport, Metadata, PodNetwork, Readiness};
 pub use reach::{EVERYWHERE, Networks, Reach};
 pub use warnings::Warnings;

@@ -8,6 +8,7 @@ mod api;
 mod checks;
 mod configuration;
 mod dead_nodes;
+mod election;
 mod event;
 mod first_start;
 mod handover;

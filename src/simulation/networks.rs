@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde_json::json;
 
-use super::api::Api;
+use super::api::{Api, NAMESPACE};
 use super::checks::Format;
 use super::event::Event;
 use super::history::{Cluster, History, create_service, in_virtual_time};
@@ -15,7 +15,7 @@ use super::programs::Manifest;
 
 const NODES: usize = 3;
 
-fn simulate(manifest: Manifest, test: impl AsyncFnOnce(&mut Cluster, &Api)) {
+pub(super) fn simulate(manifest: Manifest, test: impl AsyncFnOnce(&mut Cluster, &Api)) {
     let history = History {
         seed: 1,
         manifest,
@@ -39,6 +39,12 @@ fn set_network_unavailable(api: &Api, node: usize, reason: Option<&str>) {
     let condition = json!({"type": "NetworkUnavailable", "status": status, "reason": reason});
     api.change("nodes", "", &node_name(node), |object| {
         object["status"]["conditions"] = json!([condition]);
+    });
+}
+
+fn set_settings(api: &Api, settings: &str) {
+    api.change("configmaps", NAMESPACE, "config", |map| {
+        map["data"]["ferrolb"] = json!(settings);
     });
 }
 
@@ -146,6 +152,23 @@ fn rebooted_node_ranks_last_until_it_forwards_or_the_hold_down_ends() {
             assert_eq!(announcers(cluster), before);
             assert_eq!(cluster.programs.lan.attributes(routed).len(), 1);
         }
+    });
+}
+
+#[test]
+fn rebooted_node_ranks_last_although_links_are_ignored() {
+    simulate(Manifest::Metallb, async |cluster, api| {
+        set_settings(api, "layer2: {prefer-reachable: false}");
+        cluster.wait(10).await;
+        let (node, before) = (layer2_announcer(cluster), announcers(cluster));
+        let speaker = cluster.programs.controllers.len() + node;
+        cluster.programs.lan.set_forwarding_after_boot(node, false);
+        cluster.play(&Event::Restart(speaker, false, 10)).await;
+        cluster.wait(20).await;
+        assert_moved_away(cluster, node, &before);
+        cluster.programs.lan.set_forwarding_after_boot(node, true);
+        cluster.wait(10).await;
+        assert_eq!(announcers(cluster), before);
     });
 }
 

@@ -212,6 +212,10 @@ pub enum NodeReason {
     NoLink,
     /// Its interface in the network of the address has only just come back.
     NewLink,
+    /// It cannot forward yet after a reboot.
+    Rebooted,
+    /// One of the two. Speakers of earlier releases do not report which.
+    NewLinkOrReboot,
 }
 
 impl Display for NodeReason {
@@ -225,7 +229,9 @@ impl Display for NodeReason {
             Self::Drained => "drained",
             Self::OtherHost => "another node has the address",
             Self::NoLink => "comes last: no working interface in the network of the address",
-            Self::NewLink => "comes last: its interface was down less than a minute ago, or it cannot forward yet after a reboot",
+            Self::NewLink => "comes last: its interface was down less than a minute ago",
+            Self::Rebooted => "comes last: it cannot forward yet after a reboot",
+            Self::NewLinkOrReboot => "comes last: its interface was down less than a minute ago, or it cannot forward yet after a reboot",
         })
     }
 }

@@ -66,7 +66,7 @@ pub enum Taken {
     NotAnnounced,
 }
 
-/// The IP is the default gateway of the node that would announce it.
+/// The IP is the default gateway of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DefaultGateway {
     pub address: IpAddr,

@@ -95,6 +95,8 @@ impl Speaker {
                 Err("noMatchingAdvertisement")
             } else if service.owner.as_ref() != Some(this_node) {
                 Err("notOwner")
+            } else if self.is_of_other_node(&service.addresses) {
+                Err("addressOfOtherNode")
             } else {
                 Ok(How::Layer2(self.election.interfaces(&selected)))
             };
@@ -105,9 +107,7 @@ impl Speaker {
         match self.election.exclusion(this_node) {
             Some(NodeReason::NoNetwork) => Err("nodeNetworkUnavailable"),
             Some(_) => Err("nodeLabeledExcludeBalancers"),
-            None if self.election.is_of_other(this_node, &service.addresses) => {
-                Err("addressOfOtherNode")
-            }
+            None if self.is_of_other_node(&service.addresses) => Err("addressOfOtherNode"),
             None if service.is_local && endpoints.local_for_bgp == 0 => Err("noLocalEndpoints"),
             None if !endpoints.any_for_bgp => Err("noEndpoints"),
             None if self.drain == Drain::Done

@@ -56,7 +56,7 @@ impl Speaker {
             .filter(|(command, old)| command != old);
         self.commands
             .extend(changed.map(|(command, _)| Effect::Layer2(command)));
-        self.election.health.selects_nodes = pools.format.select_nodes();
+        self.election.health.objects.selects_nodes = pools.format.select_nodes();
         self.election.ignores_node_ips = !config.settings.detects_conflicts;
         self.pools = pools;
         self.bgp.must_update_peers = true;

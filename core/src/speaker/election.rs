@@ -3,6 +3,10 @@
 //! Like in MetalLB, the node with the lowest SHA-256 of `<node name>#<first IP>` announces. The hash must not change: during a
 //! rolling upgrade, MetalLB's speakers and ours must elect the same node.
 //!
+//! **All speakers elect from the same input.** An [`Election`] learns about nodes only from [`super::shared`]. What this speaker alone
+//! knows cannot change the result. It can only keep the elected node from announcing a protected IP: see [`super::protected_ips`]. The
+//! node's own drain state and claims are the exceptions, because the node uses them a moment before its gossip has reached the others.
+//!
 //! The candidates are the nodes with a live speaker. With externalTrafficPolicy Local, they also need a ready endpoint. The live
 //! speakers are determined by the first available source:
 //!
@@ -22,6 +26,10 @@
 //! Nodes that clients cannot reach come after all others, if all speakers report how clients reach them: the link to the clients may be
 //! down while the nodes reach each other by another network. The same applies to the condition `NetworkUnavailable` with the ConfigMap.
 //!
+//! A rebooted node comes last until it forwards, if all speakers report that.
+//!
+//! Only the node that has an IP as its own address is a candidate for that IP, because any other node would make it unreachable.
+//!
 //! Drained nodes come last, too, if all speakers know how to drain: their addresses move, unless no other node can announce them.
 //!
 //! The fields of [`Rank`] give the order of these criteria.
@@ -38,13 +46,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_compat::names::{LABEL_EXCLUDED_NODE, LABELS_CONTROL_PLANE};
-use ferrolb_protocols::memberlist::Reach;
 use ring::digest::{SHA256, digest};
 
 use super::claims::Interfaces;
-use super::health::{Handicaps, HealthSignals, Nodes};
+use super::health::{Handicaps, HealthSignals};
 use super::ownership::Ownership;
 use super::service_state::ServiceState;
+use super::shared::{Gossip, Nodes};
 use crate::config::{L2Advertisement, Selector};
 use crate::ip::bits;
 use crate::reason::NodeReason;
@@ -67,8 +75,6 @@ struct Rank {
 pub(super) struct Election {
     pub(super) this_node: Arc<str>,
     pub(super) health: HealthSignals,
-    /// Node names by IP: one map from the Node objects, and one from memberlist.
-    hosts: [BTreeMap<IpAddr, Arc<str>>; 2],
     /// Whether conflict detection is off, so that any node may announce the IP of another node.
     pub(super) ignores_node_ips: bool,
     pub(super) ownership: Ownership,
@@ -123,8 +129,9 @@ impl Election {
     /// Replaces a Node. `None`: it was deleted.
     pub(super) fn set_node(&mut self, name: &Arc<str>, node: Option<Node>) -> CandidateChange {
         let was_ready = self.health.is_ready(name);
-        let before = self.health.objects.insert(name.clone(), node).flatten();
-        let (is_ready, now) = (self.health.is_ready(name), self.health.object(name));
+        let before = self.health.objects.get(name).cloned();
+        self.health.objects.set(name, node);
+        let (is_ready, now) = (self.health.is_ready(name), self.health.objects.get(name));
         let others = |node: &Node| Node {
             ready: true,
             ..node.clone()
@@ -133,13 +140,7 @@ impl Election {
             |node: Option<&Node>| node.map(|node| node.addresses.clone()).unwrap_or_default();
         let has_moved = addresses(before.as_ref()) != addresses(now);
         let has_changed = before.as_ref().map(others) != now.map(others);
-        if has_moved {
-            let addresses = addresses(now);
-            let [nodes, _] = &mut self.hosts;
-            nodes.retain(|_, node| node != name);
-            nodes.extend(addresses.into_iter().map(|ip| (ip, name.clone())));
-        }
-        if has_moved || has_changed && self.health.selects_nodes {
+        if has_moved || has_changed && self.health.objects.selects_nodes {
             return CandidateChange::All;
         }
         if was_ready == is_ready || self.health.has_members() {
@@ -150,29 +151,31 @@ impl Election {
         CandidateChange::Some { worse, better }
     }
 
-    /// Replaces the addresses of the other members, and returns those that have changed.
-    pub(super) fn set_hosts(&mut self, hosts: BTreeMap<IpAddr, Arc<str>>) -> Vec<IpAddr> {
-        let [_, members] = &mut self.hosts;
-        let before = std::mem::replace(members, hosts);
-        let all = before.keys().chain(members.keys());
-        let changed = all.filter(|ip| before.get(ip) != members.get(ip));
-        changed.copied().collect()
+    /// Replaces the gossiped signals. Returns whether they have changed.
+    pub(super) fn set_gossip(&mut self, gossip: Gossip) -> bool {
+        std::mem::replace(&mut self.health.gossip, gossip) != self.health.gossip
+    }
+
+    /// The nodes that have an IP as their own address.
+    pub(super) fn nodes_with(&self, ip: IpAddr) -> impl Iterator<Item = &Arc<str>> {
+        let HealthSignals {
+            gossip, objects, ..
+        } = &self.health;
+        [gossip.owners_of(ip), objects.owners_of(ip)]
+            .into_iter()
+            .flatten()
+            .flatten()
     }
 
     pub(super) fn is_node_ip(&self, ip: IpAddr) -> bool {
-        self.hosts.iter().any(|hosts| hosts.contains_key(&ip))
+        self.nodes_with(ip).next().is_some()
     }
 
     /// Whether another node has one of these addresses. That node would become unreachable if `node` announced the address.
     pub(super) fn is_of_other(&self, node: &Arc<str>, addresses: &[IpAddr]) -> bool {
-        if self.ignores_node_ips {
-            return false;
-        }
-        let mut hosts = self.hosts.iter().filter(|hosts| !hosts.is_empty());
-        hosts.any(|hosts| {
-            let mut owners = addresses.iter().filter_map(|ip| hosts.get(ip));
-            owners.any(|owner| owner != node)
-        })
+        let is_of_other =
+            |ip: &IpAddr| self.is_node_ip(*ip) && self.nodes_with(*ip).all(|owner| owner != node);
+        !self.ignores_node_ips && addresses.iter().any(is_of_other)
     }
 
     /// The names of all interfaces on which this node announces a Service with these advertisements.
@@ -196,7 +199,7 @@ impl Election {
 
     /// Why the node must not announce anything.
     pub(super) fn exclusion(&self, node: &Arc<str>) -> Option<NodeReason> {
-        if !self.health.selects_nodes {
+        if !self.health.objects.selects_nodes {
             None
         } else if self.health.has_no_network(node) {
             Some(NodeReason::NoNetwork)
@@ -223,11 +226,12 @@ impl Election {
 
     /// Decides whether control plane nodes ignore the exclude-from-external-load-balancers label. Returns whether that has changed.
     pub(super) fn update_control_plane(&mut self) -> bool {
-        let needs_control_plane = self.health.selects_nodes
+        let needs_control_plane = self.health.objects.selects_nodes
             && match self.health.live() {
                 Some(live) => live.iter().all(|node| self.has_exclude_label(node)),
-                None => (self.health.objects.values().flatten())
-                    .all(|node| self.has_exclude_label(&node.name)),
+                None => (self.health.objects.names())
+                    .filter(|node| self.health.objects.get(node).is_some())
+                    .all(|node| self.has_exclude_label(node)),
             };
         std::mem::replace(&mut self.needs_control_plane, needs_control_plane) != needs_control_plane
     }
@@ -259,10 +263,8 @@ impl Election {
                 .map(|(weight, _)| weight)
                 .sum()
         };
-        let speaker = self.health.speakers.get(node);
         let lacks_interfaces = |advertisement: &L2Advertisement| {
-            let is_missing =
-                |name| speaker.is_some_and(|speaker| speaker.missing_interfaces.contains(name));
+            let is_missing = |name: &String| self.health.gossip.lacks_interface(node, name);
             !advertisement.interfaces.is_empty() && advertisement.interfaces.iter().all(is_missing)
         };
         let advertisements = state.pool.layer2_for(&state.service.labels);
@@ -369,22 +371,10 @@ impl Election {
         let others = self.health.live().into_iter().flatten();
         let others = others.filter(|node| !ready.contains(node));
         let able = self.able(self.nodes_for(state), state);
-        let best = able.map(|(rank, _)| rank.handicaps.reach).min();
+        let best = able.map(|(rank, _)| rank.handicaps).min();
         let why = |node: &Arc<str>| match self.rank(node, state) {
             Err(reason) => Some(reason),
-            Ok(rank) if rank.handicaps.is_drained => Some(NodeReason::Drained),
-            Ok(rank) if Some(rank.handicaps.reach) <= best => None,
-            Ok(rank) => Some(match rank.handicaps.reach {
-                Reach::Yes | Reach::Recently => NodeReason::NewLink,
-                _ if self
-                    .health
-                    .of(node, state.service.addresses[0])
-                    .has_no_network =>
-                {
-                    NodeReason::NoNetwork
-                }
-                Reach::No | Reach::NoNetwork => NodeReason::NoLink,
-            }),
+            Ok(rank) => self.health.why_last(node, rank.handicaps, best?),
         };
         ready
             .iter()
@@ -415,15 +405,17 @@ impl Election {
         live.is_some_and(|live| live.iter().all(|node| *node == self.this_node))
     }
 
-    /// The nodes with a live speaker, or all if that is not known.
+    /// The nodes with a live speaker, or all known nodes if there is no list of speakers.
     pub(super) fn nodes(&self) -> impl Iterator<Item = &Arc<str>> {
         let live = self.health.live();
-        let all = self.health.objects.keys().filter(move |_| live.is_none());
-        live.into_iter().flatten().chain(all)
+        let objects = &self.health.objects;
+        let own = Some(&self.this_node).filter(|_| !objects.are_shared());
+        let known = objects.names().chain(own).filter(move |_| live.is_none());
+        live.into_iter().flatten().chain(known)
     }
 
     pub(super) fn labels(&self, node: &str) -> Option<&Labels> {
-        self.health.object(node).map(|node| &node.labels)
+        self.health.objects.get(node).map(|node| &node.labels)
     }
 }
 

@@ -31,7 +31,7 @@ pub enum Event {
     Time(Instant),
     /// The nodes whose speakers are memberlist members. `None` if no other speaker has responded.
     Members(Option<BTreeMap<Arc<str>, Metadata>>),
-    /// The addresses of the other speakers' nodes, which memberlist uses.
+    /// The IPs of the other members, including those that have recently failed or left.
     Hosts(BTreeMap<IpAddr, Arc<str>>),
     /// This node's IPs, MAC addresses and default gateways.
     LocalNetwork(l2::interfaces::LocalNetwork),

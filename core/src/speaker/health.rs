@@ -1,37 +1,45 @@
 //! Combines the signals about a node into the one [`NodeHealth`] that the election reads. ARCHITECTURE.md has a table of the signals.
 //!
-//! Memberlist has already merged its probes and heartbeats into the list of members. Each speaker has merged its link state, its
-//! `NetworkUnavailable` hold-down and its reboot hold-down into the metadata that it gossips. A gossiped signal counts only if all
-//! speakers send it, because MetalLB's speakers would otherwise elect another node.
+//! Memberlist has already merged its probes and heartbeats into the list of members. The other signals come from [`super::shared`], which
+//! gives out only what all speakers know.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ferrolb_protocols::memberlist::{Metadata, Networks, PodNetwork, Reach};
+use ferrolb_protocols::memberlist::{Forwarding, Networks, PodNetwork, Reach};
 use ipnet::IpNet;
 
-use crate::view::{NetworkCondition, Node};
-
-pub(super) type Nodes = BTreeSet<Arc<str>>;
+use super::shared::{Gossip, NodeObjects, Nodes};
+use crate::reason::NodeReason;
+use crate::view::NetworkCondition;
 
 /// How fit a node is to announce one IP.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct NodeHealth {
     /// Whether the node's speaker is live. `None`: there is no list of speakers.
     pub(super) has_speaker: Option<bool>,
-    pub(super) has_no_network: bool,
     pub(super) handicaps: Handicaps,
 }
 
 /// The conditions that rank a live node behind others, the most important first. The lowest value is the healthiest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Handicaps {
+    /// Whether the node's condition `NetworkUnavailable` is set, and is not held down.
+    has_no_network: bool,
     /// How clients reach the node in the IP's subnet.
-    pub(super) reach: Reach,
+    reach: Reach,
+    /// Whether the node cannot forward yet after a reboot.
+    is_rebooted: bool,
     /// Always false with memberlist, which notices a failure long before Kubernetes does.
     is_not_ready: bool,
-    pub(super) is_drained: bool,
+    is_drained: bool,
+}
+
+impl Handicaps {
+    /// The handicaps that keep the traffic of clients from reaching the pods.
+    fn of_traffic(self) -> (bool, Reach, bool) {
+        (self.has_no_network, self.reach, self.is_rebooted)
+    }
 }
 
 /// The latest value of each signal, for all nodes.
@@ -40,21 +48,12 @@ pub(super) struct HealthSignals {
     this_node: Arc<str>,
     /// The members of memberlist, or `None` if it is disabled or no other speaker has responded.
     members: Option<Nodes>,
-    has_memberlist: bool,
     /// The nodes with a Ready speaker pod, if known.
     ready_pods: Option<Nodes>,
-    /// What the speakers gossip about themselves.
-    pub(super) speakers: BTreeMap<Arc<str>, Metadata>,
-    /// Whether all speakers report how clients reach them.
-    knows_networks: bool,
-    /// Whether all speakers apply a hold-down to the condition `NetworkUnavailable`.
-    has_hold_down: bool,
+    pub(super) gossip: Gossip,
     /// The drained nodes, which announce nothing that another node can announce.
     pub(super) drained: Nodes,
-    /// `None`: the Node was deleted. With memberlist and the ConfigMap, only this node is known.
-    pub(super) objects: BTreeMap<Arc<str>, Option<Node>>,
-    /// See [`Format::select_nodes`](ferrolb_compat::Format::select_nodes).
-    pub(super) selects_nodes: bool,
+    pub(super) objects: NodeObjects,
 }
 
 impl HealthSignals {
@@ -68,19 +67,44 @@ impl HealthSignals {
     pub(super) fn of(&self, node: &Arc<str>, ip: IpAddr) -> NodeHealth {
         NodeHealth {
             has_speaker: self.live().map(|live| live.contains(node)),
-            has_no_network: self.has_no_network(node),
             handicaps: Handicaps {
+                has_no_network: self.gossip.has_no_network(node),
                 reach: self.reach(node, ip),
+                is_rebooted: self.gossip.forwarding(node) == Some(Forwarding::Pending),
                 is_not_ready: !self.has_members() && !self.is_ready(node),
                 is_drained: self.drained.contains(node),
             },
         }
     }
 
+    /// Why a node with these handicaps ranks last. `best` are the handicaps of the healthiest candidate.
+    pub(super) fn why_last(
+        &self,
+        node: &str,
+        handicaps: Handicaps,
+        best: Handicaps,
+    ) -> Option<NodeReason> {
+        if handicaps.is_drained {
+            return Some(NodeReason::Drained);
+        }
+        if handicaps.of_traffic() <= best.of_traffic() {
+            return None;
+        }
+        // An observer has no gossip about the condition, but has all Nodes.
+        let has_no_network = handicaps.has_no_network || self.has_no_network(node);
+        Some(match (handicaps.reach, self.gossip.forwarding(node)) {
+            _ if has_no_network => NodeReason::NoNetwork,
+            (Reach::No, _) => NodeReason::NoLink,
+            (_, Some(Forwarding::Pending)) => NodeReason::Rebooted,
+            (_, Some(Forwarding::Ready)) => NodeReason::NewLink,
+            (_, None) => NodeReason::NewLinkOrReboot,
+        })
+    }
+
     /// Replaces the members. Returns whether this is the first member list, and the previous members.
     pub(super) fn set_members(&mut self, members: Option<Nodes>) -> (bool, Option<Nodes>) {
         let members = members.map(|nodes| self.with_this_node(nodes));
-        let is_first = !std::mem::replace(&mut self.has_memberlist, true);
+        let is_first = !std::mem::replace(&mut self.objects.has_memberlist, true);
         (is_first, std::mem::replace(&mut self.members, members))
     }
 
@@ -107,39 +131,14 @@ impl HealthSignals {
         self.members().is_none_or(|members| 2 * members.len() < all)
     }
 
-    /// Sets what the speakers report about themselves. Returns whether their interfaces or subnets have changed.
-    pub(super) fn set_speakers(&mut self, speakers: BTreeMap<Arc<str>, Metadata>) -> bool {
-        let before = std::mem::replace(&mut self.speakers, speakers);
-        self.knows_networks = self
-            .speakers
-            .values()
-            .all(|speaker| speaker.networks.is_some());
-        self.has_hold_down = self
-            .speakers
-            .values()
-            .all(|speaker| speaker.pod_network.is_some());
-        let deciding = |(node, speaker): (_, &Metadata)| {
-            let (interfaces, networks) =
-                (speaker.missing_interfaces.clone(), speaker.networks.clone());
-            (Arc::clone(node), interfaces, networks, speaker.pod_network)
-        };
-        !before
-            .iter()
-            .map(deciding)
-            .eq(self.speakers.iter().map(deciding))
-    }
-
     pub(super) fn networks_of(&self, node: &str) -> Option<&Networks> {
-        let speaker = self.speakers.get(node).filter(|_| self.knows_networks);
-        speaker?.networks.as_ref()
+        self.gossip.networks().get(node)
     }
 
     /// Whether clients reach another node in a subnet.
     pub(super) fn has_other_in(&self, network: &IpNet) -> bool {
-        let mut others = self.speakers.keys().filter(|node| **node != self.this_node);
-        others.any(|node| {
-            let networks = self.networks_of(node);
-            networks.is_some_and(|networks| networks.reach(network.addr()) < Reach::No)
+        self.gossip.networks().iter().any(|(node, networks)| {
+            *node != self.this_node && networks.reach(network.addr()) < Reach::No
         })
     }
 
@@ -148,25 +147,22 @@ impl HealthSignals {
             .map_or(Reach::Yes, |networks| networks.reach(ip))
     }
 
-    /// Whether a node's condition `NetworkUnavailable` is set, and is not held down.
+    /// Whether the condition `NetworkUnavailable` of a shared Node object is set, and is not held down.
     pub(super) fn has_no_network(&self, node: &str) -> bool {
-        let is_held_down = || {
-            let verdict = self
-                .speakers
-                .get(node)
-                .and_then(|speaker| speaker.pod_network);
-            self.has_hold_down && verdict == Some(PodNetwork::Up)
-        };
-        match self.object(node).map(|node| node.network) {
-            None | Some(NetworkCondition::Available) => false,
-            // With custom resources, MetalLB withdraws at once. Only Calico's restart is known to leave the node forwarding.
-            Some(NetworkCondition::Unavailable) if self.selects_nodes => true,
-            Some(NetworkCondition::Unavailable | NetworkCondition::CalicoIsDown) => !is_held_down(),
-        }
+        let object = self.objects.get(node);
+        object.is_some_and(|object| self.is_in_effect(node, object.network))
     }
 
-    pub(super) fn object(&self, name: &str) -> Option<&Node> {
-        self.objects.get(name)?.as_ref()
+    /// Whether a node with this condition counts as having no network.
+    pub(super) fn is_in_effect(&self, node: &str, condition: NetworkCondition) -> bool {
+        match condition {
+            NetworkCondition::Available => false,
+            // With custom resources, MetalLB withdraws at once. Only Calico's restart is known to leave the node forwarding.
+            NetworkCondition::Unavailable if self.objects.selects_nodes => true,
+            NetworkCondition::Unavailable | NetworkCondition::CalicoIsDown => {
+                self.gossip.pod_network(node) != Some(PodNetwork::Up)
+            }
+        }
     }
 
     /// The nodes with a live speaker, if known.
@@ -175,10 +171,9 @@ impl HealthSignals {
     }
 
     pub(super) fn is_ready(&self, node: &str) -> bool {
-        match self.objects.get(node) {
-            Some(node) => node.as_ref().is_some_and(|node| node.ready),
-            None => self.has_memberlist || self.ready_pods.is_some() || *node == *self.this_node,
-        }
+        self.objects.is_ready(node).unwrap_or_else(|| {
+            self.objects.has_memberlist || self.ready_pods.is_some() || *node == *self.this_node
+        })
     }
 
     fn with_this_node(&self, mut nodes: Nodes) -> Nodes {

@@ -135,7 +135,7 @@ impl Speaker {
             (Some(Reply::Vip(_)), _) => true,
             // A route does not take an IP away from a device on the same link.
             (_, Protocol::Bgp) => false,
-            (owner, Protocol::Layer2) => owner.is_some() || self.local.gateways.contains(&ip),
+            (owner, Protocol::Layer2) => owner.is_some() || self.node_behind_gateway(ip).is_some(),
         };
         if !addresses.iter().any(|ip| has_conflict(*ip)) {
             return addresses.clone();
@@ -237,12 +237,8 @@ impl Speaker {
                     result: Taken::NotAnnounced,
                 }));
             }
-            (is_elected && self.local.gateways.contains(&address)).then(|| {
-                Reason::new(reason::DefaultGateway {
-                    address,
-                    node: self.params.node_name.clone(),
-                })
-            })
+            let node = self.node_behind_gateway(address)?.clone();
+            is_elected.then(|| Reason::new(reason::DefaultGateway { address, node }))
         })
     }
 }

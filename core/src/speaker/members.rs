@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ferrolb_protocols::memberlist::Metadata;
+use ferrolb_protocols::memberlist::{Forwarding, Metadata};
 
 use super::Speaker;
 use super::election::CandidateChange;
 use super::event::Drain;
+use super::shared::Gossip;
 use crate::log::format_list;
 
 impl Speaker {
@@ -25,17 +26,23 @@ impl Speaker {
         let held = held.collect::<Option<_>>();
         let held = held.filter(|_| self.keeps_addresses() && nodes.is_some());
         let affected = self.election.ownership.set_others(held);
-        let has_new_interfaces = self.election.health.set_speakers(members);
+        let has_new_signals = self.set_speakers(members);
         let change = self.election.set_members(nodes);
         self.log_speakers(&change);
         match affected {
-            Some(addresses) if !has_new_interfaces => {
+            Some(addresses) if !has_new_signals => {
                 self.elect_all(&change);
                 self.elect_addresses(&addresses);
             }
             _ => self.elect_all(&CandidateChange::All),
         }
         self.update_drained();
+    }
+
+    /// Replaces what the speakers gossip. Returns whether the election's part of it has changed.
+    fn set_speakers(&mut self, speakers: BTreeMap<Arc<str>, Metadata>) -> bool {
+        self.speakers = speakers;
+        self.election.set_gossip(Gossip::new(&self.speakers))
     }
 
     /// Sets whether a false alarm would reset connections: see [`Handover::gap`](crate::handover::Handover::gap).
@@ -71,6 +78,14 @@ impl Speaker {
             sessions: self.bgp.sessions.clone(),
             held: self.held().map(Arc::new),
             networks: self.networks(now),
+            has_no_network: self.has_no_network(),
+            forwarding: Some(if self.is_held_down_after_reboot() {
+                Forwarding::Pending
+            } else {
+                Forwarding::Ready
+            }),
+            node_ips: Some(self.node_ips_to_gossip()),
+            gateways: Some(self.gateways_to_gossip()),
             macs: self.own_macs(),
             ..Metadata::default()
         })
@@ -81,7 +96,7 @@ impl Speaker {
         let held = speakers.iter();
         let held = held.filter_map(|(node, metadata)| Some((node.clone(), metadata.held.clone()?)));
         self.election.ownership.set_others(Some(held.collect()));
-        self.election.health.set_speakers(speakers);
+        self.set_speakers(speakers);
     }
 
     pub(super) fn update_drained(&mut self) {

@@ -2,7 +2,7 @@
 //!
 //! Calico sets the condition during each restart of calico-node, although the kernel keeps forwarding. Moving the node's IPs then would
 //! reset all their connections. Each speaker therefore times the condition of its own node, and gossips whether it has outlasted the
-//! hold-down. The election reads only that verdict, so all speakers agree without comparing clocks: see `has_no_network` in `health.rs`.
+//! hold-down. The election reads only that verdict, so all speakers agree without comparing clocks: see `HealthSignals::is_in_effect`.
 
 use std::time::{Duration, Instant};
 

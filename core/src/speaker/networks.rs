@@ -70,19 +70,22 @@ impl Speaker {
         if !config.settings.layer2.prefers_reachable {
             return None;
         }
-        if self.election.health.has_no_network(&self.params.node_name) {
-            return Some(Networks::everywhere(Reach::NoNetwork));
-        }
         let reach = |returned: &Return| match returned {
             Some((counts, _)) if now < *counts => Reach::No,
             Some((_, settled)) if now < *settled => Reach::Recently,
-            _ if self.is_held_down_after_reboot() => Reach::Recently,
             _ => Reach::Yes,
         };
         let networks = self.own_networks.iter();
         let networks = networks.filter(|(network, _)| self.announces_in(network));
         let networks = networks.map(|(network, returned)| (*network, reach(returned)));
         Some(Networks(networks.collect()))
+    }
+
+    /// Whether this node's condition `NetworkUnavailable` is set, and is not held down.
+    pub(super) fn has_no_network(&self) -> bool {
+        self.own_node
+            .as_ref()
+            .is_some_and(|node| self.election.health.is_in_effect(&node.name, node.network))
     }
 
     /// Whether layer 2 announces addresses of a subnet.

@@ -173,7 +173,7 @@ impl Speaker {
 
     /// The subnets of this node that may contain other devices.
     fn subnets_to_probe(&self) -> impl Iterator<Item = IpNet> {
-        let node = self.election.health.object(&self.params.node_name);
+        let node = self.own_node.as_ref();
         let pod_networks = node.map_or(&[][..], |node| &node.pod_networks);
         self.own_networks
             .keys()
@@ -274,7 +274,7 @@ impl Speaker {
 
     /// The MAC addresses that the speakers have gossiped.
     pub fn node_macs(&self) -> BTreeSet<MacAddr> {
-        let speakers = self.election.health.speakers.values();
+        let speakers = self.speakers.values();
         speakers
             .flat_map(|speaker| &speaker.macs)
             .copied()

@@ -109,6 +109,11 @@ impl Speaker {
         }
         let address = *addresses.first()?;
         let has_endpoint = endpoints.any && (uses_layer2 || endpoints.any_for_bgp);
+        if is_elected && has_endpoint && self.is_of_other_node(addresses) {
+            let nodes = vec![(self.params.node_name.clone(), NodeReason::OtherHost)];
+            let no_node = reason::NoNode::new(address, nodes, std::iter::empty());
+            return Some(Reason::new(no_node));
+        }
         // Each node decides about BGP for itself.
         let is_announced = !uses_layer2 || service.owner.is_some();
         // The controller reports that there is no advertisement.
@@ -218,7 +223,7 @@ impl Speaker {
         let is_outside =
             |ip: &&IpAddr| !is_routed && !networks.clone().any(|subnet| subnet.contains(*ip));
         let address = *announced.addresses.iter().find(is_outside)?;
-        let node = self.election.health.object(&self.params.node_name);
+        let node = self.own_node.as_ref();
         let is_of_pods =
             |subnet: &IpNet| node.is_some_and(|node| node.pod_networks.contains(subnet));
         let networks = networks

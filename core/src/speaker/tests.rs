@@ -37,6 +37,7 @@ mod resources;
 mod router_tables;
 mod routers;
 mod scale;
+mod shared_input;
 mod sharing;
 mod weights;
 

@@ -302,6 +302,7 @@ impl Memberlist {
                     .each_ref()
                     .map(|sharing| sharing.held_by(&node.name));
                 let mut metadata = Metadata::decode(&node.meta);
+                metadata.gossip_ip = Some(node.ip);
                 metadata.held = metadata.held.map(|_| held.unwrap_or_default());
                 if let Some(handover) = &mut metadata.handover {
                     handover.holdings = holdings;

@@ -16,6 +16,10 @@ pub struct Config {
 }
 
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "inputs are handled one at a time, and not stored"
+)]
 pub enum Input {
     /// The deadline has passed.
     Tick,

@@ -14,12 +14,33 @@ use crate::bgp::{Families, Sessions};
 /// Identifies FerroLB.
 const PREFIX: &str = "ferrolb/1";
 
+/// The value of the word `networks` for a node with the condition `NetworkUnavailable`.
+const NO_NETWORK: &str = "!0.0.0.0/0,!::/0";
+
 /// A speaker's verdict on its own node's condition `NetworkUnavailable`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PodNetwork {
     /// The condition is not set, or has not outlasted the hold-down yet.
     Up,
     Down,
+}
+
+/// Whether a node forwards the traffic of Services.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Forwarding {
+    Ready,
+    /// The node has rebooted, and no Service has replied to it since.
+    Pending,
+}
+
+/// The readiness of the API server on a node of `ferrolb vip`. A node with a higher value is the better owner of the VIP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Readiness {
+    #[default]
+    NotReady,
+    /// The API server runs, but may not be ready.
+    Unknown,
+    Ready,
 }
 
 /// What a speaker with active connection handover reports.
@@ -38,8 +59,12 @@ pub struct Metadata {
     /// Whether the speaker hands its addresses over before maintenance, and lets those of a drained node move.
     pub can_drain: bool,
     pub is_drained: bool,
-    /// Only for `ferrolb vip`: the node's API server runs, but may not be ready.
-    pub is_unsure: bool,
+    /// Only for `ferrolb vip`. A ready API server has no word in the encoding, so [`Readiness::Ready`] arrives as `None`.
+    pub api_server: Option<Readiness>,
+    /// `None`: the speaker is of a release that reports a reboot only as [`Reach::Recently`].
+    pub forwarding: Option<Forwarding>,
+    /// Whether the node's condition `NetworkUnavailable` is set, and is not held down. It is sent only together with `networks`.
+    pub has_no_network: bool,
     /// `None`: this speaker applies no hold-down, so that no other speaker may apply one either.
     pub pod_network: Option<PodNetwork>,
     /// The interfaces that an L2Advertisement names and this node does not have.
@@ -56,6 +81,12 @@ pub struct Metadata {
     pub macs: BTreeSet<MacAddr>,
     /// `None`: connection handover is inactive.
     pub handover: Option<HandoverReport>,
+    /// The IP by which the members reach the speaker. Memberlist sets it for each member, also for MetalLB's. It is not encoded.
+    pub gossip_ip: Option<IpAddr>,
+    /// The addresses of the speaker's Node that are in layer 2 pools. `None`: the speaker does not report them.
+    pub node_ips: Option<BTreeSet<IpAddr>>,
+    /// The node's default gateways that are in layer 2 pools. `None`: the speaker does not report them.
+    pub gateways: Option<BTreeSet<IpAddr>>,
 }
 
 impl Metadata {
@@ -77,7 +108,9 @@ impl Metadata {
             (self.fast_detection, "fast"),
             (self.can_drain, "drain"),
             (self.is_drained, "drained"),
-            (self.is_unsure, "unsure"),
+            // `ferrolb vip` has always used this word, but never together with "drain".
+            (self.api_server == Some(Readiness::NotReady), "drained"),
+            (self.api_server == Some(Readiness::Unknown), "unsure"),
             (self.pod_network == Some(PodNetwork::Up), "cni=up"),
             (self.pod_network == Some(PodNetwork::Down), "cni=down"),
         ] {
@@ -89,11 +122,10 @@ impl Metadata {
             text = format!("{text} process={process:x}");
         }
         if let Some(silent) = &self.silent {
-            let silent: Vec<String> = silent.iter().map(ToString::to_string).collect();
-            text = format!("{text} silent={}", silent.join(","));
+            text = format!("{text} silent={}", encode_ips(silent));
         }
         if let Some(networks) = &self.networks {
-            let mut networks = networks.encode();
+            let mut networks = self.encode_networks(networks);
             if text.len() + " networks=".len() + networks.len() > MAX_META {
                 // A truncated list of subnets would rank the node last for the addresses in the omitted ones.
                 networks = Networks::everywhere(Reach::Yes).encode();
@@ -132,7 +164,36 @@ impl Metadata {
                 text.push_str(&word);
             }
         }
+        // These words come last, so that they never displace a word that earlier releases read. If a word does not fit, all speakers
+        // ignore its signal.
+        let words = [
+            self.forwarding.map(|forwarding| match forwarding {
+                Forwarding::Ready => " fwd=ready".to_owned(),
+                Forwarding::Pending => " fwd=pending".to_owned(),
+            }),
+            (self.node_ips.as_ref()).map(|ips| format!(" ips={}", encode_ips(ips))),
+            (self.gateways.as_ref()).map(|ips| format!(" gw={}", encode_ips(ips))),
+        ];
+        for word in words.into_iter().flatten() {
+            if text.len() + word.len() <= MAX_META {
+                text.push_str(&word);
+            }
+        }
         text.into_bytes()
+    }
+
+    /// The value of the word `networks`, from which earlier releases also learn of `NetworkUnavailable` and of a reboot.
+    fn encode_networks(&self, networks: &Networks) -> String {
+        if self.has_no_network {
+            return NO_NETWORK.to_owned();
+        }
+        let mut networks = networks.clone();
+        if self.forwarding == Some(Forwarding::Pending) {
+            for reach in networks.0.values_mut() {
+                *reach = Reach::Recently.max(*reach);
+            }
+        }
+        networks.encode()
     }
 
     /// Decodes the metadata. It does not include the held addresses, which do not fit.
@@ -147,14 +208,16 @@ impl Metadata {
                 ("fast", "") => metadata.fast_detection = true,
                 ("drain", "") => metadata.can_drain = true,
                 ("drained", "") => metadata.is_drained = true,
-                ("unsure", "") => metadata.is_unsure = true,
+                ("unsure", "") => metadata.api_server = Some(Readiness::Unknown),
+                ("fwd", "ready") => metadata.forwarding = Some(Forwarding::Ready),
+                ("fwd", "pending") => metadata.forwarding = Some(Forwarding::Pending),
+                ("ips", all) => metadata.node_ips = Some(decode_ips(all)),
+                ("gw", all) => metadata.gateways = Some(decode_ips(all)),
                 ("cni", "up") => metadata.pod_network = Some(PodNetwork::Up),
                 ("cni", "down") => metadata.pod_network = Some(PodNetwork::Down),
                 ("bgp", "") => drop(metadata.sessions.get_or_insert_default()),
                 ("process", _) => metadata.held = Some(Arc::default()),
-                ("silent", all) => {
-                    metadata.silent = Some(all.split(',').flat_map(str::parse).collect());
-                }
+                ("silent", all) => metadata.silent = Some(decode_ips(all)),
                 ("handover", all) => {
                     metadata.handover = Some(HandoverReport {
                         addresses: all.split(',').skip(1).flat_map(str::parse).collect(),
@@ -162,7 +225,10 @@ impl Metadata {
                     });
                 }
                 ("mac", mac) => metadata.macs.extend(mac.parse::<MacAddr>()),
-                ("networks", all) => metadata.networks = Some(Networks::decode(all)),
+                ("networks", all) => {
+                    metadata.has_no_network = all == NO_NETWORK;
+                    metadata.networks = Some(Networks::decode(all));
+                }
                 // Unknown words come from a later release.
                 _ => {
                     if let Some(name) = word.strip_prefix('-') {
@@ -180,6 +246,10 @@ impl Metadata {
                 }
             }
         }
+        if metadata.is_drained && !metadata.can_drain {
+            metadata.is_drained = false;
+            metadata.api_server = Some(Readiness::NotReady);
+        }
         metadata
     }
 
@@ -195,6 +265,15 @@ impl Metadata {
             .find_map(|word| word.strip_prefix(name)?.split(',').next())?;
         u32::from_str_radix(process, 16).ok()
     }
+}
+
+fn encode_ips(ips: &BTreeSet<IpAddr>) -> String {
+    let texts: Vec<String> = ips.iter().map(ToString::to_string).collect();
+    texts.join(",")
+}
+
+fn decode_ips(text: &str) -> BTreeSet<IpAddr> {
+    text.split(',').flat_map(str::parse).collect()
 }
 
 #[cfg(test)]
@@ -220,7 +299,6 @@ mod tests {
         let networks = [
             ("10.0.0.0/24", Reach::Yes),
             ("10.0.1.0/24", Reach::Recently),
-            ("::/0", Reach::NoNetwork),
         ];
         let connected = Metadata {
             networks: Some(Networks(
@@ -256,6 +334,10 @@ mod tests {
             ("192.0.2.1:179%red", Families::default()),
             ("[fd00::1]:179", ipv6),
         ];
+        let of_vip = |readiness| Metadata {
+            api_server: Some(readiness),
+            ..metadata(true, &[])
+        };
         let with_verdict = |verdict| Metadata {
             pod_network: Some(verdict),
             ..Metadata::default()
@@ -280,6 +362,25 @@ mod tests {
                 },
                 "ferrolb/1 handover=2b,10.0.0.1/24,fd00::1/64",
             ),
+            (
+                Metadata {
+                    has_no_network: true,
+                    networks: Some(Networks::default()),
+                    ..Metadata::default()
+                },
+                "ferrolb/1 networks=!0.0.0.0/0,!::/0",
+            ),
+            (
+                Metadata {
+                    forwarding: Some(Forwarding::Ready),
+                    node_ips: Some(decode_ips("192.0.2.1,2001:db8::1")),
+                    gateways: Some(BTreeSet::new()),
+                    ..Metadata::default()
+                },
+                "ferrolb/1 fwd=ready ips=192.0.2.1,2001:db8::1 gw=",
+            ),
+            (of_vip(Readiness::NotReady), "ferrolb/1 fast drained"),
+            (of_vip(Readiness::Unknown), "ferrolb/1 fast unsure"),
             (with_verdict(PodNetwork::Up), "ferrolb/1 cni=up"),
             (with_verdict(PodNetwork::Down), "ferrolb/1 cni=down"),
             (testing(&[]), "ferrolb/1 fast silent= -eth1"),
@@ -295,10 +396,7 @@ mod tests {
             ),
             (drained, "ferrolb/1 fast drain drained -eth1"),
             (keeping, "ferrolb/1 fast process=2a"),
-            (
-                connected,
-                "ferrolb/1 networks=10.0.0.0/24,~10.0.1.0/24,!::/0",
-            ),
+            (connected, "ferrolb/1 networks=10.0.0.0/24,~10.0.1.0/24"),
             (disconnected, "ferrolb/1 networks= -eth1"),
             (metadata(true, &[]), "ferrolb/1 fast"),
             (metadata(false, &["eth1"]), "ferrolb/1 -eth1"),
@@ -339,6 +437,30 @@ mod tests {
             let networks = Metadata::decode(&bytes).networks.unwrap();
             assert_eq!(networks.reach([10, 0, 0, 1].into()), Reach::Yes);
             assert_eq!(networks.reach([10, 1, 0, 1].into()), reach);
+        }
+    }
+
+    #[test]
+    fn reboot_is_also_sent_in_the_word_of_earlier_releases() {
+        let metadata = Metadata {
+            forwarding: Some(Forwarding::Pending),
+            networks: Some(Networks::decode("10.0.0.0/24")),
+            ..Metadata::default()
+        };
+        let bytes = metadata.encode([1, 1]);
+        assert_eq!(bytes, b"ferrolb/1 networks=~10.0.0.0/24 fwd=pending");
+        assert_eq!(Metadata::decode(&bytes).forwarding, metadata.forwarding);
+    }
+
+    #[test]
+    fn sends_all_ips_of_the_node_or_none() {
+        for (count, received) in [(20, Some(20)), (100, None)] {
+            let metadata = Metadata {
+                node_ips: Some((0..count).map(|last| [192, 0, 2, last].into()).collect()),
+                ..Metadata::default()
+            };
+            let ips = Metadata::decode(&metadata.encode([1, 1])).node_ips;
+            assert_eq!(ips.map(|ips| ips.len()), received);
         }
     }
 

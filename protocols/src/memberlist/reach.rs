@@ -17,11 +17,9 @@ pub const EVERYWHERE: [IpNet; 2] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
     Yes,
-    /// The interface has only just come back, or the node cannot forward yet after a reboot.
+    /// The interface has only just come back. For earlier releases, a rebooted node that cannot forward yet is sent as this, too.
     Recently,
     No,
-    /// The node has the condition `NetworkUnavailable`.
-    NoNetwork,
 }
 
 /// How clients reach a node in the subnets of its interfaces.
@@ -45,17 +43,15 @@ impl Networks {
             Reach::Yes => Some(network.to_string()),
             Reach::Recently => Some(format!("~{network}")),
             Reach::No => None,
-            Reach::NoNetwork => Some(format!("!{network}")),
         });
         networks.collect::<Vec<_>>().join(",")
     }
 
-    /// Skips entries that this release cannot parse.
+    /// Skips entries that are not subnets in which clients reach the node.
     pub(super) fn decode(text: &str) -> Self {
         let network = |text: &str| {
             let (network, reach) = match text.as_bytes().first()? {
                 b'~' => (&text[1..], Reach::Recently),
-                b'!' => (&text[1..], Reach::NoNetwork),
                 _ => (text, Reach::Yes),
             };
             Some((network.parse().ok()?, reach))

@@ -13,10 +13,14 @@ struct Host {
 }
 
 /// `test` is part of the address, because tests run at the same time.
+fn ip(test: u8, node: u8) -> IpAddr {
+    Ipv4Addr::new(127, 78, test, node).into()
+}
+
 fn host(test: u8, node: u8, secret: &str) -> Host {
     let config = Config {
         name: format!("node-{node}").into(),
-        bind: SocketAddr::from((Ipv4Addr::new(127, 78, test, node), 7946)),
+        bind: SocketAddr::new(ip(test, node), 7946),
         key: Key::from_secret(secret.as_bytes()),
         user_messages: None,
     };
@@ -32,17 +36,19 @@ fn join(hosts: &[Host]) {
     }
 }
 
-fn members(nodes: &[u8]) -> Status {
-    let metadata = Metadata {
-        fast_detection: true,
-        can_drain: true,
-        held: Some(Arc::default()),
-        ..Metadata::default()
+/// The status of a test's cluster with these nodes.
+fn members(test: u8, nodes: &[u8]) -> Status {
+    let member = |node: &u8| {
+        let metadata = Metadata {
+            fast_detection: true,
+            can_drain: true,
+            held: Some(Arc::default()),
+            gossip_ip: Some(ip(test, *node)),
+            ..Metadata::default()
+        };
+        (format!("node-{node}").into(), metadata)
     };
-    let names = nodes
-        .iter()
-        .map(|node| (format!("node-{node}").into(), metadata.clone()));
-    Status::Members(names.collect())
+    Status::Members(nodes.iter().map(member).collect())
 }
 
 impl Host {
@@ -63,12 +69,12 @@ async fn nodes_join_and_leave() {
     let mut hosts: Vec<Host> = (1..=4).map(|node| host(1, node, SECRET)).collect();
     join(&hosts);
     for host in &hosts {
-        host.until(members(&[1, 2, 3, 4])).await;
+        host.until(members(1, &[1, 2, 3, 4])).await;
     }
     let leaving = hosts.remove(3);
     leaving.handle.leave().await;
     for host in &hosts {
-        host.until(members(&[1, 2, 3])).await;
+        host.until(members(1, &[1, 2, 3])).await;
     }
     for host in &hosts {
         assert_eq!(host.counters().memberlist.deaths, 0);
@@ -91,12 +97,12 @@ async fn node_with_wrong_key_is_isolated() {
 async fn joining_node_is_not_isolated() {
     let hosts = [host(6, 1, SECRET), host(6, 2, SECRET)];
     hosts[0].handle.set_peers(Some(BTreeSet::new()));
-    hosts[0].until(members(&[1])).await;
+    hosts[0].until(members(6, &[1])).await;
     let mut status = hosts[1].handle.status();
     let peers = BTreeSet::from([hosts[0].handle.address()]);
     hosts[1].handle.set_peers(Some(peers));
     status.changed().await.unwrap();
-    assert_eq!(*status.borrow(), members(&[1, 2]));
+    assert_eq!(*status.borrow(), members(6, &[1, 2]));
 }
 
 #[tokio::test]
@@ -105,14 +111,14 @@ async fn node_without_peers_is_the_only_member() {
     let hosts = [host(3, 1, "")];
     assert_eq!(log.take_names(), ["memberlistUnencrypted"]);
     join(&hosts);
-    hosts[0].until(members(&[1])).await;
+    hosts[0].until(members(3, &[1])).await;
 }
 
 #[tokio::test]
 async fn silent_connections_do_not_block_joins() {
     let hosts = [host(4, 1, SECRET), host(4, 2, SECRET)];
     hosts[0].handle.set_peers(Some(BTreeSet::new()));
-    hosts[0].until(members(&[1])).await;
+    hosts[0].until(members(4, &[1])).await;
     let mut silent = Vec::new();
     for _ in 0..100 {
         let address = hosts[0].handle.address();
@@ -120,7 +126,7 @@ async fn silent_connections_do_not_block_joins() {
     }
     let peers = BTreeSet::from([hosts[0].handle.address()]);
     hosts[1].handle.set_peers(Some(peers));
-    hosts[1].until(members(&[1, 2])).await;
+    hosts[1].until(members(4, &[1, 2])).await;
 }
 
 #[test]

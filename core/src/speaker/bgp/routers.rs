@@ -84,7 +84,7 @@ impl Speaker {
         if *node == self.params.node_name {
             self.bgp.sessions.as_ref()
         } else {
-            self.election.health.speakers.get(node)?.sessions.as_ref()
+            self.speakers.get(node)?.sessions.as_ref()
         }
     }
 

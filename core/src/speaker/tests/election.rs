@@ -221,15 +221,24 @@ fn without_members_ready_pods_count() {
     host.clear();
     host.handle(Event::Members(None));
     assert_eq!(host.withdrawals(), ["default/web notOwner"]);
-    // Changes of Nodes in the meantime count too.
-    host.handle(members(&["a", "b"]));
-    host.handle(node("b", false));
-    assert_eq!(host.addresses.len(), 0);
-    host.handle(Event::Members(None));
-    assert_eq!(host.addresses.len(), 1);
-    host.handle(speakers(&["b"]));
-    host.handle(node("b", true));
-    assert_eq!(host.addresses.len(), 0);
+}
+
+/// With the ConfigMap, the other speakers may not watch the Node.
+#[test]
+fn without_members_nodes_count_only_with_custom_resources() {
+    let with_resources = resources::running(&[resources::ALL_OF_LAYER2]);
+    for (mut host, taken_over) in [(with_resources, 1), (Host::running(), 0)] {
+        host.handle(endpoints("web", &["b"]));
+        host.handle(cluster("web", &[&won_by("b", &["a"])]));
+        host.handle(members(&["a", "b"]));
+        host.handle(node("b", false));
+        assert_eq!(host.addresses.len(), 0);
+        host.handle(Event::Members(None));
+        assert_eq!(host.addresses.len(), taken_over);
+        host.handle(speakers(&["b"]));
+        host.handle(node("b", true));
+        assert_eq!(host.addresses.len(), 0);
+    }
 }
 
 #[test]

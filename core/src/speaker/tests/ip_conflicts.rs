@@ -127,27 +127,3 @@ fn takeover_does_not_ask() {
     host.handle(speakers(&["a"]));
     assert_eq!(host.addresses, [ip(&theirs)].into());
 }
-
-#[test]
-fn only_the_node_with_an_address_announces_it() {
-    for (node, announced) in [("a", true), ("b", false)] {
-        for address in ["10.0.1.1", "10.0.1.2", "10.0.1.3", "10.0.1.4"] {
-            let mut host = Host::running();
-            let hosts = [(ip(address), node.into())];
-            if node == "b" {
-                host.handle(Event::Hosts(hosts.into()));
-            } else {
-                let Event::Change(Change::Node(mut own)) = super::node("a", true) else {
-                    panic!("no Node");
-                };
-                own.addresses = vec![ip(address)];
-                host.handle(Event::Change(Change::Node(own)));
-            }
-            assert_eq!(
-                !assigned(&mut host, address).is_empty(),
-                announced,
-                "{address}"
-            );
-        }
-    }
-}

@@ -207,6 +207,8 @@ struct Expected {
     unready: BTreeSet<&'static str>,
     speakers: Option<Vec<&'static str>>,
     members: Option<Vec<&'static str>>,
+    /// With memberlist and the ConfigMap, speakers do not watch each other's Nodes.
+    has_memberlist: bool,
     /// Whether node `a` has the label.
     edge: bool,
     current: Option<usize>,
@@ -258,7 +260,10 @@ impl Expected {
                 // An empty list is ignored.
                 self.speakers = speakers.clone().filter(|nodes| !nodes.is_empty());
             }
-            Step::Members(members) => self.members.clone_from(members),
+            Step::Members(members) => {
+                self.members.clone_from(members);
+                self.has_memberlist = true;
+            }
             Step::Config(number) => self.wanted = Some(*number),
             // Until the Services are known, nothing is decided.
             Step::BadConfig | Step::ConfigGone => {
@@ -305,7 +310,7 @@ impl Expected {
         }
         candidates.sort_by_key(|node| {
             (
-                self.members.is_none() && self.unready.contains(node),
+                !self.has_memberlist && self.unready.contains(node),
                 plain_hash(node, ingress[0]),
             )
         });

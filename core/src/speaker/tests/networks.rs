@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use ferrolb_protocols::memberlist::{EVERYWHERE, Networks, PodNetwork, Reach};
+use ferrolb_protocols::memberlist::{EVERYWHERE, Forwarding, Networks, PodNetwork, Reach};
 
 use super::*;
 use crate::reason::{self, NodeReason, Reason};
@@ -36,7 +36,6 @@ fn now() -> Instant {
 const CONNECTED: Said = Some(&[("10.0.0.0/16", Reach::Yes)]);
 const RETURNED: Said = Some(&[("10.0.0.0/16", Reach::Recently)]);
 const ELSEWHERE: Said = Some(&[("10.1.0.0/16", Reach::Yes)]);
-const WITHOUT_NETWORK: Said = Some(&[("0.0.0.0/0", Reach::NoNetwork)]);
 
 #[test]
 fn node_that_clients_do_not_reach_comes_last() {
@@ -51,7 +50,6 @@ fn node_that_clients_do_not_reach_comes_last() {
         (RETURNED, CONNECTED, false),
         (RETURNED, ELSEWHERE, true),
         (ELSEWHERE, ELSEWHERE, true),
-        (WITHOUT_NETWORK, ELSEWHERE, false),
         // MetalLB's speaker would go by the hash.
         (ELSEWHERE, None, true),
     ] {
@@ -76,7 +74,7 @@ fn explains_why_a_node_comes_last() {
     host.handle(cluster("web", &["10.0.1.1"]));
     for (a, reason) in [
         (CONNECTED, None),
-        (RETURNED, Some(NodeReason::NewLink)),
+        (RETURNED, Some(NodeReason::NewLinkOrReboot)),
         (ELSEWHERE, Some(NodeReason::NoLink)),
     ] {
         host.handle(Event::Observed(metadata(&[("a", a), ("b", CONNECTED)])));
@@ -85,6 +83,42 @@ fn explains_why_a_node_comes_last() {
         let expected = reason.map(|reason| (Arc::from("a"), reason));
         assert_eq!(others, Vec::from_iter(expected));
     }
+}
+
+/// The speaker of node `a` knows the signals of node `b` only from gossip.
+#[test]
+fn each_signal_has_its_own_explanation() {
+    let mut host = Host::running();
+    let address = won_by("b", &["a"]);
+    host.handle(endpoints("web", &["a"]));
+    host.handle(cluster("web", &[&address]));
+    for (link, forwarding, has_no_network, reason) in [
+        (RETURNED, Forwarding::Ready, false, NodeReason::NewLink),
+        (RETURNED, Forwarding::Pending, false, NodeReason::Rebooted),
+        (CONNECTED, Forwarding::Pending, false, NodeReason::Rebooted),
+        (ELSEWHERE, Forwarding::Pending, false, NodeReason::NoLink),
+        (CONNECTED, Forwarding::Ready, true, NodeReason::NoNetwork),
+    ] {
+        let mut members = metadata(&[("a", CONNECTED), ("b", link)]);
+        members.get_mut("a").unwrap().forwarding = Some(Forwarding::Ready);
+        let other = members.get_mut("b").unwrap();
+        (other.forwarding, other.has_no_network) = (Some(forwarding), has_no_network);
+        host.handle(Event::Members(Some(members)));
+        assert!(host.addresses.contains(&ip(&address)), "{reason}");
+        let others = host.speaker.explain(&key("web")).unwrap().others;
+        assert_eq!(others, [("b".into(), reason)]);
+    }
+}
+
+#[test]
+fn node_without_network_comes_after_one_without_a_link() {
+    let mut host = Host::running();
+    host.handle(endpoints("web", &["a"]));
+    host.handle(cluster("web", &[&won_by("a", &["b"])]));
+    let mut members = metadata(&[("a", ELSEWHERE), ("b", ELSEWHERE)]);
+    members.get_mut("a").unwrap().has_no_network = true;
+    host.handle(Event::Members(Some(members)));
+    assert_eq!(host.addresses, [].into());
 }
 
 #[test]
@@ -169,8 +203,7 @@ fn node_without_network_says_so() {
         is_drained: false,
         addresses: Vec::new(),
     })));
-    let networks = host.speaker.networks(now()).unwrap();
-    assert_eq!(networks.reach(ip("192.0.2.1")), Reach::NoNetwork);
+    assert!(host.speaker.metadata(now()).unwrap().has_no_network);
 }
 
 #[test]
@@ -189,8 +222,8 @@ fn hold_down_needs_the_support_of_all_speakers() {
         };
         let members = [("a".into(), own.clone()), ("b".into(), other)];
         host.handle(Event::Members(Some(members.into())));
-        let reach = host.speaker.networks(now()).unwrap().reach(ip("10.0.1.1"));
-        assert_eq!(reach == Reach::Yes, is_held_down);
+        let has_no_network = host.speaker.metadata(now()).unwrap().has_no_network;
+        assert_eq!(has_no_network, !is_held_down);
     }
 }
 

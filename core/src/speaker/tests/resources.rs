@@ -20,7 +20,7 @@ const POOLS: [(&str, &str, &str); 2] = [
     ("IPAddressPool", "two", "addresses: [10.0.2.0/24]"),
 ];
 
-const ALL_OF_LAYER2: (&str, &str, &str) = ("L2Advertisement", "all", "");
+pub(super) const ALL_OF_LAYER2: (&str, &str, &str) = ("L2Advertisement", "all", "");
 
 fn configure(host: &mut Host, objects: &[(&str, &str, &str)]) {
     let text = POOLS.iter().chain(objects).map(|(kind, name, spec)| {
@@ -59,7 +59,7 @@ fn use_config_map(host: &mut Host) {
 }
 
 /// A running speaker on node `a` with these resources, with speakers on `a` and `b`. The label `name` of each node is its name.
-fn running(objects: &[(&str, &str, &str)]) -> Host {
+pub(super) fn running(objects: &[(&str, &str, &str)]) -> Host {
     let mut host = Host::new("a");
     configure(&mut host, objects);
     host.handle(speakers(&["a", "b"]));

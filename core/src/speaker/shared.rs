@@ -1,0 +1,169 @@
+//! The input about nodes that is the same for all speakers. The election has no other.
+//!
+//! Speakers do not tell each other whom they have elected. If one of them reads something that another one does not know, two nodes
+//! announce an IP, or none. The types here therefore take everything that a speaker has received, and give out only what all speakers
+//! have. Their fields are private to keep it that way. What only this speaker knows stays in [`Speaker`](super::Speaker), which the
+//! election cannot see.
+//!
+//! To add an input, gossip it as an `Option` in [`Metadata`], and read it in [`Gossip::new`] by [`sent_by_all`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ferrolb_protocols::memberlist::{Forwarding, Metadata, Networks, PodNetwork};
+
+use crate::view::Node;
+
+pub(super) type Nodes = BTreeSet<Arc<str>>;
+
+type ByNode<T> = BTreeMap<Arc<str>, T>;
+
+/// The nodes that have each IP. Behind NAT, several nodes have the same ExternalIP.
+type IpOwners = BTreeMap<IpAddr, Nodes>;
+
+/// The signals that all live speakers gossip.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Gossip {
+    networks: ByNode<Networks>,
+    has_no_network: ByNode<bool>,
+    pod_network: ByNode<PodNetwork>,
+    forwarding: ByNode<Forwarding>,
+    missing_interfaces: ByNode<BTreeSet<String>>,
+    ip_owners: IpOwners,
+    gateways: ByNode<BTreeSet<IpAddr>>,
+}
+
+/// Each speaker's value of a signal, or no values if a speaker does not send the signal. Such a speaker is MetalLB's or of an earlier
+/// release, and elects without the signal.
+fn sent_by_all<T>(
+    speakers: &ByNode<Metadata>,
+    signal: impl Fn(&Metadata) -> Option<T>,
+) -> ByNode<T> {
+    speakers
+        .iter()
+        .map(|(node, metadata)| Some((node.clone(), signal(metadata)?)))
+        .collect::<Option<_>>()
+        .unwrap_or_default()
+}
+
+impl Gossip {
+    pub(super) fn new(speakers: &ByNode<Metadata>) -> Self {
+        let gossip_ips = sent_by_all(speakers, |speaker| Some([speaker.gossip_ip?].into()));
+        let node_ips = sent_by_all(speakers, |speaker| speaker.node_ips.clone());
+        let mut ip_owners = IpOwners::new();
+        for (node, ips) in gossip_ips.into_iter().chain(node_ips) {
+            for ip in ips {
+                ip_owners.entry(ip).or_default().insert(node.clone());
+            }
+        }
+        Self {
+            networks: sent_by_all(speakers, |speaker| speaker.networks.clone()),
+            has_no_network: sent_by_all(speakers, |speaker| {
+                speaker.networks.is_some().then_some(speaker.has_no_network)
+            }),
+            pod_network: sent_by_all(speakers, |speaker| speaker.pod_network),
+            forwarding: sent_by_all(speakers, |speaker| speaker.forwarding),
+            // The encoding cannot tell a speaker that misses no interface from one that does not report them. If MetalLB elects a node
+            // that lacks the interfaces, nothing is announced either way.
+            missing_interfaces: sent_by_all(speakers, |speaker| {
+                Some(speaker.missing_interfaces.clone())
+            }),
+            ip_owners,
+            gateways: sent_by_all(speakers, |speaker| speaker.gateways.clone()),
+        }
+    }
+
+    /// The subnets in which clients reach each node.
+    pub(super) fn networks(&self) -> &ByNode<Networks> {
+        &self.networks
+    }
+
+    pub(super) fn has_no_network(&self, node: &str) -> bool {
+        self.has_no_network.get(node) == Some(&true)
+    }
+
+    pub(super) fn pod_network(&self, node: &str) -> Option<PodNetwork> {
+        self.pod_network.get(node).copied()
+    }
+
+    pub(super) fn forwarding(&self, node: &str) -> Option<Forwarding> {
+        self.forwarding.get(node).copied()
+    }
+
+    pub(super) fn lacks_interface(&self, node: &str, interface: &str) -> bool {
+        let missing = self.missing_interfaces.get(node);
+        missing.is_some_and(|missing| missing.contains(interface))
+    }
+
+    /// The nodes with a live speaker that have an IP.
+    pub(super) fn owners_of(&self, ip: IpAddr) -> Option<&Nodes> {
+        self.ip_owners.get(&ip)
+    }
+
+    /// A node whose default gateway is this IP.
+    pub(super) fn node_behind_gateway(&self, ip: IpAddr) -> Option<&Arc<str>> {
+        self.gateways
+            .iter()
+            .find_map(|(node, gateways)| gateways.contains(&ip).then_some(node))
+    }
+}
+
+/// The Node objects, while all speakers watch all of them.
+///
+/// With memberlist and the ConfigMap, a speaker watches only its own Node, unless it has seen custom resources before. No Node counts then.
+#[derive(Debug, Default)]
+pub(super) struct NodeObjects {
+    /// `None`: the Node was deleted.
+    received: ByNode<Option<Node>>,
+    ip_owners: IpOwners,
+    pub(super) has_memberlist: bool,
+    /// See [`Format::select_nodes`](ferrolb_compat::Format::select_nodes).
+    pub(super) selects_nodes: bool,
+}
+
+impl NodeObjects {
+    pub(super) fn are_shared(&self) -> bool {
+        self.selects_nodes || !self.has_memberlist
+    }
+
+    /// Replaces a Node. `None`: it was deleted.
+    pub(super) fn set(&mut self, name: &Arc<str>, node: Option<Node>) {
+        let before = self.received.remove(name).flatten();
+        for ip in before.iter().flat_map(|node| &node.addresses) {
+            if let Some(owners) = self.ip_owners.get_mut(ip) {
+                owners.remove(name);
+                if owners.is_empty() {
+                    self.ip_owners.remove(ip);
+                }
+            }
+        }
+        for ip in node.iter().flat_map(|node| &node.addresses) {
+            self.ip_owners.entry(*ip).or_default().insert(name.clone());
+        }
+        self.received.insert(name.clone(), node);
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Node> {
+        self.entry(name)?.as_ref()
+    }
+
+    /// Whether a Node is Ready. A deleted one is not. `None`: the Node is unknown.
+    pub(super) fn is_ready(&self, name: &str) -> Option<bool> {
+        Some(self.entry(name)?.as_ref().is_some_and(|node| node.ready))
+    }
+
+    /// The names of all Nodes, including deleted ones.
+    pub(super) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.received.keys().filter(|_| self.are_shared())
+    }
+
+    /// The Nodes that have an IP.
+    pub(super) fn owners_of(&self, ip: IpAddr) -> Option<&Nodes> {
+        self.ip_owners.get(&ip).filter(|_| self.are_shared())
+    }
+
+    fn entry(&self, name: &str) -> Option<&Option<Node>> {
+        self.received.get(name).filter(|_| self.are_shared())
+    }
+}
