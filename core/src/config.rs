@@ -3,6 +3,7 @@
 //! [`parse`] reads the 0.12 ConfigMap and the custom resources. [`live`] decides which configuration is active.
 
 use ferrolb_compat::Format;
+use std::collections::HashSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
@@ -57,6 +58,20 @@ impl Config {
     pub fn bgp_advertisements_of(&self, pool: &Pool) -> impl Iterator<Item = &BgpAdvertisement> {
         let all = self.bgp_advertisements.iter();
         all.filter(|advertisement| advertisement.pools.contains(&pool.name))
+    }
+
+    /// Whether BGP advertises a pool with addresses of this family.
+    pub(crate) fn has_bgp_routes(&self, is_ipv6: bool) -> bool {
+        let advertised: HashSet<&String> = self
+            .bgp_advertisements
+            .iter()
+            .flat_map(|advertisement| &advertisement.pools)
+            .collect();
+        self.pools
+            .iter()
+            .filter(|pool| advertised.contains(&pool.name))
+            .flat_map(|pool| &pool.addresses)
+            .any(|cidr| cidr.addr().is_ipv6() == is_ipv6)
     }
 
     /// Whether the controller needs the labels of namespaces.

@@ -115,7 +115,7 @@ impl BgpType {
             |peer: &crate::config::Peer| peer.keepalive_time != peer.hold_time / 3;
         if config.bfd_profiles.is_empty()
             && !config.peers.iter().any(has_keepalive_time)
-            && !write::announces(config, true)
+            && !config.has_bgp_routes(true)
         {
             Self::Native
         } else {

@@ -1,4 +1,4 @@
-//! Restarts while something is wrong with the configuration or with a Service.
+//! Changes of the configuration's format, and restarts while something is wrong with the configuration or with a Service.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::api::{Api, NAMESPACE};
 use super::checks::{Format, address};
-use super::event::Event;
+use super::event::{Deletion, Event};
 use super::history::{Cluster, History, in_virtual_time};
 use super::programs::Manifest;
 
@@ -100,4 +100,29 @@ fn restarts_change_nothing_after_a_restore_from_a_backup() {
         cluster.play(&Event::UpdateControllers).await;
         cluster.recover().await.unwrap();
     });
+}
+
+#[test]
+fn change_of_the_format_keeps_bgp_sessions_and_announcements() {
+    let to_resources = (Format::Resources, Deletion::ConfigMap);
+    let to_config_map = (Format::ConfigMap, Deletion::Resources);
+    for (first, changes) in [
+        (Format::ConfigMap, [to_resources, to_config_map]),
+        (Format::Resources, [to_config_map, to_resources]),
+    ] {
+        simulate(Manifest::Resources, first, async |cluster| {
+            cluster.programs.lan.take_gaps();
+            for (format, previous) in changes {
+                cluster.play(&Event::Write(format, 1)).await;
+                cluster.wait(10).await;
+                cluster.play(&Event::Delete(previous)).await;
+                cluster.wait(65).await;
+                cluster.recover().await.unwrap();
+                let lan = &cluster.programs.lan;
+                assert_eq!(lan.closed_sessions(), 0, "{first:?}, then {format:?}");
+                let gaps = lan.take_gaps();
+                assert!(gaps.values().all(Duration::is_zero), "{gaps:?}");
+            }
+        });
+    }
 }

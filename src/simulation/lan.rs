@@ -174,6 +174,8 @@ struct Host {
     routes: BTreeMap<IpAddr, Route>,
     /// The peers with an established session, and which routes it carries.
     sessions: BTreeMap<PeerId, bgp::Families>,
+    /// How many established sessions the speaker has closed because of its configuration.
+    closed_sessions: usize,
     bfd: BTreeSet<bfd::Peer>,
     bgp_reports: Option<mpsc::UnboundedSender<bgp::Report>>,
     bfd_reports: Option<mpsc::UnboundedSender<bfd::Report>>,
@@ -444,6 +446,12 @@ impl Lan {
         peers
             .map(|(id, params)| (params.key(), stats(id)))
             .collect()
+    }
+
+    /// How many established BGP sessions the running speakers have closed because of their configuration.
+    pub(super) fn closed_sessions(&self) -> usize {
+        let state = self.lock();
+        state.hosts.iter().map(|host| host.closed_sessions).sum()
     }
 
     pub(super) fn set_password(&self, password: &str) {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde_json::Value;
 
-use super::write::{announces, has_family, has_graceful_restart, write};
+use super::write::{has_family, has_graceful_restart, write};
 use super::{MigrationProblem, Release, compare, names};
 use crate::config::parse::{DEFAULT_HOLD_TIME, parse_resources};
 use crate::config::settings::Settings;
@@ -183,7 +183,7 @@ impl Checks<'_> {
             }
         }
         let target = self.options.target;
-        if announces(&self.config, true) {
+        if self.config.has_bgp_routes(true) {
             let message = "MetalLB does not advertise IPv6 routes in native mode";
             self.error("ipv6", message.to_owned());
         } else if target < Release::new(14, 9)
@@ -216,7 +216,7 @@ impl Checks<'_> {
             .iter()
             .any(|profile| profile.echo_mode);
         let target = self.options.target;
-        if echo && target >= Release::new(13, 10) && announces(&self.config, true) {
+        if echo && target >= Release::new(13, 10) && self.config.has_bgp_routes(true) {
             let message =
                 format!("MetalLB {target} refuses BFD echo mode together with IPv6 routes");
             if self.accepts("echo-mode", message) {

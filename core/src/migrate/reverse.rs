@@ -8,7 +8,7 @@ use ferrolb_compat::yaml::emit;
 use serde_json::{Map, Value, json};
 
 use super::compare::unknown_to_0_12;
-use super::write::{self, announces, community_text};
+use super::write::{self, community_text};
 use super::{MigrationProblem, compare};
 use crate::config::settings::Settings;
 use crate::config::{BgpType, Config, Pool, parse};
@@ -19,7 +19,7 @@ pub fn check_peers(config: &Config, settings: &Settings) -> Vec<MigrationProblem
     for peer in &config.peers {
         let name = &peer.name;
         let is_ipv4 = peer.peer_address.is_ipv4();
-        if announces(config, is_ipv4) && !peer.is_dual_stack {
+        if config.has_bgp_routes(is_ipv4) && !peer.is_dual_stack {
             let family = if is_ipv4 { "IPv4" } else { "IPv6" };
             let message = format!(
                 "BGPPeer {name} gets only {family} routes from MetalLB 0.15 and later, and all routes from 0.12: this depends on dualStackAddressFamily"

@@ -1,6 +1,6 @@
 //! Writes a configuration as custom resources.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
 use ferrolb_compat::go::duration::GoDuration;
 use ferrolb_compat::yaml::emit;
@@ -84,7 +84,7 @@ pub(super) fn write(
     }
     for (number, peer) in (1..).zip(&config.peers) {
         let mut spec = write_peer(peer);
-        let has_other_family = announces(config, peer.peer_address.is_ipv4());
+        let has_other_family = config.has_bgp_routes(peer.peer_address.is_ipv4());
         if mode == BgpType::Frr && target >= Release::new(15, 0) && has_other_family {
             spec["dualStackAddressFamily"] = true.into();
         }
@@ -202,16 +202,6 @@ fn write_selector(selector: &Selector) -> Value {
         }
     }
     without_empty(json!({"matchLabels": labels, "matchExpressions": expressions}))
-}
-
-/// Whether routes of an address family are advertised.
-pub(super) fn announces(config: &Config, v6: bool) -> bool {
-    let advertisements = config.bgp_advertisements.iter();
-    let named: HashSet<&String> = advertisements
-        .flat_map(|advertisement| &advertisement.pools)
-        .collect();
-    let mut pools = config.pools.iter();
-    pools.any(|pool| named.contains(&pool.name) && has_family(pool, v6))
 }
 
 pub(super) fn has_family(pool: &Pool, v6: bool) -> bool {

@@ -26,6 +26,7 @@ mod bgp_routes;
 mod configuration;
 mod drain;
 mod election;
+mod format_change;
 mod golden;
 mod ip_conflicts;
 mod model;

@@ -166,14 +166,14 @@ impl State {
             bgp::Command::SetPeer(id, params) => {
                 if host.peers.get(&id) != Some(&params) {
                     host.peers.insert(id, params);
-                    host.sessions.remove(&id);
+                    host.closed_sessions += usize::from(host.sessions.remove(&id).is_some());
                     let delay = Duration::from_millis(50);
                     self.schedule(now() + delay, node, Event::BgpUp(life, id));
                 }
             }
             bgp::Command::RemovePeer(id) => {
                 host.peers.remove(&id);
-                host.sessions.remove(&id);
+                host.closed_sessions += usize::from(host.sessions.remove(&id).is_some());
                 host.report_bgp(bgp::Report::Closed(id));
             }
             bgp::Command::SetRoute(prefix, Some(attributes)) => {

@@ -27,6 +27,26 @@ pub(crate) struct DesiredPeer {
     prepend: u8,
     pub(crate) params: Arc<Params>,
     pub(crate) bfd: Option<(bfd::Peer, bfd::Params)>,
+    /// The format of the configuration that `params` come from.
+    format: Format,
+    /// Whether there are routes of the address family that is not the session's own.
+    has_other_family: bool,
+}
+
+impl DesiredPeer {
+    /// Whether the session of `running` can stay although only one of the two is dual-stack.
+    ///
+    /// A peer of the ConfigMap is always dual-stack, and a BGPPeer is not by default. The address families are part of the OPEN message,
+    /// so changing them closes the session. After a change of the format, that is put off until there are routes of the other family.
+    fn can_keep_families_of(&self, running: &Self) -> bool {
+        let with_running_families = Params {
+            is_dual_stack: running.params.is_dual_stack,
+            ..(*self.params).clone()
+        };
+        self.format != running.format
+            && !self.has_other_family
+            && with_running_families == *running.params
+    }
 }
 
 /// The sessions of a node with these labels. Each peer comes with the configuration that has its settings and BFD profile.
@@ -61,6 +81,8 @@ pub(crate) fn desired<'a>(
             prepend: settings.as_path_prepend,
             params,
             bfd,
+            format: config.format,
+            has_other_family: config.has_bgp_routes(peer.peer_address.is_ipv4()),
         });
     }
     desired
@@ -171,9 +193,16 @@ impl Peers {
     /// the same key its ID. `why_removed` is for the log: a peer with new parameters is removed and added, as in MetalLB.
     pub(crate) fn set(
         &mut self,
-        desired: Vec<DesiredPeer>,
+        mut desired: Vec<DesiredPeer>,
         why_removed: impl Fn(&PeerKey) -> &'static str,
     ) -> [Vec<Effect>; 2] {
+        for desired in &mut desired {
+            let mut running = self.current.iter().map(|peer| &peer.desired);
+            if let Some(running) = running.find(|running| desired.can_keep_families_of(running)) {
+                desired.params = running.params.clone();
+                desired.format = running.format;
+            }
+        }
         let (mut before_routes, mut after_routes) = (Vec::new(), Vec::new());
         let bfd_before = self.bfd_sessions();
         let mut before = std::mem::take(&mut self.current);

@@ -579,7 +579,7 @@ fn resource(kind: &str, name: &str, spec: Value) -> Value {
     }})
 }
 
-fn set(host: &mut Host, config: Option<&str>, resources: Vec<Value>) {
+pub(super) fn set(host: &mut Host, config: Option<&str>, resources: Vec<Value>) {
     host.handle(Event::Change(Change::Config(
         ConfigSource {
             key: ObjectKey::new("metallb-system", "config"),
