@@ -20,6 +20,7 @@ mod mistakes;
 mod networks;
 mod nodes;
 mod programs;
+mod status;
 
 use checks::Format;
 use event::{Deletion, Event};

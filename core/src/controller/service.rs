@@ -20,7 +20,9 @@ pub(super) struct TrackedService {
     pub(super) refused: Option<String>,
     /// The pool in the informational annotation `ip-allocated-from-pool`, if a user has set that annotation.
     pub(super) claimed_pool: Option<String>,
-    /// How often another controller has overwritten the status since it was last stable, and with which addresses.
+    /// Whether the newest version of the Service has changed the status to something that this controller has not written.
+    has_foreign_status: bool,
+    /// How often this controller has had to correct such a status since the status was last stable, and the addresses in it.
     pub(super) replaced: (u32, Vec<String>),
 }
 
@@ -36,9 +38,7 @@ impl TrackedService {
             ours.eq(now.ingress.iter().cloned())
         });
         let is_new = before.key.name().is_empty();
-        if !is_new && before.ingress != now.ingress && !is_ours {
-            self.replaced = (self.replaced.0.saturating_add(1), now.ingress.clone());
-        }
+        self.has_foreign_status = !is_new && before.ingress != now.ingress && !is_ours;
         // The previous leader may have assigned an IP, which then stays.
         if before.ingress != now.ingress {
             self.reserved = None;
@@ -80,6 +80,11 @@ impl TrackedService {
         };
         if is_shown {
             return None;
+        }
+        // A foreign status that needs no correction is no conflict: a standby controller sees every write of the leader as one.
+        if std::mem::take(&mut self.has_foreign_status) {
+            let count = self.replaced.0.saturating_add(1);
+            self.replaced = (count, self.service.ingress.clone());
         }
         let write = StatusWrite {
             key: self.service.key.clone(),
