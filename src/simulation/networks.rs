@@ -214,3 +214,22 @@ fn address_outside_the_networks_is_fine_if_hosts_ask_for_it() {
         }
     });
 }
+
+/// The router has the IPs in its ARP cache, and sends no request to the new speakers.
+#[test]
+fn on_link_subnet_causes_no_warning_after_a_restart() {
+    simulate(Manifest::ConfigMap, async |cluster, api| {
+        cluster.programs.lan.set_site(Site {
+            network: "10.0.0.0/24".parse().unwrap(),
+            ..Site::default()
+        });
+        // The Services have 10.1.0.0 and 10.1.0.1.
+        for (subnet, warnings) in [("10.1.0.0/24", 0), ("10.1.0.1/32", 1)] {
+            set_settings(api, &format!("layer2: {{on-link-subnets: [{subnet}]}}"));
+            cluster.play(&Event::UpdateSpeakers).await;
+            cluster.wait(60).await;
+            let problems = cluster.programs.problems();
+            assert_eq!(problems.len(), warnings, "{subnet}: {problems:?}");
+        }
+    });
+}

@@ -4,6 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ipnet::IpNet;
+
 use super::Peer;
 
 /// Outlasts the restart of a CNI agent, but not Calico's BGP graceful restart. After 120 s (`nodeMeshMaxRestartTime`), the peers drop the
@@ -105,6 +107,8 @@ pub struct PeerSettings {
 pub struct Layer2Settings {
     /// The interfaces to announce on. Empty for all.
     pub interfaces: Vec<String>,
+    /// Subnets on the nodes' link in which the nodes have no address. Their IPs cause no warning `outside-networks`.
+    pub on_link_subnets: Vec<IpNet>,
     /// How often to announce addresses again.
     pub refresh_interval: Option<Duration>,
     /// Whether a node keeps an address as long as it can announce it, instead of the node that the hash chooses.
@@ -123,6 +127,7 @@ impl Default for Layer2Settings {
     fn default() -> Self {
         Self {
             interfaces: Vec::new(),
+            on_link_subnets: Vec::new(),
             refresh_interval: None,
             is_sticky: false,
             prefers_reachable: true,

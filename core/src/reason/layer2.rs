@@ -286,7 +286,7 @@ impl Describe for OutsideNetworks {
     }
 
     fn advice(&self) -> String {
-        "use free addresses of the nodes' network in the pool, or route the pool to this link, or use BGP".to_owned()
+        "if the Service is reachable, add its subnet to layer2.on-link-subnets in the key \"ferrolb\" of the ConfigMap; otherwise use free addresses of the nodes' subnet in the pool, route the pool to this link, or use BGP".to_owned()
     }
 }
 

@@ -220,8 +220,11 @@ impl Speaker {
         // With BGP, routers have a route to the address.
         let is_routed = service.announced[Protocol::Bgp as usize].is_some();
         let networks = self.own_networks.keys();
-        let is_outside =
-            |ip: &&IpAddr| !is_routed && !networks.clone().any(|subnet| subnet.contains(*ip));
+        let declared = &self.config()?.settings.layer2.on_link_subnets;
+        let is_outside = |ip: &&IpAddr| {
+            let mut on_link = networks.clone().chain(declared);
+            !is_routed && !on_link.any(|subnet| subnet.contains(*ip))
+        };
         let address = *announced.addresses.iter().find(is_outside)?;
         let node = self.own_node.as_ref();
         let is_of_pods =

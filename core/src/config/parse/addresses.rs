@@ -36,6 +36,18 @@ pub(super) fn parse(
     })
 }
 
+/// Parses a subnet that is not part of a pool, and so cannot be a range.
+pub(super) fn parse_subnet(place: &Scope<'_>, entry: &Field<String>) -> Result<IpNet, Diagnostic> {
+    parse_cidr(&entry.value)
+        .map(|subnet| subnet.trunc())
+        .ok_or_else(|| {
+            let message = format!("invalid subnet {:?}", entry.value);
+            place
+                .error("invalid-cidr", entry.node, message)
+                .help("write an IP and a prefix length, such as 192.0.2.0/24")
+        })
+}
+
 /// The fewest CIDRs that cover a range.
 pub(crate) fn cidrs(first: IpAddr, last: IpAddr) -> Vec<IpNet> {
     match (first, last) {

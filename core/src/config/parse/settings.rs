@@ -12,7 +12,7 @@ use ferrolb_compat::record;
 use ferrolb_compat::yaml::decode::{Decoded, Field, Names, Record as _, decode, similar};
 use ferrolb_compat::yaml::{Document, NodeRef};
 
-use super::{Scope, Validation, valid};
+use super::{Scope, Validation, addresses, valid};
 use crate::config::error::Diagnostic;
 use crate::config::settings::{
     BgpSettings, DEFAULT_HANDOVER_TIMEOUT, DEFAULT_NETWORK_HOLD_DOWN, DEFAULT_REBOOT_HOLD_DOWN,
@@ -98,6 +98,7 @@ record! {
 record! {
     pub struct Layer2Section {
         "interfaces" => interfaces: Vec<Field<String>>,
+        "on-link-subnets" => on_link_subnets: Vec<Field<String>>,
         "refresh-interval" => refresh_interval: String,
         /// `hash` or `sticky`.
         "ownership" => ownership: String,
@@ -171,6 +172,14 @@ pub(super) fn parse(
             }
         }
     }
+    let on_link_subnets = (layer2.on_link_subnets.value.iter())
+        .filter_map(|entry| {
+            valid(
+                addresses::parse_subnet(place, entry),
+                &mut validation.errors,
+            )
+        })
+        .collect();
     let refresh_interval = duration(place, &layer2.refresh_interval, REFRESH_INTERVAL);
     let refresh_interval = valid(refresh_interval, &mut validation.errors).flatten();
     let mut duration_or = |field, range, default| {
@@ -205,6 +214,7 @@ pub(super) fn parse(
         bgp,
         layer2: Layer2Settings {
             interfaces,
+            on_link_subnets,
             refresh_interval: refresh_interval.flatten(),
             is_sticky,
             prefers_reachable: layer2.prefer_reachable.value.unwrap_or(true),

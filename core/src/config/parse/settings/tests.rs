@@ -96,6 +96,11 @@ assignment: {remember-released: true, pools: [{name: a, share: ports}]}
 fn errors_contain_key_and_field() {
     for (settings, path, code) in [
         (
+            "layer2: {on-link-subnets: [192.0.2.0/24, 192.0.2.1]}",
+            "layer2.on-link-subnets[1]",
+            "invalid-cidr",
+        ),
+        (
             "bgp: {graceful-restart: 4096s}",
             "bgp.graceful-restart",
             "invalid-duration",
