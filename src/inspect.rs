@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Context as _;
+use ferrolb_core::classes::Classes;
 use ferrolb_core::config::sources::SETTLE_TIME;
 use ferrolb_core::controller::{Controller, Effect};
 use ferrolb_core::view::{Change, Kind, ObjectKey, ObjectReference, Service, StatusWrite};
@@ -58,8 +59,8 @@ pub struct Cluster {
     services: BTreeMap<ObjectKey, Service>,
     /// The Services of another `loadBalancerClass`.
     others: BTreeMap<ObjectKey, Service>,
-    /// The `loadBalancerClass` that this load balancer handles.
-    class: Option<String>,
+    /// The Services that this load balancer handles.
+    classes: Classes,
     /// Statuses that FerroLB's controller would write now.
     changes: Vec<StatusWrite>,
     /// The controllers and speakers.
@@ -110,9 +111,13 @@ impl Cluster {
         let flag = |name| program.and_then(|pod| pod.flag(name));
         let config_map = flag("config").filter(|name| !name.is_empty());
         let config_map = config_map.unwrap_or("config").to_owned();
-        let class = flag("lb-class").map(str::to_owned);
+        let classes = Classes {
+            class: flag("lb-class").map(str::to_owned),
+            includes_services_without_class: flag("watch-services-without-class")
+                .is_some_and(|value| !["0", "f", "false"].contains(&&*value.to_lowercase())),
+        };
         let has_config_flag = with_our_manifest || flag("config").is_some();
-        let changes = observer.changes(&config_map, has_config_flag, class.as_deref(), only);
+        let changes = observer.changes(&config_map, has_config_flag, &classes, only);
         let components = stream::iter(pods)
             .map(|pod| Component::read(observer, pod))
             .buffered(REQUESTS)
@@ -121,11 +126,11 @@ impl Cluster {
         let (changes, components, vips, backends) =
             tokio::join!(changes, components, Vips::read(observer), backends);
         let mut cluster = Self {
-            controller: Controller::new(class.clone()).of_namespace(&observer.namespace),
+            controller: Controller::new(classes.clone()).of_namespace(&observer.namespace),
             replay: None,
             services: BTreeMap::new(),
             others: BTreeMap::new(),
-            class,
+            classes,
             changes: Vec::new(),
             components,
             vips,
@@ -142,7 +147,7 @@ impl Cluster {
         if with_our_manifest || !cluster.speakers_serve_decisions() {
             cluster.replay = Some(Replay::new(
                 &cluster.components,
-                cluster.class.clone(),
+                cluster.classes.clone(),
                 &changes,
             ));
         }
@@ -201,7 +206,7 @@ impl Cluster {
                 && service.is_load_balancer
             {
                 let key = service.key.clone();
-                if service.load_balancer_class == self.class {
+                if self.classes.contains(service) {
                     self.services.insert(key, (**service).clone());
                 } else {
                     self.others.insert(key, (**service).clone());

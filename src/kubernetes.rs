@@ -145,7 +145,7 @@ impl Kubernetes {
         let place = ConfigOrigin {
             config_map: ObjectKey::new(&options.namespace, &options.config_map),
             has_flag: options.has_config_flag,
-            load_balancer_class: options.load_balancer_class.clone(),
+            classes: options.classes.clone(),
             is_controller: speaker.is_none(),
         };
         let server = tasks.server.clone();
@@ -169,7 +169,7 @@ impl Kubernetes {
             pod: options.pod_name.clone(),
         };
         tasks.spawn(writer.run(client.statuses.subscribe()));
-        let codec = ip_conflicts::Codec::new(options.load_balancer_class.as_deref());
+        let codec = ip_conflicts::Codec::new(options.classes.class_in_names());
         let conflicts = ip_conflicts::watch(&tasks, codec.clone());
         let updates = client.conflicts.subscribe();
         tasks.spawn(ip_conflicts::write(tasks.clone(), codec, updates));

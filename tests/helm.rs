@@ -277,6 +277,23 @@ fn rendered_releases_have_no_object_in_common() {
     );
 }
 
+#[test]
+#[ignore = "needs helm: tests/run release"]
+fn release_with_a_class_can_also_handle_services_without_one() {
+    for is_on in [false, true] {
+        let value = format!("--set=watchServicesWithoutClass={is_on}");
+        let objects = template(&["--set=loadBalancerClass=example.org/lb", &value]).unwrap();
+        for workload in ["Deployment metallb-controller", "DaemonSet metallb-speaker"] {
+            let args = &objects[workload]["spec"]["template"]["spec"]["containers"][0]["args"];
+            let mut args = args.as_array().unwrap().iter();
+            let has_flag = args.any(|arg| arg == "--watch-services-without-class");
+            assert_eq!(has_flag, is_on, "{workload}");
+        }
+        let has_shared_object = objects.contains_key("ConfigMap ferrolb-taken-addresses");
+        assert_eq!(has_shared_object, is_on);
+    }
+}
+
 /// Values that MetalLB's charts after 0.12.1 have, as their users set them.
 const NEW_VALUES: &str = "
 loadBalancerClass: example.com/lb

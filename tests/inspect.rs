@@ -1111,6 +1111,24 @@ fn status_names_a_service_of_another_class_with_an_ip_of_a_pool() {
 }
 
 #[test]
+fn services_without_a_class_are_ours_if_the_controller_watches_them() {
+    for (flag, others) in [
+        ("--log-level=info", 1),
+        ("--watch-services-without-class=false", 1),
+        ("--watch-services-without-class", 0),
+    ] {
+        let mut cluster = Cluster::new(NAMESPACE);
+        let mut controller = pod(NAMESPACE, "controller");
+        controller["spec"]["containers"][0]["args"] =
+            json!(["--config=config", "--lb-class=example.com/lb", flag]);
+        cluster.add(&controller);
+        cluster.serve("default/web", Some("192.0.2.1"));
+        let status = cluster.read(&["status"]);
+        assert_eq!(status["services"]["otherClass"], others, "{flag}");
+    }
+}
+
+#[test]
 fn cause_replaces_its_symptoms() {
     for (cause, object) in [
         ("address-conflict", "Service default/web"),

@@ -13,6 +13,8 @@ crds:
 
 # Handles only Services with this spec.loadBalancerClass. Default: the Services without one.
 loadBalancerClass: ""
+# With a loadBalancerClass, also handles the Services without one, so that a class can be introduced without an outage.
+watchServicesWithoutClass: false
 
 imagePullSecrets: []
 nameOverride: ""

@@ -17,6 +17,7 @@ use std::time::Instant;
 use ipnet::IpNet;
 
 use crate::allocator::{Allocator, PoolUsage};
+use crate::classes::Classes;
 use crate::config::Config;
 use crate::config::live::{LiveConfig, State};
 use crate::reason::{self, ConfigLocation, Problem, Reason};
@@ -67,8 +68,7 @@ pub struct Stats {
 
 #[derive(Debug, Default)]
 pub struct Controller {
-    /// The `spec.loadBalancerClass` to handle, or `None` for Services without a class.
-    load_balancer_class: Option<String>,
+    classes: Classes,
     config: LiveConfig,
     /// For an observer: the controller that it explains uses an earlier configuration if the newest one is invalid.
     pub has_earlier_config: bool,
@@ -97,9 +97,9 @@ pub struct Controller {
 }
 
 impl Controller {
-    pub fn new(load_balancer_class: Option<String>) -> Self {
+    pub fn new(classes: Classes) -> Self {
         Self {
-            load_balancer_class,
+            classes,
             ..Self::default()
         }
     }
@@ -313,7 +313,7 @@ impl Controller {
 
     /// Whether this load balancer has to give a Service an IP.
     fn is_ours(&self, service: &Service) -> bool {
-        service.is_load_balancer && service.load_balancer_class == self.load_balancer_class
+        service.is_load_balancer && self.classes.contains(service)
     }
 
     fn has_config(&self) -> bool {
@@ -418,7 +418,7 @@ impl Controller {
         for is_ours in [true, false] {
             for tracked in self.services.values() {
                 let service = request::interpret(&tracked.service, format);
-                if (service.load_balancer_class == self.load_balancer_class) == is_ours {
+                if self.classes.contains(&service) == is_ours {
                     decision::adopt(allocator, &service, is_ours, is_changing, &tracked.status());
                 }
             }

@@ -319,16 +319,16 @@ impl Speaker {
             reboot.add_target(&service);
         }
         let requests_ip = service.requests_ip();
+        let has_our_class = self.params.classes.contains(&service);
         let (open_port, key) = (service.open_port(), service.key);
-        let class = &self.params.load_balancer_class;
-        if service.is_load_balancer && (class.is_none() || *class == service.load_balancer_class) {
+        if service.is_load_balancer && (has_our_class || self.params.classes.class.is_none()) {
             let ingress = service.ingress.iter();
             let addresses = ingress.map(|text| parse_ip(text).ok_or(text.as_str()));
             let addresses: Result<Arc<[IpAddr]>, &str> = addresses.collect();
             let entry = self.services.entry(key.clone()).or_default();
             let known = entry.service.get_or_insert_default();
             known.uid = service.uid;
-            known.has_other_class = *class != service.load_balancer_class;
+            known.has_other_class = !has_our_class;
             known.needs_no_endpoint = service.needs_no_endpoint;
             known.port_names = service.port_names;
             known.has_selector = !service.selector.is_empty();

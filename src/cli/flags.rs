@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, anyhow, bail};
 use ferrolb_compat::go::flag::{Flag, FlagSet, Parsed, Value};
 use ferrolb_compat::names;
+use ferrolb_core::classes::Classes;
 use ferrolb_core::config::BgpType;
 use tracing_subscriber::filter::LevelFilter;
 
@@ -65,6 +66,8 @@ fn flag_set<const N: usize>(program: &str, env: Environment<'_>, own: [Flag; N])
         switch("disable-epslices").usage("use Endpoints instead of EndpointSlices"),
         text("lb-class", "")
             .usage("spec.loadBalancerClass of the Services to handle (default: the controller those without a class, the speaker all)"),
+        switch("watch-services-without-class")
+            .usage("with -lb-class, also handle the Services without a spec.loadBalancerClass"),
     ];
     let ignored = IGNORED.map(|(name, is_boolean)| {
         if is_boolean {
@@ -138,7 +141,10 @@ fn common_options(
         log_level: log_level(flags)?,
         pod_name: optional(flags, "pod-name"),
         disable_endpoint_slices: flags.bool("disable-epslices"),
-        load_balancer_class: optional(flags, "lb-class"),
+        classes: Classes {
+            class: optional(flags, "lb-class"),
+            includes_services_without_class: flags.bool("watch-services-without-class"),
+        },
         ignored: { ignored.map(|(name, _)| format!("-{name}")) }
             .chain(flags.rest.iter().map(|argument| without_value(argument)))
             .collect(),

@@ -55,7 +55,7 @@ fn reads_the_controller_arguments_of_0_12() {
     assert!(!options.common.disable_endpoint_slices);
     assert_eq!(options.memberlist_secret.as_deref(), Some("memberlist"));
     assert_eq!(options.deployment.as_deref(), Some("controller"));
-    assert_eq!(options.common.load_balancer_class, None);
+    assert_eq!(options.common.classes.class, None);
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn reads_the_options_of_0_16() {
     let options = speaker(&args, &env).unwrap();
     let memberlist = options.memberlist.unwrap();
     assert_eq!(memberlist.secret_key.expose_secret(), "s3cret");
-    assert_eq!(options.common.load_balancer_class.as_deref(), Some("a/b"));
+    assert_eq!(options.common.classes.class_in_names(), Some("a/b"));
     assert_eq!(options.frr_namespace.as_deref(), Some("frr"));
     assert_eq!(options.bgp_type, BgpType::Frr);
     assert!(options.ignore_exclude_label);
@@ -278,6 +278,7 @@ fn usage_shows_defaults_but_no_secret() {
             "node-name",
             "pod-name",
             "port",
+            "watch-services-without-class",
         ]
     );
     assert!(usage.contains("(default \"metallb-system\")"));

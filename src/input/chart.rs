@@ -47,11 +47,12 @@ const UNUSED: [&str; 26] = [
 ];
 
 /// Flags of controller and speaker that users mistake for Helm values, and the values that set those flags.
-const FLAGS: [(&str, &str); 4] = [
+const FLAGS: [(&str, &str); 5] = [
     ("ignore-exclude-lb", "speaker.ignoreExcludeLB"),
     ("lb-class", "loadBalancerClass"),
     ("log-level", "speaker.logLevel"),
     ("ml-bindport", "speaker.memberlist.mlBindPort"),
+    ("watch-services-without-class", "watchServicesWithoutClass"),
 ];
 
 /// The charts for MetalLB. They have different values.

@@ -84,10 +84,7 @@ impl Cluster {
 
     /// Why this load balancer does not handle a Service.
     pub fn why_not_ours(&self, key: &ObjectKey) -> String {
-        let ours = match &self.class {
-            Some(class) => format!("those of class {class:?}"),
-            None => "those without a class".to_owned(),
-        };
+        let ours = &self.classes;
         let mut all = self.services.keys().chain(self.others.keys());
         let class = self
             .others
@@ -95,7 +92,7 @@ impl Cluster {
             .map(|service| service.load_balancer_class.as_deref().unwrap_or_default());
         let why = match (class, self.backends.service_type()) {
             (Some(""), _) => format!(
-                "Service {key} has no loadBalancerClass, and this load balancer handles only {ours}: create the Service with that class, or start FerroLB without --lb-class"
+                "Service {key} has no loadBalancerClass, and this load balancer handles only {ours}: create the Service with that class, or start FerroLB with --watch-services-without-class"
             ),
             (Some(class), _) => format!(
                 "Service {key} has loadBalancerClass {class:?}, and this load balancer handles only {ours}: create the Service again without it, in the chart or the controller that makes it. With --lb-class={class}, FerroLB would handle only that class"

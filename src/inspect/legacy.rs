@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ferrolb_core::classes::Classes;
 use ferrolb_core::reason::{NodeReason, Problem};
 use ferrolb_core::speaker::{Event, Params, Speaker};
 use ferrolb_core::view::{Change, ObjectKey};
@@ -47,14 +48,14 @@ pub(super) async fn read(
 pub(super) struct Replay(Speaker);
 
 impl Replay {
-    pub(super) fn new(components: &[Component], class: Option<String>, changes: &[Change]) -> Self {
+    pub(super) fn new(components: &[Component], classes: Classes, changes: &[Change]) -> Self {
         let speakers = || {
             components
                 .iter()
                 .filter(|component| component.pod.is_speaker)
         };
         let mut speaker = Speaker::new(Params {
-            load_balancer_class: class,
+            classes,
             ignore_exclude_label: components
                 .iter()
                 .any(|component| component.pod.flag("ignore-exclude-lb").is_some()),

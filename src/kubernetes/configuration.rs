@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_compat::names::{ANNOTATION_ALLOCATED_FROM_POOL, STORED_CONFIGURATION};
+use ferrolb_core::classes::Classes;
 use ferrolb_core::view::Evidence;
 use ferrolb_core::view::{ConfigSnapshot, ConfigSource, ObjectKey, ObjectReference};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Service};
@@ -309,9 +310,7 @@ impl Reader<'_> {
         for service in services.into_iter().flatten() {
             let pool = { service.annotations() }.get(ANNOTATION_ALLOCATED_FROM_POOL);
             let (pool, service) = (pool.cloned(), objects::service(service));
-            if service.is_load_balancer
-                && service.load_balancer_class == self.place.load_balancer_class
-            {
+            if service.is_load_balancer && self.place.classes.contains(&service) {
                 let ips = service.ingress.iter().filter_map(|ip| ip.parse().ok());
                 evidence.addresses.extend(ips.map(|ip| (ip, pool.clone())));
             }
@@ -442,8 +441,8 @@ pub(super) struct ConfigOrigin {
     pub(super) config_map: ObjectKey,
     /// Whether the process was started with `--config`.
     pub(super) has_flag: bool,
-    /// The `loadBalancerClass` of the Services that this load balancer handles.
-    pub(super) load_balancer_class: Option<String>,
+    /// The Services that this load balancer handles.
+    pub(super) classes: Classes,
     /// Only the controller watches namespaces and looks for misnamed ConfigMaps.
     pub(super) is_controller: bool,
 }
@@ -451,7 +450,7 @@ pub(super) struct ConfigOrigin {
 impl ConfigOrigin {
     /// The name of the Secret that stores the active configuration.
     pub(super) fn stored(&self) -> String {
-        let class = self.load_balancer_class.as_deref();
+        let class = self.classes.class_in_names();
         class.map_or(STORED_CONFIGURATION.to_owned(), |class| {
             name_for_class(STORED_CONFIGURATION, class)
         })

@@ -11,6 +11,7 @@ use anyhow::Context as _;
 use ferrolb_compat::names::{
     ANNOTATION_DRAIN, ANNOTATION_MOVE_TO, DEFAULT_CONFIG_MAP, LABELS_CONTROL_PLANE,
 };
+use ferrolb_core::classes::Classes;
 use ferrolb_core::view::{ObjectKey, ObjectReference};
 use http::Request;
 use kube::api::ListParams;
@@ -242,13 +243,13 @@ impl Observer {
         &self,
         config_map: &str,
         has_flag: bool,
-        class: Option<&str>,
+        classes: &Classes,
         service: Option<&ObjectKey>,
     ) -> anyhow::Result<Vec<Change>> {
         let place = ConfigOrigin {
             config_map: ObjectKey::new(&self.namespace, config_map),
             has_flag,
-            load_balancer_class: class.map(str::to_owned),
+            classes: classes.clone(),
             is_controller: true,
         };
         let services = self.list_all(Some("spec.type=LoadBalancer"), service_changed);
@@ -259,7 +260,7 @@ impl Observer {
             changes.map_err(cannot("list endpoints"))
         });
         let config = self.configuration(place);
-        let codec = ip_conflicts::Codec::new(class);
+        let codec = ip_conflicts::Codec::new(classes.class_in_names());
         let taken = ip_conflicts::read(&self.server, &self.namespace, &codec);
         let (config, services, nodes, endpoints, taken) =
             tokio::join!(config, services, nodes, endpoints, taken);

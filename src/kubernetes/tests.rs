@@ -331,7 +331,7 @@ fn watch_changing_config(
     let place = ConfigOrigin {
         config_map: ObjectKey::new("lb", "config"),
         has_flag,
-        load_balancer_class: None,
+        classes: Default::default(),
         is_controller: false,
     };
     let tasks = Tasks { server, sender };
@@ -618,7 +618,7 @@ async fn finds_a_config_map_with_another_name() {
     let place = ConfigOrigin {
         config_map: ObjectKey::new("lb", "config"),
         has_flag: true,
-        load_balancer_class: None,
+        classes: Default::default(),
         is_controller: true,
     };
     let tasks = Tasks { server, sender };

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use ferrolb_core::classes::Classes;
 use ferrolb_core::config::BgpType;
 use secrecy::SecretString;
 use tracing_subscriber::filter::LevelFilter;
@@ -26,9 +27,8 @@ pub struct Common {
     pub pod_name: Option<String>,
     /// Use Endpoints instead of EndpointSlices.
     pub disable_endpoint_slices: bool,
-    /// The class to handle. With `None`, the controller handles only Services without a `spec.loadBalancerClass`, and the speaker handles
-    /// all.
-    pub load_balancer_class: Option<String>,
+    /// The Services to handle. Without a class in it, a speaker with the ConfigMap handles all.
+    pub classes: Classes,
     /// Flags without effect, and arguments after the flags.
     pub ignored: Vec<String>,
 }

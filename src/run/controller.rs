@@ -310,7 +310,8 @@ pub(crate) async fn run(
     changes: mpsc::Receiver<Change>,
     context: TaskContext<Arc<metrics::Controller>>,
 ) {
-    let (deployment, class) = (&options.deployment, &options.common.load_balancer_class);
+    let (deployment, classes) = (&options.deployment, &options.common.classes);
+    let class = classes.class_in_names().map(str::to_owned);
     let pod = options.common.pod_name.as_deref().unwrap_or_default();
     let identity = format!("{pod}_{:08x}", system::random(0..=u32::MAX));
     let end_election = CancellationToken::new();
@@ -328,9 +329,9 @@ pub(crate) async fn run(
         let deployment = deployment.clone().unwrap_or_default();
         tasks.spawn(keep_secret(cluster.clone(), secret, deployment));
     }
-    tasks.spawn(cluster.clone().mark_pods_of_dead_nodes(class.clone()));
+    tasks.spawn(cluster.clone().mark_pods_of_dead_nodes(class));
     tasks.spawn(cluster.clone().keep_conflict_records());
-    let controller = Controller::new(class.clone())
+    let controller = Controller::new(classes.clone())
         .of_namespace(&options.common.namespace)
         .with_probes(speaker_deadline.map(Instant::into_std));
     let role = cluster.role();

@@ -214,7 +214,7 @@ pub(crate) async fn prepare(
     let speaker = Speaker::new(Params {
         node_name: options.node_name.as_str().into(),
         bgp_type: options.bgp_type,
-        load_balancer_class: common.load_balancer_class.clone(),
+        classes: common.classes.clone(),
         ignore_exclude_label: options.ignore_exclude_label,
     });
     if has_just_booted {

@@ -100,7 +100,7 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
     let stop_folder = CancellationToken::new();
     let following = tokio::spawn(folder.clone().follow(stop_folder.clone()));
     let controller = tokio::spawn(super::controller::drive(
-        Controller::new(None),
+        Controller::default(),
         controller_changes,
         folder.clone(),
         value::channel(Role::ALONE).1,

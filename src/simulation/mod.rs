@@ -6,6 +6,7 @@
 
 mod api;
 mod checks;
+mod classes;
 mod configuration;
 mod dead_nodes;
 mod election;

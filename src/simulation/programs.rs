@@ -117,6 +117,8 @@ pub(super) struct Pod {
     process: Option<Process>,
     /// What the API server shows.
     is_ready: bool,
+    /// The arguments of the manifest, and [`Programs::flags`].
+    args: Vec<String>,
 }
 
 struct Process {
@@ -173,6 +175,8 @@ pub(super) struct Programs {
     pub(super) kubelets: Vec<Kubelet>,
     /// When the last program has started.
     pub(super) started_at: Instant,
+    /// Further flags for the pods that are created from now on.
+    pub(super) flags: &'static [&'static str],
     replicas: usize,
     revision: usize,
     created: usize,
@@ -195,6 +199,7 @@ impl Programs {
             // Without a Lease, only one may run.
             replicas: if manifest == Manifest::Metallb { 1 } else { 2 },
             started_at: Instant::now(),
+            flags: &[],
             revision: 1,
             created: 0,
         };
@@ -231,12 +236,14 @@ impl Programs {
         let container = &CONTAINERS[self.manifest as usize][usize::from(node.is_some())];
         let address = node.map(|node| lan::address(node).to_string());
         let host = node.unwrap_or(self.created % self.kubelets.len());
+        let mut args = container.args.clone();
+        args.extend(self.flags.iter().map(ToString::to_string));
         let pod = json!({
             "metadata": {"labels": {"app": "metallb", "component": component}},
             "spec": {
                 "nodeName": super::node_name(host),
                 "serviceAccountName": component,
-                "containers": [{"name": component, "image": "ferrolb:test", "args": container.args}],
+                "containers": [{"name": component, "image": "ferrolb:test", "args": args}],
             },
             "status": {"podIP": address, "conditions": [{"type": "Ready", "status": "False"}]},
         });
@@ -249,6 +256,7 @@ impl Programs {
             revision,
             process: None,
             is_ready: false,
+            args,
         }
     }
 
@@ -497,7 +505,7 @@ fn start(api: &Api, lan: &Lan, manifest: Manifest, pod: &Pod) -> Process {
     let api = api.connection(&pod.client, container.account.clone());
     let Some(node) = pod.node else {
         let flags = flags::controller_flags("controller", &env);
-        let flags = flags.parse(container.args.clone()).unwrap();
+        let flags = flags.parse(pod.args.clone()).unwrap();
         let options = flags::controller_options(&flags, &namespace).unwrap();
         let context = TaskContext {
             metrics: Arc::new(metrics::Controller::default()),
@@ -518,7 +526,7 @@ fn start(api: &Api, lan: &Lan, manifest: Manifest, pod: &Pod) -> Process {
         };
     };
     let flags = flags::speaker_flags("speaker", &env);
-    let flags = flags.parse(container.args.clone()).unwrap();
+    let flags = flags.parse(pod.args.clone()).unwrap();
     let options = flags::speaker_options(&flags, &env, &namespace).unwrap();
     let context = TaskContext {
         metrics: Arc::new(metrics::Speaker::new(options.node_name.as_str().into())),

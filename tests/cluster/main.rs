@@ -84,7 +84,7 @@ fn options(kubeconfig: PathBuf) -> Common {
         log_level: LevelFilter::OFF,
         pod_name: None,
         disable_endpoint_slices: false,
-        load_balancer_class: None,
+        classes: Default::default(),
         ignored: Vec::new(),
     }
 }

@@ -126,6 +126,9 @@ args:
 {{- end }}
 {{- with $root.Values.loadBalancerClass }}
 - --lb-class={{ . }}
+{{- if $root.Values.watchServicesWithoutClass }}
+- --watch-services-without-class
+{{- end }}
 {{- end }}
 {{- if $values.ignoreExcludeLB }}
 - --ignore-exclude-lb

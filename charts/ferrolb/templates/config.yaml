@@ -20,10 +20,10 @@ data:
 {{- end }}
 {{- /*
 All releases in a namespace share this ConfigMap, so at most one may contain it: the first one that was installed. `helm template` cannot
-see which one that is, and chooses the release whose controller has no load balancer class, because there can be only one such release.
+see which one that is, and chooses the release whose controller handles the Services without a class, because there can be only one such release.
 If no release contains the ConfigMap, a controller creates it.
 */}}
-{{- $isOwner := and .Values.controller.enabled (not .Values.loadBalancerClass) }}
+{{- $isOwner := and .Values.controller.enabled (or (not .Values.loadBalancerClass) .Values.watchServicesWithoutClass) }}
 {{- /* With access to the cluster, even an empty list has fields. */}}
 {{- if lookup "v1" "ConfigMap" .Release.Namespace "" }}
 {{- $existing := lookup "v1" "ConfigMap" .Release.Namespace "ferrolb-taken-addresses" }}

@@ -29,9 +29,7 @@ impl Controller {
         }
         let is_ours = |key: &ObjectKey| {
             let tracked = self.services.get(key);
-            tracked.is_some_and(|tracked| {
-                tracked.service.load_balancer_class == self.load_balancer_class
-            })
+            tracked.is_some_and(|tracked| self.classes.contains(&tracked.service))
         };
         let mut leader = Allocator::default();
         let allocator = if self.is_running {

@@ -53,7 +53,7 @@ impl Controller {
     /// Returns the IPs that the Service should have, unless its status has to stay as it is. `None`: it cannot be decided yet.
     fn decide(&mut self, key: &ObjectKey) -> Option<(Option<Vec<IpAddr>>, Decision)> {
         let (tracked, config) = (self.services.get_mut(key)?, self.config.current.as_ref()?);
-        let is_ours = tracked.service.load_balancer_class == self.load_balancer_class;
+        let is_ours = self.classes.contains(&tracked.service);
         let needs_ip = is_ours && tracked.service.is_load_balancer;
         let namespace = match self.namespaces.get(key.namespace()) {
             Some(labels) => labels,
@@ -98,7 +98,7 @@ impl Controller {
             return found;
         };
         let (service, format) = (&tracked.service, config.format);
-        if service.load_balancer_class != self.load_balancer_class {
+        if !self.classes.contains(service) {
             return found;
         }
         if !service.is_load_balancer {

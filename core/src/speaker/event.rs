@@ -9,6 +9,7 @@ use ferrolb_protocols::memberlist::Metadata;
 use ferrolb_protocols::{bfd, bgp, layer2 as l2};
 use ipnet::IpNet;
 
+use crate::classes::Classes;
 use crate::config::{BgpType, Protocol};
 use crate::ip_conflicts::Reply;
 use crate::view::{Change, KubernetesEvent, ObjectKey};
@@ -18,8 +19,8 @@ pub struct Params {
     /// This node, as in `spec.nodeName`. Empty for an observer, which announces nothing and reports the problems of all nodes.
     pub node_name: Arc<str>,
     pub bgp_type: BgpType,
-    /// Ignore Services with another `spec.loadBalancerClass`. `None`: ignore Services with any class if the configuration says so.
-    pub load_balancer_class: Option<String>,
+    /// The Services to announce. Without a class in it, Services with a class are ignored only if the configuration says so.
+    pub classes: Classes,
     /// Announce also from nodes with [`LABEL_EXCLUDED_NODE`](ferrolb_compat::names::LABEL_EXCLUDED_NODE).
     pub ignore_exclude_label: bool,
 }

@@ -83,7 +83,7 @@ pub(super) fn check<'i>(
     let has_config = !sources.is_empty();
     let sources = if has_config { sources } else { &any };
     let decide = |source: &ConfigSource| {
-        let mut controller = Controller::new(None);
+        let mut controller = Controller::default();
         let mut services: Vec<&(usize, Service)> = views.values().collect();
         // kubectl creates the Services in this order.
         services.sort_by_key(|(index, _)| *index);
@@ -217,7 +217,7 @@ impl Manifest<'_> {
             let message =
                 format!("FerroLB handles this Service only if it runs with --lb-class={class}");
             let problem = self.problem("other-class", node, message);
-            let help = "otherwise create the Service again without loadBalancerClass";
+            let help = "add --watch-services-without-class if other Services have no class; otherwise create the Service again without loadBalancerClass";
             problems.push(("warning", problem.help(help)));
         }
         problems

@@ -55,7 +55,7 @@ fn place() -> ConfigOrigin {
     ConfigOrigin {
         config_map: ObjectKey::new("lb", "config"),
         has_flag: true,
-        load_balancer_class: None,
+        classes: Default::default(),
         is_controller: false,
     }
 }
