@@ -6,8 +6,10 @@
 
 mod api;
 mod checks;
+mod classes;
 mod configuration;
 mod dead_nodes;
+mod election;
 mod event;
 mod first_start;
 mod handover;
@@ -19,6 +21,7 @@ mod mistakes;
 mod networks;
 mod nodes;
 mod programs;
+mod status;
 
 use checks::Format;
 use event::{Deletion, Event};

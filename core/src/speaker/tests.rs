@@ -26,6 +26,7 @@ mod bgp_routes;
 mod configuration;
 mod drain;
 mod election;
+mod format_change;
 mod golden;
 mod ip_conflicts;
 mod model;
@@ -37,6 +38,7 @@ mod resources;
 mod router_tables;
 mod routers;
 mod scale;
+mod shared_input;
 mod sharing;
 mod weights;
 
