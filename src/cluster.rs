@@ -3,7 +3,7 @@
 //! The cluster sends each [`Change`] over a bounded channel and waits if it is full. The changes of one object arrive in order.
 //! An unreachable API server causes no changes, so everything stays announced.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -55,9 +55,9 @@ pub trait Cluster: Clone + Send + Sync + 'static {
     /// Replaces what this component has to write into the shared records of IP conflicts. Never blocks.
     fn update_conflicts(&self, _update: Update) {}
 
-    /// The addresses of all nodes, as far as they are known.
-    fn node_addresses(&self) -> impl Future<Output = Vec<IpAddr>> + Send {
-        std::future::ready(Vec::new())
+    /// The IPs of all nodes, as far as they are known, each with the name of its node.
+    fn node_addresses(&self) -> impl Future<Output = BTreeMap<IpAddr, Arc<str>>> + Send {
+        std::future::ready(BTreeMap::new())
     }
 
     /// Sets whether controllers mark the pods of dead nodes as not ready. Never blocks.

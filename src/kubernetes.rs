@@ -2,7 +2,7 @@
 //!
 //! Needs only the RBAC of MetalLB 0.12's manifests, and works with Kubernetes 1.14 and later.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -243,7 +243,7 @@ impl Cluster for Kubernetes {
         publish(&self.0.conflicts, update);
     }
 
-    async fn node_addresses(&self) -> Vec<IpAddr> {
+    async fn node_addresses(&self) -> BTreeMap<IpAddr, Arc<str>> {
         ip_conflicts::node_addresses(&self.0.server).await
     }
 

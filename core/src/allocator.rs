@@ -28,7 +28,6 @@ mod tests;
 pub use error::IncompatiblePools;
 pub use pools::{PoolUsage, Usage};
 
-use ip_conflicts::is_replying_node;
 use pools::Pools;
 use ranges::Ranges;
 use remembered::Remembered;
@@ -486,7 +485,8 @@ impl Allocator {
             let shared = open.and_then(|open| {
                 let mut open = open.range(cidr.network()..=before);
                 open.find(|ip| {
-                    assigns_infrastructure || self.owners.get(ip).is_none_or(is_replying_node)
+                    assigns_infrastructure
+                        || self.owners.get(ip).is_none_or(IpOwner::is_last_resort)
                 })
             });
             if let Some(ip) = shared.copied().or(free) {

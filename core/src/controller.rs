@@ -28,6 +28,7 @@ use crate::view::{
 
 mod configuration;
 mod decision;
+mod devices;
 mod ip_conflicts;
 mod probes;
 mod process;
@@ -163,9 +164,7 @@ impl Controller {
         let was_settled = self.config.is_settled();
         self.config.pass_time(now);
         self.must_process_all |= !was_settled && self.config.is_settled();
-        if self.probes.expire(now) {
-            self.update_owners();
-        }
+        self.expire_probe_results(now);
     }
 
     /// Processes the consequences of the applied changes. Returns whether to call it again, after applying queued changes.
@@ -399,6 +398,9 @@ impl Controller {
     }
 
     fn start(&mut self) {
+        // While another controller was the leader, that one has kept the entries fresh.
+        self.probes.reset();
+        self.update_owners();
         self.is_running = true;
         self.must_process_all = true;
         let mut allocator = std::mem::take(&mut self.allocator);

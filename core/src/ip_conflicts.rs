@@ -2,28 +2,43 @@
 //!
 //! The order is that of a DHCP server, because kube-proxy acts on an IP as soon as it is in a Service's status:
 //!
-//! 1. For each subnet, one speaker registers as its [`Prober`] (`speaker::prober`).
+//! 1. For each subnet, one speaker writes a [`Registration`] (`speaker::probe_requests`).
 //! 2. The controller reserves an IP in memory, and publishes a [`ProbeRequest`] (`controller::probes`).
-//! 3. The prober sends ARP requests or neighbour solicitations, and publishes each [`Reply`].
+//! 3. That speaker's [`crate::prober`] sends ARP requests or neighbour solicitations, and the speaker publishes each [`ProbeResult`].
 //! 4. The controller writes the status, or reserves another IP (`controller::ip_conflicts`).
 //!
 //! All of this is stored in one ConfigMap. Each component receives its content as [`Records`], and returns the [`Update`] that the
-//! ConfigMap still lacks. Where the controller cannot take part, as with MetalLB's RBAC, the announcing speaker probes an IP after its
-//! assignment (`speaker::ip_conflicts`).
+//! ConfigMap still lacks. Where the controller cannot take part, as with MetalLB's RBAC, the announcing speaker uses the same prober after
+//! the assignment (`speaker::ip_conflicts`).
+//!
+//! Whatever keeps a Service waiting needs fresh evidence (`controller::devices`). Without that, the Service gets its IP, as with MetalLB.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ferrolb_protocols::layer2::MacAddr;
 use ipnet::IpNet;
 
+/// How long a device is remembered after its last reply. A router that reboots is away for minutes.
+pub(crate) const DEVICE_MEMORY: Duration = Duration::from_secs(300);
+
+/// The most IPs that wait for their first probe. The prober's rate limit lets it finish this many in time, and further IPs get no probe.
+pub(crate) const MAX_PENDING_PROBES: usize = 12;
+
+/// How long an IP needs no probe after a probe has found it free, or after a Service has released it. For a while, the previous announcer
+/// may still reply, and so may a switch that suppresses ARP.
+const CLEARANCE: Duration = Duration::from_secs(60);
+
 /// The kind of device that has replied to a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reply {
-    /// A device that is not a node.
+    /// A device that is none of the others.
     Device(MacAddr),
+    /// A default gateway of the probing node, or a BGP peer.
+    Router(MacAddr),
     /// A node, which may have the IP from keepalived, kube-vip or a hosting provider.
     Node(MacAddr),
     /// `ferrolb vip`.
@@ -31,12 +46,60 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// The MAC address of an owner that must never lose its IP to a Service.
-    pub(crate) fn exclusive_owner(self) -> Option<MacAddr> {
+    pub const fn mac(self) -> MacAddr {
         match self {
-            Self::Device(mac) | Self::Vip(mac) => Some(mac),
-            Self::Node(_) => None,
+            Self::Device(mac) | Self::Router(mac) | Self::Node(mac) | Self::Vip(mac) => mac,
         }
+    }
+
+    /// Whether no Service gets the IP while this owner replies, not even on request.
+    pub(crate) const fn is_exclusive(self) -> bool {
+        !matches!(self, Self::Node(_))
+    }
+
+    /// Whether the cluster depends on the owner, which therefore keeps its IP during an outage of up to [`DEVICE_MEMORY`].
+    pub const fn is_protected(self) -> bool {
+        matches!(self, Self::Router(_) | Self::Vip(_))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProbeResult {
+    Reply(Reply),
+    NoReply,
+    /// The node has no link in the subnet of the IP, or its rate limit has left no time for the probe.
+    NotProbed,
+}
+
+impl ProbeResult {
+    pub(crate) const fn exclusive_owner(self) -> Option<Reply> {
+        match self {
+            Self::Reply(reply) if reply.is_exclusive() => Some(reply),
+            _ => None,
+        }
+    }
+}
+
+/// The IPs that need no probe for a [`CLEARANCE`], each with a value. Changes of objects carry no time, so it starts at the next tick.
+#[derive(Debug, Default)]
+pub(crate) struct Clearances<T>(BTreeMap<IpAddr, (T, Option<Instant>)>);
+
+impl<T: Copy> Clearances<T> {
+    pub(crate) fn insert(&mut self, ip: IpAddr, value: T) {
+        self.0.insert(ip, (value, None));
+    }
+
+    pub(crate) fn get(&self, ip: IpAddr) -> Option<T> {
+        self.0.get(&ip).map(|(value, _)| *value)
+    }
+
+    pub(crate) fn remove(&mut self, ip: IpAddr) -> Option<T> {
+        self.0.remove(&ip).map(|(value, _)| value)
+    }
+
+    pub(crate) fn pass_time(&mut self, now: Instant) {
+        self.0
+            .retain(|_, (_, since)| now < *since.get_or_insert(now) + CLEARANCE);
     }
 }
 
@@ -50,12 +113,27 @@ pub enum IpOwner {
     BgpPeer,
     /// An owner that has replied to a probe.
     Probed(Reply),
+    /// A device that replied a few minutes ago, but not lately. It may only be rebooting.
+    Silent(MacAddr),
 }
 
 impl IpOwner {
     /// Whether the cluster depends on the IP. A Service gets such an IP on request, or if its pool has no other IPs.
     pub(crate) fn is_infrastructure(&self) -> bool {
-        !matches!(self, Self::Probed(_))
+        !matches!(self, Self::Probed(_) | Self::Silent(_))
+    }
+
+    /// Whether a Service gets the IP on request, and otherwise only if no other IP is free.
+    pub(crate) fn is_last_resort(&self) -> bool {
+        matches!(self, Self::Probed(Reply::Node(_)) | Self::Silent(_))
+    }
+
+    /// The reply that keeps every Service from the IP.
+    pub(crate) fn exclusive_reply(&self) -> Option<Reply> {
+        match self {
+            Self::Probed(reply) if reply.is_exclusive() => Some(*reply),
+            _ => None,
+        }
     }
 }
 
@@ -66,59 +144,75 @@ impl fmt::Display for IpOwner {
             Self::ApiServer => f.write_str("an API server"),
             Self::ControlPlaneEndpoint => f.write_str("the control plane endpoint"),
             Self::BgpPeer => f.write_str("a BGP peer"),
-            Self::Probed(Reply::Device(mac)) => write!(f, "the host with MAC address {mac}"),
+            Self::Probed(Reply::Device(mac) | Reply::Router(mac)) | Self::Silent(mac) => {
+                write!(f, "the host with MAC address {mac}")
+            }
             Self::Probed(Reply::Node(mac)) => write!(f, "the node with MAC address {mac}"),
             Self::Probed(Reply::Vip(_)) => f.write_str("the control plane VIP (ferrolb vip)"),
         }
     }
 }
 
-/// The IPs that the leader wants to assign.
+/// The IPs that the leader wants to have probed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ProbeRequest {
     /// Random, so that a new leader does not mistake a report for its predecessor for its own.
     pub id: u32,
     pub ips: BTreeSet<IpAddr>,
+    /// Those of `ips` that a Service waits for. The speaker keeps probing them, and updates its report when their owner is gone.
+    pub watch: BTreeSet<IpAddr>,
 }
 
 /// The speaker that probes a subnet, and its last report.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Prober {
+pub struct Registration {
     pub node: Arc<str>,
     /// The [`ProbeRequest::id`] that the report is for.
     pub request: Option<u32>,
-    /// The replies by IP. The other IPs of that request are free.
+    /// The replies by IP.
     pub replies: BTreeMap<IpAddr, Reply>,
+    /// The IPs that were [not probed](ProbeResult::NotProbed). The other IPs of that request are free.
+    pub skipped: BTreeSet<IpAddr>,
 }
 
 /// The content of the ConfigMap `ferrolb-taken-addresses`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Records {
-    /// The IPs that are not newly assigned, not even on request.
-    pub taken: BTreeMap<IpAddr, MacAddr>,
+    /// The devices that the leader remembers, so that the next leader knows them too.
+    pub taken: BTreeMap<IpAddr, Reply>,
     pub request: ProbeRequest,
-    pub probers: BTreeMap<IpNet, Prober>,
+    pub probers: BTreeMap<IpNet, Registration>,
     /// One of the nodes whose kube-proxy is in IPVS mode.
     pub ipvs_node: Option<Arc<str>>,
 }
 
 impl Records {
     /// The smallest subnet with a prober that contains an IP.
-    pub(crate) fn prober_of(&self, ip: IpAddr) -> Option<(IpNet, &Prober)> {
+    pub(crate) fn prober_of(&self, ip: IpAddr) -> Option<(IpNet, &Registration)> {
         self.probers
             .iter()
             .filter(|(subnet, _)| subnet.contains(&ip))
             .max_by_key(|(subnet, _)| subnet.prefix_len())
             .map(|(subnet, prober)| (*subnet, prober))
     }
+
+    /// The result for one IP of a request, once the responsible speaker has reported on that request.
+    pub(crate) fn result(&self, request: u32, ip: IpAddr) -> Option<ProbeResult> {
+        let (_, report) = self.prober_of(ip)?;
+        (report.request == Some(request)).then(|| match report.replies.get(&ip) {
+            Some(reply) => ProbeResult::Reply(*reply),
+            None if report.skipped.contains(&ip) => ProbeResult::NotProbed,
+            None => ProbeResult::NoReply,
+        })
+    }
 }
 
 /// Changes of the [`Records`]. In a map, `None` removes an entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Update {
-    pub taken: BTreeMap<IpAddr, Option<MacAddr>>,
+    pub taken: BTreeMap<IpAddr, Option<Reply>>,
     pub request: Option<ProbeRequest>,
-    pub probers: BTreeMap<IpNet, Option<Prober>>,
+    pub probers: BTreeMap<IpNet, Option<Registration>>,
     /// `Some(None)` removes the node.
     pub ipvs_node: Option<Option<Arc<str>>>,
 }

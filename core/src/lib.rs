@@ -11,6 +11,7 @@ pub mod ip;
 pub mod ip_conflicts;
 mod log;
 pub mod migrate;
+pub mod prober;
 pub mod reachability;
 pub mod reason;
 pub mod rebalance;

@@ -20,17 +20,20 @@ use ipnet::IpNet;
 use self::bgp::Bgp;
 use self::claims::AnnouncedAddresses;
 use self::election::{CandidateChange, Election};
-pub use self::event::{Announcement, Drain, Effect, Event, Params, ProbeResult, Stats};
+pub use self::event::{Announcement, Drain, Effect, Event, Params, Stats};
 use self::ip_conflicts::NewIps;
+use self::later_conflicts::Unidentified;
 use self::network_condition::HoldDown;
 use self::networks::Return;
-use self::prober::ProberState;
+use self::node_macs::NodeMacs;
+use self::probe_requests::ProbeRequests;
 pub use self::problems::Explanation;
 use self::reboot::RebootHoldDown;
 use self::service::{Announced, Endpoints, Entry, How, LoadBalancer};
 use self::service_state::Pools;
 use crate::config::Config;
 use crate::config::live::LiveConfig;
+pub use crate::ip_conflicts::ProbeResult;
 use crate::reachability::Target;
 use crate::status::ResourceStatus;
 use crate::view::{Change, Endpoint, KubernetesEvent, Node, ObjectKey, PortNames, Service};
@@ -43,11 +46,13 @@ mod election;
 mod event;
 mod health;
 mod ip_conflicts;
+mod later_conflicts;
 mod members;
 mod network_condition;
 mod networks;
+mod node_macs;
 mod ownership;
-mod prober;
+mod probe_requests;
 mod problems;
 mod reboot;
 mod service;
@@ -75,7 +80,9 @@ pub struct Speaker {
     layer2: AnnouncedAddresses,
     local: LocalNetwork,
     new_ips: NewIps,
-    prober: ProberState,
+    probe_requests: ProbeRequests,
+    node_macs: NodeMacs,
+    unidentified: Unidentified,
     bgp: Bgp,
     /// The problems that layer 2 has found.
     detected: Vec<ferrolb_protocols::layer2::Problem>,
@@ -129,6 +136,7 @@ impl Speaker {
                 }
                 self.tick_reboot_hold_down(now);
                 self.expire_lost_networks(now);
+                self.expire_probe_state(now);
                 self.update_registrations(now);
             }
             Event::Members(members) => self.set_members(members),
@@ -137,13 +145,15 @@ impl Speaker {
                 self.elect_addresses(&changed);
             }
             Event::LocalNetwork(local) => self.set_local_network(local),
-            Event::ProbeAgain => {
-                self.probe_conflicts_again();
-                self.probe_entries_again();
-            }
             Event::Probed(results) => {
                 self.new_ips_probed(&results);
-                self.requested_ips_probed(&results);
+                self.probe_requests.probed(&results);
+                self.unidentified.probed(&results);
+            }
+            Event::NodeMacs(macs) => {
+                for (mac, node) in macs {
+                    self.node_macs.add_probed(mac, node);
+                }
             }
             Event::ProxyArp(subnet, mac) => self.report_proxy_arp(subnet, mac),
             Event::ForwardingChecked(works) => self.forwarding_checked(works),
@@ -151,7 +161,7 @@ impl Speaker {
             Event::Observed(speakers) => self.set_observed(speakers),
             Event::Bgp(report) => self.bgp_report(report),
             Event::Bfd(report) => self.bfd_report(&report),
-            Event::Layer2(problems) => self.detected = problems,
+            Event::Layer2(problems) => self.set_detected(problems),
             Event::Drain(drain) => {
                 self.drain = drain;
                 self.update_drained();
@@ -259,7 +269,9 @@ impl Speaker {
         });
         let targets =
             targets.flat_map(|(all, target)| all.iter().map(move |ip| (*ip, target.clone())));
-        targets.filter(|(ip, _)| self.new_ips.owner(*ip).is_none() && !self.prober.is_taken(*ip))
+        targets.filter(|(ip, _)| {
+            self.new_ips.owner(*ip).is_none() && !self.probe_requests.is_taken(*ip)
+        })
     }
 
     /// The IPs of all Services in pools that use layer 2.

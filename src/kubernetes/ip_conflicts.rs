@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_core::ip_conflicts::{ProbeRequest, Prober, Records, Reply, Update};
-use ferrolb_protocols::layer2::MacAddr;
+use ferrolb_core::ip_conflicts::{ProbeRequest, Records, Registration, Reply, Update};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use kube::api::{ListParams, Patch, PatchParams};
@@ -32,6 +32,9 @@ const REQUEST: &str = "request";
 const SUBNET: &str = "subnet-";
 const IPVS_NODE: &str = "ipvs-node";
 
+/// With an IP appended, this annotation marks an entry as that of a router or of `ferrolb vip`. Like the entries, it is shared by all classes.
+const PROTECTED: &str = "probes.ferrolb.io/protected-";
+
 /// The backoff after a write that failed. It starts short, because the controller waits only two seconds for a report.
 const BACKOFF: Limits = Limits::new(Duration::from_millis(250), Duration::from_secs(8));
 
@@ -48,6 +51,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 struct StoredRequest {
     id: u32,
     ips: BTreeSet<IpAddr>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    watch: BTreeSet<IpAddr>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -58,6 +63,8 @@ struct StoredProber {
     /// What replied to the probe for each IP, such as `device 02:00:00:00:00:01`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     replies: BTreeMap<IpAddr, String>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    skipped: BTreeSet<IpAddr>,
 }
 
 /// The format of the ConfigMap. Load balancers with different classes share its data, but each has annotations of its own.
@@ -81,8 +88,12 @@ impl Codec {
     /// Skips what it does not understand: users edit the ConfigMap, and later releases may add to it.
     fn decode(&self, map: &ConfigMap) -> Records {
         let taken = map.data.iter().flatten().filter_map(|(key, mac)| {
-            let ip = key.replace('-', ":").parse().ok()?;
-            Some((ip, mac.trim().parse().ok()?))
+            let ip: IpAddr = key.replace('-', ":").parse().ok()?;
+            let kind = map.annotations().get(&format!("{PROTECTED}{}", as_key(ip)));
+            let protected = kind
+                .and_then(|kind| decode_reply(kind, mac))
+                .filter(|reply| reply.is_protected());
+            Some((ip, protected.or_else(|| decode_reply("device", mac))?))
         });
         let mut records = Records {
             taken: taken.collect(),
@@ -91,8 +102,8 @@ impl Codec {
         for (key, value) in map.annotations() {
             match key.strip_prefix(&self.prefix) {
                 Some(REQUEST) => {
-                    if let Ok(StoredRequest { id, ips }) = serde_json::from_str(value) {
-                        records.request = ProbeRequest { id, ips };
+                    if let Ok(StoredRequest { id, ips, watch }) = serde_json::from_str(value) {
+                        records.request = ProbeRequest { id, ips, watch };
                     }
                 }
                 Some(IPVS_NODE) => records.ipvs_node = Some(value.as_str().into()),
@@ -107,11 +118,16 @@ impl Codec {
     fn encode(&self, update: Update) -> Value {
         let data: BTreeMap<String, Option<String>> = update
             .taken
-            .into_iter()
-            .map(|(ip, mac)| (as_key(ip), mac.map(|mac| mac.to_string())))
+            .iter()
+            .map(|(ip, reply)| (as_key(ip), reply.map(|reply| reply.mac().to_string())))
             .collect();
-        let request = update.request.map(|ProbeRequest { id, ips }| {
-            let value = json!(StoredRequest { id, ips }).to_string();
+        let protected = update.taken.iter().map(|(ip, reply)| {
+            let protected = reply.filter(|reply| reply.is_protected());
+            let kind = protected.map(|reply| kind_of(reply).to_owned());
+            (format!("{PROTECTED}{}", as_key(ip)), kind)
+        });
+        let request = update.request.map(|ProbeRequest { id, ips, watch }| {
+            let value = json!(StoredRequest { id, ips, watch }).to_string();
             (REQUEST.to_owned(), Some(value))
         });
         let ipvs_node = update
@@ -129,6 +145,7 @@ impl Codec {
             .chain(request)
             .chain(ipvs_node)
             .map(|(name, value)| (format!("{}{name}", self.prefix), value))
+            .chain(protected)
             .collect();
         json!({"metadata": {"annotations": annotations}, "data": data})
     }
@@ -139,39 +156,51 @@ fn as_key(ip_or_subnet: impl ToString) -> String {
     ip_or_subnet.to_string().replace(':', "-").replace('/', "_")
 }
 
-fn encode_prober(prober: Prober) -> String {
-    let text = |reply| match reply {
-        Reply::Device(mac) => format!("device {mac}"),
-        Reply::Node(mac) => format!("node {mac}"),
-        Reply::Vip(mac) => format!("vip {mac}"),
-    };
+const fn kind_of(reply: Reply) -> &'static str {
+    match reply {
+        Reply::Device(_) => "device",
+        Reply::Router(_) => "router",
+        Reply::Node(_) => "node",
+        Reply::Vip(_) => "vip",
+    }
+}
+
+/// Every release reads a kind that it does not know as a device.
+fn decode_reply(kind: &str, mac: &str) -> Option<Reply> {
+    let mac = mac.trim().parse().ok()?;
+    Some(match kind {
+        "router" => Reply::Router(mac),
+        "node" => Reply::Node(mac),
+        "vip" => Reply::Vip(mac),
+        _ => Reply::Device(mac),
+    })
+}
+
+fn encode_prober(prober: Registration) -> String {
+    let text = |reply: Reply| format!("{} {}", kind_of(reply), reply.mac());
     let replies = prober.replies.into_iter();
     let stored = StoredProber {
         node: prober.node.to_string(),
         request: prober.request,
         replies: replies.map(|(ip, reply)| (ip, text(reply))).collect(),
+        skipped: prober.skipped,
     };
     json!(stored).to_string()
 }
 
-fn decode_prober(name: &str, value: &str) -> Option<(IpNet, Prober)> {
+fn decode_prober(name: &str, value: &str) -> Option<(IpNet, Registration)> {
     let subnet = name.strip_prefix(SUBNET)?;
     let subnet = subnet.replace('-', ":").replace('_', "/").parse().ok()?;
     let stored: StoredProber = serde_json::from_str(value).ok()?;
     let replies = stored.replies.into_iter().filter_map(|(ip, text)| {
         let (kind, mac) = text.split_once(' ')?;
-        let mac: MacAddr = mac.parse().ok()?;
-        let reply = match kind {
-            "node" => Reply::Node(mac),
-            "vip" => Reply::Vip(mac),
-            _ => Reply::Device(mac),
-        };
-        Some((ip, reply))
+        Some((ip, decode_reply(kind, mac)?))
     });
-    let prober = Prober {
+    let prober = Registration {
         node: stored.node.into(),
         request: stored.request,
         replies: replies.collect(),
+        skipped: stored.skipped,
     };
     Some((subnet, prober))
 }
@@ -263,21 +292,27 @@ async fn create_if_missing(server: &Server) -> kube::Result<()> {
     Ok(())
 }
 
-/// The IPs of all nodes, or none if the API server does not reply at once.
-pub(super) async fn node_addresses(server: &Server) -> Vec<IpAddr> {
+/// The IPs of all nodes with their names, or none if the API server does not reply at once.
+pub(super) async fn node_addresses(server: &Server) -> BTreeMap<IpAddr, Arc<str>> {
     let nodes: Api<Node> = Api::all(server.client.clone());
     let params = ListParams::default().match_any();
     match timeout(NODES_TIMEOUT, nodes.list(&params)).await {
         Ok(Ok(nodes)) => nodes
             .into_iter()
-            .flat_map(|node| objects::node(node).addresses)
+            .map(objects::node)
+            .flat_map(|node| {
+                let ips = node.addresses.into_iter();
+                ips.map(move |ip| (ip, node.name.clone()))
+            })
             .collect(),
-        _ => Vec::new(),
+        _ => BTreeMap::new(),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use ferrolb_protocols::layer2::MacAddr;
+
     use super::*;
 
     const MAC: MacAddr = MacAddr(2, 0, 0, 0, 0, 1);
@@ -288,34 +323,48 @@ mod tests {
 
     #[test]
     fn each_class_reads_its_own_probes_and_all_entries() {
-        let prober = Prober {
+        let prober = Registration {
             node: "node-1".into(),
             request: Some(7),
             replies: [
                 (ip("2001:db8::1"), Reply::Device(MAC)),
                 (ip("2001:db8::2"), Reply::Node(MAC)),
                 (ip("2001:db8::3"), Reply::Vip(MAC)),
+                (ip("2001:db8::4"), Reply::Router(MAC)),
             ]
             .into(),
+            skipped: [ip("2001:db8::5")].into(),
         };
         let subnet: IpNet = "2001:db8::/64".parse().unwrap();
         let records = Records {
-            taken: [(ip("2001:db8::1"), MAC), (ip("192.0.2.1"), MAC)].into(),
+            taken: [
+                (ip("2001:db8::1"), Reply::Vip(MAC)),
+                (ip("192.0.2.1"), Reply::Device(MAC)),
+            ]
+            .into(),
             request: ProbeRequest {
                 id: 7,
                 ips: prober.replies.keys().copied().collect(),
+                watch: [ip("2001:db8::1")].into(),
             },
             probers: [(subnet, prober.clone())].into(),
             ipvs_node: Some("node-2".into()),
         };
         let update = Update {
-            taken: records.taken.keys().map(|ip| (*ip, Some(MAC))).collect(),
+            taken: records
+                .taken
+                .iter()
+                .map(|(ip, reply)| (*ip, Some(*reply)))
+                .collect(),
             request: Some(records.request.clone()),
             probers: [(subnet, Some(prober))].into(),
             ipvs_node: Some(records.ipvs_node.clone()),
         };
         let codec = Codec::new(Some("example.org/lb"));
-        let map: ConfigMap = serde_json::from_value(codec.encode(update)).unwrap();
+        let mut patch = codec.encode(update);
+        let annotations = patch["metadata"]["annotations"].as_object_mut().unwrap();
+        annotations.retain(|_, value| !value.is_null());
+        let map: ConfigMap = serde_json::from_value(patch).unwrap();
         assert_eq!(codec.decode(&map), records);
         let only_entries = Records {
             taken: records.taken,
@@ -326,6 +375,19 @@ mod tests {
             json!(map.data),
             json!({"192.0.2.1": "02:00:00:00:00:01", "2001-db8--1": "02:00:00:00:00:01"})
         );
+    }
+
+    #[test]
+    fn reads_the_annotations_of_1cc7f43e() {
+        let map = json!({"metadata": {"annotations": {
+            "probes.ferrolb.io/request": r#"{"id":7,"ips":["192.0.2.1"]}"#,
+            "probes.ferrolb.io/subnet-192.0.2.0_24":
+                r#"{"node":"a","request":7,"replies":{"192.0.2.1":"device 02:00:00:00:00:01"}}"#,
+        }}});
+        let records = Codec::new(None).decode(&serde_json::from_value(map).unwrap());
+        assert_eq!(records.request.ips, [ip("192.0.2.1")].into());
+        let report = records.probers.values().next().unwrap();
+        assert_eq!(report.replies[&ip("192.0.2.1")], Reply::Device(MAC));
     }
 
     #[test]

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use regex::RegexSet;
@@ -19,11 +18,11 @@ use crate::kubernetes::{Kubernetes, SpeakerParams};
 use crate::net::bfd::Bfd;
 use crate::net::bgp::Bgp;
 use crate::net::layer2::Layer2;
-use crate::net::layer2::probe::Replies;
 use crate::net::layer2::tester::Tester;
 use crate::net::{self, memberlist};
 use crate::process::options::{Memberlist, Speaker as Options};
 use crate::telemetry::metrics::{self, Exposition, Registry};
+use ferrolb_core::prober::{Replies, Timing};
 use ferrolb_core::speaker::{Params, Speaker};
 use ferrolb_protocols::layer2::client::Outcome;
 use ferrolb_protocols::memberlist::{Key, valid_name};
@@ -126,7 +125,7 @@ impl Protocols {
             },
             members,
             netfilter: Some(Box::new(handover::Linux::new(net::handover::api_service()))),
-            probe: Arc::new(|ips, time| Box::pin(probe(ips, time))),
+            probe: Arc::new(|ips, timing| Box::pin(probe(ips, timing))),
             check_forwarding: Box::new(|target| Box::pin(net::forwarding::check(target))),
             probe_node: net::liveness::by_sockets(),
         };
@@ -139,8 +138,8 @@ impl Protocols {
 }
 
 /// Runs [`net::layer2::probe::probe`] without blocking. If it fails, no IP counts as probed.
-pub async fn probe(ips: Vec<IpAddr>, time: Duration) -> BTreeMap<IpAddr, Replies> {
-    tokio::task::spawn_blocking(move || net::layer2::probe::probe(&ips, time))
+pub async fn probe(ips: Vec<IpAddr>, timing: Timing) -> BTreeMap<IpAddr, Replies> {
+    tokio::task::spawn_blocking(move || net::layer2::probe::probe(&ips, timing))
         .await
         .unwrap_or_else(|error| Err(error.into()))
         .unwrap_or_else(|error| {

@@ -22,10 +22,12 @@ use crate::telemetry::metrics::Registry;
 
 mod account;
 mod admission;
+mod rate;
 mod requests;
 mod retries;
 
 pub(super) use account::Account;
+use rate::RequestRates;
 use requests::is_defined;
 use retries::FailedRequests;
 
@@ -82,6 +84,7 @@ struct State {
     /// Requests of all clients get HTTP 500 if they have this method, and their path contains this text.
     failing: Option<(&'static str, &'static str)>,
     failed_requests: FailedRequests,
+    request_rates: RequestRates,
     /// Of the programs.
     accounts: BTreeMap<&'static str, Arc<Account>>,
     /// The metrics and problems of pods.
@@ -167,6 +170,7 @@ impl Api {
             revoked: None,
             failing: None,
             failed_requests: FailedRequests::default(),
+            request_rates: RequestRates::default(),
             accounts: BTreeMap::new(),
             pages: BTreeMap::new(),
             log: has_log.then(Vec::new),
@@ -311,6 +315,10 @@ impl Api {
 
     pub(super) fn failures(&self) -> Vec<String> {
         self.lock().failures.clone()
+    }
+
+    pub(super) fn check_request_rate(&self) -> Result<(), String> {
+        self.lock().request_rates.check()
     }
 
     pub(super) fn transitions(&self) -> Vec<Transition> {

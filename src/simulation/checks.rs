@@ -154,9 +154,21 @@ impl Model {
             return Ok(());
         }
         let mut assigned = BTreeSet::new();
-        for (name, service) in api.all("services") {
-            let Some(ip) = address(&service) else {
-                if number.is_some() && !self.has_deleted_pools && !has_unconfigured_controller {
+        let (services, occupied) = (api.all("services"), lan.occupied());
+        let is_in_use = |ip: IpAddr| {
+            let mut assigned = services.iter().filter_map(|(_, service)| address(service));
+            occupied.contains(&ip) || assigned.any(|assigned| assigned == ip)
+        };
+        // The Services that may report a problem, because something else has their IP.
+        let mut obstructed = Vec::new();
+        for (name, service) in &services {
+            let Some(ip) = address(service) else {
+                if requested_address(service).is_some_and(is_in_use) {
+                    obstructed.push(name);
+                } else if number.is_some()
+                    && !self.has_deleted_pools
+                    && !has_unconfigured_controller
+                {
                     return Err(format!("{name} has no address"));
                 }
                 continue;
@@ -167,6 +179,12 @@ impl Model {
             assigned.insert(ip);
             let (owners, routes) = (lan.owners(ip), lan.routes(ip));
             let is_routed = ip.to_string().starts_with("10.2.");
+            if occupied.contains(&ip) {
+                obstructed.push(name);
+                if !is_routed && owners.is_empty() {
+                    continue;
+                }
+            }
             if is_routed && routes != nodes || !is_routed && owners.len() != 1 {
                 return Err(format!(
                     "{name} with {ip}: owners {owners:?}, routes {routes:?}"
@@ -183,7 +201,12 @@ impl Model {
         if !old.is_empty() {
             return Err(format!("still announced: {old:?}"));
         }
-        match programs.problems() {
+        let mut problems = programs.problems();
+        problems.retain(|problem| {
+            let mut names = obstructed.iter();
+            !names.any(|name| problem.contains(&format!("{name}\"")))
+        });
+        match problems {
             problems
                 if self
                     .has_problem()
@@ -211,4 +234,8 @@ impl Model {
 pub(super) fn address(service: &Value) -> Option<IpAddr> {
     let ip = service.pointer("/status/loadBalancer/ingress/0/ip")?;
     ip.as_str()?.parse().ok()
+}
+
+fn requested_address(service: &Value) -> Option<IpAddr> {
+    service["spec"]["loadBalancerIP"].as_str()?.parse().ok()
 }

@@ -1,9 +1,34 @@
 //! What happens to a cluster in a history.
 
+use std::net::{IpAddr, Ipv4Addr};
+
 use ferrolb_protocols::random::Random;
 
 use super::checks::Format;
 use super::programs::Manifest;
+
+/// Each kind of request that controllers and speakers send: its method, and a part of its path.
+const REQUESTS: [(&str, &str); 19] = [
+    ("GET", "/configmaps"),
+    ("PATCH", "/configmaps"),
+    ("GET", "/services"),
+    ("PUT", "/services"),
+    ("GET", "/endpointslices"),
+    ("GET", "/nodes"),
+    ("GET", "/namespaces"),
+    ("GET", "/pods"),
+    ("PATCH", "/pods"),
+    ("GET", "/leases"),
+    ("POST", "/leases"),
+    ("PUT", "/leases"),
+    ("DELETE", "/leases"),
+    ("GET", "/secrets"),
+    ("GET", "/deployments"),
+    ("GET", "/metallb.io"),
+    ("PATCH", "/metallb.io"),
+    ("POST", "/events"),
+    ("POST", "/selfsubjectaccessreviews"),
+];
 
 #[derive(Debug, Clone)]
 pub(super) enum Event {
@@ -19,6 +44,19 @@ pub(super) enum Event {
     DeleteService(usize),
     /// For these seconds, a device uses the IP of a running Service, and the ConfigMap of conflicts has an entry for it.
     Conflict(usize, u64),
+    /// A device starts to reply for an IP, and a Service is created that requests the IP, or accepts any. The device disappears after these
+    /// seconds, or stays until the end.
+    Device {
+        ip: IpAddr,
+        is_requested: bool,
+        seconds: Option<u64>,
+    },
+    /// The router replies to every ARP request, until the end.
+    ProxyArp,
+    /// The last node leaves the cluster for good, and a Service requests its IP.
+    RemoveNode,
+    /// For these seconds, all requests with this method and this text in their path fail. A Service is created meanwhile.
+    FailRequests((&'static str, &'static str), u64),
     /// The process of a program crashes, or its pod is replaced. It starts after these seconds.
     Restart(usize, bool, u64),
     RestartSpeakers(u64),
@@ -72,7 +110,7 @@ impl Event {
                 [Deletion::Resources, Deletion::Pools, Deletion::Definitions][random.index(3)]
             }
         };
-        match random.index(28) {
+        match random.index(37) {
             0 | 1 => Self::Write(format, u8::try_from(2 + random.below(200)).unwrap()),
             2 => Self::Break(format),
             // With its roles, a controller that restarts accepts it.
@@ -87,6 +125,20 @@ impl Event {
             10 => Self::DeleteService(random.index(4)),
             24 => Self::Conflict(random.index(4), seconds),
             25..=27 => Self::Drain(program, seconds - 1),
+            28..=31 => {
+                let is_requested = random.index(2) == 0;
+                // Automatic assignment reaches the first IPs of the pool, but not the last ones.
+                let first = if is_requested { 13 } else { 2 };
+                let last = first + u8::try_from(random.index(3)).unwrap();
+                Self::Device {
+                    ip: Ipv4Addr::new(10, 1, 0, last).into(),
+                    is_requested,
+                    seconds: (random.index(3) > 0).then_some(seconds),
+                }
+            }
+            32 => Self::ProxyArp,
+            33 => Self::RemoveNode,
+            34..=36 => Self::FailRequests(REQUESTS[random.index(REQUESTS.len())], 2 * seconds),
             _ => Self::fault(random, program),
         }
     }

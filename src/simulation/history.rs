@@ -1,6 +1,7 @@
 //! Histories: one cluster, some random events, then quiet.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use ferrolb_protocols::random::Random;
@@ -10,7 +11,7 @@ use tokio::time::Instant;
 use super::api::{Api, NAMESPACE};
 use super::checks::{Format, Model, Source};
 use super::event::{Deletion, Event};
-use super::lan::Lan;
+use super::lan::{Lan, Site};
 use super::nodes::{create_endpoints, create_pods};
 use super::programs::{Manifest, Programs};
 use crate::process::system::simulated;
@@ -59,6 +60,9 @@ pub(super) struct History {
     pub(super) events: Vec<(Event, u64)>,
 }
 
+/// The IPs of the fourth and fifth node. They are at the end of the layer 2 pool, for [`Event::RemoveNode`].
+const REMOVABLE_NODES: &str = "10.0.0.4/31";
+
 /// Of our manifests.
 pub(super) const TAKEN_ADDRESSES: &str = "ferrolb-taken-addresses";
 
@@ -84,11 +88,14 @@ impl History {
             };
             (event, pause)
         });
-        let events = events.collect();
+        let events: Vec<(Event, u64)> = events.collect();
+        let removes_node = events
+            .iter()
+            .any(|(event, _)| matches!(event, Event::RemoveNode));
         Self {
             seed,
             manifest,
-            nodes: 3 + random.index(5) / 3,
+            nodes: 3 + usize::from(removes_node) + random.index(5) / 3,
             first,
             events,
         }
@@ -188,6 +195,8 @@ impl History {
         if let Some(failure) = api.failures().pop() {
             return Err(failure);
         }
+        api.check_request_rate()?;
+        cluster.programs.lan.check_probe_rate()?;
         match api.take_writers() {
             writers if writers.len() > 1 => Err(format!("several controllers write: {writers:?}")),
             _ => Ok(()),
@@ -254,6 +263,11 @@ impl Cluster {
         }
         self.model.check(&self.programs)?;
         Err("it does not stay as it should be".to_owned())
+    }
+
+    fn add_layer2_service(&mut self, requested: Option<IpAddr>) {
+        self.services += 1 + self.services % 2;
+        create_service_with(&self.programs.api, self.services, requested);
     }
 
     pub(super) async fn play(&mut self, event: &Event) {
@@ -337,6 +351,39 @@ impl Cluster {
                 set(true, &self.programs.lan);
                 self.wait(*seconds).await;
                 set(false, &self.programs.lan);
+            }
+            Event::Device {
+                ip,
+                is_requested,
+                seconds,
+            } => {
+                self.programs.lan.set_host(*ip, true);
+                self.add_layer2_service(is_requested.then_some(*ip));
+                if let Some(seconds) = seconds {
+                    self.wait(*seconds).await;
+                    self.programs.lan.set_host(*ip, false);
+                }
+            }
+            Event::ProxyArp => {
+                self.programs.lan.set_site(Site {
+                    has_proxy_arp: true,
+                    ..Site::default()
+                });
+            }
+            // With fewer nodes, the other events would be more than a single fault.
+            Event::RemoveNode if self.nodes <= 3 => {}
+            Event::RemoveNode => {
+                self.programs.remove_last_node().await;
+                self.nodes -= 1;
+                self.add_layer2_service(Some(super::lan::address(self.nodes)));
+            }
+            Event::FailRequests(kind, seconds) => {
+                api.fail_requests(Some(*kind));
+                // A running watch is not a new request, and would not notice.
+                api.end_watches(None);
+                self.add_layer2_service(None);
+                self.wait(*seconds).await;
+                api.fail_requests(None);
             }
             Event::Restart(index, new_pod, seconds) => {
                 let down = Duration::from_secs(*seconds);
@@ -445,13 +492,21 @@ pub(super) fn create_nodes(api: &Api, nodes: usize) {
 
 /// Every other Service uses BGP.
 pub(super) fn create_service(api: &Api, number: usize) {
+    create_service_with(api, number, None);
+}
+
+/// Like [`create_service`], with `spec.loadBalancerIP`.
+pub(super) fn create_service_with(api: &Api, number: usize, requested: Option<IpAddr>) {
     let name = format!("service-{number}");
     let annotations = match number % 2 {
         0 => json!({"metallb.universe.tf/address-pool": "routed"}),
         _ => json!({}),
     };
     create_endpoints(api, ("default", &name), "app-");
-    let spec = json!({"type": "LoadBalancer", "clusterIP": format!("10.96.{}.{}", number / 256, number % 256), "ports": [{"port": 80, "protocol": "TCP"}]});
+    let mut spec = json!({"type": "LoadBalancer", "clusterIP": format!("10.96.{}.{}", number / 256, number % 256), "ports": [{"port": 80, "protocol": "TCP"}]});
+    if let Some(ip) = requested {
+        spec["loadBalancerIP"] = json!(ip);
+    }
     let service = json!({"metadata": {"annotations": annotations}, "spec": spec});
     api.put("services", "default", &name, service);
 }
@@ -467,7 +522,7 @@ peers:
 - {{my-asn: 64500, peer-asn: 64501, peer-address: {router}, bfd-profile: fast}}
 - {{my-asn: 64500, peer-asn: 64501, peer-address: {mark}, bfd-profile: fast}}
 address-pools:
-- {{name: lan, protocol: layer2, addresses: [10.1.0.0/28]}}
+- {{name: lan, protocol: layer2, addresses: [10.1.0.0/28, {REMOVABLE_NODES}]}}
 - {{name: routed, protocol: bgp, auto-assign: false, addresses: [10.2.0.0/28]}}
 - {{name: mark-{number}, protocol: bgp, auto-assign: false, addresses: [10.3.0.{number}/32]}}
 "
@@ -476,7 +531,8 @@ address-pools:
         return api.put("configmaps", NAMESPACE, "config", map);
     }
     api.set_definitions(true);
-    let pool = |addresses: &str, auto: bool| json!({"spec": {"addresses": [addresses], "autoAssign": auto}});
+    let pool = |addresses: &str| json!({"spec": {"addresses": [addresses], "autoAssign": false}});
+    let lan = json!({"spec": {"addresses": ["10.1.0.0/28", REMOVABLE_NODES]}});
     let advertises = |pool: &str| json!({"spec": {"ipAddressPools": [pool]}});
     for (plural, name, _) in objects(api, "ipaddresspools") {
         api.delete(&plural, NAMESPACE, &name);
@@ -487,12 +543,12 @@ address-pools:
         ("bgppeers", "mark", json!({"spec": peer(&mark)})),
         ("l2advertisements", "lan", advertises("lan")),
         ("bgpadvertisements", "routed", advertises("routed")),
-        ("ipaddresspools", "lan", pool("10.1.0.0/28", true)),
-        ("ipaddresspools", "routed", pool("10.2.0.0/28", false)),
+        ("ipaddresspools", "lan", lan),
+        ("ipaddresspools", "routed", pool("10.2.0.0/28")),
     ] {
         api.put(plural, NAMESPACE, name, object);
     }
-    let mark = pool(&format!("10.3.0.{number}/32"), false);
+    let mark = pool(&format!("10.3.0.{number}/32"));
     api.put("ipaddresspools", NAMESPACE, &format!("mark-{number}"), mark);
 }
 

@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 use super::api::{Api, NAMESPACE};
 use super::checks::{Format, address};
 use super::history::{
-    Cluster, History, TAKEN_ADDRESSES, create_nodes, create_service, in_virtual_time, write,
+    Cluster, History, TAKEN_ADDRESSES, create_nodes, create_service, create_service_with,
+    in_virtual_time, write,
 };
-use super::lan::{Lan, Occupant, Site};
+use super::lan::{Lan, Occupant, Site, mac_of};
 use super::programs::{Manifest, Programs};
 
 /// An IP of the layer 2 pool. Those up to 1 are assigned at the start.
@@ -33,6 +34,10 @@ impl Drop for Log<'_> {
 }
 
 fn simulate(manifest: Manifest, test: impl AsyncFn(&mut Cluster, &Api)) {
+    simulate_nodes(3, manifest, test);
+}
+
+fn simulate_nodes(nodes: usize, manifest: Manifest, test: impl AsyncFn(&mut Cluster, &Api)) {
     let first = match manifest {
         Manifest::Resources => Format::Resources,
         _ => Format::ConfigMap,
@@ -40,7 +45,7 @@ fn simulate(manifest: Manifest, test: impl AsyncFn(&mut Cluster, &Api)) {
     let history = History {
         seed: 1,
         manifest,
-        nodes: 3,
+        nodes,
         first,
         events: Vec::new(),
     };
@@ -50,6 +55,7 @@ fn simulate(manifest: Manifest, test: impl AsyncFn(&mut Cluster, &Api)) {
         let mut cluster = history.start(&api).await.unwrap();
         test(&mut cluster, &api).await;
         assert_eq!(cluster.programs.lan.stolen(), [].into());
+        assert_eq!(cluster.programs.lan.check_probe_rate(), Ok(()));
         assert_eq!(api.take_moves(), [].into(), "an IP in a status has changed");
     });
 }
@@ -84,14 +90,27 @@ fn prober(api: &Api) -> usize {
     node.strip_prefix("node-").unwrap().parse().unwrap()
 }
 
+/// Replaces the IPs of the layer 2 pool.
+fn set_pool(api: &Api, addresses: &str) {
+    api.change("configmaps", NAMESPACE, "config", |map| {
+        let text = map["data"]["config"].as_str().unwrap();
+        map["data"]["config"] = json!(text.replace("10.1.0.0/28, 10.0.0.4/31", addresses));
+    });
+}
+
+/// Whether a Service has this IP, and one node announces it.
+fn is_served(cluster: &Cluster, number: usize, ip: IpAddr) -> bool {
+    let Programs { api, lan, .. } = &cluster.programs;
+    address_of(api, number) == Some(ip) && lan.owners(ip).len() == 1
+}
+
 #[test]
 fn device_is_skipped_until_it_has_been_gone_for_five_minutes() {
     simulate(Manifest::Resources, async |cluster, api| {
         cluster.programs.lan.set_host(FIRST_FREE, true);
         create_service(api, SERVICE);
         cluster.wait(2).await;
-        assert_eq!(address_of(api, SERVICE), Some(ip(3)));
-        assert_eq!(cluster.programs.lan.owners(ip(3)).len(), 1);
+        assert!(is_served(cluster, SERVICE, ip(3)));
         assert_eq!(events_with(api, "02:00:0a:01:00:02 has 10.1.0.2"), 1);
         for index in 0..5 {
             cluster.programs.stop(index, false).await;
@@ -99,34 +118,219 @@ fn device_is_skipped_until_it_has_been_gone_for_five_minutes() {
         for index in 0..5 {
             cluster.programs.start(index, false);
         }
+        // The five minutes count from the last reply, not from the first one.
+        cluster.wait(320).await;
         cluster.programs.lan.set_host(FIRST_FREE, false);
+        cluster.wait(260).await;
         create_service(api, SERVICE + 2);
-        api.change("services", "default", "service-7", |service| {
-            service["spec"]["loadBalancerIP"] = json!(FIRST_FREE);
-        });
-        // A router that reboots keeps its IP.
-        cluster.wait(280).await;
+        cluster.wait(2).await;
+        assert_eq!(address_of(api, SERVICE + 2), Some(ip(4)));
         assert_eq!(
             records(api)["data"],
             json!({"10.1.0.2": "02:00:0a:01:00:02"})
         );
-        assert_eq!(address_of(api, SERVICE + 2), None);
-        cluster.wait(50).await;
+        cluster.wait(45).await;
         assert_eq!(records(api)["data"], json!({}));
-        assert_eq!(address_of(api, SERVICE + 2), Some(FIRST_FREE));
-        assert_eq!(cluster.programs.lan.owners(FIRST_FREE).len(), 1);
+        create_service(api, SERVICE + 4);
+        cluster.wait(2).await;
+        assert!(is_served(cluster, SERVICE + 4, FIRST_FREE));
     });
+}
+
+#[test]
+fn ip_of_a_silent_device_is_assigned_if_no_other_is_free() {
+    simulate(Manifest::ConfigMap, async |cluster, api| {
+        set_pool(api, "10.1.0.0-10.1.0.2");
+        cluster.programs.lan.set_host(FIRST_FREE, true);
+        cluster.wait(2).await;
+        create_service(api, SERVICE);
+        cluster.wait(130).await;
+        assert_eq!(address_of(api, SERVICE), None);
+        cluster.programs.lan.set_host(FIRST_FREE, false);
+        cluster.wait(35).await;
+        assert!(is_served(cluster, SERVICE, FIRST_FREE));
+        assert_eq!(records(api)["data"], json!({}));
+    });
+}
+
+#[test]
+fn requested_ips_are_served_within_three_seconds_after_their_devices_are_switched_off() {
+    for manifest in [Manifest::ConfigMap, Manifest::Metallb] {
+        for (count, seconds) in [(1, 3), (1, 100), (6, 25)] {
+            simulate(manifest, async |cluster, api| {
+                let lan = cluster.programs.lan.clone();
+                let moved = (0..count).map(|n| (SERVICE + 2 * usize::from(n), ip(8 + n)));
+                for (number, ip) in moved.clone() {
+                    lan.set_host(ip, true);
+                    create_service_with(api, number, Some(ip));
+                }
+                cluster.wait(seconds).await;
+                for (_, ip) in moved.clone() {
+                    assert!(lan.owners(ip).is_empty());
+                    lan.set_host(ip, false);
+                }
+                cluster.wait(3).await;
+                for (number, ip) in moved {
+                    let case = (manifest, count, seconds, ip);
+                    assert!(is_served(cluster, number, ip), "{case:?}");
+                }
+            });
+        }
+    }
+}
+
+#[test]
+fn service_keeps_waiting_for_a_device_while_all_components_are_updated() {
+    simulate(Manifest::ConfigMap, async |cluster, api| {
+        cluster.programs.lan.set_host(FIRST_FREE, true);
+        create_service_with(api, SERVICE, Some(FIRST_FREE));
+        cluster.wait(5).await;
+        cluster.programs.update_controllers(false).await;
+        cluster.programs.update_speakers().await;
+        cluster.wait(90).await;
+        assert_eq!(address_of(api, SERVICE), None);
+    });
+}
+
+#[test]
+fn vip_and_gateway_keep_their_ips_during_an_outage() {
+    for manifest in [Manifest::ConfigMap, Manifest::Metallb] {
+        simulate(manifest, async |cluster, api| {
+            let lan = cluster.programs.lan.clone();
+            let (vip, gateway) = (ip(8), ip(9));
+            lan.set_site(Site {
+                gateway: Some(gateway),
+                ..Site::default()
+            });
+            lan.occupy(vip, Occupant::Vip(1));
+            lan.occupy(gateway, Occupant::Device);
+            create_service_with(api, SERVICE, Some(vip));
+            create_service_with(api, SERVICE + 2, Some(gateway));
+            cluster.wait(5).await;
+            lan.set_host(vip, false);
+            lan.set_host(gateway, false);
+            cluster.programs.update_controllers(false).await;
+            cluster.wait(240).await;
+            for (number, ip) in [(SERVICE, vip), (SERVICE + 2, gateway)] {
+                assert!(lan.owners(ip).is_empty());
+                let is_assigned = address_of(api, number).is_some();
+                assert_eq!(is_assigned, manifest == Manifest::Metallb);
+            }
+            cluster.wait(370).await;
+            assert!(is_served(cluster, SERVICE, vip));
+            assert!(lan.owners(gateway).is_empty());
+        });
+    }
+}
+
+#[test]
+fn ip_of_a_removed_node_is_announced() {
+    for manifest in [Manifest::ConfigMap, Manifest::Metallb] {
+        simulate_nodes(4, manifest, async |cluster, api| {
+            cluster.programs.remove_last_node().await;
+            cluster.wait(45).await;
+            let freed = super::lan::address(3);
+            create_service_with(api, SERVICE, Some(freed));
+            cluster.wait(1).await;
+            assert!(is_served(cluster, SERVICE, freed), "{manifest:?}");
+        });
+    }
+}
+
+#[test]
+fn registration_of_a_departed_speaker_is_removed() {
+    simulate(Manifest::ConfigMap, async |cluster, api| {
+        // The departed node had a longer prefix than the others, so no speaker takes its subnet over.
+        let key = "probes.ferrolb.io/subnet-10.1.0.0_25";
+        api.change("configmaps", NAMESPACE, TAKEN_ADDRESSES, |map| {
+            map["metadata"]["annotations"][key] = json!(r#"{"node":"departed"}"#);
+            map["data"] = json!({"10.1.0.9": "02:00:00:00:00:01"});
+        });
+        cluster.wait(1).await;
+        create_service_with(api, SERVICE, Some(ip(9)));
+        cluster.wait(5).await;
+        assert!(is_served(cluster, SERVICE, ip(9)));
+        assert_eq!(records(api)["metadata"]["annotations"][key], Value::Null);
+
+        cluster.programs.lan.set_host(FIRST_FREE, true);
+        create_service(api, SERVICE + 2);
+        cluster.wait(2).await;
+        assert!(is_served(cluster, SERVICE + 2, ip(3)));
+    });
+}
+
+#[test]
+fn service_gets_an_ip_that_no_speaker_has_checked_for_a_minute() {
+    simulate(Manifest::ConfigMap, async |cluster, api| {
+        cluster.programs.lan.set_host(FIRST_FREE, true);
+        create_service_with(api, SERVICE, Some(FIRST_FREE));
+        cluster.wait(5).await;
+        assert_eq!(address_of(api, SERVICE), None);
+        // The speakers are rolled back to MetalLB, which reports nothing.
+        for speaker in 2..5 {
+            cluster.programs.stop(speaker, true).await;
+        }
+        cluster.wait(62).await;
+        assert_eq!(address_of(api, SERVICE), Some(FIRST_FREE));
+    });
+}
+
+#[test]
+fn last_ips_of_a_small_subnet_are_assigned_behind_proxy_arp() {
+    for manifest in [Manifest::ConfigMap, Manifest::Metallb] {
+        simulate_nodes(1, manifest, async |cluster, api| {
+            // The node has the first IP, and the gateway has the last one. For the second Service, only two IPs are unused.
+            let small = |last| IpAddr::from([10, 0, 0, last]);
+            cluster.programs.lan.set_site(Site {
+                network: "10.0.0.0/29".parse().unwrap(),
+                gateway: Some(small(6)),
+                has_proxy_arp: true,
+                ..Site::default()
+            });
+            for (number, last) in [(SERVICE, 4), (SERVICE + 2, 5)] {
+                cluster.wait(65).await;
+                create_service_with(api, number, Some(small(last)));
+                cluster.wait(2).await;
+                assert!(is_served(cluster, number, small(last)), "{manifest:?}");
+            }
+        });
+    }
+}
+
+/// [`simulate`] checks the rate of the probes.
+#[test]
+fn burst_of_services_neither_floods_the_switch_nor_waits_for_all_probes() {
+    for manifest in [Manifest::ConfigMap, Manifest::Metallb] {
+        simulate(manifest, async |cluster, api| {
+            set_pool(api, "10.1.0.0/24");
+            cluster.wait(2).await;
+            let numbers = (0..60).map(|n| SERVICE + 2 * n);
+            for number in numbers.clone() {
+                create_service(api, number);
+            }
+            cluster.wait(2).await;
+            for number in numbers {
+                let ip = address_of(api, number).unwrap();
+                assert!(is_served(cluster, number, ip), "{manifest:?} {ip}");
+            }
+        });
+    }
 }
 
 #[test]
 fn entry_for_the_ip_of_a_running_service_changes_nothing() {
     simulate(Manifest::ConfigMap, async |cluster, api| {
         let running = address_of(api, 1).unwrap();
+        cluster.programs.lan.set_host(running, true);
         api.change("configmaps", NAMESPACE, TAKEN_ADDRESSES, |map| {
-            map["data"] = json!({running.to_string(): "02:00:00:00:00:01"});
+            map["data"] = json!({running.to_string(): mac_of(running).to_string()});
         });
         cluster.wait(2).await;
         assert_eq!(events_with(api, "The Service keeps the IP"), 1);
+        cluster.programs.lan.set_host(running, false);
+        cluster.wait(3).await;
+        assert_eq!(cluster.programs.problems(), [].into());
+        assert_eq!(records(api)["data"], json!({}));
         cluster.programs.update_speakers().await;
         cluster.wait(2).await;
         assert_eq!(cluster.programs.lan.owners(running).len(), 1);
@@ -288,9 +492,8 @@ fn with_the_rbac_of_metallb_speakers_withhold_ips_with_a_conflict() {
                 "{last}"
             );
         }
-        // A router that reboots does not lose its IP to a Service that has not requested it.
         lan.set_host(FIRST_FREE, false);
-        cluster.wait(60).await;
-        assert_eq!(lan.owners(FIRST_FREE).len(), 0);
+        cluster.wait(3).await;
+        assert_eq!(lan.owners(FIRST_FREE).len(), 1);
     });
 }

@@ -20,10 +20,13 @@ use crate::run::speaker::driver::Protocol;
 
 mod clients;
 mod connection;
+mod devices;
 mod state;
 
 use clients::Clients;
 use connection::{Connection, Plug};
+use devices::SentProbes;
+pub(super) use state::mac_of;
 
 /// All nodes have a BGP session with it. Configurations have other peers, too.
 pub(super) const ROUTER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 254));
@@ -125,8 +128,7 @@ struct State {
     unplugged: Option<usize>,
     /// Other hosts in the network of the clients.
     others: BTreeMap<IpAddr, Occupant>,
-    /// Every IP that a speaker has probed.
-    probed: BTreeSet<IpAddr>,
+    probes: SentProbes,
     /// Those whose address a node has announced.
     stolen: BTreeSet<IpAddr>,
     /// When an address lost its last owner, and the longest time without one.
@@ -217,7 +219,7 @@ impl Lan {
             loss: 0,
             unplugged: None,
             others: BTreeMap::new(),
-            probed: BTreeSet::new(),
+            probes: SentProbes::default(),
             stolen: BTreeSet::new(),
             gaps: BTreeMap::new(),
             password: String::new(),
@@ -373,24 +375,6 @@ impl Lan {
         } else {
             (is_routed && has_bfd && !state.site.has_bfd).then_some("no BFD")
         }
-    }
-
-    /// Starts a host that is no node, or stops it.
-    pub(super) fn set_host(&self, ip: IpAddr, is_on: bool) {
-        if is_on {
-            self.occupy(ip, Occupant::Device);
-        } else {
-            self.lock().others.remove(&ip);
-        }
-    }
-
-    pub(super) fn occupy(&self, ip: IpAddr, occupant: Occupant) {
-        self.lock().others.insert(ip, occupant);
-    }
-
-    /// The IPs that speakers have probed since the last call.
-    pub(super) fn take_probed(&self) -> BTreeSet<IpAddr> {
-        std::mem::take(&mut self.lock().probed)
     }
 
     /// Makes a node one that has just booted, and sets whether it can forward yet.

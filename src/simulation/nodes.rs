@@ -228,6 +228,36 @@ impl Programs {
         }
     }
 
+    /// Takes the node with the highest number out of the cluster, with all its pods. Its controllers start on another node.
+    pub(super) async fn remove_last_node(&mut self) {
+        let node = self.kubelets.len() - 1;
+        let name = super::node_name(node);
+        for index in self.programs_on(node) {
+            self.stop(index, true).await;
+        }
+        self.lan.cut(node, true);
+        self.kubelets.pop();
+        self.speakers.pop();
+        self.api.delete("nodes", "", &name);
+        let is_here = |pod: &Value| pod["spec"]["nodeName"] == *name;
+        for (pod, object) in self.api.select("pods", is_here) {
+            let namespace = object["metadata"]["namespace"].as_str().unwrap();
+            self.api.delete("pods", namespace, &pod);
+        }
+        self.api.collect_garbage();
+        for (slice, _) in self.api.all("endpointslices") {
+            self.api
+                .change("endpointslices", "default", &slice, |slice| {
+                    if let Some(Value::Array(endpoints)) = slice.get_mut("endpoints") {
+                        endpoints.retain(|endpoint| endpoint["nodeName"] != *name);
+                    }
+                });
+        }
+        for index in self.programs_on(node) {
+            self.start(index, true);
+        }
+    }
+
     pub(super) fn power_on(&mut self, node: usize) {
         self.kubelets[node].is_off = false;
         self.lan.cut(node, false);

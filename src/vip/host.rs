@@ -5,15 +5,14 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
+use ferrolb_core::prober::{Replies, Timing};
 use ferrolb_protocols::interface::Interface;
 use ferrolb_protocols::layer2::MacAddr;
 use ferrolb_protocols::memberlist::Status;
 use ipnet::IpNet;
 
-use crate::net::layer2::probe::Replies;
 use crate::net::{interfaces, memberlist};
 use crate::run::speaker::probe;
-use crate::run::speaker::probes::PROBE_TIME;
 
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -103,7 +102,7 @@ pub(super) async fn wait_until_free(
         let mut hosts = vec![address];
         hosts.extend(peers);
         hosts.extend(gossip.hosts().borrow().values().map(|(ip, _)| *ip));
-        let foreign_macs = foreign_macs(address, &probe(hosts, PROBE_TIME).await);
+        let foreign_macs = foreign_macs(address, &probe(hosts, Timing::REPEATED).await);
         if foreign_macs.is_empty() {
             return;
         }

@@ -214,7 +214,9 @@ fn services_do_not_take_the_addresses_of_hosts() {
     patch_records(&format!(
         r#"{{"data":{{"{ADDRESS}":"02:00:00:00:00:99"}}}}"#
     ));
-    wait_for_event("nginx", "AddressConflict", "The Service keeps the IP");
+    wait_for("an entry without a device is removed", LATER, || {
+        get(&RECORDS)["data"][ADDRESS].is_null().then_some(())
+    });
     assert_eq!(ingress("default", "nginx"), [ADDRESS]);
     assert!(curl(ADDRESS).is_some());
     patch_records(r#"{"data":null}"#);
@@ -259,17 +261,38 @@ fn only_unused_ips_in_a_subnet_with_a_prober_wait_for_a_probe() {
     assert_eq!(annotation("request"), last_request);
 
     // No speaker can take this subnet over.
-    let set_prober = |value: &str| {
-        let key = "probes.ferrolb.io/subnet-198.51.100.0_24";
-        patch_records(&format!(
-            r#"{{"metadata":{{"annotations":{{"{key}":{value}}}}}}}"#
-        ));
-    };
-    set_prober(r#""{\"node\":\"gone\"}""#);
+    let registration =
+        serde_json::json!({"probes.ferrolb.io/subnet-198.51.100.0_24": r#"{"node":"gone"}"#});
+    patch_records(&serde_json::json!({"metadata": {"annotations": registration}}).to_string());
     apply(&requesting("unanswered", "198.51.100.2"));
     wait_for_ip("unanswered", "198.51.100.2");
     assert!(annotation("request").unwrap().contains("198.51.100.2"));
-    set_prober("null");
+    wait_for("the registration is removed", SOON, || {
+        annotation("subnet-198.51.100.0_24").is_none().then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run cluster"]
+fn requested_ip_is_served_when_the_old_load_balancer_releases_it() {
+    prepare();
+    apply(&layer2_pool("172.30.0.128/31"));
+    let old_owner = |change| {
+        client(&["ip", "address", change, FREE, "dev", "eth0"]).unwrap();
+    };
+    old_owner("add");
+    let waited = std::panic::catch_unwind(|| {
+        apply(&requesting("moved", FREE));
+        wait_for_event("moved", "AllocationFailed", &format!("has {FREE}"));
+        assert!(ingress("default", "moved").is_empty());
+    });
+    old_owner("delete");
+    waited.unwrap();
+    wait_for_ip("moved", FREE);
+    wait_for_event("moved", "nodeAssigned", "");
+    wait_for("the entry is removed", SOON, || {
+        get(&RECORDS)["data"][FREE].is_null().then_some(())
+    });
 }
 
 #[test]
@@ -288,7 +311,7 @@ fn proxy_arp_costs_no_ip() {
         ])
         .unwrap();
     };
-    // A speaker remembers for a minute whether its subnet has a proxy.
+    // A speaker remembers a proxy until it restarts, and the absence of one for a minute.
     let restart_speakers = || {
         kubectl(&[
             "delete",

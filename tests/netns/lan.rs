@@ -237,7 +237,7 @@ impl Lan {
             netfilter: None,
             probe_node: Arc::new(|_, _| Box::pin(std::future::pending())),
             local_network: layer2.local_network(),
-            probe: Arc::new(|ips, time| Box::pin(probe(ips, time))),
+            probe: Arc::new(|ips, timing| Box::pin(probe(ips, timing))),
             check_forwarding: Box::new(|_| Box::pin(std::future::ready(true))),
         };
         let run = move || {

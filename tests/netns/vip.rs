@@ -10,6 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ferrolb::net::layer2::probe::probe;
+use ferrolb_core::prober::Timing;
 use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
 use tokio_rustls::rustls::crypto::ring::default_provider;
@@ -531,9 +532,7 @@ fn probes_recognise_the_vip_from_other_nodes_and_from_its_own() {
         let ips = [vip, &format!("{prefix}0")].map(|ip| ip.parse().unwrap());
         for node in [owner, other] {
             eventually(&format!("{} recognises {vip}", node.name), || {
-                let replies = node
-                    .enter(|| probe(&ips, Duration::from_millis(150)))
-                    .unwrap();
+                let replies = node.enter(|| probe(&ips, Timing::REPEATED)).unwrap();
                 assert_eq!(
                     replies[&ips[1]].vip, None,
                     "the node's own IP is not marked"

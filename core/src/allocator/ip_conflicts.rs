@@ -9,7 +9,7 @@ use super::ranges::is_buggy;
 use super::{Allocator, Sharing};
 use crate::config::Pool;
 use crate::ip::IpFamily;
-use crate::ip_conflicts::{IpOwner, Reply};
+use crate::ip_conflicts::IpOwner;
 use crate::text::MAX_NAMES;
 use crate::view::ObjectKey;
 
@@ -18,7 +18,6 @@ impl Allocator {
     pub(crate) fn set_owners(&mut self, owners: BTreeMap<IpAddr, IpOwner>) -> Vec<IpAddr> {
         let before = std::mem::replace(&mut self.owners, owners);
         let freed = before.keys().filter(|ip| !self.owners.contains_key(ip));
-        self.released.extend(freed.clone());
         let changed: Vec<IpAddr> = self
             .owners
             .iter()
@@ -28,6 +27,9 @@ impl Allocator {
             .copied()
             .collect();
         for ip in &changed {
+            if self.owners.get(ip).is_none_or(IpOwner::is_last_resort) && before.contains_key(ip) {
+                self.released.insert(*ip);
+            }
             self.remembered.free.remove(ip);
             self.update_in_use(*ip);
         }
@@ -99,7 +101,8 @@ impl Allocator {
             .find(|ip| !(self.holders.contains_key(ip) || pool.avoid_buggy_ips && is_buggy(*ip)))
     }
 
-    /// Like [`Allocator::find`], but also accepts an IP for which a node has replied. Used when no other IP is free.
+    /// Like [`Allocator::find`], but also accepts the IP of a silent device, or one for which a node has replied. Used when no other IP is
+    /// free.
     pub(crate) fn find_last_resort(
         &self,
         pools: &[&Pool],
@@ -112,10 +115,10 @@ impl Allocator {
                 pool.addresses
                     .iter()
                     .filter(|cidr| IpFamily::of(cidr.network()) == family)
-                    .find_map(|cidr| self.first_with_owner(pool, cidr, is_replying_node))
+                    .find_map(|cidr| self.first_with_owner(pool, cidr, IpOwner::is_last_resort))
             })
         };
-        if !self.owners.values().any(is_replying_node) {
+        if !self.owners.values().any(IpOwner::is_last_resort) {
             return None;
         }
         pools.iter().find_map(|pool| {
@@ -123,8 +126,4 @@ impl Allocator {
             families.map(|family| find_one(pool, *family)).collect()
         })
     }
-}
-
-pub(super) fn is_replying_node(owner: &IpOwner) -> bool {
-    matches!(owner, IpOwner::Probed(Reply::Node(_)))
 }

@@ -10,7 +10,6 @@ use super::waiting::WaitsFor;
 use crate::allocator::{Allocator, Sharing};
 use crate::config::{Pool, ServiceAllocation};
 use crate::ip::{IpFamily, Quoted};
-use crate::ip_conflicts::IpOwner;
 use crate::reason::{self, Offer, PoolReason, Reason, Taken};
 use crate::text::{MAX_NAMES, excerpt};
 use crate::view::{KubernetesEvent, Labels, Service};
@@ -166,18 +165,13 @@ impl Decider<'_> {
 
     /// The IP conflict with an external device or with `ferrolb vip`, if either uses one of these IPs.
     fn taken(&self, addresses: &[IpAddr], result: Taken) -> Option<Reason> {
-        addresses
-            .iter()
-            .find_map(|ip| match self.allocator.owners.get(ip)? {
-                IpOwner::Probed(owner) if owner.exclusive_owner().is_some() => {
-                    Some(Reason::new(reason::AddressTaken {
-                        address: *ip,
-                        owner: *owner,
-                        result,
-                    }))
-                }
-                _ => None,
-            })
+        addresses.iter().find_map(|ip| {
+            Some(Reason::new(reason::AddressTaken {
+                address: *ip,
+                owner: self.allocator.owners.get(ip)?.exclusive_reply()?,
+                result,
+            }))
+        })
     }
 
     /// Adds an address of the other family if the Service prefers dual-stack, has only one address, and its pool has one available.

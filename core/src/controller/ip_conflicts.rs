@@ -38,11 +38,40 @@ impl Controller {
     pub fn poll_probes(&mut self, now: Instant, random: impl FnOnce() -> u32) -> Update {
         let unprobed = self.probes.time_out(now);
         self.resume(&unprobed);
-        self.probes.start_request(now, random);
+        // Only the leader writes.
+        if !self.is_running {
+            return Update::default();
+        }
+        let awaited = self.awaited_ips();
+        if self.detects_conflicts() {
+            self.probes.start_request(now, awaited.into_iter(), random);
+        }
         let mut update = self.probes.update();
         // After a rollback, `aa74c831` would renumber a Service whose IP has an entry.
-        update.taken.retain(|ip, _| !self.is_in_a_status(*ip));
         update
+            .taken
+            .retain(|ip, entry| entry.is_none() || !self.is_in_a_status(*ip));
+        update
+    }
+
+    /// The IPs of other devices that a Service requests, or has already.
+    fn awaited_ips(&self) -> Vec<IpAddr> {
+        let owners = self.probes.devices.owners();
+        owners
+            .filter(|(_, owner)| owner.exclusive_reply().is_some())
+            .map(|(ip, _)| ip)
+            .filter(|ip| self.waiting.is_requested(*ip) || self.is_in_a_status(*ip))
+            .collect()
+    }
+
+    pub(super) fn expire_probe_results(&mut self, now: Instant) {
+        self.probes.cleared.pass_time(now);
+        let mut devices = std::mem::take(&mut self.probes.devices);
+        let has_changed = devices.pass_time(now, |ip| self.is_in_a_status(ip));
+        self.probes.devices = devices;
+        if has_changed {
+            self.update_owners();
+        }
     }
 
     pub fn probe_deadline(&self) -> Option<Instant> {
@@ -68,6 +97,9 @@ impl Controller {
         self.pod_networks.retain(|_, node| **node != *name);
         self.infrastructure.nodes.remove(name);
         self.update_owners();
+        self.probes.revoke(name);
+        let unprobed = self.probes.give_up_without_prober();
+        self.resume(&unprobed);
     }
 
     pub(super) fn set_conflict_records(&mut self, records: Option<Box<Records>>) {
@@ -104,8 +136,11 @@ impl Controller {
         for ip in control_plane_endpoint {
             owners.insert(*ip, IpOwner::ControlPlaneEndpoint);
         }
-        for (ip, reply) in self.probes.replies() {
-            owners.insert(ip, IpOwner::Probed(reply));
+        for (ip, owner) in self.probes.devices.owners() {
+            // A silent device must not make an IP available that the cluster depends on.
+            if !(matches!(owner, IpOwner::Silent(_)) && owners.contains_key(&ip)) {
+                owners.insert(ip, owner);
+            }
         }
         for (name, ips) in nodes {
             owners.extend(ips.iter().map(|ip| (*ip, IpOwner::Node(name.clone()))));
@@ -143,8 +178,8 @@ impl Controller {
     /// Tells the user why a Service does not get the first free IP.
     fn report_skipped(&mut self, key: &ObjectKey, address: IpAddr) {
         let assigned = self.allocator.addresses(key);
-        if let Some(IpOwner::Probed(owner)) = self.allocator.owners.get(&address)
-            && owner.exclusive_owner().is_some()
+        let owner = self.allocator.owners.get(&address);
+        if let Some(owner) = owner.and_then(IpOwner::exclusive_reply)
             && assigned.is_some_and(|ips| !ips.contains(&address))
             && let Some(tracked) = self.services.get(key)
         {
@@ -152,7 +187,7 @@ impl Controller {
                 about: tracked.service.reference(),
                 reason: Reason::new(reason::AddressTaken {
                     address,
-                    owner: *owner,
+                    owner,
                     result: Taken::Replaced,
                 }),
             };
@@ -185,8 +220,7 @@ impl Controller {
             if self.probes.pending.contains_key(ip) {
                 must_wait = true;
             } else if let Some(probe) = self.needed_probe(*ip) {
-                self.probes.pending.insert(*ip, probe);
-                must_wait = true;
+                must_wait |= self.probes.queue(*ip, probe);
             }
         }
         must_wait
@@ -200,14 +234,11 @@ impl Controller {
         // A pool without any advertisement may get one for layer 2 a moment later.
         let is_bgp_only = config.l2_advertisements_of(pool).next().is_none()
             && config.bgp_advertisements_of(pool).next().is_some();
-        let remaining = self
-            .probes
-            .remaining_probe(ip)
-            .unwrap_or(Some(Probe::Full))?;
+        let remaining = self.probes.cleared.get(ip).unwrap_or(Some(Probe::Full))?;
         match self.allocator.owners.get(&ip) {
             Some(IpOwner::ControlPlaneEndpoint) => Some(Probe::VipOnly),
+            None | Some(IpOwner::Silent(_)) => (!is_bgp_only).then_some(remaining),
             Some(_) => None,
-            None => (!is_bgp_only).then_some(remaining),
         }
     }
 

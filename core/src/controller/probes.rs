@@ -1,4 +1,4 @@
-//! The leader's probes of reserved IPs: the pending IPs, the request in flight, and the results.
+//! The leader's requests to the speakers that probe: the pending IPs, the last request, and its reports.
 //!
 //! Nothing here knows about Services. [`super::ip_conflicts`] decides which IPs need a probe, and what follows from the results.
 
@@ -6,20 +6,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use crate::ip_conflicts::{ProbeRequest, Records, Reply, Update};
+use ipnet::IpNet;
+
+use super::devices::Devices;
+use crate::ip_conflicts::{
+    Clearances, MAX_PENDING_PROBES, ProbeRequest, ProbeResult, Records, Registration, Reply, Update,
+};
 
 /// How long the leader waits for a report. After that, it assigns the IPs as MetalLB would.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// IPs in one request. Even IPv6 addresses then need less than a fifth of the 256 KiB that Kubernetes allows for annotations.
-const BATCH: usize = 1024;
+/// The time between requests that only refresh what is known. Each request is two writes, which reach all speakers.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long an IP needs no probe after a probe has found it free, or after a Service has released it. For a while, the previous announcer
-/// may still reply, and so may a switch that suppresses ARP.
-const CLEARANCE: Duration = Duration::from_secs(60);
+/// The known devices that one request probes again. The rest of the speaker's rate limit is left to new Services.
+const MAX_RECHECKS: usize = 6;
 
-/// How long a reply stays valid if it is not stored in the ConfigMap.
-const REPLY_LIFETIME: Duration = Duration::from_secs(300);
+/// The most IPs that speakers watch. This bounds the size of the annotations, and more could not be probed in time.
+const MAX_WATCHED: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Probe {
@@ -29,21 +33,14 @@ pub(super) enum Probe {
     VipOnly,
 }
 
-/// A value that expires. Changes of objects carry no time, so its age counts from the next tick.
 #[derive(Debug)]
-struct Expiring<T> {
-    value: T,
-    since: Option<Instant>,
-}
-
-impl<T> Expiring<T> {
-    fn new(value: T) -> Self {
-        Self { value, since: None }
-    }
-
-    fn age(&mut self, now: Instant) -> Duration {
-        now.duration_since(*self.since.get_or_insert(now))
-    }
+struct SentRequest {
+    request: ProbeRequest,
+    sent_at: Instant,
+    /// The IPs that have neither a result nor timed out.
+    open: BTreeSet<IpAddr>,
+    /// The last result for each IP. That of a watched IP changes when its owner disappears.
+    results: BTreeMap<IpAddr, ProbeResult>,
 }
 
 #[derive(Debug, Default)]
@@ -54,62 +51,80 @@ pub(super) struct Probes {
     pub(super) speaker_deadline: Option<Instant>,
     /// The reserved IPs without a result.
     pub(super) pending: BTreeMap<IpAddr, Probe>,
-    /// The request in flight, and its deadline.
-    request: Option<(ProbeRequest, Instant)>,
+    pub(super) devices: Devices,
     /// The IPs that need no probe for a while, or only a [`Probe::VipOnly`].
-    cleared: BTreeMap<IpAddr, Expiring<Option<Probe>>>,
-    replies: BTreeMap<IpAddr, Expiring<Reply>>,
+    pub(super) cleared: Clearances<Option<Probe>>,
+    sent: Option<SentRequest>,
+    /// The registrations that are ignored, and still have to be removed from the ConfigMap.
+    revoked: BTreeMap<IpNet, Registration>,
 }
 
 impl Probes {
-    /// Discards the leader's probe state. The next leader probes again.
+    /// Discards everything that is not in the ConfigMap, because the leader has changed.
     pub(super) fn reset(&mut self) {
+        let records = self.records.take();
         *self = Self {
-            records: self.records.take(),
             speaker_deadline: self.speaker_deadline,
             ..Self::default()
         };
+        self.set_records(records);
     }
 
     /// Takes a new version of the ConfigMap, and returns the IPs that no longer wait.
     pub(super) fn set_records(&mut self, records: Option<Box<Records>>) -> Vec<IpAddr> {
-        let before = std::mem::replace(&mut self.records, records);
-        // A user or a speaker has removed these entries.
-        for ip in before.iter().flat_map(|records| records.taken.keys()) {
-            if !self.is_stored(*ip) {
-                self.replies.remove(ip);
-            }
-        }
-        let Some(records) = &self.records else {
+        let before = std::mem::replace(&mut self.records, records).unwrap_or_default();
+        let Some(records) = &mut self.records else {
+            self.devices.follow_entries(&before.taken, &BTreeMap::new());
+            self.sent = None;
             return self.give_up(|_| true);
         };
+        self.devices.follow_entries(&before.taken, &records.taken);
+        self.revoked
+            .retain(|subnet, revoked| records.probers.get(subnet) == Some(revoked));
+        records
+            .probers
+            .retain(|subnet, _| !self.revoked.contains_key(subnet));
         if !records.probers.is_empty() {
             self.speaker_deadline = None;
         }
-        let mut finished = Vec::new();
-        if let Some((request, _)) = &self.request {
-            for ip in &request.ips {
-                if let Some((_, prober)) = records.prober_of(*ip)
-                    && prober.request == Some(request.id)
-                    && let Some(probe) = self.pending.remove(ip)
-                {
-                    match (prober.replies.get(ip), probe) {
-                        (Some(reply @ Reply::Vip(_)), _) | (Some(reply), Probe::Full) => {
-                            self.replies.insert(*ip, Expiring::new(*reply));
-                        }
-                        _ => drop(self.cleared.insert(*ip, Expiring::new(None))),
-                    }
-                    finished.push(*ip);
-                }
-            }
-        }
+        let mut finished = self.read_reports();
         finished.extend(self.give_up_without_prober());
         finished
     }
 
-    fn is_stored(&self, ip: IpAddr) -> bool {
-        let records = self.records.as_ref();
-        records.is_some_and(|records| records.taken.contains_key(&ip))
+    /// Applies the new results for the last request, and returns the pending IPs among them.
+    fn read_reports(&mut self) -> Vec<IpAddr> {
+        let (Some(sent), Some(records)) = (&mut self.sent, &self.records) else {
+            return Vec::new();
+        };
+        let mut finished = Vec::new();
+        for ip in sent.request.ips.iter().copied() {
+            let Some(mut result) = records.result(sent.request.id, ip) else {
+                continue;
+            };
+            let is_update = sent.results.get(&ip).is_some_and(|last| *last != result);
+            if !sent.open.remove(&ip) && !is_update {
+                continue;
+            }
+            sent.results.insert(ip, result);
+            let pending = self.pending.remove(&ip);
+            if pending == Some(Probe::VipOnly)
+                && !matches!(result, ProbeResult::Reply(Reply::Vip(_)))
+            {
+                result = ProbeResult::NotProbed;
+            }
+            self.devices.probed(ip, result);
+            // A routine recheck may be a single packet, which is too little to assign the IP of a known device.
+            let is_watch_over =
+                sent.request.watch.contains(&ip) && result != ProbeResult::NotProbed;
+            if result.exclusive_owner().is_some() {
+                self.cleared.remove(ip);
+            } else if pending.is_some() || is_watch_over {
+                self.cleared.insert(ip, None);
+            }
+            finished.extend(pending.map(|_| ip));
+        }
+        finished
     }
 
     /// Whether a speaker can probe an IP, or a speaker that might be able to is about to start.
@@ -119,42 +134,28 @@ impl Probes {
         })
     }
 
-    /// What a recent probe or release leaves to be probed. The outer `None`: nothing is known about the IP.
-    pub(super) fn remaining_probe(&self, ip: IpAddr) -> Option<Option<Probe>> {
-        if self.replies.contains_key(&ip) {
-            return Some(None);
+    /// Queues the probe of a reserved IP. Returns `false` if so many IPs wait already that this one is better assigned without a probe.
+    pub(super) fn queue(&mut self, ip: IpAddr, probe: Probe) -> bool {
+        let has_room = self.pending.len() < MAX_PENDING_PROBES;
+        if has_room {
+            self.pending.insert(ip, probe);
         }
-        self.cleared.get(&ip).map(|cleared| cleared.value)
+        has_room
     }
 
     /// Records that a Service has released an IP. An IP that this leader did not assign itself may be the control plane VIP.
     pub(super) fn release(&mut self, ip: IpAddr, was_assigned_here: bool) {
         let remaining = (!was_assigned_here).then_some(Probe::VipOnly);
-        self.cleared.insert(ip, Expiring::new(remaining));
+        self.cleared.insert(ip, remaining);
     }
 
-    /// The probe replies from the ConfigMap and from this leader's probes. Later items are more precise.
-    pub(super) fn replies(&self) -> impl Iterator<Item = (IpAddr, Reply)> {
-        let stored = self.records.iter().flat_map(|records| &records.taken);
-        let found = self
-            .replies
-            .iter()
-            .filter(|(ip, reply)| reply.value.exclusive_owner().is_some() || !self.is_stored(**ip));
-        stored
-            .map(|(ip, mac)| (*ip, Reply::Device(*mac)))
-            .chain(found.map(|(ip, reply)| (*ip, reply.value)))
-    }
-
-    /// Forgets old results. Returns whether a reply was among them.
-    pub(super) fn expire(&mut self, now: Instant) -> bool {
-        self.cleared
-            .retain(|_, cleared| cleared.age(now) < CLEARANCE);
-        let (count, records) = (self.replies.len(), &self.records);
-        self.replies.retain(|ip, reply| {
-            let mut stored = records.iter().map(|records| &records.taken);
-            reply.age(now) < REPLY_LIFETIME || stored.any(|taken| taken.contains_key(ip))
-        });
-        self.replies.len() < count
+    /// Removes the registrations of a node. A speaker that is still there registers again within a second.
+    pub(super) fn revoke(&mut self, node: &str) {
+        if let Some(records) = &mut self.records {
+            let probers = &mut records.probers;
+            self.revoked
+                .extend(probers.extract_if(.., |_, prober| *prober.node == *node));
+        }
     }
 
     /// Stops waiting for probes whose deadline has passed, and returns their IPs.
@@ -162,15 +163,18 @@ impl Probes {
         if self.speaker_deadline.take_if(|end| *end <= now).is_some() {
             return self.give_up_without_prober();
         }
-        let Some((request, _)) = self.request.take_if(|(_, deadline)| *deadline <= now) else {
+        let (Some(sent), Some(records)) = (&mut self.sent, &self.records) else {
             return Vec::new();
         };
-        // Later requests for the same subnets would time out one after the other.
-        let silent: BTreeMap<_, _> = request
-            .ips
+        if now < sent.sent_at + REPORT_TIMEOUT {
+            return Vec::new();
+        }
+        let open = std::mem::take(&mut sent.open);
+        // No speaker watches these IPs, so the next request is due as soon as one can.
+        sent.request.watch.retain(|ip| !open.contains(ip));
+        let silent: BTreeMap<_, _> = open
             .iter()
-            .filter(|ip| self.pending.contains_key(ip))
-            .filter_map(|ip| self.records.as_ref()?.prober_of(*ip))
+            .filter_map(|ip| records.prober_of(*ip))
             .map(|(subnet, prober)| (subnet, prober.node.clone()))
             .collect();
         for (subnet, node) in &silent {
@@ -178,47 +182,89 @@ impl Probes {
                 event = "probeTimedOut",
                 %subnet,
                 %node,
-                "the speaker has not reported its probes in time, assigning IPs without conflict detection"
+                "the speaker has not reported its probes in time, removing its registration and assigning IPs without conflict detection"
             );
+            self.revoke(node);
         }
-        self.give_up(|ip| silent.keys().any(|subnet| subnet.contains(&ip)))
+        // The later IPs in those subnets would time out in the same way, unless the speaker of a larger subnet can probe them.
+        let mut unprobed = self.give_up(|ip| open.contains(&ip));
+        if !silent.is_empty() {
+            unprobed.extend(self.give_up_without_prober());
+        }
+        unprobed
     }
 
-    fn give_up_without_prober(&mut self) -> Vec<IpAddr> {
-        let pending = self.pending.keys().copied();
-        let unprobed: BTreeSet<IpAddr> = pending.filter(|ip| !self.can_probe(*ip)).collect();
+    pub(super) fn give_up_without_prober(&mut self) -> Vec<IpAddr> {
+        let open = self.sent.iter().flat_map(|sent| &sent.open);
+        let waiting = self.pending.keys().chain(open).copied();
+        let unprobed: BTreeSet<IpAddr> = waiting.filter(|ip| !self.can_probe(*ip)).collect();
         self.give_up(|ip| unprobed.contains(&ip))
     }
 
-    /// Lets pending IPs be assigned without a result, and returns them.
+    /// Lets pending IPs be assigned without a result, and returns them. A late report about them is ignored.
     pub(super) fn give_up(&mut self, is_affected: impl Fn(IpAddr) -> bool) -> Vec<IpAddr> {
+        if let Some(sent) = &mut self.sent {
+            sent.open.retain(|ip| !is_affected(*ip));
+        }
         let affected: Vec<IpAddr> = self
             .pending
             .extract_if(.., |ip, _| is_affected(*ip))
             .map(|(ip, _)| ip)
             .collect();
-        self.cleared
-            .extend(affected.iter().map(|ip| (*ip, Expiring::new(None))));
+        for ip in &affected {
+            self.cleared.insert(*ip, None);
+        }
         affected
     }
 
-    /// Starts the next request, unless one is in flight.
-    pub(super) fn start_request(&mut self, now: Instant, id: impl FnOnce() -> u32) {
-        let is_open = |request: &ProbeRequest| {
-            let mut ips = request.ips.iter();
-            ips.any(|ip| self.pending.contains_key(ip))
-        };
-        self.request.take_if(|(request, _)| !is_open(request));
-        if self.request.is_none() && self.speaker_deadline.is_none() && !self.pending.is_empty() {
-            let ips = self.pending.keys().copied().take(BATCH).collect();
-            self.request = Some((ProbeRequest { id: id(), ips }, now + REPORT_TIMEOUT));
+    /// Starts the next request if one is needed and none is open. `awaited` holds the IPs whose owners keep a Service waiting.
+    pub(super) fn start_request(
+        &mut self,
+        now: Instant,
+        awaited: impl Iterator<Item = IpAddr>,
+        id: impl FnOnce() -> u32,
+    ) {
+        let last = self.sent.as_ref();
+        if self.speaker_deadline.is_some() || last.is_some_and(|last| !last.open.is_empty()) {
+            return;
         }
+        let watch: BTreeSet<IpAddr> = awaited
+            .filter(|ip| self.can_probe(*ip))
+            .take(MAX_WATCHED)
+            .collect();
+        let is_refresh_due = last.is_none_or(|last| last.sent_at + REFRESH_INTERVAL <= now);
+        let has_new_watch = last.is_some_and(|last| !watch.is_subset(&last.request.watch));
+        if self.pending.is_empty() && !is_refresh_due && !has_new_watch {
+            return;
+        }
+        let mut ips: BTreeSet<IpAddr> = self.pending.keys().chain(&watch).copied().collect();
+        // Rechecks would delay the Services that wait for their first probe.
+        if self.pending.is_empty() && is_refresh_due {
+            let due = self.devices.due(now).into_iter();
+            ips.extend(due.filter(|ip| self.can_probe(*ip)).take(MAX_RECHECKS));
+        }
+        if ips.is_empty() {
+            return;
+        }
+        for ip in &ips {
+            self.devices.mark_requested(*ip, now);
+        }
+        self.sent = Some(SentRequest {
+            open: ips.clone(),
+            request: ProbeRequest {
+                id: id(),
+                ips,
+                watch,
+            },
+            sent_at: now,
+            results: BTreeMap::new(),
+        });
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        let request = self.request.as_ref();
+        let open = self.sent.as_ref().filter(|sent| !sent.open.is_empty());
         self.speaker_deadline
-            .or(request.map(|(_, deadline)| *deadline))
+            .or(open.map(|sent| sent.sent_at + REPORT_TIMEOUT))
     }
 
     /// The changes that still have to be written to the ConfigMap.
@@ -226,17 +272,20 @@ impl Probes {
         let Some(records) = &self.records else {
             return Update::default();
         };
-        let taken = self
-            .replies
+        let entries = self.devices.entries();
+        let added = entries
             .iter()
-            .filter(|(ip, _)| !records.taken.contains_key(ip))
-            .filter_map(|(ip, reply)| Some((*ip, Some(reply.value.exclusive_owner()?))));
-        let request = self.request.as_ref().map(|(request, _)| request);
+            .filter(|(ip, reply)| records.taken.get(ip) != Some(reply))
+            .map(|(ip, reply)| (*ip, Some(*reply)));
+        let removed = records.taken.keys().filter(|ip| !entries.contains_key(ip));
+        let request = self.sent.as_ref().filter(|sent| !sent.open.is_empty());
         Update {
-            taken: taken.collect(),
+            taken: added.chain(removed.map(|ip| (*ip, None))).collect(),
             request: request
+                .map(|sent| &sent.request)
                 .filter(|request| request.id != records.request.id)
                 .cloned(),
+            probers: self.revoked.keys().map(|subnet| (*subnet, None)).collect(),
             ..Update::default()
         }
     }

@@ -34,6 +34,8 @@ impl WaitsFor {
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     services: BTreeMap<ObjectKey, WaitsFor>,
+    /// For each address, the number of Services of this load balancer that wait for it.
+    requests: BTreeMap<IpAddr, usize>,
     /// The Services to retry, and the last one that was retried.
     retries: BTreeSet<(WaitsFor, ObjectKey)>,
     last: Option<(WaitsFor, ObjectKey)>,
@@ -46,10 +48,23 @@ impl Waiting {
             return;
         }
         if let Some(before) = self.services.remove(service) {
+            if let WaitsFor::Address { ip, is_ours: true } = before
+                && let Some(count @ 2..) = self.requests.remove(&ip)
+            {
+                self.requests.insert(ip, count - 1);
+            }
             self.retries.remove(&(before, service.clone()));
+        }
+        if let Some(WaitsFor::Address { ip, is_ours: true }) = waits_for {
+            *self.requests.entry(ip).or_default() += 1;
         }
         let now = waits_for.map(|now| (service.clone(), now));
         self.services.extend(now);
+    }
+
+    /// Whether a Service of this load balancer waits for exactly this address.
+    pub(super) fn is_requested(&self, ip: IpAddr) -> bool {
+        self.requests.contains_key(&ip)
     }
 
     /// Marks the Services that wait for one of these for a retry.

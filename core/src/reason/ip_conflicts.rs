@@ -7,10 +7,16 @@ use ferrolb_protocols::layer2::MacAddr;
 
 use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, Class, Describe};
 use crate::ip_conflicts::{IpOwner, Reply};
+use crate::text::list;
 
 const CONFLICT: &str = "AddressConflict";
 
 const ON_HOST: Class = Class::error("address-on-host", "AddressOnHost");
+
+/// Two devices can take turns.
+const LATER_CONFLICT: Class = Class::error("address-conflict", CONFLICT).may_flap();
+
+const OPEN_GOSSIP_PORT: &str = "open port 7946 (TCP and UDP) between the nodes";
 
 const REQUEST_ANOTHER_IP: &str = "request another IP for the Service with spec.loadBalancerIP, and exclude this one from the address pools";
 
@@ -48,7 +54,7 @@ impl Describe for AddressTaken {
     fn advice(&self) -> String {
         match (self.result, self.owner) {
             (Taken::Replaced, _) => "exclude it from the address pools",
-            (_, Reply::Vip(_)) => REQUEST_ANOTHER_IP,
+            (_, Reply::Vip(_) | Reply::Router(_)) => REQUEST_ANOTHER_IP,
             _ => "remove the IP from that host, or request another IP for the Service with spec.loadBalancerIP",
         }.to_owned()
     }
@@ -117,32 +123,77 @@ impl Describe for HiddenByIpvs {
 pub struct AddressConflict {
     pub address: IpAddr,
     pub mac: MacAddr,
+    /// The node with that MAC address, if there is one.
+    pub node: Option<Arc<str>>,
     pub interface: String,
 }
 
 impl Describe for AddressConflict {
     fn class(&self) -> Class {
-        // Two devices can take turns.
-        Class::error("address-conflict", CONFLICT).may_flap()
+        LATER_CONFLICT
     }
 
     fn message(&self) -> String {
         let Self {
             address,
             mac,
+            node,
             interface,
         } = self;
+        let user = match node {
+            Some(node) => format!("node {node}"),
+            None => "the host".to_owned(),
+        };
         format!(
-            "address {address} is also used by the host with MAC address {mac} on interface {interface}"
+            "address {address} is also used by {user} with MAC address {mac} on interface {interface}"
         )
     }
 
     fn advice(&self) -> String {
-        "remove the IP from that device, and keep the address pools outside of the DHCP range; if the device is another node, open port 7946 (TCP and UDP) between the nodes".to_owned()
+        match &self.node {
+            Some(node) => format!(
+                "remove the IP from the interfaces of node {node}, and stop other load balancers there; if only its speaker announces the IP, {OPEN_GOSSIP_PORT}"
+            ),
+            // A node cannot be identified if its speaker was never a member and its Node lists no IP in this subnet.
+            None => format!(
+                "remove the IP from that device, and keep the address pools outside of the DHCP range; if the device is another node, {OPEN_GOSSIP_PORT}"
+            ),
+        }
     }
 
     fn subject(&self) -> String {
         self.address.to_string()
+    }
+}
+
+/// Nodes whose speakers are no longer members of memberlist announce the same IPs as this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SpeakersSplit {
+    pub node: Arc<str>,
+    pub others: Vec<Arc<str>>,
+}
+
+impl Describe for SpeakersSplit {
+    fn class(&self) -> Class {
+        LATER_CONFLICT
+    }
+
+    fn message(&self) -> String {
+        let (node, others) = (&self.node, list(&self.others));
+        let noun = if self.others.len() == 1 {
+            "node"
+        } else {
+            "nodes"
+        };
+        format!(
+            "the speaker on node {node} has lost contact with {noun} {others}, and both sides announce the same IPs"
+        )
+    }
+
+    fn advice(&self) -> String {
+        format!(
+            "after a network outage, this ends as soon as the speakers reach each other again; if it lasts, {OPEN_GOSSIP_PORT}"
+        )
     }
 }
 

@@ -22,6 +22,7 @@ impl Reason {
             } => Self::new(AddressConflict {
                 address,
                 mac,
+                node: None,
                 interface,
             }),
             Detected::AddressOnHost { address, interface } => Self::new(AddressOnHost {

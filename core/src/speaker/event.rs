@@ -10,7 +10,7 @@ use ferrolb_protocols::{bfd, bgp, layer2 as l2};
 use ipnet::IpNet;
 
 use crate::config::{BgpType, Protocol};
-use crate::ip_conflicts::Reply;
+use crate::ip_conflicts::ProbeResult;
 use crate::view::{Change, KubernetesEvent, ObjectKey};
 
 #[derive(Debug, Clone, Default)]
@@ -35,10 +35,10 @@ pub enum Event {
     Hosts(BTreeMap<IpAddr, Arc<str>>),
     /// This node's IPs, MAC addresses and default gateways.
     LocalNetwork(l2::interfaces::LocalNetwork),
-    /// Probes the IPs with a conflict again. Send this every ten seconds.
-    ProbeAgain,
-    /// The results of [`Effect::Probe`].
+    /// The results of [`Effect::Probe`], and later changes for the IPs that a Service waits for.
     Probed(Vec<(IpAddr, ProbeResult)>),
+    /// The MAC addresses that have replied to probes for the IPs of nodes, each with its node.
+    NodeMacs(Vec<(l2::MacAddr, Arc<str>)>),
     /// A device replies for all IPs of a subnet (proxy ARP). Send this once.
     ProxyArp(IpNet, l2::MacAddr),
     /// Whether all connections of an [`Effect::CheckForwarding`] have succeeded.
@@ -67,18 +67,10 @@ pub enum Effect {
     Bgp(bgp::Command),
     Bfd(bfd::Command),
     Record(KubernetesEvent),
-    /// Find out by ARP or NDP whether something uses an IP.
+    /// Pass an IP to [`Prober::start`](crate::prober::Prober::start).
     Probe(IpAddr),
     /// Open some TCP connections to this cluster IP.
     CheckForwarding(SocketAddr),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ProbeResult {
-    Reply(Reply),
-    NoReply,
-    /// This node has no interface in the subnet of the IP.
-    NotProbed,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

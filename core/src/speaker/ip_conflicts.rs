@@ -1,46 +1,36 @@
 //! The probe before the first announcement of an IP that the controller has assigned without one, as it does with MetalLB's RBAC.
 //!
-//! If an external device or `ferrolb vip` replies, this speaker does not announce the IP, and probes again until the owner is gone. Only
-//! IPs that are assigned while the speaker runs count as new. Takeovers and restarts never wait, and a device that appears later changes
-//! nothing, because any device on the network can forge its replies.
+//! If an external device or `ferrolb vip` replies, this speaker does not announce the IP until the [`crate::prober`] finds the owner gone.
+//! Only IPs that are assigned while the speaker runs count as new. Takeovers and restarts never wait, and a device that appears later
+//! changes nothing, because any device on the network can forge its replies.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
+use ferrolb_protocols::layer2::MacAddr;
 use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 
-use super::{Effect, Phase, ProbeResult, Speaker};
+use super::{Effect, Phase, Speaker};
 use crate::config::Protocol;
-use crate::ip_conflicts::Reply;
+use crate::ip_conflicts::{Clearances, ProbeResult, Reply};
+use crate::prober::Surroundings;
 use crate::reason::{self, Reason, Taken};
-
-/// Unanswered probes, one per [`Event::ProbeAgain`](super::Event::ProbeAgain), after which a conflicting IP counts as free. A router that
-/// reboots is away for minutes.
-pub(super) const MAX_UNANSWERED: u8 = 30;
-
-/// The same limit for an IP that a Service requests explicitly: the user has probably just shut down the previous owner.
-const MAX_UNANSWERED_IF_REQUESTED: u8 = 2;
-
-/// For how many of the ten-second probe intervals an IP needs no probe, after the controller's probe or after a Service has released it.
-const CLEARANCE: u8 = 7;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     /// No node has announced the IP yet.
     New,
     Probing,
-    Conflict {
-        owner: Reply,
-        unanswered: u8,
-    },
+    Conflict(Reply),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct NewIps {
     states: BTreeMap<IpAddr, State>,
-    /// The IPs that need no probe, with the remaining intervals.
-    cleared: BTreeMap<IpAddr, u8>,
+    /// The IPs that were probed for the controller, or that a Service has released.
+    cleared: Clearances<()>,
 }
 
 impl NewIps {
@@ -55,14 +45,41 @@ impl NewIps {
     /// The other device that has replied for an IP.
     pub(super) fn owner(&self, ip: IpAddr) -> Option<Reply> {
         match self.states.get(&ip)? {
-            State::Conflict { owner, .. } => Some(*owner),
+            State::Conflict(owner) => Some(*owner),
             State::New | State::Probing => None,
         }
     }
 
     /// Lets an IP be announced without a probe, if a Service gets it soon.
     pub(super) fn clear(&mut self, ip: IpAddr) {
-        self.cleared.insert(ip, CLEARANCE);
+        self.cleared.insert(ip, ());
+    }
+}
+
+impl Surroundings for Speaker {
+    fn local_network(&self) -> &LocalNetwork {
+        &self.local
+    }
+
+    fn is_assigned(&self, ip: IpAddr) -> bool {
+        Self::is_assigned(self, ip)
+    }
+
+    fn is_awaited(&self, ip: IpAddr) -> bool {
+        self.new_ips.owner(ip).is_some() || self.probe_requests.is_watched(ip)
+    }
+
+    fn is_bgp_peer(&self, ip: IpAddr) -> bool {
+        let mut peers = self.config().into_iter().flat_map(|config| &config.peers);
+        peers.any(|peer| peer.peer_address == ip)
+    }
+
+    fn is_node_mac(&self, mac: MacAddr) -> bool {
+        self.node_macs.node_of(mac).is_some()
+    }
+
+    fn knows_macs_of(&self, node: &str) -> bool {
+        *self.params.node_name == *node || self.node_macs.knows(node)
     }
 }
 
@@ -86,7 +103,7 @@ impl Speaker {
         }
         for ip in now.iter().filter(|ip| !before.contains(ip)) {
             let is_shared = self.election.ownership.services_with(*ip) > 1;
-            let is_cleared = self.new_ips.cleared.remove(ip).is_some();
+            let is_cleared = self.new_ips.cleared.remove(*ip).is_some();
             if !is_shared && !is_cleared && !self.election.is_node_ip(*ip) {
                 self.new_ips.states.insert(*ip, State::New);
             }
@@ -99,7 +116,7 @@ impl Speaker {
             .load_balancers()
             .filter(|(_, service)| service.requests_ip)
             .flat_map(|(_, service)| service.addresses.iter().copied())
-            .filter(|ip| self.detects_conflicts() && self.prober.is_taken(*ip))
+            .filter(|ip| self.detects_conflicts() && self.probe_requests.is_taken(*ip))
             .collect();
         for ip in withheld {
             self.new_ips.states.insert(ip, State::Probing);
@@ -111,14 +128,13 @@ impl Speaker {
     /// them.
     pub(super) fn probe_new_ips(&mut self, addresses: &[IpAddr], is_planned: bool, is_ready: bool) {
         for ip in addresses {
-            if self.new_ips.states.get(ip) != Some(&State::New) {
-                continue;
-            }
-            if is_planned {
-                self.new_ips.states.insert(*ip, State::Probing);
-                self.commands.push_back(Effect::Probe(*ip));
-            } else if is_ready {
-                self.new_ips.states.remove(ip);
+            match self.new_ips.states.get(ip) {
+                Some(State::New) if is_planned => {
+                    self.new_ips.states.insert(*ip, State::Probing);
+                    self.commands.push_back(Effect::Probe(*ip));
+                }
+                Some(State::New) if is_ready => drop(self.new_ips.states.remove(ip)),
+                _ => {}
             }
         }
     }
@@ -152,75 +168,36 @@ impl Speaker {
         }
     }
 
-    /// Probes the IPs with a conflict again, and lets clearances expire.
-    pub(super) fn probe_conflicts_again(&mut self) {
-        self.new_ips.cleared.retain(|_, intervals| {
-            *intervals -= 1;
-            *intervals > 0
-        });
-        let conflicts = self
-            .new_ips
-            .states
-            .iter()
-            .filter(|(_, state)| matches!(state, State::Conflict { .. }));
-        self.commands
-            .extend(conflicts.map(|(ip, _)| Effect::Probe(*ip)));
+    pub(super) fn expire_probe_state(&mut self, now: Instant) {
+        self.new_ips.cleared.pass_time(now);
+        self.probe_requests.pass_time(now);
+        self.node_macs.pass_time(now);
     }
 
     pub(super) fn new_ips_probed(&mut self, results: &[(IpAddr, ProbeResult)]) {
         let mut decided = Vec::new();
         for (ip, result) in results {
-            let Some(before) = self.new_ips.states.get(ip).copied() else {
+            let Some(before) = self.new_ips.states.remove(ip) else {
                 continue;
             };
-            let next = self.state_after(*ip, before, *result);
-            match next {
-                Some(state) => self.new_ips.states.insert(*ip, state),
-                None => self.new_ips.states.remove(ip),
-            };
-            let was_conflict = matches!(before, State::Conflict { .. });
-            if let Some(State::Conflict { owner, .. }) = next
-                && !was_conflict
+            let after = result.exclusive_owner().map(State::Conflict);
+            self.new_ips.states.extend(after.map(|state| (*ip, state)));
+            if let Some(owner) = result.exclusive_owner()
+                && !matches!(before, State::Conflict(_))
             {
                 tracing::warn!(
                     event = "addressTaken",
                     %ip,
-                    mac = owner.exclusive_owner().map(tracing::field::display),
+                    mac = %owner.mac(),
                     "another host has replied for the new IP of a Service, not announcing the IP"
                 );
             }
-            if next.is_none() || !was_conflict {
+            if after != Some(before) {
                 decided.push(*ip);
             }
         }
         for key in self.services_with(&decided) {
             self.process(&key);
-        }
-    }
-
-    /// `None`: the IP is free.
-    fn state_after(&self, ip: IpAddr, before: State, result: ProbeResult) -> Option<State> {
-        match (before, result) {
-            (_, ProbeResult::Reply(owner @ (Reply::Device(_) | Reply::Vip(_)))) => {
-                Some(State::Conflict {
-                    owner,
-                    unanswered: 0,
-                })
-            }
-            (State::New | State::Probing, _) => None,
-            (State::Conflict { .. }, ProbeResult::NotProbed) => Some(before),
-            (State::Conflict { owner, unanswered }, _) => {
-                let is_requested = self
-                    .load_balancers()
-                    .any(|(_, service)| service.requests_ip && service.addresses.contains(&ip));
-                let limit = if is_requested {
-                    MAX_UNANSWERED_IF_REQUESTED
-                } else {
-                    MAX_UNANSWERED
-                };
-                let unanswered = unanswered + 1;
-                (unanswered < limit).then_some(State::Conflict { owner, unanswered })
-            }
         }
     }
 

@@ -15,6 +15,7 @@ impl Speaker {
     pub(super) fn set_members(&mut self, members: Option<BTreeMap<Arc<str>, Metadata>>) {
         let nodes = members.as_ref().map(|all| all.keys().cloned().collect());
         let members = members.unwrap_or_default();
+        self.node_macs.set_members(&members);
         self.can_drain = members.values().all(|metadata| metadata.can_drain);
         let others = members
             .iter()

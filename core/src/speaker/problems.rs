@@ -76,7 +76,8 @@ impl Speaker {
                     .map(Reason::new),
             )
             .map(|reason| self.of_this_node(reason));
-        services.chain(sessions).chain(self.detected())
+        let split = self.why_split().map(|reason| self.of_this_node(reason));
+        services.chain(sessions).chain(self.detected()).chain(split)
     }
 
     /// Why a Service is not announced, if this speaker is to report it.
@@ -253,6 +254,7 @@ impl Speaker {
         let is_problem = move |found: &&Found| match found {
             // In a single-node cluster, Services may use the node's own address.
             Found::AddressOnHost { .. } => !is_alone,
+            Found::AddressConflict { mac, .. } => self.is_conflict_of_services(*mac),
             // Only the subnets of pools matter to clients.
             Found::NoCarrier { networks, .. } => {
                 networks.iter().any(|subnet| self.announces_in(subnet))
@@ -260,7 +262,11 @@ impl Speaker {
             _ => true,
         };
         self.detected.iter().filter(is_problem).flat_map(|found| {
-            let reason = Reason::of_layer2(found.clone(), self.params.node_name.clone());
+            let mut reason = Reason::of_layer2(found.clone(), self.params.node_name.clone());
+            reason.modify::<reason::AddressConflict>(|conflict| {
+                let node = self.node_macs.node_of(conflict.mac);
+                conflict.node = node.map(|(name, _)| name.clone());
+            });
             let address = found.address().into_iter();
             let services = address.flat_map(|ip| self.announced_for(ip));
             let problem = |about| Problem {

@@ -28,6 +28,7 @@ mod drain;
 mod election;
 mod golden;
 mod ip_conflicts;
+mod later_conflicts;
 mod model;
 mod networks;
 mod ownership;

@@ -26,12 +26,13 @@ const CONFLICT_AFTER: Duration = Duration::from_millis(2500);
 /// claiming its addresses for longer.
 const CLAIM_TIMEOUT: Duration = Duration::from_millis(2200);
 
-/// A reported conflict is resolved after this time without a claim, which is after six probes. An address is reported at most once in
-/// this time.
-const CONFLICT_TIMEOUT: Duration = Duration::from_secs(60);
+/// A reported conflict is resolved after this time without a claim, which is after four unanswered probes.
+pub const CONFLICT_TIMEOUT: Duration = Duration::from_secs(14);
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-const REPORTED_PROBE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The time from a claim to the next probe, once the conflict is reported.
+const REPORTED_PROBE_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 struct Claim {
@@ -90,6 +91,9 @@ impl Conflicts {
         (claim.responder, claim.mac, claim.last) = (responder, mac, now);
         let is_new = !claim.is_reported && now >= claim.first + CONFLICT_AFTER;
         claim.is_reported |= is_new;
+        if claim.is_reported {
+            claim.probe_at = now + REPORTED_PROBE_DELAY;
+        }
         is_new
     }
 
@@ -113,12 +117,7 @@ impl Conflicts {
                 return false;
             }
             if claim.probe_at <= now {
-                let interval = if claim.is_reported {
-                    REPORTED_PROBE_INTERVAL
-                } else {
-                    PROBE_INTERVAL
-                };
-                claim.probe_at = now + interval;
+                claim.probe_at = now + PROBE_INTERVAL;
                 outputs.push(Output::Probe(*ip, claim.responder));
             }
             true

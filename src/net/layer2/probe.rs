@@ -8,34 +8,23 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ferrolb_core::prober::{Replies, Timing};
 use ferrolb_protocols::layer2::packet::{Packet, is_from_vip};
 use ferrolb_protocols::layer2::{MacAddr, Protocol};
 
 use super::tester::source_for;
 use super::{filter, sys, with_clients};
 
-/// A request or its reply can get lost.
-const REQUESTS: u32 = 3;
-const INTERVAL: Duration = Duration::from_millis(50);
 const POLL: Duration = Duration::from_millis(10);
 
 /// How long to wait for further replies. If several devices reply for one IP, they do so almost at the same time.
 const QUIET: Duration = Duration::from_millis(50);
 
-/// The devices that have replied for one IP.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Replies {
-    /// The MAC addresses that replied, except for this node's own.
-    pub macs: BTreeSet<MacAddr>,
-    /// The MAC address of the node on which `ferrolb vip` holds this IP, which can be this node.
-    pub vip: Option<MacAddr>,
-}
-
 /// Probes IPs, and blocks until all have a reply or the timeout expires. The result omits IPs that are outside this node's subnets.
 ///
 /// # Errors
 /// A socket cannot be opened.
-pub fn probe(ips: &[IpAddr], time: Duration) -> io::Result<BTreeMap<IpAddr, Replies>> {
+pub fn probe(ips: &[IpAddr], timing: Timing) -> io::Result<BTreeMap<IpAddr, Replies>> {
     let interfaces = with_clients()?;
     let own: BTreeSet<MacAddr> = interfaces
         .iter()
@@ -69,10 +58,11 @@ pub fn probe(ips: &[IpAddr], time: Duration) -> io::Result<BTreeMap<IpAddr, Repl
     let mut buffer = [0; 256];
     let started = Instant::now();
     let (mut sent, mut last_reply) = (0, started);
-    while started.elapsed() < time {
-        if sent < REQUESTS && started.elapsed() >= INTERVAL * sent {
+    while started.elapsed() < timing.timeout {
+        if sent < timing.requests && started.elapsed() >= timing.timeout * sent / timing.requests {
             sent += 1;
-            for (interface, frame) in requests.values() {
+            let is_unanswered = |ip| replies.get(ip).is_some_and(|known| known.macs.is_empty());
+            for (_, (interface, frame)) in requests.iter().filter(|(ip, _)| is_unanswered(*ip)) {
                 // Without a reply, the IP counts as free.
                 let _ = sys::send(&sockets[0], *interface, frame);
             }

@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use nix::net::if_::if_nametoindex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, interval, interval_at};
+use tokio::time::{Instant, interval};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::cluster::{Change, Cluster, Kind};
@@ -22,7 +22,7 @@ use crate::net::sleep_until;
 use crate::run::TaskContext;
 use crate::run::speaker::dead_nodes::monitor;
 use crate::run::speaker::handover::{HandoverDriver, Netfilter};
-use crate::run::speaker::probes::{ProbeFn, Probes, Surroundings};
+use crate::run::speaker::probes::{ProbeFn, Probes};
 use crate::telemetry::metrics;
 use ferrolb_core::config::Protocol as ConfigProtocol;
 use ferrolb_core::handover::Inactive;
@@ -35,7 +35,7 @@ use ferrolb_core::view::{ObjectKey, ObjectReference};
 use ferrolb_protocols::layer2::client::{Outcome, Test};
 use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use ferrolb_protocols::layer2::{Command, Problem};
-use ferrolb_protocols::memberlist::{Metadata, Status};
+use ferrolb_protocols::memberlist::{Metadata, State, Status};
 use ferrolb_protocols::{bfd, bgp};
 
 mod leaving;
@@ -61,8 +61,8 @@ pub(crate) const REQUIRED: [Kind; 5] = [
 /// Seconds from 1970 to 2026, the beginning of [`Speaker::set_time`].
 const EPOCH: i64 = 1_767_225_600;
 
-/// How often IPs with a conflict are probed again.
-const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the IP of a departed member still counts as that of a node. Memberlist forgets the member after this time, without a new status.
+const DEPARTED_HOST_LIFETIME: Duration = Duration::from_secs(30);
 
 /// Sends a command to a protocol without blocking.
 type SendFn<'a, C> = Box<dyn FnMut(C) + Send + 'a>;
@@ -144,6 +144,7 @@ pub async fn drive<C: Cluster, M: Membership>(
         context,
         start: Start::Reading([Kind::Services, Kind::Endpoints, Kind::Nodes].into()),
         knows_speakers: false,
+        departed_hosts_until: None,
         publish_at: None,
         drain: None,
         finds_dead,
@@ -155,7 +156,6 @@ pub async fn drive<C: Cluster, M: Membership>(
         forwarding_check: JoinSet::new(),
     };
     let mut beat = interval(Duration::from_secs(1));
-    let mut probe_again = interval_at(Instant::now() + PROBE_INTERVAL, PROBE_INTERVAL);
     loop {
         driver.context.health.beat();
         driver.continue_conflict_detection();
@@ -201,7 +201,7 @@ pub async fn drive<C: Cluster, M: Membership>(
                 Some(change) => driver.apply(change),
                 None => break,
             },
-            events = driver.probes.next() => events.into_iter().for_each(|event| driver.handle(event)),
+            () = driver.probes.progress() => continue,
             Some(Ok(works)) = driver.forwarding_check.join_next() => driver.handle(Event::ForwardingChecked(works)),
             Some((ip, outcome)) = driver.connections.tests.reports.recv() => {
                 driver.tested(ip, outcome);
@@ -213,6 +213,7 @@ pub async fn drive<C: Cluster, M: Membership>(
             }
             _ = beat.tick() => {
                 driver.handle(Event::Time(Instant::now().into_std()));
+                driver.forget_departed_hosts();
                 driver.update_reachability();
                 driver.speaker.update_weights(Instant::now().into_std());
                 driver.handover.tick(&driver.speaker);
@@ -222,7 +223,6 @@ pub async fn drive<C: Cluster, M: Membership>(
                 driver.report_problems();
                 continue;
             }
-            _ = probe_again.tick() => driver.handle(Event::ProbeAgain),
             // This branch has the lowest priority, because anyone in the cluster can send queries.
             Some(query) = driver.context.metrics.next_query() => {
                 let _ = query.reply.send(driver.speaker.explain(&query.service));
@@ -282,6 +282,8 @@ struct Driver<'a, C, M> {
     context: TaskContext<Arc<metrics::Speaker>>,
     start: Start,
     knows_speakers: bool,
+    /// When the IPs of the departed members in the last [`Event::Hosts`] expire.
+    departed_hosts_until: Option<Instant>,
     /// When to publish metrics, if anything has changed.
     publish_at: Option<Instant>,
     /// When this node was drained, and when the next step is due.
@@ -384,9 +386,28 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         let hosts = hosts(self.connections.members.as_ref()).into_iter();
         let hosts = hosts.map(|(name, (ip, _))| (ip, name));
         self.handle(Event::Hosts(hosts.collect()));
+        self.departed_hosts_until = Some(Instant::now() + DEPARTED_HOST_LIFETIME);
         self.handle(Event::Members(members));
         self.knows_speakers = true;
         self.continue_start();
+    }
+
+    /// Lets Services use the IPs of removed nodes. Only the election forgets those nodes: the search for dead nodes still needs them.
+    fn forget_departed_hosts(&mut self) {
+        let now = Instant::now();
+        if self
+            .departed_hosts_until
+            .take_if(|end| *end <= now)
+            .is_none()
+        {
+            return;
+        }
+        let live = hosts(self.connections.members.as_ref())
+            .into_iter()
+            .filter(|(_, (_, state))| matches!(state, State::Alive | State::Suspect))
+            .map(|(name, (ip, _))| (ip, name));
+        self.handle(Event::Hosts(live.collect()));
+        self.publish_at.get_or_insert(now + PUBLISH_DELAY);
     }
 
     fn handle(&mut self, event: Event) {
@@ -406,7 +427,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
                 Effect::Bgp(command) => (self.connections.bgp.send)(command),
                 Effect::Bfd(command) => (self.connections.bfd.send)(command),
                 Effect::Record(event) => self.connections.cluster.record(event),
-                Effect::Probe(ip) => drop(self.probes.waiting.insert(ip)),
+                Effect::Probe(ip) => self.probes.start(ip),
                 Effect::CheckForwarding(target) => {
                     let check = (self.connections.check_forwarding)(target);
                     self.forwarding_check.spawn(check);
@@ -417,17 +438,15 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
 
     /// Starts the queued IP conflict probes, and publishes the results of earlier ones.
     fn continue_conflict_detection(&mut self) {
-        let cluster = &self.connections.cluster;
-        cluster.update_conflicts(self.speaker.conflict_update());
-        while self.probes.can_start() {
-            let members = hosts(self.connections.members.as_ref()).into_values();
-            let surroundings = Surroundings {
-                local: self.connections.local_network.borrow().clone(),
-                node_macs: self.speaker.node_macs(),
-                members: members.map(|(ip, _)| ip).collect(),
-                is_assigned: &|ip| self.speaker.is_assigned(ip),
+        loop {
+            let members = || hosts(self.connections.members.as_ref());
+            let cluster = &self.connections.cluster;
+            let Some(event) = self.probes.poll(&self.speaker, cluster, members) else {
+                return cluster.update_conflicts(self.speaker.conflict_update());
             };
-            self.probes.start(cluster.clone(), surroundings);
+            self.handle(event);
+            self.publish_at
+                .get_or_insert_with(|| Instant::now() + PUBLISH_DELAY);
         }
     }
 

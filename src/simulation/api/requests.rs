@@ -126,6 +126,7 @@ impl State {
             let is_forbidden = faults.is_forbidden;
             self.dispatch(client, account, is_forbidden, parts, body.clone())
         };
+        self.request_rates.observe(client);
         if let Err(error) = self.failed_requests.observe(client, parts, &answer) {
             self.failures.push(error);
         }

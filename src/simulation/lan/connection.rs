@@ -1,6 +1,6 @@
 //! What a speaker has instead of its sockets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,11 +121,16 @@ impl Connection {
     /// As `net::layer2::probe`.
     pub(in crate::simulation) fn probe(&self) -> ProbeFn {
         let (lan, node) = (self.plug.lan.clone(), self.plug.node);
-        Arc::new(move |ips, time| {
+        Arc::new(move |ips, timing| {
             let lan = lan.clone();
             Box::pin(async move {
-                tokio::time::sleep(time).await;
-                lan.lock().probe(node, &ips)
+                // No request gets lost, so the replies to the last one are all replies.
+                let mut replies = BTreeMap::new();
+                for _ in 0..timing.requests {
+                    replies = lan.lock().probe(node, &ips);
+                    tokio::time::sleep(timing.timeout / timing.requests).await;
+                }
+                replies
             })
         })
     }

@@ -1,8 +1,8 @@
 //! What the network carries: memberlist's packets, routes and BFD.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,15 +16,14 @@ use ferrolb_protocols::{bfd, bgp};
 use ipnet::IpNet;
 
 use super::{
-    ASNS, BFD, CLIENTS_V6, Event, Faults, Host, INTERFACE_INDEX, OTHER_ROUTERS, Occupant, PORT,
-    Port, ROUTER, Route, State, address, node_at, now,
+    ASNS, BFD, CLIENTS_V6, Event, Faults, Host, INTERFACE_INDEX, OTHER_ROUTERS, PORT, Port, ROUTER,
+    Route, State, address, node_at, now,
 };
-use crate::net::layer2::probe::Replies;
 use crate::net::memberlist;
 use crate::simulation::node_name;
 
 /// The MAC address of the host with this IP.
-fn mac_of(ip: IpAddr) -> MacAddr {
+pub(in crate::simulation) fn mac_of(ip: IpAddr) -> MacAddr {
     let IpAddr::V4(ip) = ip else {
         unreachable!("all hosts have IPv4 addresses");
     };
@@ -89,41 +88,6 @@ impl State {
         } else {
             self.site.connection
         }
-    }
-
-    /// The replies to a node's probes.
-    pub(super) fn probe(&mut self, node: usize, ips: &[IpAddr]) -> BTreeMap<IpAddr, Replies> {
-        self.probed.extend(ips);
-        let is_node = |ip| {
-            (0..self.hosts.len()).any(|other| address(other) == ip && self.reaches(node, other))
-        };
-        let is_near = |ip: &IpAddr| match ip {
-            IpAddr::V4(near) => is_node(*ip) || self.site.network.contains(near),
-            IpAddr::V6(_) => false,
-        };
-        let replies = |ip: IpAddr| {
-            let occupant = self.others.get(&ip).copied();
-            let other = occupant.map(|occupant| match occupant {
-                Occupant::Device => ip,
-                Occupant::Node(node) | Occupant::Vip(node) => address(node),
-            });
-            let macs = other
-                .into_iter()
-                .chain(is_node(ip).then_some(ip))
-                .chain(self.owners(ip).into_iter().map(address))
-                .chain(self.site.has_proxy_arp.then_some(ROUTER));
-            Replies {
-                macs: macs.map(mac_of).collect(),
-                vip: other
-                    .filter(|_| matches!(occupant, Some(Occupant::Vip(_))))
-                    .map(mac_of),
-            }
-        };
-        let is_connected = !self.hosts[node].faults.is_cut && !self.networks(node).is_empty();
-        ips.iter()
-            .filter(|ip| is_connected && is_near(ip))
-            .map(|ip| (*ip, replies(*ip)))
-            .collect()
     }
 
     pub(super) fn routes(&self, ip: IpAddr) -> Vec<usize> {

@@ -7,7 +7,7 @@ use ferrolb_protocols::layer2::MacAddr;
 use ipnet::IpNet;
 
 use super::*;
-use crate::ip_conflicts::{Prober, Records, Reply};
+use crate::ip_conflicts::{MAX_PENDING_PROBES, Records, Registration, Reply};
 use crate::view::Node;
 
 const MAC: MacAddr = MacAddr(2, 0, 0, 0, 0, 1);
@@ -34,7 +34,7 @@ impl Probing {
     fn new(config: &str) -> Self {
         let mut fixture = Fixture::running(config);
         fixture.controller = std::mem::take(&mut fixture.controller).with_probes(None);
-        let probers = [V4, V6].map(|subnet| (subnet.parse().unwrap(), Prober::default()));
+        let probers = [V4, V6].map(|subnet| (subnet.parse().unwrap(), Registration::default()));
         let records = Records {
             probers: probers.into(),
             ..Records::default()
@@ -53,8 +53,14 @@ impl Probing {
             let (now, id) = (self.fixture.now(), self.records.request.id + 1);
             let update = self.fixture.controller.poll_probes(now, || id);
             self.fixture.take_effects();
-            let entries = update.taken.into_iter().map(|(ip, mac)| (ip, mac.unwrap()));
-            self.records.taken.extend(entries);
+            for (ip, entry) in update.taken {
+                match entry {
+                    Some(reply) => self.records.taken.insert(ip, reply),
+                    None => self.records.taken.remove(&ip),
+                };
+            }
+            let probers = &mut self.records.probers;
+            probers.retain(|subnet, _| !update.probers.contains_key(subnet));
             if let Some(request) = update.request {
                 self.records.request = request;
             }
@@ -70,7 +76,7 @@ impl Probing {
 
     fn report(&mut self, subnet: &str, replies: &[(&str, Reply)]) {
         let subnet: IpNet = subnet.parse().unwrap();
-        let prober = self.records.probers.get_mut(&subnet).unwrap();
+        let prober = self.records.probers.entry(subnet).or_default();
         prober.request = Some(self.records.request.id);
         prober.replies = replies
             .iter()
@@ -150,9 +156,10 @@ fn device_and_vip_are_skipped_stored_and_not_assigned_on_request() {
         probing.report(V4, &[]);
         probing.create([requesting("fixed", "10.0.0.0")]);
         assert_eq!(probing.fixture.writes(), ["any: 10.0.0.1"]);
-        assert_eq!(probing.records.taken, [(ip("10.0.0.0"), MAC)].into());
+        assert_eq!(probing.records.taken, [(ip("10.0.0.0"), reply)].into());
         assert!(probing.problems()[0].contains(owner));
 
+        probing.report(V4, &[("10.0.0.0", reply)]);
         probing.records.taken.clear();
         probing.exchange();
         probing.report(V4, &[]);
@@ -295,23 +302,75 @@ fn ips_are_assigned_without_a_report_and_a_late_one_changes_nothing() {
 }
 
 #[test]
-fn two_thousand_services_need_two_requests() {
+fn only_the_first_services_of_a_burst_wait_for_a_probe() {
     let mut probing =
         Probing::new("address-pools: [{name: lan, protocol: layer2, addresses: [10.0.0.0/16]}]");
     probing.create((0..2000).map(|number| service(&format!("s{number}"))));
+    assert_eq!(probing.fixture.writes().len(), 2000 - MAX_PENDING_PROBES);
     probing.report(V4, &[]);
+    assert_eq!(probing.fixture.writes().len(), MAX_PENDING_PROBES);
+}
+
+#[test]
+fn skipped_probe_does_not_free_the_ip_of_a_device() {
+    let mut probing = Probing::new(POOLS);
+    probing.create([requesting("fixed", "10.0.0.0")]);
+    probing.report(V4, &[("10.0.0.0", Reply::Device(MAC))]);
+    assert_eq!(probing.records.request.watch, [ip("10.0.0.0")].into());
+    for prober in probing.records.probers.values_mut() {
+        prober.skipped.insert(ip("10.0.0.0"));
+    }
     probing.report(V4, &[]);
-    assert_eq!(
-        (probing.fixture.writes().len(), probing.records.request.id),
-        (2000, 2)
-    );
+    assert_eq!(probing.fixture.writes(), NONE);
+}
+
+#[test]
+fn only_a_protected_owner_keeps_its_ip_while_nobody_can_probe() {
+    for (reply, writes) in [
+        (Reply::Device(MAC), 1),
+        (Reply::Router(MAC), 0),
+        (Reply::Vip(MAC), 0),
+    ] {
+        let mut probing = Probing::new(POOLS);
+        probing.records.probers.clear();
+        probing.records.taken.insert(ip("10.0.0.0"), reply);
+        probing.exchange();
+        probing.create([requesting("fixed", "10.0.0.0")]);
+        probing.fixture.pass(50);
+        assert_eq!(probing.fixture.writes(), NONE);
+        probing.fixture.pass(3600);
+        assert_eq!(probing.fixture.writes().len(), writes, "{reply:?}");
+    }
+}
+
+#[test]
+fn registration_of_a_deleted_node_costs_no_probe() {
+    let mut probing = Probing::new(POOLS);
+    let small: IpNet = "10.0.0.0/25".parse().unwrap();
+    let departed = Registration {
+        node: "departed".into(),
+        ..Registration::default()
+    };
+    probing.records.probers.insert(small, departed);
+    probing.exchange();
+    probing
+        .fixture
+        .apply(Change::NodeDeleted("departed".into()));
+    probing.create([service("any")]);
+    assert!(!probing.records.probers.contains_key(&small));
+    probing.report(V4, &[("10.0.0.0", Reply::Device(MAC))]);
+    probing.report(V4, &[]);
+    assert_eq!(probing.fixture.writes(), ["any: 10.0.0.1"]);
 }
 
 #[test]
 fn setting_turns_it_off() {
     let mut probing = Probing::new(POOLS);
     probing.add_node("a", "10.0.0.0");
-    probing.records.taken.insert(ip("10.0.0.1"), MAC);
+    probing
+        .records
+        .taken
+        .insert(ip("10.0.0.1"), Reply::Device(MAC));
     probing.exchange();
     probing
         .fixture

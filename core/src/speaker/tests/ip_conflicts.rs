@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::ip_conflicts::Records;
+use crate::prober::Surroundings as _;
 use crate::reason::{self};
 
 const ROUTER: MacAddr = MacAddr(2, 0, 0, 0, 0, 1);
@@ -22,7 +23,7 @@ const OURS: &str = "10.0.1.1";
 
 fn entry(address: &str) -> Event {
     let records = Records {
-        taken: [(ip(address), ROUTER)].into(),
+        taken: [(ip(address), Reply::Device(ROUTER))].into(),
         ..Records::default()
     };
     Event::Change(Change::IpConflicts(Some(Box::new(records))))
@@ -38,7 +39,7 @@ fn requesting(address: &str) -> Event {
 
 #[test]
 fn ip_of_a_device_is_announced_when_the_device_is_gone() {
-    for (service, unanswered) in [(cluster("web", &[OURS]), 30), (requesting(OURS), 2)] {
+    for service in [cluster("web", &[OURS]), requesting(OURS)] {
         let mut host = Host::running();
         host.hosts.insert(ip(OURS), ROUTER);
         host.handle(endpoints("web", &["a"]));
@@ -57,11 +58,9 @@ fn ip_of_a_device_is_announced_when_the_device_is_gone() {
             })
             .collect();
         assert_eq!(owners, [Some(Reply::Device(ROUTER))]);
-        host.hosts.clear();
-        for _ in 0..unanswered {
-            assert_eq!(host.addresses, [].into());
-            host.handle(Event::ProbeAgain);
-        }
+        assert_eq!(host.addresses, [].into());
+        assert!(host.speaker.is_awaited(ip(OURS)));
+        host.handle(Event::Probed(vec![(ip(OURS), ProbeResult::NoReply)]));
         assert_eq!(host.addresses, [ip(OURS)].into());
     }
 }
@@ -74,7 +73,7 @@ fn speaker_keeps_announcing_when_another_device_appears() {
     for event in [
         endpoints("web", &["a", "b"]),
         speakers(&["a"]),
-        Event::ProbeAgain,
+        Event::Probed(vec![(ip(OURS), ProbeResult::Reply(Reply::Device(ROUTER)))]),
         entry(OURS),
         // A second Service with the same IP does not make it new.
         cluster("shared", &[OURS]),

@@ -79,7 +79,7 @@ fn reports_conflict_once_until_resolved() {
     let conflicts: Vec<_> = simulation.conflicts.iter().collect();
     assert_eq!(conflicts, [(ADDRESS, ETH0, OTHER)]);
     simulation.is_claimed = false;
-    simulation.run_for(70);
+    simulation.run_for(14);
     assert_eq!((simulation.reported, simulation.resolved), (1, 1));
     assert_eq!(simulation.conflicts.iter().count(), 0);
 }

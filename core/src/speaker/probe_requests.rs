@@ -1,8 +1,7 @@
 //! This speaker's part in the controller's conflict detection. [`crate::ip_conflicts`] has the overview.
 //!
-//! Every second, the speaker registers for those of its subnets that have no live prober. For these subnets it handles the controller's
-//! probe requests, and removes the entries of devices that are gone. Only one speaker per subnet writes, because each write reaches all
-//! speakers.
+//! Every second, the speaker registers for those of its subnets that have no live prober. For these subnets it passes the controller's
+//! requests to the [`crate::prober`], and reports the results. Only one speaker per subnet writes, because each write reaches all speakers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,9 +11,8 @@ use std::time::{Duration, Instant};
 use ferrolb_protocols::layer2::MacAddr;
 use ipnet::IpNet;
 
-use super::ip_conflicts::MAX_UNANSWERED;
-use super::{Effect, Phase, ProbeResult, Speaker};
-use crate::ip_conflicts::{Prober, Records, Reply, Update};
+use super::{Effect, Phase, Speaker};
+use crate::ip_conflicts::{ProbeResult, Records, Registration, Update};
 use crate::view::KubernetesEvent;
 
 /// Subnets get a prober before any pool is in them, because the controller assigns IPs the moment that it sees a new pool. This limit is
@@ -29,17 +27,43 @@ const TAKEOVER_BACKOFF: Duration = Duration::from_secs(60);
 /// 512 bytes of gossip metadata.
 const MAX_GOSSIPED_MACS: usize = 8;
 
+/// How long the IPs of a request are watched. The controller renews its request every ten seconds while a Service waits.
+const WATCH_TIME: Duration = Duration::from_secs(25);
+
 /// The work on one request of the controller.
 #[derive(Debug)]
 struct Report {
     request: u32,
     subnets: BTreeSet<IpNet>,
-    unfinished: BTreeSet<IpAddr>,
-    replies: BTreeMap<IpAddr, Reply>,
+    /// The result for each IP, or `None` while it is being probed.
+    results: BTreeMap<IpAddr, Option<ProbeResult>>,
+    /// The IPs whose results are kept up to date.
+    watched: BTreeSet<IpAddr>,
+    /// Changes of objects carry no time, so this is `None` until the next tick.
+    started_at: Option<Instant>,
+}
+
+impl Report {
+    /// The registration with the results for one subnet. `None`: some are missing.
+    fn for_subnet(&self, subnet: &IpNet, node: &Arc<str>) -> Option<Registration> {
+        let mut report = Registration {
+            node: node.clone(),
+            request: Some(self.request),
+            ..Registration::default()
+        };
+        for (ip, result) in self.results.iter().filter(|(ip, _)| subnet.contains(*ip)) {
+            match (*result)? {
+                ProbeResult::Reply(reply) => drop(report.replies.insert(*ip, reply)),
+                ProbeResult::NotProbed => drop(report.skipped.insert(*ip)),
+                ProbeResult::NoReply => {}
+            }
+        }
+        Some(report)
+    }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct ProberState {
+pub(super) struct ProbeRequests {
     /// `None`: the ConfigMap does not exist.
     records: Option<Box<Records>>,
     /// The registrations that the last tick has decided on.
@@ -48,43 +72,70 @@ pub(super) struct ProberState {
     subnets: BTreeSet<IpNet>,
     no_takeover_until: Option<Instant>,
     report: Option<Report>,
-    /// Unanswered probes in a row, for each conflict entry in this speaker's subnets.
-    unanswered: BTreeMap<IpAddr, u8>,
 }
 
-impl ProberState {
+impl ProbeRequests {
     pub(super) fn is_taken(&self, ip: IpAddr) -> bool {
         let records = self.records.as_ref();
         records.is_some_and(|records| records.taken.contains_key(&ip))
+    }
+
+    pub(super) fn is_watched(&self, ip: IpAddr) -> bool {
+        let report = self.report.as_ref();
+        report.is_some_and(|report| report.watched.contains(&ip))
+    }
+
+    pub(super) fn pass_time(&mut self, now: Instant) {
+        if let Some(report) = &mut self.report
+            && *report.started_at.get_or_insert(now) + WATCH_TIME <= now
+        {
+            report.watched.clear();
+        }
+    }
+
+    pub(super) fn probed(&mut self, results: &[(IpAddr, ProbeResult)]) {
+        let Some(report) = &mut self.report else {
+            return;
+        };
+        for (ip, result) in results {
+            if let Some(known) = report.results.get_mut(ip)
+                && (known.is_none() || report.watched.contains(ip))
+            {
+                *known = Some(*result);
+            }
+            if result.exclusive_owner().is_none() {
+                report.watched.remove(ip);
+            }
+        }
     }
 }
 
 impl Speaker {
     pub(super) fn set_conflict_records(&mut self, records: Option<Box<Records>>) {
-        let prober = &mut self.prober;
-        prober.records = records;
+        let requests = &mut self.probe_requests;
+        let before = std::mem::replace(&mut requests.records, records).unwrap_or_default();
         // Another speaker may have registered first.
-        prober.registrations = Update::default();
-        let Some(records) = &prober.records else {
+        requests.registrations = Update::default();
+        let Some(records) = &requests.records else {
+            requests.report = None;
             return;
         };
-        prober
-            .unanswered
-            .retain(|ip, _| records.taken.contains_key(ip));
-        for ip in &records.request.ips {
-            if let Some((_, report)) = records.prober_of(*ip)
-                && report.request == Some(records.request.id)
-                && matches!(report.replies.get(ip), None | Some(Reply::Node(_)))
-            {
-                self.new_ips.clear(*ip);
+        for ip in records.request.ips.iter().copied() {
+            let result = records.result(records.request.id, ip);
+            let is_free = result.is_some_and(|result| {
+                result != ProbeResult::NotProbed && result.exclusive_owner().is_none()
+            });
+            // The last report stays in the ConfigMap for any length of time, and counts only when it is new.
+            if is_free && result != before.result(records.request.id, ip) {
+                self.new_ips.clear(ip);
             }
         }
         self.start_report();
     }
 
-    /// Starts the probes of a request that this speaker has not reported on yet.
+    /// Starts the probes of a request, unless this speaker has done so already.
     fn start_report(&mut self) {
-        let Some(records) = &self.prober.records else {
+        let Some(records) = &self.probe_requests.records else {
             return;
         };
         let request = &records.request;
@@ -93,27 +144,34 @@ impl Speaker {
             .iter()
             .filter_map(|ip| {
                 let (subnet, prober) = records.prober_of(*ip)?;
-                let is_due =
-                    prober.node == self.params.node_name && prober.request != Some(request.id);
-                is_due.then_some((subnet, *ip))
+                (prober.node == self.params.node_name).then_some((subnet, *ip))
             })
             .unzip();
-        let current = self.prober.report.as_ref();
+        let current = self.probe_requests.report.as_ref();
         if current.is_some_and(|report| report.request == request.id && report.subnets == subnets) {
             return;
         }
+        // A speaker that restarts finds the report of its predecessor. If a Service still waits, the controller renews the request.
+        let is_due = ips
+            .iter()
+            .any(|ip| records.result(request.id, *ip).is_none());
+        if !is_due {
+            self.probe_requests.report = None;
+            return;
+        }
         self.commands.extend(ips.iter().copied().map(Effect::Probe));
-        self.prober.report = (!ips.is_empty()).then(|| Report {
+        self.probe_requests.report = Some(Report {
             request: request.id,
             subnets,
-            unfinished: ips,
-            replies: BTreeMap::new(),
+            watched: &request.watch & &ips,
+            results: ips.into_iter().map(|ip| (ip, None)).collect(),
+            started_at: None,
         });
     }
 
     /// Registers for the subnets that need a prober, and gives up those that this node has left. Call this every second.
     pub(super) fn update_registrations(&mut self, now: Instant) {
-        let Some(records) = &self.prober.records else {
+        let Some(records) = &self.probe_requests.records else {
             return;
         };
         if self.phase != Phase::Running {
@@ -126,11 +184,14 @@ impl Speaker {
             .filter(|(_, prober)| prober.node == *this_node)
             .map(|(subnet, _)| *subnet)
             .collect();
-        let mut lost = self.prober.subnets.difference(&registered);
+        let mut lost = self.probe_requests.subnets.difference(&registered);
         if lost.any(|subnet| records.probers.contains_key(subnet)) {
-            self.prober.no_takeover_until = Some(now + TAKEOVER_BACKOFF);
+            self.probe_requests.no_takeover_until = Some(now + TAKEOVER_BACKOFF);
         }
-        let may_take_over = self.prober.no_takeover_until.is_none_or(|end| end <= now);
+        let may_take_over = self
+            .probe_requests
+            .no_takeover_until
+            .is_none_or(|end| end <= now);
         let is_dead = |node: &Arc<str>| {
             self.election
                 .health
@@ -151,9 +212,9 @@ impl Speaker {
                 }
             };
             if is_vacant {
-                let prober = Prober {
+                let prober = Registration {
                     node: this_node.clone(),
-                    ..Prober::default()
+                    ..Registration::default()
                 };
                 update.probers.insert(subnet, Some(prober));
             }
@@ -167,8 +228,8 @@ impl Speaker {
             (None, true) => Some(Some(this_node.clone())),
             _ => None,
         };
-        self.prober.registrations = update;
-        self.prober.subnets = registered;
+        self.probe_requests.registrations = update;
+        self.probe_requests.subnets = registered;
     }
 
     /// The subnets of this node that may contain other devices.
@@ -191,65 +252,20 @@ impl Speaker {
             .any(|cidr| cidr.contains(subnet) || subnet.contains(cidr))
     }
 
-    /// Probes the entries in this speaker's subnets, to find out whether their devices are still there.
-    pub(super) fn probe_entries_again(&mut self) {
-        let Some(records) = &self.prober.records else {
-            return;
-        };
-        let is_ours = |ip: &&IpAddr| {
-            let prober = records.prober_of(**ip);
-            prober.is_some_and(|(_, prober)| prober.node == self.params.node_name)
-        };
-        for ip in records.taken.keys().filter(is_ours) {
-            self.prober.unanswered.entry(*ip).or_default();
-            self.commands.push_back(Effect::Probe(*ip));
-        }
-    }
-
-    pub(super) fn requested_ips_probed(&mut self, results: &[(IpAddr, ProbeResult)]) {
-        for (ip, result) in results {
-            if let Some(report) = &mut self.prober.report
-                && report.unfinished.remove(ip)
-                && let ProbeResult::Reply(reply) = result
-            {
-                report.replies.insert(*ip, *reply);
-            }
-            if let Some(unanswered) = self.prober.unanswered.get_mut(ip) {
-                *unanswered = match result {
-                    ProbeResult::NotProbed => *unanswered,
-                    ProbeResult::Reply(Reply::Device(_) | Reply::Vip(_)) => 0,
-                    ProbeResult::NoReply | ProbeResult::Reply(Reply::Node(_)) => {
-                        unanswered.saturating_add(1)
-                    }
-                };
-            }
-        }
-    }
-
     /// The changes that this speaker still has to write to the ConfigMap of IP conflicts.
     pub fn conflict_update(&self) -> Update {
-        let prober = &self.prober;
-        if prober.records.is_none() {
+        let requests = &self.probe_requests;
+        let Some(records) = &requests.records else {
             return Update::default();
-        }
-        let mut update = prober.registrations.clone();
-        update.taken = prober
-            .unanswered
-            .iter()
-            .filter(|(_, unanswered)| **unanswered >= MAX_UNANSWERED)
-            .map(|(ip, _)| (*ip, None))
-            .collect();
-        if let Some(report) = &prober.report
-            && report.unfinished.is_empty()
-        {
+        };
+        let mut update = requests.registrations.clone();
+        if let Some(report) = &requests.report {
             for subnet in &report.subnets {
-                let mut replies = report.replies.clone();
-                replies.retain(|ip, _| subnet.contains(ip));
-                update.probers.entry(*subnet).or_insert(Some(Prober {
-                    node: self.params.node_name.clone(),
-                    request: Some(report.request),
-                    replies,
-                }));
+                if let Some(finished) = report.for_subnet(subnet, &self.params.node_name)
+                    && records.probers.get(subnet) != Some(&finished)
+                {
+                    update.probers.entry(*subnet).or_insert(Some(finished));
+                }
             }
         }
         update
@@ -269,15 +285,6 @@ impl Speaker {
             .map(|(_, mac)| *mac)
             .chain(self.local.bond_ports.iter().copied())
             .take(MAX_GOSSIPED_MACS)
-            .collect()
-    }
-
-    /// The MAC addresses that the speakers have gossiped.
-    pub fn node_macs(&self) -> BTreeSet<MacAddr> {
-        let speakers = self.election.health.speakers.values();
-        speakers
-            .flat_map(|speaker| &speaker.macs)
-            .copied()
             .collect()
     }
 

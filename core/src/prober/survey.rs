@@ -1,0 +1,316 @@
+//! Tells who has replied to a probe: a node, `ferrolb vip`, a router, an ordinary device, or a proxy that replies for every IP.
+//!
+//! A reply from an unknown MAC address starts a survey of its subnet. The survey first probes a few sample IPs to find proxies. Then it
+//! probes the nodes that do not gossip their MAC addresses, because they run MetalLB or no speaker at all.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ferrolb_protocols::layer2::MacAddr;
+use ferrolb_protocols::layer2::interfaces::LocalNetwork;
+use ferrolb_protocols::random::Random;
+use ipnet::IpNet;
+
+use super::rate_limit::PACKETS_PER_SECOND;
+use super::{Batch, Replies, Surroundings, Timing};
+use crate::ip_conflicts::{ProbeResult, Reply};
+use crate::speaker::Event;
+
+/// A MAC address that replies for this many random unused IPs of a subnet is an ARP or NDP proxy.
+const SAMPLES: usize = 3;
+
+/// Linux delays the replies of proxy ARP by up to 800 ms (`proxy_delay`).
+const SAMPLE_TIMING: Timing = Timing {
+    requests: 1,
+    timeout: Duration::from_millis(900),
+};
+
+/// How long a survey is valid for new IPs. A pool can begin with dozens of devices, which are found one after the other.
+const LIFETIME: Duration = Duration::from_secs(60);
+
+/// How long a survey is valid for the devices that were identified before. Each survey lists all Nodes.
+const LIFETIME_FOR_KNOWN_DEVICES: Duration = Duration::from_secs(600);
+
+#[derive(Debug)]
+pub(super) struct Surveys {
+    random: Random,
+    subnets: BTreeMap<IpNet, Survey>,
+}
+
+/// The last survey of a subnet.
+#[derive(Debug)]
+struct Survey {
+    started_at: Instant,
+    step: Step,
+    /// Whether there were enough unused IPs for the samples.
+    is_conclusive: bool,
+    /// The nodes that have not been probed yet. `None`: the list has not arrived.
+    nodes: Option<BTreeMap<IpAddr, Arc<str>>>,
+    /// The proxies that this or an earlier survey has found. They are never forgotten, because ignoring a reply keeps no Service waiting.
+    proxies: BTreeSet<MacAddr>,
+    /// The MAC addresses that have replied for all samples of an inconclusive survey. They count as proxies until the next one.
+    suspects: BTreeSet<MacAddr>,
+    /// The devices that replied while this survey ran. One that appears later may be a proxy that was just turned on.
+    devices: BTreeSet<MacAddr>,
+}
+
+#[derive(Debug)]
+enum Step {
+    SamplesQueued(Vec<IpAddr>),
+    SamplesSent,
+    /// These MAC addresses have replied for all samples.
+    SamplesEnded(BTreeSet<MacAddr>),
+    /// The next nodes can be probed, if any are left.
+    NodesQueued,
+    NodesSent,
+    /// These MAC addresses have replied for the IPs of these nodes.
+    NodesEnded(Vec<(MacAddr, Arc<str>)>),
+}
+
+impl Survey {
+    fn is_proxy(&self, mac: MacAddr) -> bool {
+        self.proxies.contains(&mac) || self.suspects.contains(&mac)
+    }
+
+    fn is_running(&self) -> bool {
+        let has_nodes = self.nodes.as_ref().is_none_or(|nodes| !nodes.is_empty());
+        has_nodes || !matches!(self.step, Step::NodesQueued)
+    }
+
+    /// Draws the conclusions from the last batch, and returns what the speaker has to know about them.
+    fn conclude(&mut self, subnet: IpNet, speaker: &impl Surroundings) -> Option<Event> {
+        match std::mem::replace(&mut self.step, Step::NodesQueued) {
+            Step::SamplesEnded(macs) if self.is_conclusive => {
+                let is_first = self.proxies.is_empty();
+                self.proxies.extend(macs);
+                let proxy = self.proxies.first().filter(|_| is_first)?;
+                Some(Event::ProxyArp(subnet, *proxy))
+            }
+            // The samples may include the IPs of Services, for which a node replies.
+            Step::SamplesEnded(mut macs) => {
+                macs.retain(|mac| !speaker.is_node_mac(*mac));
+                self.suspects = macs;
+                None
+            }
+            Step::NodesEnded(mut macs) => {
+                macs.retain(|(mac, _)| !self.is_proxy(*mac));
+                (!macs.is_empty()).then_some(Event::NodeMacs(macs))
+            }
+            step => {
+                self.step = step;
+                None
+            }
+        }
+    }
+}
+
+impl Surveys {
+    pub(super) const fn new(random: Random) -> Self {
+        Self {
+            random,
+            subnets: BTreeMap::new(),
+        }
+    }
+
+    /// Starts a survey of a subnet in which this MAC address has replied, unless a recent one is good enough. Returns whether it has.
+    /// `probed` holds the IPs that are being probed for Services.
+    pub(super) fn start_if_due(
+        &mut self,
+        now: Instant,
+        (subnet, mac): (IpNet, MacAddr),
+        probed: &BTreeSet<IpAddr>,
+        speaker: &impl Surroundings,
+    ) -> bool {
+        if let Some(survey) = self.subnets.get_mut(&subnet) {
+            let age = now.duration_since(survey.started_at);
+            if survey.is_running() {
+                survey.devices.insert(mac);
+                return false;
+            }
+            let is_known = survey.devices.contains(&mac);
+            if age < LIFETIME || is_known && age < LIFETIME_FOR_KNOWN_DEVICES {
+                return false;
+            }
+        }
+        let local = speaker.local_network();
+        let is_own = |ip: &IpAddr| local.addresses.keys().any(|own| own.addr() == *ip);
+        let is_unused = |ip: &IpAddr| !probed.contains(ip) && !speaker.is_assigned(*ip);
+        let mut samples = random_hosts(subnet, &mut self.random);
+        samples.retain(|ip| !is_own(ip) && !local.gateways.contains(ip));
+        // A small subnet runs out of unused IPs. A proxy replies for the used ones too, and an ordinary device does not.
+        samples.sort_by_key(|ip| !is_unused(ip));
+        samples.truncate(SAMPLES);
+
+        let before = self.subnets.remove(&subnet);
+        let proxies = before.map(|survey| survey.proxies).unwrap_or_default();
+        let survey = Survey {
+            started_at: now,
+            is_conclusive: samples.len() == SAMPLES && samples.iter().all(is_unused),
+            step: if samples.is_empty() {
+                Step::NodesQueued
+            } else {
+                Step::SamplesQueued(samples)
+            },
+            nodes: None,
+            proxies,
+            suspects: BTreeSet::new(),
+            devices: BTreeSet::from([mac]),
+        };
+        self.subnets.insert(subnet, survey);
+        true
+    }
+
+    pub(super) fn is_running(&self, subnet: IpNet) -> bool {
+        self.subnets.get(&subnet).is_some_and(Survey::is_running)
+    }
+
+    pub(super) fn set_nodes(&mut self, subnet: IpNet, mut nodes: BTreeMap<IpAddr, Arc<str>>) {
+        nodes.retain(|ip, _| subnet.contains(ip));
+        if let Some(survey) = self.subnets.get_mut(&subnet) {
+            survey.nodes = Some(nodes);
+        }
+    }
+
+    pub(super) fn has_queued_samples(&self) -> bool {
+        let mut surveys = self.subnets.values();
+        surveys.any(|survey| matches!(survey.step, Step::SamplesQueued(_)))
+    }
+
+    /// The samples of one survey, if the budget of packets is enough for all of them.
+    pub(super) fn next_samples(&mut self, budget: usize) -> Option<Batch> {
+        self.subnets.iter_mut().find_map(|(subnet, survey)| {
+            let ips = match &survey.step {
+                Step::SamplesQueued(ips) if ips.len() <= budget => ips.clone(),
+                _ => return None,
+            };
+            survey.step = Step::SamplesSent;
+            Some(Batch {
+                ips,
+                timing: SAMPLE_TIMING,
+                survey: Some(*subnet),
+            })
+        })
+    }
+
+    /// The next nodes to probe. A large cluster needs many seconds for them, so half of the rate limit is left to the probes for Services.
+    pub(super) fn next_nodes(&mut self, budget: usize) -> Option<Batch> {
+        let budget = budget.saturating_sub(PACKETS_PER_SECOND / 2);
+        self.subnets.iter_mut().find_map(|(subnet, survey)| {
+            let ips: Vec<IpAddr> = survey
+                .nodes
+                .as_ref()?
+                .keys()
+                .take(budget)
+                .copied()
+                .collect();
+            if ips.is_empty() || !matches!(survey.step, Step::NodesQueued) {
+                return None;
+            }
+            survey.step = Step::NodesSent;
+            Some(Batch {
+                ips,
+                timing: Timing::SINGLE,
+                survey: Some(*subnet),
+            })
+        })
+    }
+
+    pub(super) fn finish_batch(
+        &mut self,
+        subnet: IpNet,
+        ips: &[IpAddr],
+        mut replies: BTreeMap<IpAddr, Replies>,
+    ) {
+        let Some(survey) = self.subnets.get_mut(&subnet) else {
+            return;
+        };
+        let mut macs_of = |ip: &IpAddr| replies.remove(ip).unwrap_or_default().macs;
+        if matches!(survey.step, Step::SamplesSent) {
+            let common = ips.iter().map(macs_of).reduce(|one, other| &one & &other);
+            survey.step = Step::SamplesEnded(common.unwrap_or_default());
+            return;
+        }
+        let mut found = Vec::new();
+        for ip in ips {
+            if let Some(node) = survey.nodes.as_mut().and_then(|nodes| nodes.remove(ip)) {
+                found.extend(macs_of(ip).into_iter().map(|mac| (mac, node.clone())));
+            }
+        }
+        survey.step = Step::NodesEnded(found);
+    }
+
+    /// Advances the surveys, and returns the next finding.
+    pub(super) fn poll_event(&mut self, speaker: &impl Surroundings) -> Option<Event> {
+        self.subnets.iter_mut().find_map(|(subnet, survey)| {
+            if let Some(nodes) = &mut survey.nodes {
+                nodes.retain(|_, node| !speaker.knows_macs_of(node));
+            }
+            survey.conclude(*subnet, speaker)
+        })
+    }
+
+    /// What the replies for an IP mean, as far as the surveys know by now. `None`: the IP could not be probed.
+    pub(super) fn identify(
+        &self,
+        ip: IpAddr,
+        replies: Option<&Replies>,
+        speaker: &impl Surroundings,
+    ) -> ProbeResult {
+        let Some(replies) = replies else {
+            return ProbeResult::NotProbed;
+        };
+        if let Some(mac) = replies.vip {
+            return ProbeResult::Reply(Reply::Vip(mac));
+        }
+        let local = speaker.local_network();
+        let survey = subnet_of(local, ip).and_then(|subnet| self.subnets.get(&subnet));
+        let is_router = local.gateways.contains(&ip) || speaker.is_bgp_peer(ip);
+        // The proxy is usually a router, whose own IP is in use regardless.
+        let (nodes, devices): (Vec<MacAddr>, Vec<MacAddr>) = replies
+            .macs
+            .iter()
+            .filter(|mac| is_router || !survey.is_some_and(|survey| survey.is_proxy(**mac)))
+            .partition(|mac| speaker.is_node_mac(**mac));
+        let own = local.addresses.iter().find(|(own, _)| own.addr() == ip);
+        match (devices.first(), nodes.first().or(own.map(|(_, mac)| mac))) {
+            (Some(router), _) if is_router => ProbeResult::Reply(Reply::Router(*router)),
+            (Some(device), _) => ProbeResult::Reply(Reply::Device(*device)),
+            (None, Some(node)) => ProbeResult::Reply(Reply::Node(*node)),
+            (None, None) => ProbeResult::NoReply,
+        }
+    }
+}
+
+/// The smallest subnet of this node that contains an IP.
+pub(super) fn subnet_of(local: &LocalNetwork, ip: IpAddr) -> Option<IpNet> {
+    local
+        .addresses
+        .keys()
+        .filter(|own| own.contains(&ip) && own.prefix_len() < own.max_prefix_len())
+        .max_by_key(|own| own.prefix_len())
+        .map(IpNet::trunc)
+}
+
+/// Distinct random IPs of a subnet, without its first and last one.
+fn random_hosts(subnet: IpNet, random: &mut Random) -> Vec<IpAddr> {
+    // Enough to find the few unused IPs of a small subnet that is almost full.
+    const ATTEMPTS: usize = 256;
+
+    let random_ip = || match subnet {
+        IpNet::V4(subnet) => {
+            let host = Ipv4Addr::from_bits((random.next_u64() >> 32) as u32) & subnet.hostmask();
+            IpAddr::from(subnet.network() | host)
+        }
+        IpNet::V6(subnet) => {
+            let host = Ipv6Addr::from_bits(random.next_u64().into()) & subnet.hostmask();
+            IpAddr::from(subnet.network() | host)
+        }
+    };
+    let mut seen = BTreeSet::from([subnet.network(), subnet.broadcast()]);
+    std::iter::repeat_with(random_ip)
+        .take(ATTEMPTS)
+        .filter(|ip| seen.insert(*ip))
+        .collect()
+}

@@ -1,0 +1,75 @@
+//! Explains the conflicts that layer 2 detects for IPs that this node announces already. They are reported, and change no announcement.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ferrolb_protocols::layer2::{MacAddr, Problem as Found};
+
+use super::node_macs::Contact;
+use super::{Effect, Speaker};
+use crate::ip_conflicts::ProbeResult;
+use crate::reason::{self, Reason};
+use crate::text::MAX_NAMES;
+
+/// The MAC addresses of new conflicts that may yet turn out to be those of nodes, each with the IP whose probe tells.
+#[derive(Debug, Default)]
+pub(super) struct Unidentified(BTreeMap<MacAddr, IpAddr>);
+
+impl Unidentified {
+    pub(super) fn probed(&mut self, results: &[(IpAddr, ProbeResult)]) {
+        self.0
+            .retain(|_, ip| !results.iter().any(|(probed, _)| probed == ip));
+    }
+}
+
+fn conflicts(problems: &[Found]) -> impl Iterator<Item = (IpAddr, MacAddr)> {
+    problems.iter().filter_map(|found| match found {
+        Found::AddressConflict { address, mac, .. } => Some((*address, *mac)),
+        _ => None,
+    })
+}
+
+impl Speaker {
+    /// Replaces the problems of layer 2. An unknown MAC address gets a probe, because the prober then looks for the MAC addresses of nodes.
+    pub(super) fn set_detected(&mut self, problems: Vec<Found>) {
+        let (known_ips, known_macs): (BTreeSet<IpAddr>, BTreeSet<MacAddr>) =
+            conflicts(&self.detected).unzip();
+        for (ip, mac) in conflicts(&problems) {
+            let is_new = !known_ips.contains(&ip) && !known_macs.contains(&mac);
+            if is_new
+                && self.detects_conflicts()
+                && self.node_macs.node_of(mac).is_none()
+                && !self.unidentified.0.contains_key(&mac)
+            {
+                self.unidentified.0.insert(mac, ip);
+                self.commands.push_back(Effect::Probe(ip));
+            }
+        }
+        self.detected = problems;
+    }
+
+    /// Whether the conflicts with a MAC address are reported for each Service.
+    pub(super) fn is_conflict_of_services(&self, mac: MacAddr) -> bool {
+        match self.node_macs.node_of(mac) {
+            Some((_, Contact::Member | Contact::Unknown)) => true,
+            // See `why_split`. The cause is over when the speaker has rejoined, although its last claims have not expired yet.
+            Some((_, Contact::Lost | Contact::Rejoined)) => false,
+            None => !self.unidentified.0.contains_key(&mac),
+        }
+    }
+
+    /// One problem for all conflicts with nodes whose speakers this one has lost: each side of a partition announces all IPs.
+    pub(super) fn why_split(&self) -> Option<Reason> {
+        let others: BTreeSet<_> = conflicts(&self.detected)
+            .filter_map(|(_, mac)| self.node_macs.node_of(mac))
+            .filter(|(_, contact)| *contact == Contact::Lost)
+            .map(|(node, _)| node)
+            .collect();
+        (!others.is_empty()).then(|| {
+            Reason::new(reason::SpeakersSplit {
+                node: self.params.node_name.clone(),
+                others: others.into_iter().take(MAX_NAMES + 1).cloned().collect(),
+            })
+        })
+    }
+}

@@ -1,0 +1,100 @@
+//! The devices that share the subnet with the nodes, and what they reply to the speakers' probes for IP conflicts.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use ferrolb_core::prober::Replies;
+
+use super::state::mac_of;
+use super::{Lan, Occupant, ROUTER, State, address, now};
+
+/// Cisco's ARP inspection disables a port at more than 15 packets per second, and probes are not the only ARP packets of a node.
+const MAX_PROBES_PER_SECOND: usize = 8;
+
+/// The ARP requests that speakers have sent as probes.
+#[derive(Default)]
+pub(super) struct SentProbes {
+    ips: BTreeSet<IpAddr>,
+    /// The times of the requests within the last second, by node.
+    recent: BTreeMap<usize, VecDeque<Instant>>,
+    /// The most requests that any node has sent within a second.
+    peak: usize,
+}
+
+impl State {
+    /// Sends one request for each IP from a node, and returns the replies.
+    pub(super) fn probe(&mut self, node: usize, ips: &[IpAddr]) -> BTreeMap<IpAddr, Replies> {
+        let is_node = |ip| {
+            (0..self.hosts.len()).any(|other| address(other) == ip && self.reaches(node, other))
+        };
+        let is_near = |ip: &IpAddr| match ip {
+            IpAddr::V4(near) => is_node(*ip) || self.site.network.contains(near),
+            IpAddr::V6(_) => false,
+        };
+        let replies = |ip: IpAddr| {
+            let occupant = self.others.get(&ip).copied();
+            let other = occupant.map(|occupant| match occupant {
+                Occupant::Device => ip,
+                Occupant::Node(node) | Occupant::Vip(node) => address(node),
+            });
+            let macs = other
+                .into_iter()
+                .chain(is_node(ip).then_some(ip))
+                .chain(self.owners(ip).into_iter().map(address))
+                .chain((self.site.has_proxy_arp && ip != address(node)).then_some(ROUTER));
+            Replies {
+                macs: macs.map(mac_of).collect(),
+                vip: other
+                    .filter(|_| matches!(occupant, Some(Occupant::Vip(_))))
+                    .map(mac_of),
+            }
+        };
+        let is_connected = !self.hosts[node].faults.is_cut && !self.networks(node).is_empty();
+        let replies: BTreeMap<IpAddr, Replies> = ips
+            .iter()
+            .filter(|ip| is_connected && is_near(ip))
+            .map(|ip| (*ip, replies(*ip)))
+            .collect();
+
+        let sent = &mut self.probes;
+        sent.ips.extend(ips);
+        let recent = sent.recent.entry(node).or_default();
+        recent.retain(|time| now() - *time < Duration::from_secs(1));
+        recent.extend(replies.keys().map(|_| now()));
+        sent.peak = sent.peak.max(recent.len());
+        replies
+    }
+}
+
+impl Lan {
+    /// Starts a host that is no node, or stops it.
+    pub(in crate::simulation) fn set_host(&self, ip: IpAddr, is_on: bool) {
+        if is_on {
+            self.occupy(ip, Occupant::Device);
+        } else {
+            self.lock().others.remove(&ip);
+        }
+    }
+
+    pub(in crate::simulation) fn occupy(&self, ip: IpAddr, occupant: Occupant) {
+        self.lock().others.insert(ip, occupant);
+    }
+
+    /// The IPs for which something other than a speaker replies.
+    pub(in crate::simulation) fn occupied(&self) -> BTreeSet<IpAddr> {
+        self.lock().others.keys().copied().collect()
+    }
+
+    /// The IPs that speakers have probed since the last call.
+    pub(in crate::simulation) fn take_probed(&self) -> BTreeSet<IpAddr> {
+        std::mem::take(&mut self.lock().probes.ips)
+    }
+
+    pub(in crate::simulation) fn check_probe_rate(&self) -> Result<(), String> {
+        match self.lock().probes.peak {
+            ..=MAX_PROBES_PER_SECOND => Ok(()),
+            peak => Err(format!("a node has sent {peak} probes within a second")),
+        }
+    }
+}
