@@ -29,6 +29,7 @@ mod election;
 mod format_change;
 mod golden;
 mod ip_conflicts;
+mod later_conflicts;
 mod model;
 mod networks;
 mod ownership;
