@@ -363,6 +363,39 @@ fn another_name_of_the_config_map_needs_something_that_selects_it() {
 }
 
 #[test]
+fn rendered_chart_with_another_config_map_has_one_verdict_and_no_warning() {
+    let workload = "kind: Deployment\nmetadata: {name: metallb-controller}\nspec:\n  template:\n    spec:\n      containers:\n      - {name: controller, args: [--port=7472, --config=pools]}\n";
+    let rendered = format!("{}---\n{workload}", config_map("pools"));
+    let folder = Folder::new(&[
+        ("lb/kustomization.yaml", "resources: [rendered.yaml]"),
+        ("lb/rendered.yaml", &rendered),
+    ]);
+    let valid = "./lb/kustomization.yaml: valid (pools: 1, peers: 1)\n";
+    for start in ["", "/lb", "/lb/kustomization.yaml"] {
+        assert_eq!(
+            folder.check(start, &["--strict"]),
+            (VALID, valid.to_owned())
+        );
+        let (code, output) = folder.convert(start);
+        assert!(code == 0 && !output.contains("[not-read]"), "{output}");
+    }
+}
+
+#[test]
+fn helm_parameters_are_read_wherever_the_commands_start() {
+    let folder = Folder::new(&[("apps/lb/app.yaml", application(&parameters(&PARAMETERS)))]);
+    for start in ["", "/apps/lb", "/apps/lb/app.yaml"] {
+        let (code, output) = folder.check(start, &["--strict"]);
+        assert!(
+            code == VALID && output.ends_with("valid (pools: 1, peers: 1)\n"),
+            "{output}"
+        );
+        let (code, output) = folder.convert(start);
+        assert!(code == 0 && output.contains(RANGE), "{output}");
+    }
+}
+
+#[test]
 fn convert_asks_for_one_of_several_configurations() {
     let (home, office) = (
         config_map("config"),
