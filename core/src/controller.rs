@@ -29,6 +29,7 @@ use crate::view::{
 mod configuration;
 mod decision;
 mod ip_conflicts;
+mod overwrites;
 mod probes;
 mod process;
 mod request;
@@ -163,6 +164,9 @@ impl Controller {
         let was_settled = self.config.is_settled();
         self.config.pass_time(now);
         self.must_process_all |= !was_settled && self.config.is_settled();
+        for tracked in self.services.values_mut() {
+            tracked.overwrites.pass_time(now, tracked.written.is_none());
+        }
         if self.probes.expire(now) {
             self.update_owners();
         }
@@ -285,13 +289,12 @@ impl Controller {
 
     /// Writes all statuses again that the API server does not show yet.
     pub fn write_all_again(&mut self) {
-        for tracked in self.services.values_mut() {
-            match tracked.written.clone() {
-                Some(write) => self.effects.push_back(Effect::WriteStatus(*write)),
-                // The status has stayed as it should be.
-                None => tracked.replaced = Default::default(),
-            }
-        }
+        let pending = self
+            .services
+            .values()
+            .filter_map(|tracked| tracked.written.as_deref());
+        self.effects
+            .extend(pending.cloned().map(Effect::WriteStatus));
     }
 
     /// Records the result of a Service's last status write. `error` is why the API server rejected the write.

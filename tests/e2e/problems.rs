@@ -258,7 +258,7 @@ fn refused_and_replaced_statuses_are_explained() {
         assert_described("service", "nginx", "other-writer");
         drop(running);
     });
-    // The problem is reported until the status has stayed the same for up to five minutes.
+    // The problem is reported until the status has stayed the same for 30 s.
     wait_for("the controller restores the address", LATER, || {
         (super::ingress("default", "nginx") == [ADDRESS]).then_some(())
     });

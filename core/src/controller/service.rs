@@ -2,6 +2,7 @@ use std::net::IpAddr;
 
 use ferrolb_compat::go::ip::parse_ip;
 
+use super::overwrites::Overwrites;
 use crate::reason::{self, Reason};
 use crate::view::{KubernetesEvent, Service, StatusWrite};
 
@@ -20,12 +21,8 @@ pub(super) struct TrackedService {
     pub(super) refused: Option<String>,
     /// The pool in the informational annotation `ip-allocated-from-pool`, if a user has set that annotation.
     pub(super) claimed_pool: Option<String>,
-    /// How often another controller has overwritten the status since it was last stable, and with which addresses.
-    pub(super) replaced: (u32, Vec<String>),
+    pub(super) overwrites: Overwrites,
 }
-
-/// Overwrites after which a conflict is reported. Another controller may set a status briefly, for example while it is being uninstalled.
-pub(super) const MAX_REPLACEMENTS: u32 = 3;
 
 impl TrackedService {
     pub(super) fn update(&mut self, service: Box<Service>) {
@@ -37,7 +34,7 @@ impl TrackedService {
         });
         let is_new = before.key.name().is_empty();
         if !is_new && before.ingress != now.ingress && !is_ours {
-            self.replaced = (self.replaced.0.saturating_add(1), now.ingress.clone());
+            self.overwrites.record(&now.ingress);
         }
         // The previous leader may have assigned an IP, which then stays.
         if before.ingress != now.ingress {
@@ -86,7 +83,7 @@ impl TrackedService {
             resource_version: self.service.resource_version.clone(),
             addresses,
             pool,
-            replaced: self.replaced.0.saturating_sub(MAX_REPLACEMENTS),
+            replaced: self.overwrites.backoff_steps(),
             event: event.take(),
         };
         self.written = Some(Box::new(write.clone()));
@@ -95,11 +92,10 @@ impl TrackedService {
 
     /// All problems; `ours` are the addresses that the Service should have, or `None` if another load balancer handles it.
     pub(super) fn problems(&self, ours: Option<&[IpAddr]>) -> impl Iterator<Item = Reason> {
-        let (count, theirs) = &self.replaced;
-        let other_writer = ours.filter(|_| *count > MAX_REPLACEMENTS).map(|ours| {
+        let other_writer = ours.zip(self.overwrites.to_report()).map(|(ours, theirs)| {
             Reason::new(reason::OtherWriter {
                 ours: ours.to_vec(),
-                theirs: theirs.clone(),
+                theirs: theirs.to_vec(),
             })
         });
         let refused = self

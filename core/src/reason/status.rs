@@ -71,7 +71,7 @@ impl Describe for OtherWriter {
     }
 
     fn advice(&self) -> String {
-        "disable the other load balancer, for k3s: --disable=servicelb, or create the Service with its loadBalancerClass".to_owned()
+        "on k3s, set `disable: [servicelb]` on every server; elsewhere, disable the other load balancer or create the Service with its loadBalancerClass".to_owned()
     }
 }
 

@@ -478,8 +478,8 @@ async fn another_writer_slows_writes_down() {
         }
     }
     let writes = fake.state().writes.len();
-    // Four at once, six with a growing pause, then one or two a minute.
-    assert!((10..30).contains(&writes), "{writes}");
+    // Eleven at once, six with a growing pause, then one or two a minute.
+    assert!((17..37).contains(&writes), "{writes}");
     assert!(driven.page().contains("code=\"other-writer\""));
     driven.end().await;
 }

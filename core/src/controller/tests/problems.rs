@@ -388,31 +388,51 @@ fn requested_addresses_come_first() {
     assert_eq!(fixture.writes(), ["b: 10.0.0.0", "a: 10.0.0.1"]);
 }
 
+/// Overwrites the status of a Service, and applies the write that restores it. Returns the backoff steps of that write.
+fn overwrite(fixture: &mut Fixture, service: &mut Service) -> u32 {
+    fixture.clear();
+    service.ingress = vec!["192.168.1.11".to_owned()];
+    update(service);
+    fixture.apply(Change::Service(Box::new(service.clone())));
+    fixture.settle();
+    let [write] = &fixture.writes[..] else {
+        panic!("{:?}", fixture.writes);
+    };
+    let steps = write.replaced;
+    service.ingress = vec!["10.0.0.0".to_owned()];
+    update(service);
+    fixture.apply(Change::Service(Box::new(service.clone())));
+    steps
+}
+
 #[test]
 fn another_writer_is_named_and_writes_slow_down() {
     let mut fixture = Fixture::running(POOLS);
     let mut a = service("a");
     fixture.put(&mut a);
-    for round in 0..10 {
-        fixture.clear();
-        a.ingress = vec!["192.168.1.11".to_owned()];
-        update(&mut a);
-        fixture.apply(Change::Service(Box::new(a.clone())));
-        fixture.settle();
-        let [write] = &fixture.writes[..] else {
-            panic!("{:?}", fixture.writes);
-        };
-        assert_eq!(write.replaced, (round + 1_u32).saturating_sub(3));
-        a.ingress = vec!["10.0.0.0".to_owned()];
-        update(&mut a);
-        fixture.apply(Change::Service(Box::new(a.clone())));
-        if round == 3 {
+    for round in 1..=15_u32 {
+        assert_eq!(overwrite(&mut fixture, &mut a), round.saturating_sub(10));
+        if round == 4 {
             assert_warning(&mut fixture, "other-writer", &["192.168.1.11", "servicelb"]);
         }
     }
-    fixture.controller.write_all_again();
-    fixture.settle();
-    assert_eq!(fixture.reporter.reported().count(), 0);
+}
+
+#[test]
+fn overwrites_of_a_rollout_delay_no_write_and_their_problem_ends_soon() {
+    let mut fixture = Fixture::running(POOLS);
+    let mut a = service("a");
+    fixture.put(&mut a);
+    for _pod in 0..10 {
+        for _change in 0..4 {
+            assert_eq!(overwrite(&mut fixture, &mut a), 0);
+        }
+        fixture.pass(3);
+    }
+    fixture.pass(20);
+    assert_eq!(fixture.controller.problems().count(), 1);
+    fixture.pass(10);
+    assert_eq!(fixture.controller.problems().count(), 0);
 }
 
 #[test]
