@@ -22,6 +22,7 @@ use crate::cli::check;
 use crate::inspect::Cluster;
 use crate::kubernetes::{Observer, fake};
 
+mod aggregates;
 mod operations;
 mod outside;
 mod setups;
@@ -166,10 +167,22 @@ impl Trial {
         events.into_iter().collect()
     }
 
+    fn observer(&self) -> Observer {
+        let connection = self.programs.api.connection("person", Account::of_admin());
+        Observer::fake(fake::http(connection), NAMESPACE)
+    }
+
+    /// Whether `ferrolb status` finds no error, and what it prints.
+    async fn status(&self) -> (bool, String) {
+        let cluster = Cluster::read(&self.observer(), None).await.unwrap();
+        let mut text = Vec::new();
+        let is_healthy = cluster.write_status(&mut text, false).unwrap();
+        (is_healthy, String::from_utf8(text).unwrap())
+    }
+
     /// What `ferrolb explain` says about a Service.
     async fn explain(&self, service: &str) -> String {
-        let connection = self.programs.api.connection("person", Account::of_admin());
-        let observer = Observer::fake(fake::http(connection), NAMESPACE);
+        let observer = self.observer();
         let (namespace, name) = service.split_once('/').unwrap();
         let key = ObjectKey::new(namespace, name);
         let cluster = Cluster::read(&observer, Some(&key)).await.unwrap();

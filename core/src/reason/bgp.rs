@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Display};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_compat::go::quote::quote;
@@ -62,10 +63,15 @@ impl Describe for NoRoute {
         } else {
             "not announced"
         };
+        let peers: Vec<_> = self
+            .peers
+            .iter()
+            .map(|(peer, why)| (format!("peer {peer}"), why))
+            .collect();
         format!(
             "{} is {how}: no router has its route{}",
             self.address,
-            reasons_of_each(&self.peers)
+            reasons_of_each(&peers)
         )
     }
 
@@ -76,7 +82,8 @@ impl Describe for NoRoute {
         match why {
             PeerReason::Down(error) => session_advice(error),
             PeerReason::NoFamily(family) => format!(
-                "activate {family} for the nodes on the router, and set dualStackAddressFamily: true in a BGPPeer"
+                "activate {} for the nodes on the router, and set dualStackAddressFamily: true in a BGPPeer",
+                family_name(*family)
             ),
             PeerReason::Refused(_) => format!("see the Events of BGPPeer {peer}"),
             PeerReason::NoNode(_) => "correct the node selectors of the peer".to_owned(),
@@ -122,7 +129,9 @@ impl Display for PeerReason {
         match self {
             Self::Down(error) if error.text.is_empty() => f.write_str("session down"),
             Self::Down(error) => write!(f, "session down, {error}"),
-            Self::NoFamily(family) => write!(f, "no {family} routes in this session"),
+            Self::NoFamily(family) => {
+                write!(f, "no {} routes in this session", family_name(*family))
+            }
             Self::Refused(error) => write!(f, "refused, {error}"),
             Self::NoNode(selected) => {
                 f.write_str("no node that advertises the address connects to it")?;
@@ -134,6 +143,59 @@ impl Display for PeerReason {
             Self::Disabled => f.write_str("disabled"),
             Self::NotNamed => f.write_str("not named by an advertisement"),
         }
+    }
+}
+
+fn family_name(family: IpFamily) -> &'static str {
+    match family {
+        IpFamily::V4 => "IPv4",
+        IpFamily::V6 => "IPv6",
+        IpFamily::Dual => "IPv4 and IPv6",
+    }
+}
+
+/// The most specific route to the IP of a Service with externalTrafficPolicy Local also comes from nodes without its pods.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AggregateRoute {
+    pub address: IpAddr,
+    pub aggregate: IpNet,
+    /// The first of the nodes that advertise the aggregate for other Services, and have no endpoint of this one.
+    pub nodes: Vec<Arc<str>>,
+}
+
+impl Describe for AggregateRoute {
+    fn class(&self) -> Class {
+        Class::error("aggregate-route", ANNOUNCE_FAILED)
+            .event_after(ROLLOUT_TIME)
+            .remedy(Remedy::EditConfig)
+    }
+
+    fn message(&self) -> String {
+        let Self {
+            address, aggregate, ..
+        } = self;
+        format!(
+            "connections to {address} fail on {}: other Services advertise the aggregate {aggregate} from there, but this Service has externalTrafficPolicy Local and no ready pod there",
+            list(&self.nodes)
+        )
+    }
+
+    fn advice(&self) -> String {
+        let length = match self.address {
+            IpAddr::V4(_) => "aggregationLength (aggregation-length) 32",
+            IpAddr::V6(_) => "aggregationLengthV6 (aggregation-length-v6) 128",
+        };
+        format!(
+            "add a BGP advertisement with {length} to the pool, or set externalTrafficPolicy: Cluster"
+        )
+    }
+
+    /// The nodes change whenever a pod of any Service in the aggregate moves.
+    fn without_details(&self) -> Option<Reason> {
+        Some(Reason::new(Self {
+            nodes: Vec::new(),
+            ..self.clone()
+        }))
     }
 }
 

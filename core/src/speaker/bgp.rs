@@ -17,6 +17,7 @@ use crate::config::Config;
 use crate::reason::{self, Reason};
 use crate::view::Labels;
 
+pub(super) mod aggregates;
 pub(super) mod peers;
 pub(super) mod routers;
 pub(super) mod routes;

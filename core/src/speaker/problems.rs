@@ -8,6 +8,7 @@ use ferrolb_protocols::layer2::Problem as Found;
 use ferrolb_protocols::memberlist::EVERYWHERE;
 use ipnet::IpNet;
 
+use super::bgp::aggregates::Aggregates;
 use super::bgp::routers::RouteCache;
 use super::service::{Announced, Entry, How, LoadBalancer};
 use super::{Phase, Speaker};
@@ -50,6 +51,7 @@ impl Speaker {
             .is_some_and(|object| object.kind == "BGPPeer");
         let services = self.services.iter().filter(move |_| is_running);
         let mut known = RouteCache::new();
+        let aggregates = Aggregates::new(self);
         let services = services.flat_map(move |(key, entry)| {
             let problem = |reason: Option<Reason>| {
                 let reason = reason?;
@@ -62,7 +64,9 @@ impl Speaker {
             let no_route = self.why_no_route(entry, &mut known);
             let reasons = [
                 self.why_not_announced(entry),
-                no_route.or_else(|| self.routed_in_network(entry)),
+                no_route
+                    .or_else(|| aggregates.misrouted(entry))
+                    .or_else(|| self.routed_in_network(entry)),
             ];
             reasons.map(problem).into_iter().flatten()
         });

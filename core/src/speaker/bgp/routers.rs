@@ -108,7 +108,7 @@ impl<'a> Routers<'a> {
         all.filter(|advertisement| advertisement.selects_service(&service.labels))
     }
 
-    fn labels(&self, node: &Arc<str>) -> Option<&'a Labels> {
+    pub(super) fn labels(&self, node: &Arc<str>) -> Option<&'a Labels> {
         if *node == self.speaker.params.node_name {
             Some(&self.speaker.bgp.node_labels)
         } else {
@@ -139,6 +139,11 @@ impl<'a> Routers<'a> {
     /// The families that a peer gets from a node, none while the session is down. `None`: the node does not advertise to the peer.
     fn carried(&self, node: &Arc<str>, peer: &Peer) -> Option<Families> {
         self.advertises(node, Some(peer)).ok()?;
+        self.session(node, peer)
+    }
+
+    /// The families of a node's session with a peer, none while it is down. `None`: the node does not connect to the peer.
+    pub(super) fn session(&self, node: &Arc<str>, peer: &Peer) -> Option<Families> {
         match self.speaker.sessions_of(node) {
             Some(sessions) => sessions.get(&peer.key()).copied(),
             None => {

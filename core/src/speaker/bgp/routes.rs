@@ -74,7 +74,11 @@ impl Advertisement {
 
     /// Whether a node advertises a Service; both are given by their labels.
     pub(crate) fn selects(&self, node: &Labels, service: &Labels) -> bool {
-        Selector::any(&self.configured.node_selectors, node) && self.selects_service(service)
+        self.selects_node(node) && self.selects_service(service)
+    }
+
+    pub(super) fn selects_node(&self, labels: &Labels) -> bool {
+        Selector::any(&self.configured.node_selectors, labels)
     }
 
     pub(crate) fn selects_service(&self, labels: &Labels) -> bool {
@@ -86,7 +90,7 @@ impl Advertisement {
         self.configured.peers.is_empty() || self.configured.peers.contains(peer)
     }
 
-    fn prefix(&self, ip: IpAddr) -> IpNet {
+    pub(super) fn prefix(&self, ip: IpAddr) -> IpNet {
         let length = match ip {
             IpAddr::V4(_) => self.configured.aggregation_length,
             IpAddr::V6(_) => self.configured.aggregation_length_v6,

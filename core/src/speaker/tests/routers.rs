@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 use super::*;
 use crate::reason::{self, ConfigLocation, NodeReason, PeerReason, Reason};
 
+mod aggregates;
+
 const ADDRESS: &str = "10.0.9.1";
 
 const LEFT: &str = "192.0.2.1:179";
