@@ -15,10 +15,11 @@ use ferrolb_core::view::{Change, Kind, ObjectKey, ObjectReference, Service, Stat
 use futures::future::OptionFuture;
 use futures::{StreamExt as _, stream};
 
-use crate::kubernetes::Observer;
+use crate::kubernetes::{DaemonSet, Observer};
 use crate::telemetry::state::ServiceDecision;
 
 pub(crate) mod backends;
+mod classes;
 mod component;
 mod degraded;
 pub mod drain;
@@ -27,11 +28,14 @@ mod finding;
 mod handover;
 mod installation;
 mod legacy;
+mod other_load_balancers;
 mod permissions;
 pub mod preflight;
+mod probes;
 mod problems;
 mod reachability;
 pub mod rebalance;
+mod report;
 pub mod status;
 pub mod vip;
 
@@ -64,6 +68,8 @@ pub struct Cluster {
     changes: Vec<StatusWrite>,
     /// The controllers and speakers.
     components: Vec<Component>,
+    /// Empty if this account may not list them.
+    daemon_sets: Vec<DaemonSet>,
     vips: Vips,
     findings: Vec<Finding>,
     /// Whether the controller uses an earlier configuration that is not stored, because the newest one is rejected or deleted. Then its
@@ -118,8 +124,13 @@ impl Cluster {
             .buffered(REQUESTS)
             .collect();
         let backends = OptionFuture::from(only.map(|key| Backends::read(observer, key)));
-        let (changes, components, vips, backends) =
-            tokio::join!(changes, components, Vips::read(observer), backends);
+        let (changes, components, daemon_sets, vips, backends) = tokio::join!(
+            changes,
+            components,
+            observer.daemon_sets(),
+            Vips::read(observer),
+            backends
+        );
         let mut cluster = Self {
             controller: Controller::new(class.clone()).of_namespace(&observer.namespace),
             replay: None,
@@ -128,6 +139,7 @@ impl Cluster {
             class,
             changes: Vec::new(),
             components,
+            daemon_sets: daemon_sets.unwrap_or_default(),
             vips,
             findings: Vec::new(),
             has_earlier_config: false,
@@ -152,6 +164,7 @@ impl Cluster {
         {
             replay.mark_ineffective(&mut cluster.components);
         }
+        cluster.remove_stale_announcements();
         if let Some(key) = only {
             cluster.decision = cluster.decision_about(observer, key).await;
         }

@@ -59,7 +59,7 @@ pub use events::events_dropped;
 pub use lease::Role;
 use objects::resource;
 pub(crate) use observe::{DEFAULT_NAMESPACE, why_not_ready};
-pub use observe::{DryRun, LoggedError, Observer, Pod};
+pub use observe::{DaemonSet, DryRun, LoggedError, Observer, Pod};
 use status::Pending;
 use watch::{FirstList, ObjectChanges, Watch};
 

@@ -10,7 +10,15 @@ use std::sync::Arc;
 
 use ferrolb_core::reason::{self, Reason};
 use ferrolb_protocols::bgp::{Cause, SessionError};
+use ferrolb_protocols::layer2::client::Outcome;
 use serde_json::{Value, json};
+
+#[path = "inspect/k3s.rs"]
+mod k3s;
+#[path = "inspect/metallb.rs"]
+mod metallb;
+#[path = "inspect/verdicts.rs"]
+mod verdicts;
 
 const NAMESPACE: &str = "metallb-system";
 
@@ -33,6 +41,10 @@ struct Cluster {
     not_permitted: &'static str,
     /// Whether the field selector `spec.type` works, which Kubernetes 1.22 lacks.
     selects_types: bool,
+    /// The version of Kubernetes.
+    version: &'static str,
+    /// The API groups that add-ons have installed.
+    api_groups: Vec<&'static str>,
 }
 
 impl Cluster {
@@ -49,6 +61,8 @@ impl Cluster {
             forbidden: Vec::new(),
             not_permitted: "",
             selects_types: true,
+            version: "v1.30.0",
+            api_groups: Vec::new(),
         };
         cluster.add(&config_map(namespace, "config", CONFIG));
         for name in ["controller", "speaker"] {
@@ -85,6 +99,12 @@ impl Cluster {
         *page += &format!("{line}\n");
     }
 
+    /// Adds an announcement to the metrics of a speaker pod.
+    fn announce(&mut self, pod: &str, service: &str, ip: &str, protocol: &str) {
+        let labels = format!("ip=\"{ip}\",protocol=\"{protocol}\",service=\"{service}\"");
+        self.report(pod, &format!("metallb_speaker_announced{{{labels}}} 1"));
+    }
+
     /// Adds a Service with a ready pod on node-1, which announces it if it has an address.
     fn serve(&mut self, key: &str, address: Option<&str>) -> Value {
         let (namespace, name) = key.split_once('/').unwrap();
@@ -94,12 +114,7 @@ impl Cluster {
             "kind": "Endpoints", "metadata": metadata, "subsets": [{"addresses": addresses}],
         }));
         if let Some(ip) = address {
-            let labels =
-                format!("ip=\"{ip}\",node=\"node-1\",protocol=\"layer2\",service=\"{key}\"");
-            self.report(
-                "speaker",
-                &format!("metallb_speaker_announced{{{labels}}} 1"),
-            );
+            self.announce("speaker", key, ip, "layer2");
         }
         let ingress: Vec<Value> = address.iter().map(|ip| json!({"ip": ip})).collect();
         let service = json!({
@@ -180,9 +195,16 @@ impl Cluster {
             return refuse(400);
         }
         if path == "/version" {
-            let version = json!({"major": "1", "minor": "30", "gitVersion": "v1.30.0", "gitCommit": "", "gitTreeState": "",
+            let version = json!({"major": "1", "minor": "30", "gitVersion": self.version, "gitCommit": "", "gitTreeState": "",
                 "buildDate": "", "goVersion": "", "compiler": "", "platform": ""});
             return (200, version.to_string());
+        }
+        if path == "/apis" {
+            let groups = self.api_groups.iter().map(|name| json!({"name": name}));
+            return (
+                200,
+                json!({"groups": groups.collect::<Value>()}).to_string(),
+            );
         }
         if path.ends_with("/subjectaccessreviews") {
             let asked = &body["spec"]["resourceAttributes"];

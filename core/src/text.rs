@@ -29,6 +29,14 @@ pub fn list(all: &[impl Display]) -> String {
     text
 }
 
+/// A number with a noun that has a regular plural, such as `1 IP` or `2 IPs`.
+pub fn counted(number: impl Display, noun: &str) -> String {
+    match number.to_string().as_str() {
+        "1" => format!("1 {noun}"),
+        number => format!("{number} {noun}s"),
+    }
+}
+
 /// The reason of each of the first nodes, peers or pools, to be appended to a message.
 pub(crate) fn reasons_of_each(all: &[(impl Display, impl Display)]) -> String {
     let mut parts: Vec<String> = all

@@ -82,6 +82,9 @@ pub fn is_for_us(key: &str) -> bool {
 /// The labels of an object.
 pub type Labels = BTreeMap<String, String>;
 
+/// The finalizer that Kubernetes' service controller adds for a cloud provider, such as k3s's ServiceLB.
+pub const CLEANUP_FINALIZER: &str = "service.kubernetes.io/load-balancer-cleanup";
+
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Service {
     pub key: ObjectKey,
@@ -100,6 +103,8 @@ pub struct Service {
     pub allocated_from: Option<String>,
     /// Whether kube-vip has put the address on a node.
     pub is_on_kube_vip: bool,
+    /// Whether the Service is deleted, and still has the finalizer [`CLEANUP_FINALIZER`].
+    pub awaits_cleanup: bool,
     /// The first few unknown annotations that look like MetalLB's, and those in [`FOREIGN_ANNOTATIONS`] whose MetalLB equivalent is not set.
     pub unknown_annotations: Vec<String>,
     /// Whether `spec.ipFamilyPolicy` is `PreferDualStack`.
@@ -413,7 +418,7 @@ pub struct StatusWrite {
     pub addresses: Vec<IpAddr>,
     /// The annotation `metallb.io/ip-allocated-from-pool`. Empty removes it, `None` leaves it as it is.
     pub pool: Option<String>,
-    /// How often another controller has overwritten our addresses since the conflict was detected. Such writes are delayed.
+    /// How often another controller has overwritten our addresses in quick succession, beyond the tolerated number. Such writes are delayed.
     pub replaced: u32,
     /// The Event to record once the addresses are written. Until then, another controller may still decide differently.
     pub event: Option<KubernetesEvent>,

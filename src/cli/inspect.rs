@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ferrolb_core::view::ObjectKey;
 
-use crate::inspect::preflight::Preflight;
+use crate::inspect::preflight::{FirstInstallation, Preflight};
 use crate::inspect::vip::Vips;
 use crate::inspect::{Cluster, drain, rebalance};
 use crate::kubernetes::Observer;
@@ -112,6 +112,13 @@ impl PlaceArgs {
         Ok(observer)
     }
 
+    /// Finds the load balancer unless its namespace is given. Returns whether the cluster is known to have none.
+    async fn finds_nothing(&self, observer: &mut Observer) -> anyhow::Result<bool> {
+        Ok(self.namespace.is_none()
+            && !observer.find_load_balancer().await?
+            && observer.pods().await?.is_empty())
+    }
+
     /// Finds the load balancer and the Service. As for kubectl, the namespace is that of the Service; commits before `54f30248` expected the
     /// load balancer's namespace.
     async fn find_service(&self, service: &ObjectKey) -> anyhow::Result<(Observer, ObjectKey)> {
@@ -142,9 +149,7 @@ fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<
 pub fn status(args: &StatusArgs, out: &mut dyn Write) -> anyhow::Result<bool> {
     block_on(async {
         let mut observer = args.place.connect().await?;
-        if args.place.namespace.is_none()
-            && !observer.find_load_balancer().await?
-            && observer.pods().await?.is_empty()
+        if args.place.finds_nothing(&mut observer).await?
             && let vips = Vips::read(&observer).await
             && !vips.is_empty()
         {
@@ -189,8 +194,13 @@ pub fn explain(args: &ExplainArgs, out: &mut dyn Write) -> anyhow::Result<bool> 
 /// # Errors
 /// There is no connection, or the output is closed.
 pub fn preflight(place: &PlaceArgs, out: &mut dyn Write) -> anyhow::Result<bool> {
-    let preflight = block_on(async { Preflight::read(&place.find().await?).await })?;
-    Ok(preflight.write(out)?)
+    block_on(async {
+        let mut observer = place.connect().await?;
+        if place.finds_nothing(&mut observer).await? {
+            return Ok(FirstInstallation::read(&observer).await?.write(out)?);
+        }
+        Ok(Preflight::read(&observer).await?.write(out)?)
+    })
 }
 
 /// # Errors

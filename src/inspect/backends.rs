@@ -28,6 +28,8 @@ pub(super) struct Backends {
     pods: Vec<Value>,
     /// The NetworkPolicies of the namespace.
     policies: Vec<Value>,
+    /// Whether this account may list the NetworkPolicies.
+    knows_policies: bool,
     /// Other namespaces with pods that the selector matches.
     elsewhere: BTreeSet<String>,
     /// Annotations that belong on the Service.
@@ -275,6 +277,14 @@ impl Backends {
         )
     }
 
+    /// Whether the Service has pods, and NetworkPolicies are known to admit every source to its ports.
+    pub(super) fn admit_everyone(&self) -> bool {
+        let pods = one_of_each(&workloads(&selected(&self.service, &self.pods)));
+        self.knows_policies
+            && !pods.is_empty()
+            && policies::admit_everyone(&self.service, &pods, &self.policies)
+    }
+
     /// The type of the Service, if it exists.
     pub(super) fn service_type(&self) -> Option<&str> {
         self.service["spec"]["type"].as_str()
@@ -292,7 +302,7 @@ impl Backends {
     /// The Service's `loadBalancerSourceRanges`: the only subnets from which it admits clients.
     pub(super) fn source_ranges(&self) -> Vec<&str> {
         let listed = items(&self.service["spec"]["loadBalancerSourceRanges"]);
-        listed.map(text).collect()
+        listed.map(|range| text(range).trim()).collect()
     }
 
     /// Lines of an explanation: what each is about, and the text.
@@ -300,7 +310,13 @@ impl Backends {
         let pods = selected(&self.service, &self.pods);
         let workloads = workloads(&pods);
         let counts = workloads.iter();
-        let counts = counts.map(|(name, workload)| format!("{} of {name}", workload.pods.len()));
+        let counts = counts.map(|(name, workload)| {
+            if name.starts_with("Pod ") {
+                name.clone()
+            } else {
+                format!("{} of {name}", workload.pods.len())
+            }
+        });
         let counts = Some(names(&counts.collect::<Vec<_>>())).filter(|text| !text.is_empty());
         let counts =
             counts.or_else(|| closest_pods(&self.service, &self.pods, self.elsewhere.first()));

@@ -34,6 +34,11 @@ impl Component {
         !matches!(self.source, Source::Unreachable)
     }
 
+    /// Whether the component is known to be MetalLB's, which reports no version.
+    pub(super) fn is_metallb(&self) -> bool {
+        self.is_reachable() && self.state.version.is_none()
+    }
+
     pub(super) fn serves_state(&self) -> bool {
         matches!(self.source, Source::State)
     }

@@ -1,16 +1,13 @@
-//! Detects a cluster that is degraded although it looks healthy, and removes findings that are known to be false.
+//! Detects a cluster that is degraded although it looks healthy.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ferrolb_core::reason::Description;
-use ferrolb_core::reason::causes::FAILED_PROBES;
-use ferrolb_core::text::MAX_NAMES;
-use ferrolb_core::view::ObjectKey;
+use ferrolb_core::text::list;
 
-use super::backends::Backends;
 use super::{Cluster, Component, Finding, object};
-use crate::kubernetes::{Observer, Pod};
+use crate::kubernetes::Pod;
 
 const DEFAULT_GOSSIP_PORT: &str = "7946";
 
@@ -40,9 +37,7 @@ impl Cluster {
     }
 
     pub(super) fn degradations(&self) -> impl Iterator<Item = Finding> {
-        self.unreachable_components()
-            .chain(self.isolated_speakers())
-            .chain(self.services_of_other_classes())
+        self.unreachable_components().chain(self.split_brain())
     }
 
     fn unreachable_components(&self) -> impl Iterator<Item = Finding> {
@@ -70,61 +65,61 @@ impl Cluster {
         })
     }
 
-    fn isolated_speakers(&self) -> impl Iterator<Item = Finding> {
+    /// Speakers that do not see each other. An isolated speaker that causes duplicate announcements is reported only as their cause.
+    fn split_brain(&self) -> Vec<Finding> {
         let has_several = self.member_counts().count() > 1;
-        self.member_counts().filter(move |(_, members)| has_several && *members <= 1).map(|(pod, _)| {
-            let port = pod.flag("ml-bindport").unwrap_or(DEFAULT_GOSSIP_PORT);
-            let description = Description::warning(
-                "no-gossip",
-                format!("its speaker reaches no other speaker on port {port}, so failover takes 40 s or more instead of a second"),
-                format!("allow TCP and UDP port {port} between the nodes; if that is so, restart all speakers, because their keys may differ"),
-            );
-            Finding::new(object("Node", "", &pod.node), description)
-        })
-    }
-
-    /// The Services of another `loadBalancerClass` that have an IP of our pools.
-    fn services_of_other_classes(&self) -> impl Iterator<Item = Finding> {
-        let announced: BTreeSet<ObjectKey> = self.all_announcers().map(|(key, ..)| key).collect();
-        // With the ConfigMap, the speakers announce such IPs, as MetalLB 0.12 does.
-        self.others.values().filter(move |service| !announced.contains(&service.key)).filter_map(|service| {
-            let ip = service.ingress.iter().filter_map(|ip| ip.parse().ok()).find(|ip| self.is_in_pool(*ip))?;
-            let class = service.load_balancer_class.as_deref().unwrap_or_default();
-            let description = Description::warning(
-                "other-class",
-                format!("has {ip} from an address pool, but FerroLB does not announce it, because its loadBalancerClass is {class:?}"),
-                "remove the class where the Service is made, such as its chart or its Gateway's controller; or exclude the IP from the pools, if another load balancer serves it",
-            );
-            Some(Finding::new(service.reference(), description))
-        })
-    }
-
-    /// Removes the failed probes of Services whose NetworkPolicies admit only clients. This reads the pods and policies of a few Services.
-    pub(super) async fn remove_blocked_probes(&mut self, observer: &Observer) {
-        let is_failed_probe = |code: &str| FAILED_PROBES.contains(&code);
-        let is_local = |key: &&ObjectKey| {
-            self.services
-                .get(key)
-                .is_some_and(|service| service.local_traffic_policy)
-        };
-        let failed = self
-            .findings
-            .iter()
-            .filter(|finding| is_failed_probe(&finding.code));
-        let services: BTreeSet<ObjectKey> = failed
-            .map(|finding| &finding.about.key)
-            .filter(is_local)
-            .cloned()
+        let isolated: Vec<&Pod> = self
+            .member_counts()
+            .filter(|(_, members)| has_several && *members <= 1)
+            .map(|(pod, _)| pod)
             .collect();
-        let nodes = self.node_ips();
-        for key in services.into_iter().take(4 * MAX_NAMES) {
-            if Backends::read(observer, &key)
-                .await
-                .block_only_probes(&nodes)
-            {
-                self.findings
-                    .retain(|finding| finding.about.key != key || !is_failed_probe(&finding.code));
-            }
+        let port = self
+            .speakers()
+            .find_map(|speaker| speaker.pod.flag("ml-bindport"));
+        let port = port.unwrap_or(DEFAULT_GOSSIP_PORT);
+        let advice = format!(
+            "allow TCP and UDP port {port} between the nodes; if that is so, restart all speakers, because their keys may differ"
+        );
+        let mut findings = Vec::new();
+        let mut blamed = BTreeSet::new();
+        for (key, ip, nodes) in self.announcers("layer2") {
+            let service = self.services.get(&key).filter(|_| nodes.len() > 1);
+            let about = service.map(|service| service.reference());
+            let Some(about) = about.filter(|about| self.is_in_scope(about)) else {
+                continue;
+            };
+            let causes: Vec<_> = isolated
+                .iter()
+                .map(|pod| &pod.node)
+                .filter(|node| nodes.contains(node))
+                .collect();
+            let message = match causes[..] {
+                [] => format!("several nodes announce {ip}: {}", list(&nodes)),
+                [node] => format!(
+                    "several nodes announce {ip}, because the speaker on {node} reaches no other speaker"
+                ),
+                _ => format!(
+                    "several nodes announce {ip}, because the speakers on {} reach no other speaker",
+                    list(&causes)
+                ),
+            };
+            blamed.extend(causes);
+            findings.push(Finding::new(
+                about,
+                Description::error("two-announcers", message, &advice),
+            ));
         }
+        let no_gossip = Description::warning(
+            "no-gossip",
+            format!(
+                "its speaker reaches no other speaker on port {port}, so failover takes 40 s or more instead of a second"
+            ),
+            advice,
+        );
+        let others = isolated.iter().filter(|pod| !blamed.contains(&pod.node));
+        findings.extend(
+            others.map(|pod| Finding::new(object("Node", "", &pod.node), no_gossip.clone())),
+        );
+        findings
     }
 }

@@ -1,33 +1,32 @@
 //! `ferrolb explain SERVICE`: why it has its address, or none, and which node answers.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_compat::names::{ANNOTATION_LOAD_BALANCER_IPS, ANNOTATION_REACHABILITY_PROBE};
 use ferrolb_core::reason::MANUAL;
-use ferrolb_core::text::MAX_NAMES;
+use ferrolb_core::text::{MAX_NAMES, counted};
 use ferrolb_core::view::{ObjectKey, Service};
 use ferrolb_protocols::bgp::PeerKey;
-use serde_json::{Value, json};
 
-use super::{Cluster, Finding, MAX_NODES, names};
+use super::probes::is_failed_probe;
+use super::report::Report;
+use super::{Cluster, Component, Finding, MAX_NODES, names};
+
+mod client;
+mod output;
+
+pub use output::Explanation;
+
+/// Speakers ignore the routes that they receive, and routers do not send them all.
+pub(super) const BGP_CONFLICTS: &str = "whether another cluster or device advertises the same IPs, because conflicts are not detected with BGP: compare the router's next hops for an IP with the nodes that announce it";
 
 /// BGP does not confirm routes, and speakers do not test routed addresses.
-const BGP_UNKNOWNS: [&str; 2] = [
+const BGP_UNKNOWNS: [&str; 3] = [
+    BGP_CONFLICTS,
     "whether routers accept the route: see their inbound filter (FRR without one shows `(Policy)`) and maximum-paths",
     "whether replies pass the router: those to clients in a network of the nodes do not, so a stateful firewall there drops the connections",
 ];
-
-pub struct Explanation<'a> {
-    service: &'a Service,
-    findings: Vec<&'a Finding>,
-    /// What it is about, and the explanation.
-    lines: Vec<(String, String)>,
-    announced_by: Vec<Arc<str>>,
-    knows_announcers: bool,
-}
 
 impl Cluster {
     /// Explains the Service that [`Cluster::read`] was given. `None`: there is no such Service of type LoadBalancer, or another load balancer handles it.
@@ -71,11 +70,20 @@ impl Cluster {
         };
         let mut findings: Vec<&Finding> = self.findings.iter().filter(concerns_it).collect();
         findings.sort_by_key(|finding| (finding.weight(), finding.about.key != *key));
+        let announcers = service.ingress.iter().map(|ip| {
+            let nodes: BTreeSet<Arc<str>> = self
+                .all_announcers()
+                .filter(|(service, announced, _)| service == key && announced == ip)
+                .flat_map(|(.., nodes)| nodes)
+                .collect();
+            (ip.as_str(), nodes.into_iter().collect())
+        });
         let mut explanation = Explanation {
             service,
+            report: Report::new(findings.iter().copied(), &self.services),
             findings,
             lines: Vec::new(),
-            announced_by: layer2.union(&bgp).cloned().collect(),
+            announcers: announcers.collect(),
             knows_announcers: self.knows_announcers(),
         };
         self.add_lines(&mut explanation, &layer2);
@@ -84,22 +92,12 @@ impl Cluster {
 
     /// Why this load balancer does not handle a Service.
     pub fn why_not_ours(&self, key: &ObjectKey) -> String {
-        let ours = match &self.class {
-            Some(class) => format!("those of class {class:?}"),
-            None => "those without a class".to_owned(),
-        };
         let mut all = self.services.keys().chain(self.others.keys());
-        let class = self
-            .others
-            .get(key)
-            .map(|service| service.load_balancer_class.as_deref().unwrap_or_default());
-        let why = match (class, self.backends.service_type()) {
-            (Some(""), _) => format!(
-                "Service {key} has no loadBalancerClass, and this load balancer handles only {ours}: create the Service with that class, or start FerroLB without --lb-class"
-            ),
-            (Some(class), _) => format!(
-                "Service {key} has loadBalancerClass {class:?}, and this load balancer handles only {ours}: create the Service again without it, in the chart or the controller that makes it. With --lb-class={class}, FerroLB would handle only that class"
-            ),
+        let why = match (self.others.get(key), self.backends.service_type()) {
+            (Some(service), _) => {
+                let (cause, advice) = self.class_mismatch(service);
+                format!("Service {key} {cause}: {advice}")
+            }
             (None, Some(other)) => {
                 format!(
                     "Service {key} is of type {other}, so it gets no address: set `type: LoadBalancer`"
@@ -134,98 +132,13 @@ impl Cluster {
             .collect()
     }
 
-    /// Adds whether the announcing node answers a client by the way of its requests. Runs on that node.
-    #[cfg(target_os = "linux")]
-    fn check_client(&mut self, service: &Service, client: IpAddr) -> anyhow::Result<()> {
-        use anyhow::Context as _;
-        use ferrolb_core::reason::Description;
-
-        use crate::net::return_path::ReturnPath;
-
-        let mut addresses = service.ingress.iter().filter_map(|ip| ip.parse().ok());
-        let address = addresses
-            .find(|ip: &IpAddr| ip.is_ipv4() == client.is_ipv4())
-            .context("the Service has no address of the client's family")?;
-        let peers = self
-            .controller
-            .config()
-            .into_iter()
-            .flat_map(|config| &config.peers);
-        let uses_bgp = self
-            .decision
-            .as_ref()
-            .is_some_and(|decision| decision.uses_bgp);
-        let peers: Vec<(IpAddr, Option<&str>)> = peers
-            .filter(|_| uses_bgp)
-            .map(|peer| (peer.peer_address, peer.vrf.as_deref()))
-            .collect();
-        let path = ReturnPath::find(address, &peers, client)
-            .with_context(|| format!("this node has no route to {client}"))?;
-        self.policy_rules = Some(path.rules.clone());
-        if let Some(requests) = path.requests.clone().filter(|_| !path.is_symmetric()) {
-            let vrf = path
-                .vrf
-                .map_or_else(String::new, |name| format!(" in VRF {name}"));
-            let message = format!(
-                "requests of {client} arrive on {requests}{vrf}, but the answers leave by {}",
-                path.answers
-            );
-            let via = match path.gateway {
-                // The client is in the subnet of that interface.
-                Some(gateway) if gateway == client => String::new(),
-                Some(gateway) => format!(" via {gateway}"),
-                None => " via ROUTER".to_owned(),
-            };
-            let advice = format!("run on this node: ip route replace {client}{via} dev {requests}");
-            let description = if path.is_strict {
-                Description::error(
-                    "other-way-back",
-                    format!("{message}, so the kernel drops the requests (rp_filter is 1)"),
-                    advice,
-                )
-            } else {
-                Description::warning("other-way-back", message, advice)
-            };
-            self.findings
-                .push(Finding::new(service.reference(), description));
-        }
-        Ok(())
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    fn check_client(&mut self, _: &Service, _: IpAddr) -> anyhow::Result<()> {
-        anyhow::bail!("--client works only in a speaker's pod")
-    }
-
-    /// Looks at the way back to a client. This must be the node that announces the Service.
-    ///
-    /// # Errors
-    /// It is another node, or has no route to the client.
-    pub fn add_client(&mut self, key: &ObjectKey, client: IpAddr) -> anyhow::Result<()> {
-        let Some(explanation) = self.explain(key) else {
-            return Ok(());
-        };
-        let service = explanation.service.clone();
-        let on = explanation.announced_by;
-        let this_node = std::env::var("METALLB_NODE_NAME").unwrap_or_default();
-        let pod = self
-            .speakers()
-            .map(|speaker| &speaker.pod)
-            .find(|pod| on.contains(&pod.node));
-        anyhow::ensure!(
-            on.iter().any(|node| **node == *this_node),
-            "only the announcing node knows its routes: kubectl exec{} -n {} {} -c speaker -- /speaker explain {key} --client {client}",
-            self.connection,
-            self.namespace,
-            pod.map_or("SPEAKER", |pod| &pod.name)
-        );
-        self.check_client(&service, client)
-    }
-
     /// `announcers` are the nodes that announce the Service by layer 2.
     fn add_lines(&self, explanation: &mut Explanation<'_>, announcers: &BTreeSet<Arc<str>>) {
         let service = explanation.service;
         let mut add = |what: &str, text: String| explanation.lines.push((what.to_owned(), text));
+        if !service.ingress.is_empty() {
+            add("client", self.client_line(service));
+        }
         let pool = self.controller.pool_of(&service.key);
         let is_ours =
             !self.changes.iter().any(|write| write.key == service.key) && !self.has_earlier_config;
@@ -329,7 +242,9 @@ impl Cluster {
         {
             add("handover", text);
         }
-        if self.backends.block_only_probes(&self.node_ips()) {
+        // A failed probe that remains has another cause than the policy.
+        let has_failed_probe = self.findings.iter().any(is_failed_probe);
+        if self.backends.block_only_probes(&self.node_ips()) && !has_failed_probe {
             add(
                 "answer",
                 format!(
@@ -340,6 +255,10 @@ impl Cluster {
             for ip in &service.ingress {
                 add("answer", self.last_answer(service, ip));
             }
+        }
+        if !announcers.is_empty() && self.speakers().any(Component::is_metallb) {
+            let text = "whether a second node replies, too, because MetalLB's metrics also list former announcements: arping shows every reply";
+            add("not known", text.to_owned());
         }
         if !announcers.is_empty() && self.policy_rules.is_none() {
             let text = "whether replies to clients behind a router leave where their requests arrive: --client ADDRESS checks that";
@@ -394,9 +313,10 @@ impl Cluster {
         for rule in self.policy_rules.iter().flatten() {
             add("ip rule", format!("{rule}, can send answers another way"));
         }
-        if service.ingress.is_empty() {
-            return;
-        }
+    }
+
+    /// What clients can expect. Many complaints are about another port, ping or an excluded client, so this is the first detail.
+    fn client_line(&self, service: &Service) -> String {
         let ports = service.ports.iter();
         let ports = ports.map(|port| format!("{} {}", port.protocol, port.port));
         let ports: Vec<String> = ports.collect();
@@ -411,10 +331,7 @@ impl Cluster {
         } else {
             String::new()
         };
-        add(
-            "client",
-            format!("can use {}{ping}{ranges}", ports.join(", ")),
-        );
+        format!("can use {}{ping}{ranges}", ports.join(", "))
     }
 
     /// Some Services that want to share their addresses with this one, but have others.
@@ -433,52 +350,8 @@ impl Cluster {
         let on_node = self.speakers().filter(|speaker| speaker.pod.node == *node);
         let mut requests = on_node.flat_map(|speaker| &speaker.state.requests);
         match requests.find(|(ip, _)| addresses.contains(ip)) {
-            Some((_, count)) => format!("has received {count} requests for it"),
+            Some((_, count)) => format!("has received {} for it", counted(count, "request")),
             None => "has received no request for it yet".to_owned(),
         }
-    }
-}
-
-impl Explanation<'_> {
-    pub fn is_good(&self) -> bool {
-        !self.findings.iter().any(|finding| finding.is_error())
-    }
-
-    /// Writes the explanation. Returns whether there is no error.
-    ///
-    /// # Errors
-    /// The output is closed.
-    pub fn write(&self, out: &mut dyn Write) -> io::Result<bool> {
-        let is_good = self.is_good();
-        let key = &self.service.key;
-        for finding in &self.findings {
-            finding.write(out, &finding.about.to_string())?;
-        }
-        let is_explained = |finding: &&Finding| finding.is_error() && finding.about.key == *key;
-        if !self.findings.iter().any(is_explained) || !self.announced_by.is_empty() {
-            let address = match self.service.ingress.join(" and ") {
-                none if none.is_empty() => "has no address yet".to_owned(),
-                some if !self.announced_by.is_empty() => {
-                    format!("{some} is announced by {}", names(&self.announced_by))
-                }
-                some if self.knows_announcers => format!("{some} is not announced yet"),
-                some => format!("{some} is possibly announced"),
-            };
-            writeln!(out, "Service {key}: {address}")?;
-        }
-        for (what, text) in &self.lines {
-            writeln!(out, "  {what:<10} {text}")?;
-        }
-        Ok(is_good)
-    }
-
-    pub fn to_json(&self) -> Value {
-        json!({
-            "service": self.service.key.to_string(),
-            "addresses": self.service.ingress,
-            "announcedBy": self.announced_by.iter().map(|node| &**node).collect::<Vec<_>>(),
-            "problems": self.findings.iter().map(|finding| finding.to_json(&[&finding.about])).collect::<Vec<_>>(),
-            "details": self.lines.iter().map(|(what, text)| json!({"about": what, "text": text})).collect::<Vec<_>>(),
-        })
     }
 }

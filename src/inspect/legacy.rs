@@ -18,6 +18,7 @@ use crate::kubernetes::{Observer, Pod};
 use crate::telemetry::state::{ComponentState, ProblemList, ServiceDecision};
 
 mod metrics;
+mod stale;
 
 pub(super) use metrics::ElectionInputs;
 

@@ -1,14 +1,23 @@
 //! `ferrolb preflight`: what would change if FerroLB replaced the load balancer of a cluster.
 
+use std::fmt::Write as _;
 use std::io::{self, Write};
 
-use ferrolb_core::reason::{Description, REMOVE_EXCLUDE_LABEL};
+use ferrolb_core::reason::{Description, MANUAL, REMOVE_EXCLUDE_LABEL};
 
+use super::other_load_balancers::possible_competitors;
 use super::{Cluster, Component, Finding, object, text_or};
-use crate::kubernetes::Observer;
+use crate::kubernetes::{DaemonSet, Observer};
 
-/// The name prefixes of other load balancers' DaemonSets.
-const OTHERS: [&str; 3] = ["svclb-", "kube-vip", "openelb"];
+mod first_installation;
+mod nodes;
+
+pub use first_installation::FirstInstallation;
+
+const READY: &str = "Ready to use FerroLB";
+
+/// From this minor version of Kubernetes on, admission policies limit the permissions that `dead-nodes.yaml` grants.
+const ADMISSION_POLICIES_SINCE: u32 = 30;
 
 /// The permissions that the controller needs to take the pods of a dead node out of their Services, and how long that takes without each.
 const TO_MARK_PODS: [(&str, &str, &str); 3] = [
@@ -25,8 +34,8 @@ const TO_MARK_PODS: [(&str, &str, &str); 3] = [
 pub struct Preflight {
     cluster: Cluster,
     kubernetes: String,
-    /// Lines about connection handover and failover.
-    handover: String,
+    /// Lines about the speakers' nodes, connection handover and failover.
+    outlook: String,
 }
 
 impl Preflight {
@@ -34,54 +43,34 @@ impl Preflight {
     /// The API server does not respond, or rejects a request.
     pub async fn read(observer: &Observer) -> anyhow::Result<Self> {
         let mut cluster = Cluster::read_as(observer, None, true).await?;
-        let namespace = &*observer.namespace;
+        let kubernetes = observer.version().await?;
+        let daemon_sets = observer.daemon_sets().await?;
         let mut problems = cluster.excluded_nodes();
         problems.extend(cluster.missing_permissions(observer).await?);
-        let mut add = |about, description| problems.push(Finding::new(about, description));
-        for daemon_set in observer.daemon_sets().await? {
-            let name = daemon_set.key.name();
-            if OTHERS.iter().any(|other| name.starts_with(other)) {
-                add(
-                    daemon_set,
-                    Description::warning(
-                        "other-load-balancer",
-                        "another load balancer may write the addresses of Services",
-                        "disable it, for k3s: --disable=servicelb",
-                    ),
-                );
-            }
-        }
-        let config = cluster.controller.config();
-        if config.is_none_or(|config| config.settings.dead_nodes)
-            && let Some(Component { pod, .. }) = cluster.controllers().next()
-        {
-            for (verb, resource, outage) in TO_MARK_PODS {
-                let answer = observer.is_permitted(&pod.account, verb, resource, None);
-                if !answer.await? {
-                    let about = object("ServiceAccount", namespace, &pod.account);
-                    let message = format!(
-                        "cannot {verb} {resource}, so connections to the pods of a dead node fail for {outage}"
-                    );
-                    add(
-                        about,
-                        Description::warning(
-                            "slow-failover",
-                            message,
-                            "apply manifests/dead-nodes.yaml, which needs Kubernetes 1.30 or later",
-                        ),
-                    );
-                    break;
-                }
-            }
+        problems.extend(possible_competitors(&daemon_sets));
+        problems.extend(cluster.reapplied_manifest(&daemon_sets));
+        let speakers = cluster
+            .speakers()
+            .map(|speaker| &*speaker.pod.node)
+            .collect();
+        let mut outlook = nodes::outlook(observer, &speakers).await?;
+        let (handover, rejection) = cluster.handover_outlook(observer).await?;
+        outlook.push_str(&handover);
+        match cluster.slow_failover(observer).await? {
+            Some(_) if !has_admission_policies(&kubernetes) => writeln!(
+                outlook,
+                "dead nodes      their pods get connections for 40 s or more, as with MetalLB. From Kubernetes 1.{ADMISSION_POLICIES_SINCE} on, \
+                 manifests/dead-nodes.yaml prevents that; for earlier releases, see {MANUAL}/security.md#permission-to-mark-pods"
+            )?,
+            finding => problems.extend(finding),
         }
         problems.extend(cluster.pod_security(observer).await?);
-        let (handover, rejection) = cluster.handover_outlook(observer).await?;
         problems.extend(rejection);
         cluster.findings.extend(problems);
         Ok(Self {
             cluster,
-            kubernetes: observer.version().await?,
-            handover,
+            kubernetes,
+            outlook,
         })
     }
 
@@ -113,17 +102,69 @@ impl Preflight {
             let old = service.ingress.join(" and ");
             writeln!(out, "  {}: {old} -> {new}", write.key)?;
         }
-        out.write_all(self.handover.as_bytes())?;
-        cluster.write_findings(out)?;
+        out.write_all(self.outlook.as_bytes())?;
+        cluster.report().write(out)?;
         let is_ready = changed.is_empty() && !cluster.has_errors();
         if is_ready {
-            writeln!(out, "Ready to use FerroLB")?;
+            writeln!(out, "{READY}")?;
         }
         Ok(is_ready)
     }
 }
 
+/// `version` is that of Kubernetes, such as `1.29.15+k3s1`.
+fn has_admission_policies(version: &str) -> bool {
+    let minor = version
+        .split('.')
+        .nth(1)
+        .and_then(|minor| minor.parse::<u32>().ok());
+    minor.is_none_or(|minor| minor >= ADMISSION_POLICIES_SINCE)
+}
+
 impl Cluster {
+    /// The first permission that the controller lacks to take the pods of a dead node out of their Services.
+    async fn slow_failover(&self, observer: &Observer) -> anyhow::Result<Option<Finding>> {
+        let config = self.controller.config();
+        let is_wanted = config.is_none_or(|config| config.settings.dead_nodes);
+        let Some(Component { pod, .. }) = self.controllers().next().filter(|_| is_wanted) else {
+            return Ok(None);
+        };
+        for (verb, resource, outage) in TO_MARK_PODS {
+            if !observer
+                .is_permitted(&pod.account, verb, resource, None)
+                .await?
+            {
+                let description = Description::warning(
+                    "slow-failover",
+                    format!(
+                        "cannot {verb} {resource}, so connections to the pods of a dead node fail for {outage}"
+                    ),
+                    "apply manifests/dead-nodes.yaml",
+                );
+                let about = object("ServiceAccount", &self.namespace, &pod.account);
+                return Ok(Some(Finding::new(about, description)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// k3s applies the files of its manifests folder at each start, which would undo a replacement with kubectl.
+    fn reapplied_manifest(&self, daemon_sets: &[DaemonSet]) -> Option<Finding> {
+        let speakers = daemon_sets.iter().find(|daemon_set| {
+            daemon_set.has_speaker && daemon_set.reference.key.namespace() == self.namespace
+        })?;
+        let addon = speakers.addon.as_ref()?;
+        let description = Description::warning(
+            "reapplied-manifest",
+            format!(
+                "k3s applies {addon}.yaml from its manifests folder at each start, which would restore MetalLB"
+            ),
+            "replace that file in /var/lib/rancher/k3s/server/manifests on every server, instead of using kubectl",
+        );
+        let runs_metallb = self.speakers().any(Component::is_metallb);
+        runs_metallb.then(|| Finding::new(speakers.reference.clone(), description))
+    }
+
     /// The nodes that announce no Service because of their label.
     fn excluded_nodes(&self) -> Vec<Finding> {
         let description = Description::warning(

@@ -8,7 +8,6 @@ use ferrolb_core::allocator::IncompatiblePools;
 use ferrolb_core::config::parse;
 use ferrolb_core::reason::causes::remove_symptoms;
 use ferrolb_core::reason::{self, Description, Problem, Reason};
-use ferrolb_core::text::list;
 use ferrolb_core::view::{ObjectKey, ObjectReference};
 
 use super::legacy::Replay;
@@ -25,9 +24,9 @@ impl Cluster {
     ) {
         let mut findings = self.derived_findings(config_map);
         findings.extend(self.degradations());
-        findings.extend(self.duplicate_announcers());
+        findings.extend(self.services_of_other_classes());
         findings.extend(self.services_with_node_ips());
-        findings.extend(self.services_on_kube_vip());
+        findings.extend(self.other_load_balancers());
         findings.extend(self.reported_findings(&findings));
         findings.retain(|finding| self.is_in_scope(&finding.about));
         findings.extend(self.config_warnings());
@@ -51,10 +50,10 @@ impl Cluster {
             self.findings
                 .extend(self.missing_permissions(observer).await.unwrap_or_default());
         }
-        self.remove_blocked_probes(observer).await;
         remove_symptoms(&mut self.findings, |finding| {
-            (&finding.code, &finding.about)
+            (&finding.code, &finding.about, finding.severity)
         });
+        self.judge_failed_probes(observer).await;
         self.findings.sort_by_cached_key(|finding| {
             (
                 finding.weight(),
@@ -133,18 +132,6 @@ impl Cluster {
         Some(Problem { about, reason })
     }
 
-    fn duplicate_announcers(&self) -> impl Iterator<Item = Finding> {
-        self.announcers("layer2").into_iter().filter_map(|(service, ip, nodes)| {
-            let service = self.services.get(&service).filter(|_| nodes.len() > 1)?;
-            let description = Description::error(
-                "two-announcers",
-                format!("several nodes announce {ip}: {}", list(&nodes)),
-                "open port 7946 (TCP and UDP) between the nodes; if it is open, restart all speakers, because the secret `memberlist` was replaced",
-            );
-            Some(Finding::new(service.reference(), description))
-        })
-    }
-
     /// The speakers use the host network, so their pod IPs are the nodes' IPs.
     fn services_with_node_ips(&self) -> impl Iterator<Item = Finding> {
         let nodes: BTreeMap<IpAddr, &Arc<str>> = self
@@ -173,18 +160,6 @@ impl Cluster {
             .is_some_and(|config| config.pools.iter().any(|pool| pool.contains(ip)))
     }
 
-    fn services_on_kube_vip(&self) -> impl Iterator<Item = Finding> {
-        let description = Description::warning(
-            "other-load-balancer",
-            "kube-vip handles this Service, too, and puts its address on a node",
-            "set svc_enable=false in kube-vip, and remove the annotation kube-vip.io/vipHost",
-        );
-        self.services
-            .values()
-            .filter(|service| service.is_on_kube_vip)
-            .map(move |service| Finding::new(service.reference(), description.clone()))
-    }
-
     /// The problems that the components report, except those that are `known`.
     fn reported_findings(&self, known: &[Finding]) -> Vec<Finding> {
         let id = |finding: &Finding| {
@@ -203,7 +178,7 @@ impl Cluster {
             .collect()
     }
 
-    fn is_in_scope(&self, about: &ObjectReference) -> bool {
+    pub(super) fn is_in_scope(&self, about: &ObjectReference) -> bool {
         self.only
             .as_ref()
             .is_none_or(|only| about.kind != "Service" || about.key == *only)

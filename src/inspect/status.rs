@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
-use ferrolb_core::view::{ObjectKey, ObjectReference};
+use ferrolb_core::reason::Severity;
+use ferrolb_core::text::counted;
+use ferrolb_core::view::ObjectKey;
 use serde_json::{Value, json};
 
-use super::{Cluster, Component, Finding, names, text_or};
+use super::explain::BGP_CONFLICTS;
+use super::report::{Report, grouped};
+use super::{Cluster, Component, names, text_or};
 use crate::telemetry::state::Session;
-
-/// At most this many objects with the same problem are named.
-const MAX_OBJECTS: usize = 10;
 
 /// The number of working items, and the total.
 type Share = (usize, usize);
@@ -112,6 +113,19 @@ impl Cluster {
                 let addresses = used.entry(self.controller.pool_of(key)).or_default();
                 addresses.extend(&service.ingress);
             }
+            // The IPs of Services of other classes are not free either.
+            let pools = self
+                .controller
+                .config()
+                .map_or(&[][..], |config| &config.pools);
+            for ip in self.others.values().flat_map(|service| &service.ingress) {
+                let pool = pools
+                    .iter()
+                    .find(|pool| ip.parse().is_ok_and(|ip| pool.contains(ip)));
+                used.entry(pool.map(|pool| &*pool.name))
+                    .or_default()
+                    .insert(ip);
+            }
             let pools = self.controller.stats().pools.into_iter().map(|pool| {
                 let total = pool.total();
                 let used = used.get(&Some(&*pool.name)).map_or(0, BTreeSet::len);
@@ -133,20 +147,14 @@ impl Cluster {
             .collect()
     }
 
-    /// The problems, each with all objects that have it.
-    fn grouped(&self) -> Vec<(&Finding, Vec<&ObjectReference>)> {
-        let mut groups: Vec<(&Finding, Vec<&ObjectReference>)> = Vec::new();
-        let mut known = BTreeMap::new();
-        for finding in &self.findings {
-            let index = *known
-                .entry((&finding.code, &finding.text))
-                .or_insert(groups.len());
-            match groups.get_mut(index) {
-                Some((_, objects)) => objects.push(&finding.about),
-                None => groups.push((finding, vec![&finding.about])),
-            }
-        }
-        groups
+    pub(super) fn report(&self) -> Report<'_> {
+        Report::new(&self.findings, &self.services)
+    }
+
+    /// What the command cannot check, although it may break Services that look healthy.
+    fn blind_spots(&self) -> Vec<&'static str> {
+        let uses_bgp = !self.announcers("bgp").is_empty();
+        uses_bgp.then_some(BGP_CONFLICTS).into_iter().collect()
     }
 
     /// Writes the state. Returns whether there is no error.
@@ -191,8 +199,8 @@ impl Cluster {
         if all.untried > 0 {
             writeln!(
                 out,
-                "not probed yet  {} IPs, by the speakers on other nodes",
-                all.untried
+                "not probed yet  {}, by the speakers on other nodes",
+                counted(all.untried, "IP")
             )?;
         }
         if is_wide {
@@ -205,27 +213,15 @@ impl Cluster {
             writeln!(out, "drained         {}", names(&drained))?;
         }
         self.write_handover(out)?;
-        self.write_findings(out)?;
+        for text in self.blind_spots() {
+            writeln!(out, "not known       {text}")?;
+        }
+        let report = self.report();
+        report.write(out)?;
         if !self.has_errors() {
-            write_verdict(out, self.grouped().len())?;
+            write_verdict(out, report.count(Severity::Warning))?;
         }
         Ok(!self.has_errors())
-    }
-
-    pub(super) fn write_findings(&self, out: &mut dyn Write) -> io::Result<()> {
-        for (finding, objects) in self.grouped() {
-            let named: Vec<String> = objects
-                .iter()
-                .take(MAX_OBJECTS)
-                .map(ToString::to_string)
-                .collect();
-            let more = match objects.len().saturating_sub(MAX_OBJECTS) {
-                0 => String::new(),
-                more => format!(" and {more} more"),
-            };
-            finding.write(out, &format!("{}{more}", named.join(", ")))?;
-        }
-        Ok(())
     }
 
     fn write_services(&self, out: &mut dyn Write) -> io::Result<()> {
@@ -254,7 +250,7 @@ impl Cluster {
     pub fn status_json(&self) -> Value {
         let all = self.summary();
         let share = |(good, all): Share| json!({"ready": good, "total": all});
-        let problems = self.grouped();
+        let problems = grouped(&self.findings);
         json!({
             "healthy": !self.has_errors(),
             "program": all.program,
@@ -265,6 +261,7 @@ impl Cluster {
             "bgpSessions": share(all.sessions),
             "services": {"announced": all.announced, "pending": all.pending, "notAnnounced": all.not_announced, "unknown": all.unknown, "otherClass": all.others},
             "untriedAddresses": all.untried,
+            "notKnown": self.blind_spots(),
             "handover": self.handover_json(),
             "apiServerAddresses": self.vips.summary_json(),
             "problems": problems.iter().map(|(finding, objects)| finding.to_json(objects)).collect::<Vec<_>>(),
@@ -276,7 +273,6 @@ impl Cluster {
 pub(super) fn write_verdict(out: &mut dyn Write, warnings: usize) -> io::Result<()> {
     match warnings {
         0 => writeln!(out, "OK"),
-        1 => writeln!(out, "No errors, 1 warning"),
-        _ => writeln!(out, "No errors, {warnings} warnings"),
+        _ => writeln!(out, "No errors, {}", counted(warnings, "warning")),
     }
 }

@@ -28,9 +28,11 @@ use super::{CHANGES, Tasks, endpoints, ip_conflicts, node_changed, service_chang
 use crate::cluster::Change;
 use crate::http::client as http_client;
 
+mod daemon_set;
 mod dry_run;
 mod pod;
 
+pub use daemon_set::DaemonSet;
 pub use dry_run::DryRun;
 pub use pod::Pod;
 pub(crate) use pod::why_not_ready;
@@ -95,16 +97,13 @@ impl Observer {
     /// # Errors
     /// There are several load balancers, or RBAC forbids the search.
     pub async fn find_load_balancer(&mut self) -> anyhow::Result<bool> {
-        let all = self.list("/apis/apps/v1/daemonsets").await;
-        // Other applications have a container `controller`, too.
-        let has_speaker = |daemon_set: &&Value| {
-            let containers = &daemon_set["spec"]["template"]["spec"]["containers"];
-            let mut containers = containers.as_array().into_iter().flatten();
-            containers.any(|container| pod::is_program(container, "speaker"))
-        };
-        let speakers = all.iter().flatten().filter(has_speaker);
-        let found = speakers.filter_map(|pod| pod["metadata"]["namespace"].as_str());
-        let found: BTreeSet<&str> = found.collect();
+        let all = self.daemon_sets().await;
+        let found: BTreeSet<&str> = all
+            .iter()
+            .flatten()
+            .filter(|daemon_set| daemon_set.has_speaker)
+            .map(|daemon_set| daemon_set.reference.key.namespace())
+            .collect();
         let is_here = match &all {
             Ok(_) => found.contains(&*self.namespace),
             // The speakers' ServiceAccount may list only the pods of its own namespace.
@@ -128,7 +127,8 @@ impl Observer {
             && self.pods().await?.is_empty()
         {
             anyhow::bail!(
-                "found no FerroLB or MetalLB in {DEFAULT_NAMESPACE}: name its namespace with -n, because this account cannot look for it: {error}"
+                "found no FerroLB or MetalLB in {DEFAULT_NAMESPACE}: name its namespace with -n, because this account cannot look for it: {}",
+                error.root_cause()
             );
         }
         Ok(may_exist)
@@ -178,13 +178,10 @@ impl Observer {
 
     /// # Errors
     /// The API server rejects the request.
-    pub async fn daemon_sets(&self) -> anyhow::Result<Vec<ObjectReference>> {
+    pub async fn daemon_sets(&self) -> anyhow::Result<Vec<DaemonSet>> {
         let all = self.list("/apis/apps/v1/daemonsets").await;
         let all = all.context("cannot list the DaemonSets")?;
-        Ok(all
-            .iter()
-            .map(|daemon_set| reference("DaemonSet", daemon_set))
-            .collect())
+        Ok(all.iter().map(DaemonSet::read).collect())
     }
 
     /// Whether RBAC allows a ServiceAccount of the load balancer an operation in this namespace, or with `None` in all namespaces.

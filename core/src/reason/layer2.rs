@@ -222,6 +222,15 @@ pub struct NoAnswer {
     pub never: Option<Arc<str>>,
 }
 
+impl NoAnswer {
+    /// Whether a message of this reason is about ARP or NDP instead of TCP. Speakers of every release report only the message.
+    pub fn is_about_neighbor_discovery(message: &str) -> bool {
+        [Protocol::Arp, Protocol::Ndp].iter().any(|protocol| {
+            message.contains(&format!("does not answer {} requests", protocol.as_str()))
+        })
+    }
+}
+
 impl Describe for NoAnswer {
     fn class(&self) -> Class {
         match self.never {
@@ -253,7 +262,7 @@ impl Describe for NoAnswer {
         match self.why {
             Outcome::Refused => "check that all pods listen on the targetPort, and not only on localhost; `ferrolb explain` shows their ports",
             Outcome::NoConnection => "check network policies, the pod network, and kube-proxy, the firewall and IP forwarding of that node; `ferrolb explain` shows the policies",
-            _ => "check the interfaces of the L2Advertisement, and whether the switch or hypervisor lets that node use other addresses",
+            _ => "check that port security in the switch or hypervisor lets that node use other IPs, and the interfaces of the L2Advertisement",
         }.to_owned()
     }
 

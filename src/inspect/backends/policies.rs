@@ -87,6 +87,10 @@ fn limits<'a>(
     ports.filter_map(move |port| pods.iter().find_map(|pod| limit(port, pod, policies)))
 }
 
+pub(super) fn admit_everyone(service: &Value, pods: &[&Value], policies: &[Value]) -> bool {
+    limits(service, pods, policies).next().is_none()
+}
+
 /// Why no client reaches a port of the Service, if the CNI plugin enforces the policies.
 pub(super) fn closed_port(
     service: &Value,

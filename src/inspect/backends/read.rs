@@ -36,9 +36,7 @@ impl Backends {
         let elsewhere = elsewhere.iter().filter(|pod| fits(selector, pod));
         let elsewhere = elsewhere.map(|pod| text(&pod["metadata"]["namespace"]).to_owned());
         let networking = "/apis/networking.k8s.io/v1";
-        let policies = list(format!(
-            "{networking}/namespaces/{namespace}/networkpolicies"
-        ));
+        let policies = format!("{networking}/namespaces/{namespace}/networkpolicies");
         let others = [
             (
                 "Deployment",
@@ -55,7 +53,7 @@ impl Backends {
             ),
         ];
         let others = join_all(others.map(async |(kind, path)| (kind, list(path).await)));
-        let (policies, others) = tokio::join!(policies, others);
+        let (policies, others) = tokio::join!(observer.list(&policies), others);
         let others = others.iter();
         let others = others.flat_map(|(kind, all)| all.iter().map(|object| (*kind, object)));
         let others = others.chain(pods.iter().map(|pod| ("Pod", pod)));
@@ -66,7 +64,8 @@ impl Backends {
             elsewhere: elsewhere.filter(|other| other != namespace).collect(),
             service,
             pods,
-            policies,
+            knows_policies: policies.is_ok(),
+            policies: policies.unwrap_or_default(),
         }
     }
 }

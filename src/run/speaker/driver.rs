@@ -504,7 +504,11 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             );
         }
         remove_symptoms(&mut problems, |problem| {
-            (problem.reason.code(), &problem.about)
+            (
+                problem.reason.code(),
+                &problem.about,
+                problem.reason.severity(),
+            )
         });
         for event in self.reporter.update(problems, Instant::now().into_std()) {
             self.connections.cluster.record(event);

@@ -1,0 +1,69 @@
+//! Services that this load balancer does not handle because of their `loadBalancerClass`. `status` and `explain` share these texts.
+
+use std::collections::BTreeSet;
+
+use ferrolb_core::reason::{Description, Severity};
+use ferrolb_core::view::{ObjectKey, Service};
+
+use super::{Cluster, Finding};
+
+impl Cluster {
+    /// Why a Service is not handled, as a phrase whose subject is the Service, and how to change that.
+    pub(super) fn class_mismatch(&self, service: &Service) -> (String, String) {
+        let ours = match &self.class {
+            Some(class) => format!("those of class {class:?}"),
+            None => "those without a class".to_owned(),
+        };
+        match &service.load_balancer_class {
+            None => (
+                format!("has no loadBalancerClass, and this load balancer handles only {ours}"),
+                "create the Service with that class, or start FerroLB without --lb-class"
+                    .to_owned(),
+            ),
+            Some(class) => (
+                format!(
+                    "has loadBalancerClass {class:?}, and this load balancer handles only {ours}"
+                ),
+                format!(
+                    "create the Service again {}, in the chart or the controller that makes it. With --lb-class={class}, FerroLB would handle only that class",
+                    if self.class.is_some() {
+                        "with that class"
+                    } else {
+                        "without it"
+                    }
+                ),
+            ),
+        }
+    }
+
+    /// The Services of another `loadBalancerClass` that have an IP of our pools.
+    pub(super) fn services_of_other_classes(&self) -> impl Iterator<Item = Finding> {
+        // With the ConfigMap, the speakers announce such IPs, as MetalLB 0.12 does.
+        let announced: BTreeSet<ObjectKey> = self.all_announcers().map(|(key, ..)| key).collect();
+        let has_other_load_balancer = self.has_other_load_balancer();
+        self.others
+            .values()
+            .filter(move |service| !announced.contains(&service.key))
+            .filter(|service| {
+                let mut ips = service.ingress.iter().filter_map(|ip| ip.parse().ok());
+                ips.any(|ip| self.is_in_pool(ip))
+            })
+            .map(move |service| {
+                let (cause, mut advice) = self.class_mismatch(service);
+                // A class names another load balancer, even if this command does not recognize its pods.
+                let may_be_served = has_other_load_balancer || service.load_balancer_class.is_some();
+                let severity = if may_be_served {
+                    advice.push_str(". If another load balancer serves the Service, exclude its IP from the pools instead");
+                    Severity::Warning
+                } else {
+                    Severity::Error
+                };
+                let message = format!("has an IP from an address pool, but is not announced, because it {cause}");
+                let description = Description {
+                    severity,
+                    ..Description::error("other-class", message, advice)
+                };
+                Finding::new(service.reference(), description)
+            })
+    }
+}

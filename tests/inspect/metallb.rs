@@ -1,0 +1,111 @@
+//! The commands on a cluster that still runs MetalLB 0.12.
+
+use super::*;
+
+/// MetalLB on three nodes, with the Service `web`. Its metrics name no version and no announcement.
+fn metallb() -> Cluster {
+    let mut cluster = three_speakers([None; 3]);
+    cluster.serve("default/web", Some("192.0.2.1"));
+    for pod in ["controller", "speaker", "speaker-2", "speaker-3"] {
+        let page = "metallb_k8s_client_config_loaded_bool 1\n".to_owned();
+        cluster.metrics.insert(pod.to_owned(), page);
+    }
+    cluster
+}
+
+#[test]
+fn metric_of_a_former_announcer_is_not_a_second_announcer() {
+    let mut cluster = metallb();
+    let explanation = cluster.read(&["explain", "web"]);
+    let mut details = explanation["details"].as_array().unwrap().iter();
+    let elected = details
+        .find(|detail| detail["text"] == "is elected to announce it by ARP or NDP")
+        .map(|detail| detail["about"].clone())
+        .unwrap();
+    for pod in ["speaker", "speaker-2", "speaker-3"] {
+        cluster.announce(pod, "default/web", "192.0.2.1", "layer2");
+        // The Service had this IP before, and the other Service is deleted.
+        cluster.announce(pod, "default/web", "192.0.2.7", "layer2");
+        cluster.announce(pod, "default/gone", "192.0.2.8", "layer2");
+    }
+    assert_eq!(codes(&cluster.read(&["status"])), [""; 0]);
+    assert_eq!(cluster.run(&["preflight"]).status.code(), Some(0));
+    let explanation = cluster.read(&["explain", "web"]);
+    assert_eq!(explanation["announcedBy"], json!([elected]));
+    assert!(
+        super::details(&explanation, "not known")
+            .concat()
+            .contains("arping")
+    );
+
+    let metadata = json!({"namespace": "default", "name": "web"});
+    cluster.add(&json!({"kind": "Endpoints", "metadata": metadata}));
+    assert_eq!(cluster.read(&["status"])["services"]["announced"], 0);
+}
+
+fn node(name: &str, taint: &str, effect: &str) -> Value {
+    json!({
+        "kind": "Node",
+        "metadata": {"name": name, "labels": {"kubernetes.io/os": "linux"}},
+        "spec": {"taints": [{"key": taint, "effect": effect}]},
+    })
+}
+
+/// The line of `preflight` that begins with `label`, or an empty string.
+fn preflight_line(cluster: &Cluster, label: &str) -> String {
+    let output = cluster.run(&["preflight"]);
+    assert_eq!(output.status.code(), Some(0));
+    let mut lines = text(&output.stdout).lines();
+    let line = lines.find(|line| line.starts_with(label));
+    line.unwrap_or_default().to_owned()
+}
+
+#[test]
+fn preflight_names_the_nodes_that_get_a_speaker() {
+    let control_plane = "node-role.kubernetes.io/control-plane";
+    let mut cluster = metallb();
+    cluster.add(&node("node-1", control_plane, "NoSchedule"));
+    assert_eq!(preflight_line(&cluster, "new speakers"), "");
+
+    let mut windows = node("windows", control_plane, "NoSchedule");
+    windows["metadata"]["labels"]["kubernetes.io/os"] = json!("windows");
+    cluster.add(&windows);
+    cluster.add(&node("control", control_plane, "NoSchedule"));
+    cluster.add(&node(
+        "cordoned",
+        "node.kubernetes.io/unschedulable",
+        "NoSchedule",
+    ));
+    cluster.add(&node("gpu", "example.com/gpu", "NoSchedule"));
+    cluster.add(&node("spare", "example.com/spare", "PreferNoSchedule"));
+    let line = preflight_line(&cluster, "new speakers");
+    assert!(line.contains(" control, cordoned, spare: "), "{line}");
+    assert_eq!(preflight_line(&cluster, "no speaker"), "");
+}
+
+#[test]
+fn preflight_names_a_taint_that_costs_a_speaker() {
+    let mut cluster = metallb();
+    cluster.add(&node("node-3", "CriticalAddonsOnly", "NoExecute"));
+    let line = preflight_line(&cluster, "no speaker");
+    for expected in ["node-3", "CriticalAddonsOnly:NoExecute", "three speakers"] {
+        assert!(line.contains(expected), "{line}");
+    }
+}
+
+#[test]
+fn preflight_recommends_dead_nodes_only_where_it_is_safe() {
+    let mut cluster = metallb();
+    cluster.not_permitted = "patch pods/status";
+    for (version, is_advised) in [
+        ("v1.24.3", false),
+        ("v1.29.15+k3s1", false),
+        ("v1.30.0", true),
+    ] {
+        cluster.version = version;
+        let warning = preflight_line(&cluster, "warning[slow-failover]");
+        assert_eq!(!warning.is_empty(), is_advised, "{version}");
+        let note = preflight_line(&cluster, "dead nodes");
+        assert_eq!(note.contains("1.30"), !is_advised, "{version}");
+    }
+}

@@ -1,0 +1,306 @@
+//! Severity follows the effect, one cause gives one message, and `explain` begins with its verdict.
+
+use super::*;
+
+const PEERS: &str = "peers:\n- {my-asn: 1, peer-asn: 2, peer-address: 10.0.0.9}\n";
+
+fn stdout(cluster: &Cluster, args: &[&str]) -> String {
+    text(&cluster.run(args).stdout).to_owned()
+}
+
+fn verdict(cluster: &Cluster) -> String {
+    let output = stdout(cluster, &["explain", "web"]);
+    output.lines().next().unwrap().to_owned()
+}
+
+/// Lets the speaker of node-1 report a problem of the Service `web`.
+fn report_reason(cluster: &mut Cluster, reason: &Reason) {
+    let code = reason.code();
+    let metric = format!("ferrolb_problem{{code=\"{code}\",object=\"Service default/web\"}} 1");
+    cluster.report("speaker", &metric);
+    let problem = json!({
+        "object": {"kind": "Service", "namespace": "default", "name": "web"},
+        "code": code, "severity": reason.severity().name(), "subject": reason.subject(),
+        "message": reason.to_string(), "fix": reason.fix(),
+    });
+    let page = json!({"problems": [problem]}).to_string();
+    cluster.problems.insert("speaker".to_owned(), page);
+}
+
+/// A cluster in which the IP of the Service `web` has never replied to a probe.
+fn never_answered(why: Outcome) -> Cluster {
+    let mut cluster = Cluster::new(NAMESPACE);
+    let mut service = cluster.serve("default/web", Some("192.0.2.1"));
+    service["spec"]["selector"] = json!({"app": "web"});
+    cluster.add(&service);
+    let mut backend = pod("default", "web");
+    backend["metadata"]["labels"] = json!({"app": "web"});
+    cluster.add(&backend);
+    let reason = Reason::new(reason::NoAnswer {
+        address: [192, 0, 2, 1].into(),
+        port: Some(80),
+        node: "node-1".into(),
+        why,
+        never: Some("node-2".into()),
+    });
+    report_reason(&mut cluster, &reason);
+    cluster
+}
+
+fn network_policy() -> Value {
+    let metadata = json!({"namespace": "default", "name": "closed"});
+    json!({"kind": "NetworkPolicy", "metadata": metadata, "spec": {"podSelector": {}}})
+}
+
+#[test]
+fn unanswered_arp_is_an_error_and_received_requests_rule_out_the_interfaces() {
+    let mut cluster = never_answered(Outcome::NoNeighbour);
+    // This policy admits only clients, but no policy can block ARP.
+    let mut policy = network_policy();
+    policy["spec"]["ingress"] = json!([{"from": [{"ipBlock": {"cidr": "203.0.113.0/24"}}]}]);
+    cluster.add(&policy);
+    let mut objects = cluster.objects.iter_mut();
+    let service = objects.find(|object| object["kind"] == "Service").unwrap();
+    service["spec"]["externalTrafficPolicy"] = json!("Local");
+    let fix = |cluster: &Cluster| {
+        let status = cluster.read(&["status"]);
+        assert_eq!(status["healthy"], false);
+        assert_eq!(
+            status["problems"],
+            cluster.read(&["explain", "web"])["problems"]
+        );
+        status["problems"][0]["fix"].as_str().unwrap().to_owned()
+    };
+    assert!(fix(&cluster).contains("interfaces"));
+    cluster.report(
+        "speaker",
+        "metallb_layer2_requests_received{ip=\"192.0.2.1\"} 1",
+    );
+    let fix = fix(&cluster);
+    assert!(
+        fix.contains("port security") && !fix.contains("interfaces"),
+        "{fix}"
+    );
+    let explanation = stdout(&cluster, &["explain", "web"]);
+    assert!(explanation.contains("received 1 request for it"));
+    assert!(!explanation.contains("to stop their Events"));
+}
+
+#[test]
+fn unanswered_connections_are_an_error_if_no_policy_can_be_the_cause() {
+    let is_healthy = |cluster: &Cluster| cluster.read(&["status"])["healthy"] == true;
+    for why in [Outcome::NoConnection, Outcome::Refused] {
+        let cluster = never_answered(why);
+        assert!(!is_healthy(&cluster));
+        let explanation = cluster.read(&["explain", "web"]);
+        assert_eq!(
+            cluster.read(&["status"])["problems"],
+            explanation["problems"]
+        );
+
+        let mut with_policy = cluster.clone();
+        with_policy.add(&network_policy());
+        let mut unreadable = cluster.clone();
+        unreadable.forbidden = vec!["/networkpolicies"];
+        let mut with_cilium = cluster.clone();
+        with_cilium.api_groups = vec!["cilium.io"];
+        assert!(
+            [with_policy, unreadable, with_cilium]
+                .iter()
+                .all(is_healthy)
+        );
+    }
+}
+
+#[test]
+fn services_that_lack_the_class_are_one_error_with_the_text_of_explain() {
+    let mut cluster = Cluster::new(NAMESPACE);
+    let mut controller = pod(NAMESPACE, "controller");
+    controller["spec"]["containers"][0]["args"] = json!(["--lb-class=example.com/lb"]);
+    cluster.add(&controller);
+    let silent = cluster.metrics.clone();
+    cluster.serve("default/web", Some("192.0.2.1"));
+    cluster.serve("default/mail", Some("192.0.2.2"));
+    cluster.metrics = silent;
+    let status = cluster.read(&["status"]);
+    assert_eq!(codes(&status), ["other-class"]);
+    assert_eq!(status["healthy"], false);
+    assert_eq!(status["pools"][0]["used"], 2);
+    let explanation = cluster.run(&["explain", "web"]);
+    let problem = &status["problems"][0];
+    let (_, cause) = message(&status, "other-class")
+        .split_once("because it ")
+        .unwrap();
+    for part in [cause, problem["fix"].as_str().unwrap()] {
+        assert!(text(&explanation.stderr).contains(part), "{part}");
+    }
+
+    // A second installation may serve the Services without a class.
+    cluster.objects.extend(Cluster::new("old").objects);
+    let status = cluster.read(&["status"]);
+    assert_eq!(status["problems"][0]["severity"], "warning");
+}
+
+#[test]
+fn explain_begins_with_its_verdict() {
+    let mut cluster = Cluster::new(NAMESPACE);
+    let mut service = cluster.serve("default/web", Some("192.0.2.1"));
+    let announced = "Service default/web: 192.0.2.1 is announced by node-1";
+    assert_eq!(verdict(&cluster), announced);
+    assert_eq!(
+        cluster.read(&["explain", "web"])["details"][0]["about"],
+        "client"
+    );
+
+    service["metadata"]["annotations"] = json!({"metallb.universe.tf/adress-pool": "x"});
+    cluster.add(&service);
+    assert_eq!(verdict(&cluster), format!("{announced}, with 1 warning"));
+    assert_eq!(
+        verdict(&never_answered(Outcome::NoNeighbour)),
+        format!("{announced}, but has 1 error")
+    );
+
+    let mut cluster = Cluster::new(NAMESPACE);
+    let mut service = cluster.serve("default/web", None);
+    service["spec"]["loadBalancerIP"] = json!("203.0.113.1");
+    cluster.add(&service);
+    assert_eq!(
+        verdict(&cluster),
+        "Service default/web: has no address, and has 1 error"
+    );
+}
+
+/// Three speakers with BGP sessions that carry only IPv4, and a pool with these fields.
+fn with_bgp(pool: &str) -> Cluster {
+    let mut cluster = three_speakers([Some(3); 3]);
+    let config = format!("{PEERS}address-pools:\n- {{name: routed, protocol: bgp, {pool}}}\n");
+    cluster.add(&config_map(NAMESPACE, "config", &config));
+    for pod in ["speaker", "speaker-2", "speaker-3"] {
+        cluster.report(pod, "ferrolb_build_info{version=\"0.1.0\"} 1");
+        for name in ["metallb_bgp_session_up", "ferrolb_bgp_session_ipv4"] {
+            cluster.report(pod, &format!("{name}{{peer=\"10.0.0.9:179\"}} 1"));
+        }
+    }
+    cluster
+}
+
+#[test]
+fn verdict_names_only_the_announced_family() {
+    let mut cluster = with_bgp("addresses: [198.51.100.0/24, '2001:db8::/120']");
+    let mut service = cluster.serve("default/web", None);
+    service["spec"]["clusterIPs"] = json!(["10.96.0.1", "fd00:96::1"]);
+    service["status"]["loadBalancer"]["ingress"] =
+        json!([{"ip": "198.51.100.1"}, {"ip": "2001:db8::1"}]);
+    cluster.add(&service);
+    for ip in ["198.51.100.1", "2001:db8::1"] {
+        cluster.announce("speaker", "default/web", ip, "bgp");
+    }
+    assert_eq!(
+        verdict(&cluster),
+        "Service default/web: 198.51.100.1 is announced by node-1; 2001:db8::1 is not announced, and has 1 error"
+    );
+    let status = cluster.read(&["status"]);
+    assert!(message(&status, "no-route").contains("peer 10.0.0.9:179: no IPv6 routes"));
+}
+
+#[test]
+fn bgp_has_a_named_blind_spot() {
+    let mut cluster = with_bgp("addresses: [198.51.100.0/24]");
+    let mut service = cluster.serve("default/web", None);
+    service["status"]["loadBalancer"]["ingress"] = json!([{"ip": "198.51.100.1"}]);
+    cluster.add(&service);
+    cluster.announce("speaker", "default/web", "198.51.100.1", "bgp");
+    for command in [&["status"][..], &["explain", "web"]] {
+        let output = stdout(&cluster, command);
+        assert!(output.contains("another cluster") && output.contains("next hops"));
+    }
+    assert!(stdout(&cluster, &["status"]).ends_with("OK\n"));
+    assert!(!stdout(&Cluster::new(NAMESPACE), &["status"]).contains("not known"));
+}
+
+#[test]
+fn client_outside_the_source_ranges_needs_no_speaker_pod() {
+    let mut cluster = Cluster::new(NAMESPACE);
+    let mut service = cluster.serve("default/web", Some("192.0.2.1"));
+    service["spec"]["loadBalancerSourceRanges"] = json!([" 203.0.113.0/24"]);
+    cluster.add(&service);
+    let excluded = cluster.read(&["explain", "web", "--client", "198.51.100.7"]);
+    assert_eq!(codes(&excluded), ["client-not-allowed"]);
+    let admitted = cluster.run(&["explain", "web", "--client", "203.0.113.7"]);
+    assert!(text(&admitted.stderr).contains("kubectl exec"));
+}
+
+#[test]
+fn isolated_speaker_is_one_message() {
+    let mut cluster = three_speakers([Some(2), Some(2), Some(1)]);
+    for pod in ["speaker-2", "speaker-3"] {
+        cluster.report(pod, "ferrolb_build_info{version=\"0.1.0\"} 1");
+    }
+    let silent = cluster.metrics.clone();
+    let services = [
+        ("default/web", "192.0.2.1", "speaker"),
+        ("default/mail", "192.0.2.2", "speaker-2"),
+    ];
+    for (key, ip, _) in services {
+        cluster.serve(key, Some(ip));
+    }
+    cluster.metrics = silent;
+    for (key, ip, owner) in services {
+        for pod in [owner, "speaker-3"] {
+            cluster.announce(pod, key, ip, "layer2");
+            let conflict =
+                format!("ferrolb_problem{{code=\"address-conflict\",object=\"Service {key}\"}} 1");
+            cluster.report(pod, &conflict);
+        }
+    }
+    let of_node = "ferrolb_problem{code=\"address-conflict\",object=\"Node node-1\"} 1";
+    cluster.report("speaker", of_node);
+    let output = stdout(&cluster, &["status"]);
+    assert_eq!(output.matches("fix:").count(), 1, "{output}");
+    assert!(output.contains("error[two-announcers]") && output.contains("speaker on node-3"));
+}
+
+#[test]
+fn problem_that_differs_only_in_the_ip_is_printed_once() {
+    let mut cluster = Cluster::new(NAMESPACE);
+    let config = CONFIG.replace("192.0.2.9", "192.0.2.99");
+    cluster.add(&config_map(NAMESPACE, "config", &config));
+    let silent = cluster.metrics.clone();
+    for number in 1..=13 {
+        let name = format!("web-{number}");
+        cluster.serve(
+            &format!("default/{name}"),
+            Some(&format!("192.0.2.{number}")),
+        );
+        cluster.remove(
+            &json!({"kind": "Endpoints", "metadata": {"namespace": "default", "name": name}}),
+        );
+    }
+    cluster.metrics = silent;
+    let output = stdout(&cluster, &["status"]);
+    assert_eq!(output.matches("error[no-endpoint]").count(), 1, "{output}");
+    assert!(
+        output.contains("Service default/web-10 (192.0.2.10)") && output.contains("and 2 more")
+    );
+    // Scripts get the exact message of each Service.
+    assert_eq!(codes(&cluster.read(&["status"])).len(), 13);
+}
+
+#[test]
+fn one_of_a_kind_is_singular() {
+    let mut cluster = three_speakers([Some(3); 3]);
+    for pod in ["speaker-2", "speaker-3"] {
+        cluster.report(pod, "ferrolb_build_info{version=\"0.1.0\"} 1");
+    }
+    let mut service = cluster.serve("default/web", Some("192.0.2.1"));
+    service["spec"]["selector"] = json!({"app": "web"});
+    cluster.add(&service);
+    let mut backend = pod("default", "web");
+    backend["metadata"]["labels"] = json!({"app": "web"});
+    cluster.add(&backend);
+    assert!(stdout(&cluster, &["status"]).contains("not probed yet  1 IP,"));
+    assert_eq!(
+        details(&cluster.read(&["explain", "web"]), "pods"),
+        ["Pod web"]
+    );
+}
