@@ -19,6 +19,7 @@ use crate::kubernetes::{Observer, Pod};
 use crate::telemetry::state::{ComponentState, ProblemList, ServiceDecision};
 
 mod metrics;
+mod stale;
 
 pub(super) use metrics::ElectionInputs;
 

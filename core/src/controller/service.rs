@@ -2,6 +2,7 @@ use std::net::IpAddr;
 
 use ferrolb_compat::go::ip::parse_ip;
 
+use super::overwrites::Overwrites;
 use crate::reason::{self, Reason};
 use crate::view::{KubernetesEvent, Service, StatusWrite};
 
@@ -22,12 +23,8 @@ pub(super) struct TrackedService {
     pub(super) claimed_pool: Option<String>,
     /// Whether the newest version of the Service has changed the status to something that this controller has not written.
     has_foreign_status: bool,
-    /// How often this controller has had to correct such a status since the status was last stable, and the addresses in it.
-    pub(super) replaced: (u32, Vec<String>),
+    pub(super) overwrites: Overwrites,
 }
-
-/// Overwrites after which a conflict is reported. Another controller may set a status briefly, for example while it is being uninstalled.
-pub(super) const MAX_REPLACEMENTS: u32 = 3;
 
 impl TrackedService {
     pub(super) fn update(&mut self, service: Box<Service>) {
@@ -83,15 +80,14 @@ impl TrackedService {
         }
         // A foreign status that needs no correction is no conflict: a standby controller sees every write of the leader as one.
         if std::mem::take(&mut self.has_foreign_status) {
-            let count = self.replaced.0.saturating_add(1);
-            self.replaced = (count, self.service.ingress.clone());
+            self.overwrites.record(&self.service.ingress);
         }
         let write = StatusWrite {
             key: self.service.key.clone(),
             resource_version: self.service.resource_version.clone(),
             addresses,
             pool,
-            replaced: self.replaced.0.saturating_sub(MAX_REPLACEMENTS),
+            replaced: self.overwrites.backoff_steps(),
             event: event.take(),
         };
         self.written = Some(Box::new(write.clone()));
@@ -100,11 +96,10 @@ impl TrackedService {
 
     /// All problems; `ours` are the addresses that the Service should have, or `None` if another load balancer handles it.
     pub(super) fn problems(&self, ours: Option<&[IpAddr]>) -> impl Iterator<Item = Reason> {
-        let (count, theirs) = &self.replaced;
-        let other_writer = ours.filter(|_| *count > MAX_REPLACEMENTS).map(|ours| {
+        let other_writer = ours.zip(self.overwrites.to_report()).map(|(ours, theirs)| {
             Reason::new(reason::OtherWriter {
                 ours: ours.to_vec(),
-                theirs: theirs.clone(),
+                theirs: theirs.to_vec(),
             })
         });
         let refused = self
