@@ -214,7 +214,7 @@ pub enum NodeReason {
     NewLink,
     /// It cannot forward yet after a reboot.
     Rebooted,
-    /// One of the two. Speakers of earlier releases do not report which.
+    /// One of the two. Speakers of `1cc7f43e` do not report which.
     NewLinkOrReboot,
 }
 

@@ -60,6 +60,11 @@ fn resources_in_metallb(role: &str) -> Option<&'static [&'static str]> {
 /// Takes from an object of FerroLB's manifest what MetalLB 0.12.1's does not have.
 fn as_in_metallb(mut object: Value) -> Option<Value> {
     let name = object["metadata"]["name"].as_str().unwrap().to_owned();
+    if let Some(container) = object.pointer_mut("/spec/template/spec/containers/0") {
+        for probe in ["livenessProbe", "readinessProbe"] {
+            container[probe]["httpGet"]["path"] = json!("/metrics");
+        }
+    }
     match object["kind"].as_str().unwrap() {
         "ConfigMap" => return None,
         "Role" | "ClusterRole" => {
@@ -70,6 +75,11 @@ fn as_in_metallb(mut object: Value) -> Option<Value> {
                     resources.retain(|resource| permitted.contains(&resource.as_str().unwrap()));
                     !is_ours && !resources.is_empty()
                 });
+            }
+            // In FerroLB's manifest, `config-watcher` includes this permission.
+            if name == "controller" {
+                let rule = json!({"apiGroups": [""], "resources": ["secrets"], "resourceNames": ["memberlist"], "verbs": ["list"]});
+                object["rules"].as_array_mut().unwrap().push(rule);
             }
         }
         "DaemonSet" => {
