@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use ferrolb_core::vip::connections::Replica;
 use ferrolb_core::vip::{Check, Election, Readiness};
 use ferrolb_protocols::layer2::{Command, Problem};
 use ferrolb_protocols::memberlist::{Key, Name, Status};
@@ -102,13 +103,14 @@ pub async fn main(
         .client_files()
         .map(|files| files.map(PathBuf::clone));
     let health = HealthCheck::new(api_server, client_files)?;
+    let replica = Arc::new(Mutex::new(Replica::new(address)));
     let node = VipMember {
         address,
         election: Arc::new(Mutex::new(Election::new(address, name))),
         gossip: gossip.clone(),
         layer2: Arc::new(layer2),
         rules,
-        role: connections::start(address, host.ip, key, messages).await?,
+        role: connections::start(address, host.ip, key, messages, replica.clone()).await?,
         host,
         options,
     };
@@ -116,7 +118,7 @@ pub async fn main(
     node.gossip.set_metadata(lock(&node.election).metadata());
     let options = &node.options;
     if options.metrics_port != 0 {
-        node.serve_metrics();
+        node.serve_metrics(replica);
     }
     let peers = options
         .peers
@@ -353,7 +355,7 @@ impl VipMember {
     }
 
     /// The VIP also works if the metrics cannot be served.
-    fn serve_metrics(&self) {
+    fn serve_metrics(&self, replica: Arc<Mutex<Replica>>) {
         let mut registry = Registry::of_process("vip");
         let (address, election) = (self.address.to_string(), self.election.clone());
         let (layer2, members) = (self.layer2.clone(), self.gossip.counters());
@@ -366,6 +368,8 @@ impl VipMember {
                 Gauge "ferrolb_vip_api_server_ready" => election.readiness() != Readiness::NotReady;
                 /// 1 if this node's API server runs, but neither it nor etcd tells whether it is ready.
                 Gauge "ferrolb_vip_api_server_readiness_unknown" => election.readiness() == Readiness::Unknown;
+                /// The connections of other nodes that this node would reset after a takeover.
+                Gauge "ferrolb_vip_replicated_connections" => lock(&replica).count() as u64;
             }
             metrics::layer2(&layer2.counters(), out);
             metrics::memberlist(&members.borrow(), out);

@@ -153,6 +153,8 @@ fn delete(api: &Api, service: &str) {
     api.send("DELETE", &path(service), &json!({})).unwrap();
 }
 
+const TIMEOUT: Duration = Duration::from_secs(120);
+
 const ONE_POOL: &str =
     "address-pools:\n- name: one\n  protocol: layer2\n  addresses: [10.0.0.0/24]\n";
 
@@ -202,7 +204,7 @@ fn operate(api: &Api, operation: &Operation) -> bool {
         Operation::Update(manifest) => {
             let path = path(&manifest.name);
             // The controller may write between the read and the write.
-            wait_for("the update succeeds", Duration::from_secs(10), || {
+            wait_for("the update succeeds", TIMEOUT, || {
                 let current = api.get(&path);
                 let mut next = object(manifest);
                 for field in ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
@@ -221,26 +223,20 @@ fn operate(api: &Api, operation: &Operation) -> bool {
         Operation::Delete(name) => delete(api, name),
         Operation::Status(name, addresses) => {
             let path = path(name);
-            return wait_for(
-                "the status is written or invalid",
-                Duration::from_secs(10),
-                || {
-                    let mut service = api.get(&path);
-                    let ingress: Vec<Value> =
-                        addresses.iter().map(|ip| json!({"ip": ip})).collect();
-                    service["status"]["loadBalancer"] = json!({"ingress": ingress});
-                    match api.send("PUT", &format!("{path}/status"), &service) {
-                        Ok(_) => Some(true),
-                        Err(error)
-                            if error.contains("\"code\": 422")
-                                || error.contains("\"code\":422") =>
-                        {
-                            Some(false)
-                        }
-                        Err(_) => None,
+            return wait_for("the status is written or invalid", TIMEOUT, || {
+                let mut service = api.get(&path);
+                let ingress: Vec<Value> = addresses.iter().map(|ip| json!({"ip": ip})).collect();
+                service["status"]["loadBalancer"] = json!({"ingress": ingress});
+                match api.send("PUT", &format!("{path}/status"), &service) {
+                    Ok(_) => Some(true),
+                    Err(error)
+                        if error.contains("\"code\": 422") || error.contains("\"code\":422") =>
+                    {
+                        Some(false)
                     }
-                },
-            );
+                    Err(_) => None,
+                }
+            });
         }
         Operation::Config(text) => configure(api, text),
         Operation::Restart => unreachable!("the test restarts its controller"),
@@ -374,16 +370,12 @@ fn replay(histories: &[History]) -> usize {
         clear(&api);
         configure(&api, &history.start);
         let mut controller = Controller::start(folder.path(), 17600, &[]);
-        wait_for(
-            "the configuration is loaded",
-            Duration::from_secs(20),
-            || {
-                controller
-                    .metrics()?
-                    .contains("metallb_k8s_client_config_loaded_bool 1")
-                    .then_some(())
-            },
-        );
+        wait_for("the configuration is loaded", TIMEOUT, || {
+            controller
+                .metrics()?
+                .contains("metallb_k8s_client_config_loaded_bool 1")
+                .then_some(())
+        });
         let mut counts = EventCounts::new();
         events(&api, &mut counts);
         let mut comparison = Comparison::of(history);
@@ -432,11 +424,9 @@ fn invalid_services_do_not_delay_others() {
     let valid = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"namespace": "default", "name": "valid", "labels": {"kept": "yes"}},
         "spec": {"type": "LoadBalancer", "ports": [{"port": 80}]}});
     create(&api, &valid);
-    wait_for(
-        "the valid Service has an address",
-        Duration::from_secs(10),
-        || (lab::ingress("default", "valid") == ["10.0.0.0"]).then_some(()),
-    );
+    wait_for("the valid Service has an address", TIMEOUT, || {
+        (lab::ingress("default", "valid") == ["10.0.0.0"]).then_some(())
+    });
     drop(controller);
     api.send("DELETE", "/api/v1/namespaces/other/services", &json!({}))
         .unwrap();

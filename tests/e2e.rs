@@ -18,6 +18,8 @@ mod kernel;
 #[expect(dead_code, reason = "shared with other tests")]
 #[path = "support/lab.rs"]
 mod lab;
+#[path = "support/latency.rs"]
+mod latency;
 #[path = "e2e/metallb.rs"]
 mod metallb;
 #[expect(dead_code, reason = "shared with other tests")]

@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 use ferrolb::net::memberlist::Counters;
 use ferrolb_protocols::memberlist::{Claim, Key, Message, Status};
 
+#[path = "support/latency.rs"]
+mod latency;
 #[path = "support/log.rs"]
 mod log;
 #[expect(dead_code, reason = "shared with other tests")]
@@ -28,9 +30,11 @@ const SECRET: &str = "AAECAwQFBgcICQoLDA0ODw";
 /// With and without `METALLB_ML_SECRET_KEY`.
 const SECRETS: [&str; 2] = [SECRET, ""];
 
-/// How long memberlist takes to declare a member dead: about 1 s for a failed probe and 4 s of suspicion.
-const DETECTION: std::ops::RangeInclusive<Duration> =
-    Duration::from_secs(4)..=Duration::from_secs(12);
+/// Memberlist suspects a member for this long before it declares it dead.
+const SUSPICION: Duration = Duration::from_secs(4);
+
+/// The limit for a change that gossip spreads, without a suspicion.
+const GOSSIP: Duration = Duration::from_secs(2);
 
 /// An address for each node of these tests.
 fn address() -> SocketAddr {
@@ -55,9 +59,15 @@ fn all_see(ours: &[&Ours], go: &[&Go], names: &[&str]) -> Duration {
 
 /// Checks that all nodes see these members for `time`.
 fn all_keep_seeing(ours: &[&Ours], go: &[&Go], names: &[&str], time: Duration) {
+    let names: BTreeSet<String> = names.iter().map(|name| (*name).to_owned()).collect();
     let start = Instant::now();
     while start.elapsed() < time {
-        assert!(all_see(ours, go, names) < Duration::from_secs(1));
+        for node in ours {
+            assert_eq!(node.members(), names, "{}", node.state());
+        }
+        for node in go {
+            assert_eq!(node.members(), names, "{}", node.state());
+        }
         std::thread::sleep(Duration::from_millis(250));
     }
 }
@@ -117,6 +127,15 @@ fn mixed_cluster_works_over_ipv6() {
     assert_healthy(&ours);
 }
 
+/// Load can only lengthen the detection, so the lower limit holds on any machine.
+fn detects_after_a_suspicion(stop_and_wait: impl FnOnce()) {
+    let start = Instant::now();
+    stop_and_wait();
+    let elapsed = start.elapsed();
+    assert!(elapsed >= SUSPICION, "{elapsed:?}");
+    latency::check("detection", elapsed, 3 * SUSPICION);
+}
+
 #[test]
 #[ignore = "needs Go's memberlist: run by tests/run"]
 fn both_detect_a_dead_node() {
@@ -124,15 +143,17 @@ fn both_detect_a_dead_node() {
         for secret in [SECRET, "", LONG_SECRET] {
             scope.spawn(move || {
                 let (ours, go) = pair(secret);
-                drop(go);
-                let elapsed = all_see(&[&ours], &[], &["ours"]);
-                assert!(DETECTION.contains(&elapsed), "{elapsed:?}");
+                detects_after_a_suspicion(|| {
+                    drop(go);
+                    all_see(&[&ours], &[], &["ours"]);
+                });
             });
             scope.spawn(move || {
                 let (ours, go) = pair(secret);
-                drop(ours);
-                let elapsed = all_see(&[], &[&go], &["go"]);
-                assert!(DETECTION.contains(&elapsed), "{elapsed:?}");
+                detects_after_a_suspicion(|| {
+                    drop(ours);
+                    all_see(&[], &[&go], &["go"]);
+                });
             });
         }
     });
@@ -152,7 +173,12 @@ fn go_node_accepts_deaths_detected_by_heartbeats() {
     }
     drop(third);
     let took = all_see(&[&first, &second], &[&go], &["go", "ours", "ours-2"]);
-    assert!(took < Duration::from_secs(2), "{took:?}");
+    latency::check("death", took, GOSSIP);
+    let failures = |node: &Ours| node.counters().memberlist.heartbeat_failures;
+    wait_until(
+        || failures(&first) + failures(&second) > 0,
+        || first.state(),
+    );
 }
 
 #[test]
@@ -178,24 +204,27 @@ fn replace(secret: &str, leaves: bool) {
     if leaves {
         old.terminate();
         let took = all_see(&[&ours], &[&go], &["go", "ours"]);
-        assert!(took < Duration::from_secs(2), "{took:?}");
+        latency::check("Go's leave", took, GOSSIP);
     }
     drop(old);
     let new = Ours::start(secret, "node", at, &peers);
     let took = all_see(&[&ours, &new], &[&go], &names);
-    assert!(took < Duration::from_secs(2), "{took:?}: {}", new.state());
-    // Longer than a suspicion about the old node lasts.
-    all_keep_seeing(&[&ours, &new], &[&go], &names, Duration::from_secs(8));
+    latency::check("upgrade", took, GOSSIP);
+    // A suspicion about the old node must not remove the new one.
+    all_keep_seeing(&[&ours, &new], &[&go], &names, 2 * SUSPICION);
     if leaves {
         new.leave();
         let took = all_see(&[&ours], &[&go], &["go", "ours"]);
-        assert!(took < Duration::from_secs(1), "{took:?}");
+        latency::check("our leave", took, GOSSIP);
     }
     drop(new);
     let old = Go::start(secret, "node", at, &peers);
+    // Until then, `ours` expects heartbeats of the node, and may declare it dead.
+    let heartbeat_peers = || ours.counters().memberlist.heartbeat_peers;
+    wait_until(|| heartbeat_peers() == 0, || ours.state());
     let took = all_see(&[&ours], &[&go, &old], &names);
-    assert!(took < Duration::from_secs(2), "{took:?}: {}", old.state());
-    all_keep_seeing(&[&ours], &[&go, &old], &names, Duration::from_secs(8));
+    latency::check("downgrade", took, GOSSIP);
+    all_keep_seeing(&[&ours], &[&go, &old], &names, 2 * SUSPICION);
 }
 
 #[test]
@@ -219,19 +248,21 @@ fn both_refute_false_claims() {
         incarnation,
         from: "unknown".into(),
     };
-    for (nonce, (message, to)) in [
+    let refutations =
+        || ours.counters().memberlist.refutations + go.log_with("Refuting").len() as u64;
+    for ((message, to), count) in [
         // Go passes the claim on to ours.
         (Message::Suspect(claim("ours", 1)), go.address()),
         (Message::Suspect(claim("go", 5)), ours.address()),
         (Message::Dead(claim("ours", 9)), ours.address()),
     ]
     .into_iter()
-    .enumerate()
+    .zip(1..)
     {
-        let nonce = [u8::try_from(nonce).unwrap(); 12];
+        let nonce = [u8::try_from(count).unwrap(); 12];
         let packet = key.encrypt(nonce, &[], &message.encode());
         socket.send_to(&packet, to).unwrap();
-        std::thread::sleep(Duration::from_secs(1));
+        wait_until(|| refutations() == count, || go.state());
     }
     all_keep_seeing(&[&ours], &[&go], &["go", "ours"], Duration::from_secs(6));
     assert_eq!(ours.counters().memberlist.refutations, 2);

@@ -9,6 +9,8 @@
 mod kernel;
 #[path = "interop/bgp/lan.rs"]
 mod lan;
+#[path = "support/latency.rs"]
+mod latency;
 #[path = "support/namespace.rs"]
 mod namespace;
 #[path = "interop/bgp/routers.rs"]

@@ -569,17 +569,15 @@ fn logs_an_error_for_multiple_controllers() {
 
 #[test]
 #[ignore = "needs CAP_NET_RAW"]
-fn speaker_exits_on_sigterm_within_2_s() {
+fn speaker_exits_on_sigterm() {
     let mut running = Running::start(
         "speaker",
         api_server(true),
         &["-node-name=node-1", "-host=127.0.0.1"],
     );
     running.wait_for_page("/readyz", "HTTP/1.1 200 ");
-    let begun = Instant::now();
     running.signal("TERM");
     assert_eq!(running.wait().code(), Some(0));
-    assert!(begun.elapsed() < Duration::from_secs(2));
 }
 
 #[test]

@@ -20,6 +20,7 @@ jobs:
           "tests/run simulation",
           "tests/run memory",
           "tests/run bench",
+          "tests/run cluster failover",
           "tests/run routers debian13",
           "tests/run fuzz 600",
           "tests/run cluster chaos",

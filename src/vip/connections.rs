@@ -52,7 +52,7 @@ pub(super) struct Role {
     pub(super) members: BTreeSet<SocketAddr>,
 }
 
-/// Starts the tasks, which run until the process exits. `messages` are those that memberlist has received.
+/// Starts the tasks, which run until the process exits. `messages` are those that memberlist has received, and fill `replica`.
 ///
 /// # Errors
 /// A socket cannot be opened.
@@ -61,6 +61,7 @@ pub(super) async fn start(
     own_ip: IpAddr,
     key: Key,
     mut messages: mpsc::Receiver<Vec<u8>>,
+    replica: Arc<Mutex<Replica>>,
 ) -> anyhow::Result<watch::Sender<Role>> {
     let role = watch::Sender::new(Role::default());
     let sender = UdpSocket::bind((own_ip, 0)).await?;
@@ -72,7 +73,6 @@ pub(super) async fn start(
         Some(Protocol::from(libc::IPPROTO_RAW)),
     );
     let raw = raw.context("cannot open a raw socket, which needs the capability NET_RAW")?;
-    let replica = Arc::new(Mutex::new(Replica::new(vip)));
     tokio::spawn(publish(vip, sender, key, role.subscribe()));
     tokio::spawn(tickle(vip, raw, replica.clone(), role.subscribe()));
     tokio::spawn(async move {

@@ -1,7 +1,6 @@
 //! The acceptance tests: what every user expects, on each stack that `lab/up` can start.
 //!
-//! `tests/run stacks` runs them. A test panics if it cannot set up its case. Its verdict goes through [`judge`], because a stack may
-//! have a known failure.
+//! `tests/run stacks` runs them.
 
 #[path = "acceptance/connections.rs"]
 mod connections;
@@ -13,8 +12,6 @@ mod guide;
 mod handover;
 #[path = "acceptance/ip_conflicts.rs"]
 mod ip_conflicts;
-#[path = "acceptance/known_failures.rs"]
-mod known_failures;
 #[path = "acceptance/long_lived.rs"]
 mod long_lived;
 #[path = "acceptance/node_failure.rs"]
@@ -35,7 +32,20 @@ use super::{
     ADDRESS, LATER, LAYER2_CONFIG, apply, apply_file, curl, get, kubectl, lab, owner, problems,
     repair_nodes, service, stack, wait_for, wait_for_rollout, wait_for_rollout_of,
 };
-use known_failures::judge;
+
+/// Panics if one case of a test has failed.
+#[track_caller]
+#[expect(
+    clippy::print_stdout,
+    reason = "the log shows which cases ran on which stack"
+)]
+fn judge(case: &str, verdict: Result<(), String>) {
+    let stack = stack::setting("STACK");
+    match verdict {
+        Ok(()) => println!("passed: {stack}: {case}"),
+        Err(error) => panic!("{stack}: {case}: {error}"),
+    }
+}
 
 /// The timeout for a change of endpoints to reach kube-proxy's rules: `usual`, unless the stack has an emulated node.
 ///
@@ -281,7 +291,7 @@ fn nginx_pod(node: usize) -> Value {
 }
 
 fn eventually_serves(request: impl Fn() -> Result<String, String>) -> Result<(), String> {
-    let deadline = Instant::now() + proxy_timeout(Duration::from_secs(30));
+    let deadline = Instant::now() + proxy_timeout(LATER);
     loop {
         match request() {
             Ok(page) if page.starts_with("nginx-") => return Ok(()),

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, Socket, Type};
 
+use super::latency::{self, measured};
 use super::namespace::{Namespace, ip};
 use super::outages::leading_controller;
 use super::problems::{assert_described, assert_status};
@@ -30,12 +31,6 @@ pub(crate) const AFTER: Duration = Duration::from_secs(13);
 
 pub(crate) const NODES: std::ops::RangeInclusive<usize> = 1..=3;
 
-/// How long the client goes on after the fault. `tests/run cluster failover` measures, with Kubernetes' defaults and on an idle machine.
-pub(crate) fn measured() -> Option<Duration> {
-    let seconds = std::env::var("FAILOVER_SECONDS").ok()?;
-    Some(Duration::from_secs(seconds.parse().unwrap()))
-}
-
 /// What a client saw.
 pub(crate) struct Outage {
     /// How long after the fault the last connection that failed began.
@@ -47,9 +42,7 @@ pub(crate) struct Outage {
 impl Outage {
     /// `limit`: of the last failure, in seconds.
     pub(crate) fn assert_recovered(&self, limit: u64) {
-        if measured().is_some() {
-            assert!(self.last <= Duration::from_secs(limit), "{:?}", self.last);
-        }
+        latency::check("last failure", self.last, Duration::from_secs(limit));
         // Other tests may run beside this one, and delay some. With Kubernetes alone, a third fails for 16 s in the lab.
         let (all, failed) = self.late;
         assert!(10 * failed < all, "{failed} of {all} late connections");

@@ -10,7 +10,8 @@ use std::net::Ipv4Addr;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::failover::{AFTER, Attempt, BEFORE, INTERVAL, measured, repeat};
+use super::failover::{AFTER, Attempt, BEFORE, INTERVAL, repeat};
+use super::latency::measured;
 use super::namespace::{Namespace, ip};
 use super::{LATER, arp, lab, lab_command};
 use client::{Connection, etcd, writes_and_reads};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ferrolb_protocols::layer2::{Counters, arp};
 
 use crate::frames::{Advertisement, Arp};
+use crate::latency;
 use crate::world::{CLIENT, HOST, Lan, Mac, eventually, mac, now};
 
 const VIP: &str = "192.0.2.10";
@@ -170,7 +171,7 @@ fn sends_five_pairs_of_gratuitous_packets() {
     running.announce(VIP);
     running.announce(VIP);
     let mut repeated = false;
-    let seen = tap.collect(start + Duration::from_secs(6), |frame| {
+    let seen = tap.take(10, |frame| {
         if !repeated {
             running.announce(VIP);
             repeated = true;
@@ -191,11 +192,14 @@ fn sends_five_pairs_of_gratuitous_packets() {
         );
         let due = Duration::from_millis(1100) * u32::try_from(index / 2).unwrap();
         let off = at.duration_since(start).abs_diff(due);
-        assert!(
-            off < Duration::from_millis(500),
-            "packet {index} is {off:?} off"
+        latency::check(
+            "deviation from the schedule",
+            off,
+            Duration::from_millis(500),
         );
     }
+    let further = tap.find_until(now() + Duration::from_millis(1500), Arp::read_gratuitous);
+    assert_eq!(further, None);
     assert_eq!(
         running.counters(VIP),
         Counters {
@@ -278,11 +282,9 @@ fn stops_answering_for_withdrawn_address() {
     assert_eq!(answer.sender.1.to_string(), SENTINEL);
     // The sentinel's gratuitous packets continue.
     let rounds = tap.collect(now() + Duration::from_millis(2500), Arp::read_gratuitous);
-    assert!(
-        rounds
-            .iter()
-            .any(|(_, arp)| arp.sender.1.to_string() == SENTINEL)
-    );
+    eventually("the sentinel's burst is complete", || {
+        running.counters(SENTINEL).gratuitous_sent == 10
+    });
     assert!(
         rounds
             .iter()
@@ -353,7 +355,7 @@ fn arping_gets_one_reply_per_request() {
     tap.find("burst", Arp::read_gratuitous);
     let output = lan.client.exec(
         "arping",
-        &["-c", "3", "-W", "0.05", "-w", "5", "-I", "eth0", VIP],
+        &["-c", "3", "-W", "0.05", "-w", "60", "-I", "eth0", VIP],
     );
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{text}");
@@ -366,7 +368,7 @@ fn arping_gets_one_reply_per_request() {
 
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
-fn announces_10000_addresses_quickly() {
+fn announces_10000_addresses() {
     let lan = Lan::new();
     let tap = lan.client.tap("eth0");
     let running = lan.host.layer2(&[]);
@@ -380,7 +382,7 @@ fn announces_10000_addresses_quickly() {
         first.insert(Arp::read_gratuitous(frame)?.sender.1);
         (first.len() == 10_000).then(|| now().duration_since(start))
     });
-    assert!(elapsed < Duration::from_secs(3), "{elapsed:?}");
+    latency::check("10,000 announcements", elapsed, Duration::from_secs(3));
     tap.send(&Arp::request(CLIENT, "10.2.0.1", "10.1.39.15").frame());
     tap.find("answer", Arp::read_answer);
 }

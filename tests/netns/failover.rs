@@ -8,7 +8,8 @@ use serde_json::Value;
 
 use crate::frames::Arp;
 use crate::lan::Lan;
-use crate::world::now;
+use crate::latency;
+use crate::world::{TIMEOUT, now};
 
 const RECORDED: &str = include_str!("../golden/owners.json");
 
@@ -62,7 +63,7 @@ fn owners_match_recording(case: &str) {
             step(&mut lan, op.as_array().unwrap());
         }
         let want: BTreeMap<String, Vec<String>> = serde_json::from_value(answer.clone()).unwrap();
-        lan.until_owned(&addresses, &want, Duration::from_secs(20));
+        lan.until_owned(&addresses, &want);
     }
 }
 
@@ -110,7 +111,7 @@ fn with_addresses(count: usize) -> (Lan, usize, usize) {
             .map(|all| all.iter().filter(|(_, counters)| is_done(counters)).count())
             .collect()
     };
-    let end = now() + Duration::from_secs(60);
+    let end = now() + TIMEOUT;
     while announced().iter().sum::<usize>() < count {
         assert!(now() < end, "{:?} of {count} are announced", announced());
         crate::world::pause();
@@ -124,16 +125,12 @@ fn with_addresses(count: usize) -> (Lan, usize, usize) {
 
 /// The time from `begin` until other speakers have announced the first and the last address of the speaker `gone`.
 fn takeover_times(lan: &Lan, gone: usize, moved: usize, begin: Instant) -> (Duration, Duration) {
-    let seen = lan
-        .tap
-        .collect(begin + Duration::from_secs(3), Arp::read_gratuitous);
     let mut first: BTreeMap<Ipv4Addr, Instant> = BTreeMap::new();
-    for (at, arp) in seen {
-        if arp.sender.0 != lan.nodes[gone].mac {
-            first.entry(arp.sender.1).or_insert(at);
-        }
-    }
-    assert_eq!(first.len(), moved, "addresses without an announcement");
+    lan.tap.find("announcement of every address", |frame| {
+        let arp = Arp::read_gratuitous(frame).filter(|arp| arp.sender.0 != lan.nodes[gone].mac)?;
+        first.entry(arp.sender.1).or_insert_with(now);
+        (first.len() == moved).then_some(())
+    });
     let times = first.values().map(|at| *at - begin);
     (times.clone().min().unwrap(), times.max().unwrap())
 }
@@ -145,12 +142,8 @@ fn link_failure_moves_1000_addresses() {
     let begin = now();
     lan.cut(gone);
     let (first, last) = takeover_times(&lan, gone, moved, begin);
-    // On an idle machine: 0.5 s and 0.1 s.
-    assert!(first <= Duration::from_secs(2), "{first:?}");
-    assert!(
-        last - first <= Duration::from_secs(1),
-        "{first:?}, {last:?}"
-    );
+    latency::check("first announcement", first, Duration::from_secs(1));
+    latency::check("all others", last - first, Duration::from_secs(1));
 }
 
 #[test]
@@ -160,8 +153,7 @@ fn stopping_speaker_hands_over_1000_addresses() {
     let begin = now();
     lan.stop(gone);
     let (_, last) = takeover_times(&lan, gone, moved, begin);
-    // On an idle machine: 0.1 s.
-    assert!(last <= Duration::from_secs(1), "{last:?}");
+    latency::check("last announcement", last, Duration::from_secs(1));
 }
 
 #[test]
@@ -180,9 +172,7 @@ fn address_leaves_a_node_that_only_other_nodes_reach() {
     tap.find("burst of another node", |frame| {
         Arp::read_gratuitous(frame).filter(|arp| node(arp) != first)
     });
-    let time = begin.elapsed();
-    // On a busy machine: 7 to 50 ms.
-    assert!(time < Duration::from_secs(1), "{time:?}");
+    latency::check("takeover", begin.elapsed(), Duration::from_secs(1));
 }
 
 #[test]

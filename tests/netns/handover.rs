@@ -3,15 +3,13 @@
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
-use std::time::Duration;
 
 use ferrolb::net::handover::{Rules, check, count_connections};
 use ferrolb_core::handover::{Inactive, Ingress, MAX_PASSES, NextHops};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::world::{Namespace, eventually};
+use crate::world::{Namespace, TIMEOUT, eventually};
 
-const TIMEOUT: Duration = Duration::from_secs(20);
 const PORT: u16 = 80;
 
 const FIN: u8 = 0x01;

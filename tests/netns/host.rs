@@ -12,7 +12,7 @@ use ferrolb_protocols::layer2::Problem;
 use tempfile::TempDir;
 
 use crate::frames::{Advertisement, Arp, Solicitation};
-use crate::world::{CLIENT, HOST, Lan, Namespace, eventually};
+use crate::world::{CLIENT, HOST, Lan, Namespace, TIMEOUT, eventually};
 
 const VIP: &str = "192.0.2.10";
 
@@ -109,13 +109,13 @@ fn host_answers_without_a_program() {
         namespace.ip(&format!("address add 192.0.2.{number}/24 dev eth0"));
         namespace.ip(&format!("address add 2001:db8::{number}/64 dev eth0 nodad"));
     }
-    let answers = |address: &str, question| {
+    let answers = |address: &str, question, timeout| {
         let address = address.parse().unwrap();
         lan.client.enter(|| {
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             runtime.enable_all().build().unwrap().block_on(async {
                 let answer = reply(address, question);
-                let answer = tokio::time::timeout(Duration::from_secs(1), answer);
+                let answer = tokio::time::timeout(timeout, answer);
                 answer.await.is_ok()
             })
         })
@@ -128,7 +128,12 @@ fn host_answers_without_a_program() {
     ] {
         // The kernel refuses the connection.
         for question in [Probe::Ping, Probe::Connect] {
-            let found = answers(address, question);
+            let timeout = if is_used {
+                TIMEOUT
+            } else {
+                Duration::from_secs(1)
+            };
+            let found = answers(address, question, timeout);
             assert_eq!(found, is_used, "{address}, {question:?}");
         }
     }

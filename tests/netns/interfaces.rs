@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::frames::{Arp, Solicitation};
-use crate::world::{CLIENT, HOST, Lan, Mac, Running, Tap, eventually, mac, now};
+use crate::world::{CLIENT, HOST, Lan, Mac, Running, TIMEOUT, Tap, eventually, mac, now};
 
 const VIP: &str = "192.0.2.10";
 
@@ -13,7 +13,7 @@ fn ask(tap: &Tap) -> Arp {
         tap.send(&Arp::request(CLIENT, "192.0.2.1", VIP).frame());
         tap.find_until(now() + Duration::from_secs(1), Arp::read_answer)
     };
-    (0..10).find_map(ask).unwrap()
+    (0..TIMEOUT.as_secs()).find_map(ask).unwrap()
 }
 
 fn ready() -> (Lan, Tap, Running) {

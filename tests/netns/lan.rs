@@ -25,7 +25,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::frames::{Advertisement, Arp, Solicitation};
-use crate::world::{CLIENT, Mac, Namespace, Tap, ip, mac, now, pause};
+use crate::world::{CLIENT, Mac, Namespace, TIMEOUT, Tap, ip, mac, now, pause};
 
 const PORT: u16 = 7946;
 
@@ -92,7 +92,7 @@ pub(crate) struct Node {
     pub(crate) events: Events,
     pub(crate) speaker: Option<Running>,
     port: String,
-    ip: IpAddr,
+    pub(crate) ip: IpAddr,
 }
 
 /// Nodes called `node-1` and so on, on one bridge, and a client.
@@ -167,7 +167,7 @@ impl Lan {
             .iter()
             .filter_map(|node| node.speaker.as_ref())
             .collect();
-        let end = now() + Duration::from_secs(20);
+        let end = now() + TIMEOUT;
         let heartbeat_peers = 3.min(running.len() as u64 - 1);
         while !running.iter().all(|one| {
             let counters = one.gossip.counters().borrow().memberlist;
@@ -398,13 +398,8 @@ impl Lan {
     }
 
     /// Waits until the addresses have these owners.
-    pub(crate) fn until_owned(
-        &self,
-        addresses: &[String],
-        want: &BTreeMap<String, Vec<String>>,
-        timeout: Duration,
-    ) {
-        let end = now() + timeout;
+    pub(crate) fn until_owned(&self, addresses: &[String], want: &BTreeMap<String, Vec<String>>) {
+        let end = now() + TIMEOUT;
         loop {
             let owners = self.owners(addresses);
             if owners == *want {

@@ -12,6 +12,8 @@ mod handover;
 mod host;
 mod interfaces;
 mod lan;
+#[path = "../support/latency.rs"]
+mod latency;
 #[path = "../support/log.rs"]
 mod log;
 mod ndp;

@@ -135,12 +135,13 @@ fn sends_five_gratuitous_advertisements() {
     let tap = lan.client.tap("eth0");
     let running = lan.host.layer2(&[]);
     running.logged("createNDPResponder", "eth0");
-    let start = now();
     running.announce(VIP);
-    let seen = tap.collect(start + Duration::from_secs(6), |frame| {
+    let of_vip = |frame: &[u8]| {
         Advertisement::read(frame).filter(|advertisement| advertisement.target.to_string() == VIP)
-    });
-    assert_eq!(seen.len(), 5, "{seen:?}");
+    };
+    let seen = tap.take(5, of_vip);
+    let further = tap.find_until(now() + Duration::from_millis(1500), of_vip);
+    assert!(further.is_none(), "{further:?}");
     for (_, advertisement) in seen {
         assert_eq!(advertisement.flags, OVERRIDE);
         assert_eq!(advertisement.destination.to_string(), "ff02::1");

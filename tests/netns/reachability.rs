@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
-use std::time::Duration;
 
 use ferrolb::telemetry::metrics::Exposition;
 
 use crate::lan::Lan;
-use crate::world::{now, pause};
+use crate::world::eventually;
 
 const CONFIG: &str =
     "address-pools: [{name: a, protocol: layer2, addresses: [172.31.0.100-172.31.0.110]}]";
@@ -50,14 +49,6 @@ impl Lan {
     }
 }
 
-fn within(limit: Duration, what: &str, mut condition: impl FnMut() -> bool) {
-    let end = now() + limit;
-    while !condition() {
-        assert!(now() < end, "timeout: {what}");
-        pause();
-    }
-}
-
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
 fn reports_addresses_that_no_longer_answer() {
@@ -77,9 +68,7 @@ fn reports_addresses_that_no_longer_answer() {
         lan.serve(name, address, false);
         lan.set_endpoints(name, &["node-1".to_owned()], &[]);
     }
-    within(Duration::from_secs(60), "all are tested", || {
-        lan.answers().len() == 3
-    });
+    eventually("all are tested", || lan.answers().len() == 3);
     let answers = lan.answers();
     assert!(answers[WORKS] > 0.0 && answers[BREAKS] > 0.0, "{answers:?}");
     assert!(answers[BROKEN] < 1.0);
@@ -88,13 +77,13 @@ fn reports_addresses_that_no_longer_answer() {
         node.namespace
             .ip(&format!("address del {BREAKS}/32 dev lo"));
     }
-    within(Duration::from_secs(90), "the problem is reported", || {
+    eventually("the problem is reported", || {
         !lan.reporters(BREAKS, "[no-answer]").is_empty()
     });
     assert_eq!(lan.reporters(BREAKS, "[no-answer]").len(), 1);
     let owner = &lan.owners(&[BREAKS.to_owned()])[BREAKS][0];
     assert_ne!(lan.reporters(BREAKS, "[no-answer]"), [owner]);
-    within(Duration::from_secs(45), "the warning is reported", || {
+    eventually("the warning is reported", || {
         lan.reporters(BROKEN, "[never-answered]").len() == 1
     });
     assert!(lan.reporters(BROKEN, "[no-answer]").is_empty());

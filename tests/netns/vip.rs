@@ -17,9 +17,11 @@ use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::lan::Lan;
-use crate::world::{Namespace, eventually, ip, now};
+use crate::latency;
+use crate::world::{Namespace, TIMEOUT, eventually, ip, now};
 
 mod failover;
+mod members;
 mod options;
 
 const FERROLB: &str = env!("CARGO_BIN_EXE_ferrolb");
@@ -139,6 +141,12 @@ impl Client {
             .unwrap()
             .last()
             .and_then(|(_, answer)| *answer)
+    }
+
+    fn wait_until_served_by(&self, node: u8) {
+        eventually(&format!("node {node} serves {}", self.name), || {
+            self.last() == Some(node)
+        });
     }
 
     /// The time from `fault` to the first of ten connections that work.
@@ -262,6 +270,10 @@ impl Cluster {
         cluster
     }
 
+    fn settled_owner(&self) -> u8 {
+        members::settled_owner(&self.lan, VIP)
+    }
+
     #[expect(clippy::print_stdout, reason = "shown if the test fails")]
     fn start(&mut self, node: usize) {
         let key = key(self.folder.path(), "0123456789abcdef");
@@ -291,14 +303,9 @@ fn api_server_address_survives_faults_of_its_owner() {
     let pods: Vec<Client> = cluster.pods.iter().map(Client::start).collect();
     for fault in ["process", "cable", "stopped", "hangs", "rules", "table"] {
         let all = || std::iter::once(&outside).chain(&nodes).chain(&pods);
+        let owner = cluster.settled_owner();
         for client in all() {
-            client.recovers(now(), None);
-        }
-        // Heartbeats need a second before they count.
-        thread::sleep(Duration::from_secs(3));
-        let owner = outside.last().unwrap();
-        for client in all() {
-            assert_eq!(client.last(), Some(owner), "{} uses the owner", client.name);
+            client.wait_until_served_by(owner);
         }
         let number = usize::from(owner);
         let begin = now();
@@ -322,13 +329,9 @@ fn api_server_address_survives_faults_of_its_owner() {
             }
         }
         let longest = times.iter().max().unwrap();
-        println!(
-            "{fault}: {:?} outside, at most {longest:?} on the nodes",
-            times[0]
-        );
-        // On an idle machine: at most 1 s, and 3 s for an API server that hangs.
+        // Usually 1 s, and 3 s for an API server that hangs.
         let limit = Duration::from_secs(if fault == "hangs" { 6 } else { 3 });
-        assert!(*longest < limit, "{fault}: {times:?}");
+        latency::check(fault, *longest, limit);
         match fault {
             "process" => cluster.start(number),
             "cable" => cluster.lan.reconnect(number),
@@ -339,8 +342,7 @@ fn api_server_address_survives_faults_of_its_owner() {
 
 /// The number of the node that answers.
 fn ask(mut stream: TcpStream) -> u8 {
-    let timeout = Duration::from_secs(5);
-    stream.set_read_timeout(Some(timeout)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(b"?").unwrap();
     let mut number = [0];
     stream.read_exact(&mut number).unwrap();
@@ -356,9 +358,8 @@ fn ask(mut stream: TcpStream) -> u8 {
 fn restarted_owner_sends_only_new_connections_to_the_new_owner() {
     let mut cluster = Cluster::new();
     let outside = Client::start(&cluster.lan.client);
-    outside.recovers(now(), None);
-    thread::sleep(Duration::from_secs(3));
-    let owner = outside.last().unwrap();
+    let owner = cluster.settled_owner();
+    outside.wait_until_served_by(owner);
     let number = usize::from(owner);
     let connect = |cluster: &Cluster, port: u16| {
         let connect = || {
@@ -381,7 +382,8 @@ fn restarted_owner_sends_only_new_connections_to_the_new_owner() {
     let has_started = || TcpStream::connect(metrics).is_ok();
     eventually("the node starts", || cluster.lan.client.enter(has_started));
     assert_eq!(open.map(ask), [owner; 2]);
-    let new = outside.last().unwrap();
+    let new = cluster.settled_owner();
+    assert_ne!(new, owner);
     assert_eq!(connect(&cluster, 20000).map(ask), [new; 2]);
 }
 
@@ -400,25 +402,23 @@ fn ipv6_address_moves_when_its_owner_stops() {
         ApiServer::start(node, number);
         running.push(Some(start(node, &key, &["--address", "fd00::100"])));
     }
+    let owner = members::settled_owner(&lan, "fd00::100");
+    let idle = failover::open(&lan.client, ("fd00::100", PORT));
+    members::wait_until_replicated(&lan, "fd00::100", owner, 1);
     let inside = lan.nodes.iter();
     let inside = inside.map(|node| Client::of(&node.namespace, "fd00::100"));
     let mut clients: Vec<Client> = inside.collect();
     clients.push(Client::of(&lan.client, "fd00::100"));
     for client in &clients {
-        client.recovers(now(), None);
+        client.wait_until_served_by(owner);
     }
-    thread::sleep(Duration::from_secs(3));
-    let owner = clients[2].last().unwrap();
-    let idle = failover::open(&lan.client, ("fd00::100", PORT));
-    thread::sleep(failover::REPLICATION);
     // Like SIGTERM, without a pause.
     let process = running[usize::from(owner)].take().unwrap();
     let stopped = now();
     lan.client.exec("kill", &[&process.0.id().to_string()]);
     for client in &clients {
         let time = client.recovers(stopped, Some(owner));
-        println!("{}: {time:?}", client.name);
-        assert!(time < Duration::from_secs(3), "{time:?}");
+        latency::check(&client.name, time, Duration::from_secs(3));
     }
     eventually("the idle connection is reset", || failover::is_reset(&idle));
 }

@@ -17,7 +17,8 @@ pub(crate) mod namespace;
 
 pub(crate) use namespace::{Namespace, ip};
 
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// Only catches a hang. The slowest condition, a failed reachability probe, takes up to 90 s.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(150);
 
 pub(crate) type Mac = [u8; 6];
 pub(crate) const BROADCAST: Mac = [0xff; 6];
@@ -280,6 +281,21 @@ impl Tap {
         mut wanted: impl FnMut(&[u8]) -> Option<T>,
     ) -> Option<T> {
         std::iter::from_fn(|| self.next(end)).find_map(|frame| wanted(&frame))
+    }
+
+    /// Waits for `count` frames for which `wanted` returns something, and returns them with their times.
+    pub(crate) fn take<T>(
+        &self,
+        count: usize,
+        mut wanted: impl FnMut(&[u8]) -> Option<T>,
+    ) -> Vec<(Instant, T)> {
+        (0..count)
+            .map(|_| {
+                self.find("further frame", |frame| {
+                    wanted(frame).map(|found| (now(), found))
+                })
+            })
+            .collect()
     }
 
     /// Drops all frames received so far.

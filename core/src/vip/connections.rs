@@ -141,6 +141,10 @@ impl Replica {
         }
     }
 
+    pub fn count(&self) -> usize {
+        self.expires.len()
+    }
+
     pub fn expire(&mut self, now: Instant) {
         self.expires.retain(|_, expires| *expires > now);
     }

@@ -109,9 +109,7 @@ fn responds_while_the_main_runtime_is_blocked() {
             });
     });
     for path in ["/metrics", "/healthz"] {
-        let begun = Instant::now();
-        assert_eq!(get_page(address, path).0, 200);
-        assert!(begun.elapsed() < Duration::from_secs(1), "{path}");
+        assert_eq!(get_page(address, path).0, 200, "{path}");
     }
     drop(hold);
     program.join().unwrap();
@@ -127,9 +125,7 @@ fn slow_clients_are_disconnected() {
             stream
         })
         .collect();
-    let begun = Instant::now();
     assert_eq!(get_page(address, "/metrics").0, 200);
-    assert!(begun.elapsed() < Duration::from_secs(1));
     let last = slow.last_mut().unwrap();
     last.set_read_timeout(Some(HEADER_TIMEOUT + Duration::from_secs(20)))
         .unwrap();

@@ -60,9 +60,6 @@ fn two_sessions_come_up_and_end_with_admin_down() {
     bfd.send(Command::RemoveSession(peers[0].clone()));
     let down = Report::Down(peers[1].clone(), Reason::NeighborAdminDown);
     assert_eq!(next(&mut reports), down);
-    let start = Instant::now();
-    drop(bfd);
-    assert!(start.elapsed() < Duration::from_secs(2));
 }
 
 #[test]

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use super::connections::new_connections_work;
 use super::{
-    echo, ferrolb, judge, long_lived, nginx_pod, prepare, remove_hold_downs, wait_until_served,
-    worker,
+    echo, ferrolb, judge, long_lived, nginx_pod, on_node, prepare, remove_hold_downs,
+    wait_until_served, worker,
 };
 use crate::failover::wait_until_repaired;
 use crate::{LATER, curl, get, lab, lab_command, owner, stack, wait_for};
@@ -50,6 +50,29 @@ fn pod_is_marked_by_ferrolb(node: usize) -> Result<(), String> {
     }
 }
 
+/// Pauses every kube-controller-manager that runs on a node, as if the leading one had crashed, too.
+struct PausedControllerManagers;
+
+impl PausedControllerManagers {
+    fn new() -> Self {
+        Self::signal("-STOP");
+        Self
+    }
+
+    fn signal(signal: &str) {
+        for node in 1..=stack::control_plane_nodes() {
+            // The kernel shortens the name of a process to 15 characters.
+            on_node(node, &["pkill", signal, "-x", "kube-controller"]).unwrap();
+        }
+    }
+}
+
+impl Drop for PausedControllerManagers {
+    fn drop(&mut self) {
+        Self::signal("-CONT");
+    }
+}
+
 /// It is an error if the node's speaker took its IPs back only because its hold-down expired.
 fn speaker_verified_forwarding(node: usize) -> Result<(), String> {
     let on_node = format!("--field-selector=spec.nodeName=node-{node}");
@@ -84,6 +107,8 @@ fn ip_fails_over_and_returns_after_a_reboot() {
     remove_hold_downs();
     let (mut crashed_at, mut recovered_at, mut marked) = (Instant::now(), Instant::now(), None);
     let crash = long_lived::during(&[&echo_ip], |_| {
+        // The Service then recovers only if FerroLB's controller writes the EndpointSlices.
+        let _paused = can_mark_pods.then(PausedControllerManagers::new);
         crashed_at = Instant::now();
         lab_command("node", &["off", &node.to_string()]);
         wait_for("another node has the IP", LATER, || {
@@ -104,6 +129,7 @@ fn ip_fails_over_and_returns_after_a_reboot() {
             });
             wait_until_repaired();
             wait_until_served(&ip);
+            // No connection may fail after the return, either.
             thread::sleep(Duration::from_secs(2));
         })
     });

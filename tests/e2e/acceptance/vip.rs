@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 
 use super::{judge, prepare, remove_hold_downs};
-use crate::failover::{AFTER, BEFORE, INTERVAL, is_served, measured, repeat, wait_until_repaired};
+use crate::failover::{AFTER, BEFORE, INTERVAL, is_served, repeat, wait_until_repaired};
+use crate::latency::{self, measured};
 use crate::{LATER, lab, lab_command, owner, stack, wait_for};
 
 const VIP: &str = "172.30.0.10";
@@ -96,12 +97,14 @@ fn watches_and_services_recover_when_the_owner_crashes() {
         thread::sleep(BEFORE);
         lab_command("node", &["disconnect", &node.to_string()]);
         let fault = start.elapsed();
-        while !connections(&others).is_disjoint(&watches) && !is_over(start.elapsed()) {
+        while !connections(&others).is_disjoint(&watches) {
+            assert!(start.elapsed() < LATER, "the watches are not reset");
             thread::sleep(INTERVAL);
         }
         let reset = start.elapsed().saturating_sub(fault);
         (attempts.join().unwrap(), fault, reset)
     });
+    wait_for("another node has the VIP", LATER, || owner(VIP));
     lab_command("node", &["connect", &node.to_string()]);
     wait_until_repaired();
 
@@ -109,24 +112,18 @@ fn watches_and_services_recover_when_the_owner_crashes() {
     let outage = last_failure.map_or(Duration::ZERO, |attempt| {
         attempt.began.saturating_sub(fault)
     });
-    println!(
-        "the watches were reset after {reset:.2?}, and the last connection to the Service failed after {outage:.2?}"
-    );
     println!("the node had the leading kube-controller-manager: {has_controller_manager}");
     let election = etcd_election(others[0], start_time + BEFORE);
     println!("etcd had a leader after {election:.2?}");
-    let within = |time: Duration, limit| {
-        (time <= limit)
-            .then_some(())
-            .ok_or(format!("after {time:?}"))
-    };
-    // Without tickle ACKs, the watches take up to 30 s.
-    let limit = Duration::from_secs(if measured().is_some() { 2 } else { 10 });
-    judge("watches reconnect", within(reset, limit));
-    // On a busy machine, speakers may miss heartbeats and leave the node to Kubernetes.
-    let recovery = match measured() {
-        Some(_) => within(outage, election + limit),
-        None => within(outage, LATER / 4 * 3),
-    };
+    let recovery = attempts
+        .windows(RECOVERED)
+        .filter(|window| window[0].began > fault)
+        .any(|window| window.iter().all(|attempt| attempt.is_served))
+        .then_some(())
+        .ok_or_else(|| format!("connections still fail after {outage:?}"));
     judge("the Service recovers", recovery);
+    // Without tickle ACKs, the watches take up to 30 s. `tests/netns/vip` shows that connections which stay idle are reset, too.
+    let limit = Duration::from_secs(2);
+    latency::check("watches reset", reset, limit);
+    latency::check("last failed connection", outage, election + limit);
 }

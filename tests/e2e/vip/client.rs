@@ -11,8 +11,8 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use crate::failover::measured;
 use crate::lab;
+use crate::latency::measured;
 
 /// How long a client waits for a connection, and for each answer. On a busy machine, some take long.
 static TIMEOUT: LazyLock<Duration> =

@@ -3,11 +3,9 @@
 use std::time::{Duration, Instant};
 
 use crate::lan::{Host, Lan, holds_for, until};
+use crate::latency;
 use crate::routers::{Frr, Neighbour, Peer as _, Router};
 use crate::speaker::{FAST, Folder, Service, Speaker, bfd_profile, config, peer};
-
-/// Far below the hold time of 90 s.
-const SOON: Duration = Duration::from_secs(5);
 
 struct Setup {
     // Dropped before the LAN.
@@ -112,7 +110,7 @@ impl Setup {
 
     fn route_disappears_soon(&self, since: Instant) {
         until("no route", || !self.has_route(), || self.state());
-        assert!(since.elapsed() < SOON, "{:?}", since.elapsed());
+        latency::check("route removed", since.elapsed(), Duration::from_secs(2));
     }
 
     fn stays_up(&self) {

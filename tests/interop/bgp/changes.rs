@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::lan::{Lan, until};
+use crate::latency;
 use crate::routers::{Frr, Neighbour, Peer as _, Router};
 use crate::speaker::{Folder, Service, Speaker, config, peer};
 
@@ -373,7 +374,7 @@ fn longer_as_path_makes_a_node_the_backup() {
 /// It loses its connections without closing them, as in a power failure.
 #[test]
 #[ignore = "needs root, FRR, BIRD and GoBGP"]
-fn router_that_was_away_has_the_routes_again_within_ten_seconds() {
+fn router_that_was_away_has_the_routes_again() {
     let lan = Lan::new();
     let router = |lan: &Lan| {
         let neighbour = Neighbour::new("172.31.0.11", 64512);
@@ -386,8 +387,10 @@ fn router_that_was_away_has_the_routes_again_within_ten_seconds() {
     first.knows("10.80.0.1/32", &[&speaker.ip4()]);
     lan.remove(250);
     drop(first);
-    // The speaker repeats its KEEPALIVE, more and more seldom.
-    std::thread::sleep(Duration::from_secs(55));
+    if latency::measured().is_some() {
+        // The worst case: TCP has backed off while it retransmitted the speaker's KEEPALIVE.
+        std::thread::sleep(Duration::from_secs(55));
+    }
     let second = router(&lan);
     let back = Instant::now();
     second.knows("10.80.0.1/32", &[&speaker.ip4()]);
@@ -399,5 +402,5 @@ fn router_that_was_away_has_the_routes_again_within_ten_seconds() {
         .map_while(|number| number.parse::<u32>().ok());
     let is_new = (version.next(), version.next()) >= (Some(6), Some(15));
     let limit = Duration::from_secs(if is_new { 12 } else { 35 });
-    assert!(time < limit, "{time:?}\n{}", speaker.state());
+    latency::check("routes after the router's return", time, limit);
 }

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use crate::kernel::next_hops;
 use crate::namespace::{Namespace, ip};
 
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(45);
+/// Only catches a hang. It is below the hold time of 90 s, so a test of BFD fails if only the hold timer removes a route.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(75);
 
 /// Waits until `condition` holds; panics with `state` after a timeout.
 pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool, state: impl Fn() -> String) {

@@ -1,13 +1,10 @@
 //! A router two hops away.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::lan::{GATEWAY, Gateway, Host, Lan, holds_for, until};
 use crate::routers::{Bird, Frr, GoBgp, Neighbour, Peer, Router};
 use crate::speaker::{FAST, Folder, Service, Speaker, bfd_profile, config, peer};
-
-/// Far below the hold time of 90 s.
-const SOON: Duration = Duration::from_secs(5);
 
 /// Two networks, connected by a gateway.
 pub(crate) struct Networks {
@@ -242,14 +239,11 @@ impl<P: Far> BfdSetup<P> {
             || self.router.is_established(&self.speaker.ip4()),
             || self.state(),
         );
-        let cut = Instant::now();
         // The links of speaker and router stay up.
         self.networks.far.plug(GATEWAY, false);
         self.speaker
             .logs(&["sessionDown", "172.31.1.250:179", "BFD session down"]);
-        assert!(cut.elapsed() < SOON, "{:?}", cut.elapsed());
         self.router.knows("10.80.0.1/32", &[]);
-        assert!(cut.elapsed() < SOON, "{:?}", cut.elapsed());
         self.networks.far.plug(GATEWAY, true);
         self.wait_until_up(&is_up);
     }

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::lan::{Host, Lan, holds_for, pause, until};
+use crate::lan::{Host, Lan, holds_for, until};
+use crate::latency;
 use crate::routers::{Bird, Frr, Neighbour, Peer, Router};
 use crate::speaker::{FAST, Folder, Service, Speaker, bfd_profile, config, peer};
 
@@ -170,7 +171,7 @@ fn returns_soon_to_a_router_with_listen_range() {
         },
         || format!("{}\n{}", router.state(), speaker.state()),
     );
-    assert!(without_route < SOON, "{without_route:?}");
+    latency::check("without a route", without_route, Duration::from_secs(5));
     router.knows("10.80.0.1/32", &[&ip]);
 }
 
@@ -243,31 +244,32 @@ fn bird_keeps_routes_with_bfd_graceful() {
     }
 }
 
-/// Whether the router removes the route soon after the link has failed.
-fn removes_route_after_cut<P: Peer>(setup: &Setup<P>) -> bool {
-    let cut = Instant::now();
+fn cut<P: Peer>(setup: Setup<P>) -> Setup<P> {
     setup.lan.plug(250, false);
     setup.speaker.logs(&["sessionDown", "BFD"]);
-    while cut.elapsed() < SOON {
-        if !setup.forwards() {
-            return true;
-        }
-        pause();
-    }
-    false
+    setup
 }
 
-/// Far below the hold time of 90 s and the restart time of 120 s.
-const SOON: Duration = Duration::from_secs(5);
+fn loses_route<P: Peer>(setup: &Setup<P>) {
+    until(
+        "the route is removed",
+        || !setup.forwards(),
+        || setup.state(),
+    );
+}
 
 #[test]
 #[ignore = "needs root, FRR, BIRD and GoBGP"]
 fn link_failure_removes_routes_except_with_bfd_graceful() {
-    assert!(removes_route_after_cut(&frr_with_bfd(&[
-        "bfd profile fast"
-    ])));
-    assert!(removes_route_after_cut(&bird_with_bfd(&["bfd on;"])));
-    assert!(!removes_route_after_cut(&bird_with_bfd(&["bfd graceful;"])));
+    loses_route(&cut(frr_with_bfd(&["bfd profile fast"])));
+    loses_route(&cut(bird_with_bfd(&["bfd on;"])));
+    let graceful = cut(bird_with_bfd(&["bfd graceful;"]));
+    holds_for(
+        Duration::from_secs(5),
+        "the route stays",
+        || graceful.forwards(),
+        || graceful.state(),
+    );
 }
 
 #[test]
@@ -275,9 +277,5 @@ fn link_failure_removes_routes_except_with_bfd_graceful() {
 fn bird_without_bfd_graceful_removes_routes() {
     let mut setup = bird_with_bfd(&["bfd on;"]);
     setup.speaker.end(libc::SIGKILL);
-    until(
-        "the route is removed",
-        || !setup.forwards(),
-        || setup.state(),
-    );
+    loses_route(&setup);
 }

@@ -15,11 +15,14 @@ use serde_json::Value;
 /// With this secret, Go nodes use AES-256, as MetalLB 0.14 and later do.
 pub(crate) const LONG_SECRET: &str = "QkFDREVGR0hJSktMTU5PUA==";
 
+/// Only catches a hang.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
 /// Prints the state of a node if the condition does not hold in time.
 pub(crate) fn wait_until(condition: impl Fn() -> bool, state: impl Fn() -> String) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < Duration::from_secs(60), "{}", state());
+        assert!(start.elapsed() < TIMEOUT, "{}", state());
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -42,7 +45,7 @@ impl Ours {
             match Handle::start(config) {
                 Ok(handle) => break handle,
                 // The previous node with this address may still be exiting.
-                Err(error) => assert!(start.elapsed() < Duration::from_secs(10), "{error:#}"),
+                Err(error) => assert!(start.elapsed() < TIMEOUT, "{error:#}"),
             }
             std::thread::sleep(Duration::from_millis(10));
         };

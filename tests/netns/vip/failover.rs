@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
+use super::members::wait_until_replicated;
 use super::{Client, Cluster, FERROLB, Running, VIP, nft};
+use crate::latency;
 use crate::world::{Namespace, eventually, ip, now};
-
-/// Long enough for the owner to find new connections, and to send them to the other members.
-pub(super) const REPLICATION: Duration = Duration::from_secs(3);
 
 /// A port of the VIP on which connections stay idle.
 const IDLE: u16 = 9345;
@@ -30,7 +29,7 @@ pub(super) fn is_reset(stream: &TcpStream) -> bool {
 }
 
 /// Returns a cluster whose heartbeats count, its listeners, and the owner. The kernel establishes connections that nobody accepts.
-fn settled_cluster() -> (Cluster, Vec<Socket>, usize) {
+fn settled_cluster() -> (Cluster, Vec<Socket>, u8) {
     let cluster = Cluster::with(FERROLB, &["--extra-ports=9345"]);
     let listen = || {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
@@ -45,10 +44,7 @@ fn settled_cluster() -> (Cluster, Vec<Socket>, usize) {
         .inspect(|node| node.write("net/core/somaxconn", "30000"))
         .map(|node| node.enter(listen))
         .collect();
-    let client = Client::start(&cluster.lan.client);
-    client.recovers(now(), None);
-    thread::sleep(Duration::from_secs(3));
-    let owner = client.last().unwrap().into();
+    let owner = cluster.settled_owner();
     (cluster, listeners, owner)
 }
 
@@ -91,7 +87,7 @@ fn idle_connections_of_all_clients_are_reset_after_a_takeover() {
         ("behind a router", &far),
         ("with a stateful firewall", &protected),
     ];
-    for node in (0..3).filter(|node| *node != owner) {
+    for node in (0..3).filter(|node| *node != usize::from(owner)) {
         clients.extend([
             ("on a node", &cluster.lan.nodes[node].namespace),
             ("in a pod", &cluster.pods[node]),
@@ -101,11 +97,11 @@ fn idle_connections_of_all_clients_are_reset_after_a_takeover() {
         .iter()
         .map(|(name, client)| (name, open(client, (VIP, IDLE))))
         .collect();
-    thread::sleep(REPLICATION);
+    wait_until_replicated(&cluster.lan, VIP, owner, streams.len());
     assert!(!streams.iter().any(|(_, stream)| is_reset(stream)));
 
     let fault = now();
-    cluster.lan.cut(owner);
+    cluster.lan.cut(owner.into());
     for (name, stream) in &streams {
         eventually(&format!("the client {name} is reset"), || is_reset(stream));
         println!("{name}: reset after {:?}", now() - fault);
@@ -147,8 +143,7 @@ fn slow_twenty_thousand_connections_are_reset() {
     for count in (2_000..=20_000).step_by(2_000) {
         eventually(&format!("{count} are open"), || established() >= count);
     }
-    // The owner scans a large table less often.
-    thread::sleep(10 * REPLICATION);
+    wait_until_replicated(&cluster.lan, VIP, owner, 20_000);
     for running in cluster.running.iter().flatten() {
         let status = std::fs::read_to_string(format!("/proc/{}/status", running.0.id())).unwrap();
         println!(
@@ -160,7 +155,7 @@ fn slow_twenty_thousand_connections_are_reset() {
         );
     }
     let fault = now();
-    cluster.lan.cut(owner);
+    cluster.lan.cut(owner.into());
     eventually("all connections are reset", || established() == 0);
     println!("all reset after {:?}", now() - fault);
 }
@@ -182,13 +177,14 @@ fn rolling_update_from_the_last_release_keeps_one_owner() {
                 .exec("kill", &[&process.0.id().to_string()]);
             process.0.wait().unwrap();
             cluster.start(node);
-            thread::sleep(Duration::from_secs(5));
+            let owner = cluster.settled_owner();
+            client.wait_until_served_by(owner);
 
             // Each mix of releases also survives the failure of the owner.
-            let (owner, fault) = (client.last().unwrap(), now());
+            let fault = now();
             cluster.lan.cut(owner.into());
             let time = client.recovers(fault, Some(owner));
-            assert!(time < Duration::from_secs(3), "{time:?}");
+            latency::check("takeover", time, Duration::from_secs(3));
             cluster.lan.reconnect(owner.into());
             eventually("one node replies to ARP", || {
                 let replies = cluster
@@ -200,7 +196,7 @@ fn rolling_update_from_the_last_release_keeps_one_owner() {
                     .count()
                     == 1
             });
-            thread::sleep(Duration::from_secs(4));
+            cluster.settled_owner();
         }
     }
 }

@@ -54,10 +54,9 @@ fn only_the_configured_ports_and_sources_reach_the_node() {
         assert!(!connects(outsider, VIP, port));
     }
     assert!(!connects(&lan.client, VIP, 22));
-    assert!(
-        connects(outsider, "172.31.0.11", 6443),
-        "the node's own IP is not affected"
-    );
+    eventually("the node's own IP is not affected", || {
+        connects(outsider, "172.31.0.11", 6443)
+    });
 }
 
 #[test]
@@ -101,7 +100,9 @@ fn vip_uses_the_primary_ip_and_exits_when_that_changes() {
     // As keepalived does.
     node.ip("addr add 172.31.0.99/24 dev eth0");
     let mut running = started(node, KEY, &["--address", VIP]);
-    assert!(connects(&lan.client, "172.31.0.11", 7474));
+    eventually("the metrics are served", || {
+        connects(&lan.client, "172.31.0.11", 7474)
+    });
     node.ip("addr flush dev eth0");
     node.ip("addr add 172.31.0.12/24 dev eth0");
     eventually("the process exits", || {

@@ -11,51 +11,27 @@ fn ip(number: u32) -> IpAddr {
 
 /// The layer 2 commands of all speakers, in order.
 #[derive(Debug, Clone, Default)]
-struct Timeline(Received<(Instant, &'static str, Command)>);
-
-/// The longest time that an address had no owner, or two.
-#[derive(Debug, Default)]
-struct Ownership {
-    without_owner: Duration,
-    two_owners: Duration,
-    owners: BTreeMap<IpAddr, BTreeSet<&'static str>>,
-}
+struct Timeline(Received<(&'static str, Command)>);
 
 impl Timeline {
-    fn since(&self, start: Instant) -> Ownership {
-        let mut ownership = Ownership::default();
-        // Addresses without exactly one owner, and since when.
-        let mut wrong: BTreeMap<IpAddr, (Instant, usize)> = BTreeMap::new();
-        for (at, node, command) in self.0.lock().unwrap().iter() {
-            let (ip, is_announced) = match command {
-                Command::Announce(ip) | Command::AnnounceOn(ip, _) => (*ip, true),
-                Command::Withdraw(ip) => (*ip, false),
-                _ => continue,
-            };
-            let owners = ownership.owners.entry(ip).or_default();
-            if is_announced {
-                owners.insert(node);
-            } else {
-                owners.remove(node);
-            }
-            let count = owners.len();
-            if let Some((since, before)) = wrong.remove(&ip) {
-                let duration = at.duration_since(since);
-                if since >= start && before == 0 {
-                    ownership.without_owner = ownership.without_owner.max(duration);
-                } else if since >= start {
-                    ownership.two_owners = ownership.two_owners.max(duration);
+    fn owners(&self) -> BTreeMap<IpAddr, BTreeSet<&'static str>> {
+        let mut owners: BTreeMap<IpAddr, BTreeSet<&'static str>> = BTreeMap::new();
+        for (node, command) in self.0.lock().unwrap().iter() {
+            match command {
+                Command::Announce(ip) | Command::AnnounceOn(ip, _) => {
+                    owners.entry(*ip).or_default().insert(node);
                 }
-            }
-            if count != 1 {
-                wrong.insert(ip, (*at, count));
+                Command::Withdraw(ip) => {
+                    owners.entry(*ip).or_default().remove(node);
+                }
+                _ => {}
             }
         }
-        ownership
+        owners
     }
 
     fn all_owned_by(&self, nodes: &[&'static str]) -> bool {
-        let owners = self.since(Instant::now()).owners;
+        let owners = self.owners();
         let first = |ip: &IpAddr| {
             let nodes = nodes.iter().copied();
             nodes.min_by_key(|node| rank_for(node, ip))
@@ -73,11 +49,7 @@ impl Timeline {
             }
         };
         let result = tokio::time::timeout(Duration::from_secs(60), wait).await;
-        assert!(
-            result.is_ok(),
-            "{nodes:?}: {:?}",
-            self.since(Instant::now())
-        );
+        assert!(result.is_ok(), "{nodes:?}: {:?}", self.owners());
     }
 }
 
@@ -111,13 +83,7 @@ async fn start(number: usize, gossip: Arc<memberlist::Handle>, timeline: &Timeli
     let timeline = timeline.clone();
     let connections = Connections {
         cluster: Fake::default(),
-        layer2: Box::new(move |command| {
-            timeline
-                .0
-                .lock()
-                .unwrap()
-                .push((Instant::now(), name, command))
-        }),
+        layer2: Box::new(move |command| timeline.0.lock().unwrap().push((name, command))),
         layer2_problems: watch::channel(Vec::new()).1,
         networks: watch::channel(EVERYWHERE.into()).1,
         is_requested: Box::new(|_| false),
@@ -174,19 +140,9 @@ async fn restarting_speaker_hands_over_its_address() {
     let third = start(2, third, &timeline).await;
     timeline.until_owned_by(&NAMES).await;
 
-    let stopped = Instant::now();
     third.stop.cancel();
     third.task.await.unwrap();
     timeline.until_owned_by(&NAMES[..2]).await;
-    let ownership = timeline.since(stopped);
-    assert!(
-        ownership.without_owner <= Duration::from_millis(500),
-        "{ownership:?}"
-    );
-    assert!(
-        ownership.two_owners <= Duration::from_secs(2),
-        "{ownership:?}"
-    );
 
     let started = Instant::now();
     let third = loop {
@@ -199,13 +155,4 @@ async fn restarting_speaker_hands_over_its_address() {
     };
     let _third = start(2, third, &timeline).await;
     timeline.until_owned_by(&NAMES).await;
-    let ownership = timeline.since(started);
-    assert!(
-        ownership.without_owner <= Duration::from_millis(500),
-        "{ownership:?}"
-    );
-    assert!(
-        ownership.two_owners <= Duration::from_secs(2),
-        "{ownership:?}"
-    );
 }
