@@ -2,10 +2,21 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::thread;
+use std::time::Duration;
 
 use super::VIP;
 use crate::lan::Lan;
 use crate::world::{TIMEOUT, eventually};
+
+/// How long a process serves the same page of metrics.
+const PAGE_AGE: Duration = Duration::from_secs(1);
+
+/// Like [`eventually`], but never accepts metrics from before the call.
+fn eventually_in_new_metrics(what: &str, condition: impl FnMut() -> bool) {
+    thread::sleep(PAGE_AGE);
+    eventually(what, condition);
+}
 
 /// The value of a metric on a node, or `None` while its process does not run.
 fn metric(lan: &Lan, vip: &str, node: usize, name: &str) -> Option<usize> {
@@ -30,7 +41,7 @@ fn metric(lan: &Lan, vip: &str, node: usize, name: &str) -> Option<usize> {
 pub(super) fn settled_owner(lan: &Lan, vip: &str) -> u8 {
     let nodes = 0..lan.nodes.len();
     let mut owners = Vec::new();
-    eventually("the members agree on an owner", || {
+    eventually_in_new_metrics("the members agree on an owner", || {
         let has = |node, name, value| metric(lan, vip, node, name) == Some(value);
         let are_connected = nodes.clone().all(|node| {
             has(node, "ferrolb_heartbeat_peers_reliable", nodes.len() - 1)
@@ -47,9 +58,9 @@ pub(super) fn settled_owner(lan: &Lan, vip: &str) -> u8 {
 
 /// Waits until all other members know at least `count` connections of the owner.
 pub(super) fn wait_until_replicated(lan: &Lan, vip: &str, owner: u8, count: usize) {
-    for node in (0..lan.nodes.len()).filter(|node| *node != usize::from(owner)) {
-        eventually(&format!("node {node} knows {count} connections"), || {
-            metric(lan, vip, node, "ferrolb_vip_replicated_connections") >= Some(count)
-        });
-    }
+    let others = (0..lan.nodes.len()).filter(|node| *node != usize::from(owner));
+    let known = |node| metric(lan, vip, node, "ferrolb_vip_replicated_connections");
+    eventually_in_new_metrics(&format!("the others know {count} connections"), || {
+        others.clone().all(|node| known(node) >= Some(count))
+    });
 }
