@@ -251,7 +251,9 @@ metadata: {{name: nginx-single, labels: {{app: single}}}}
 spec: {{nodeName: node-{with_endpoint}, terminationGracePeriodSeconds: 0, containers: [{{name: nginx, image: 'nginx:1'}}]}}
 "
     ));
-    let policies = [("Cluster", "172.30.0.130"), ("Local", "172.30.0.131")];
+    // The hash alone would elect a node without the endpoint. `prepare` may have used that node's first IP.
+    let local_ip = ips_announced_by(without_endpoint).nth(1).unwrap();
+    let policies = [("Cluster", "172.30.0.130"), ("Local", &local_ip)];
     for (policy, ip) in policies {
         let name = policy.to_lowercase();
         apply(&format!(
