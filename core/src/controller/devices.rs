@@ -83,7 +83,9 @@ impl Devices {
         }
     }
 
-    /// Lets replies age, and forgets the silent devices whose IP a Service has got. Returns whether [`Devices::owners`] has changed.
+    /// Lets replies age, and forgets the silent devices and the nodes whose IP a Service has got.
+    ///
+    /// Returns whether [`Devices::owners`] has changed.
     pub(super) fn pass_time(&mut self, now: Instant, is_assigned: impl Fn(IpAddr) -> bool) -> bool {
         let mut has_changed = false;
         self.0.retain(|ip, device| {
@@ -91,7 +93,8 @@ impl Devices {
             let age = now.duration_since(*device.replied_at.get_or_insert(now));
             device.is_fresh &= age < FRESH;
             device.is_expired = age >= DEVICE_MEMORY;
-            let is_replaced = matches!(device.owner(), IpOwner::Silent(_)) && is_assigned(*ip);
+            // A node that replies for the IP of a Service is usually the one that announces it.
+            let is_replaced = device.owner().is_last_resort() && is_assigned(*ip);
             let stays = device.reply.is_protected() || !(device.is_expired || is_replaced);
             has_changed |= !stays || device.owner() != before;
             stays

@@ -190,6 +190,23 @@ fn ip_for_which_a_node_replies_is_assigned_on_request_or_last() {
     assert_eq!(probing.records.taken, [].into());
 }
 
+/// A speaker that restarts probes the IPs of the last request again, and the announcing node replies.
+#[test]
+fn reply_of_the_announcing_node_does_not_outlast_the_service() {
+    let mut probing = Probing::new(POOLS);
+    probing.create([service("first")]);
+    probing.report(V4, &[]);
+    assert_eq!(probing.fixture.writes(), ["first: 10.0.0.0"]);
+    probing.create([with_status("first", &["10.0.0.0"])]);
+    probing.report(V4, &[("10.0.0.0", Reply::Node(MAC))]);
+    probing.fixture.pass(2);
+
+    probing.fixture.delete(&service("first"));
+    probing.create([service("second")]);
+    probing.report(V4, &[]);
+    assert_eq!(probing.fixture.writes(), ["second: 10.0.0.0"]);
+}
+
 #[test]
 fn infrastructure_is_assigned_without_a_probe_but_only_on_request() {
     let config = "peers: [{my-asn: 1, peer-asn: 2, peer-address: 10.0.0.2}]
