@@ -275,23 +275,25 @@ fn only_unused_ips_in_a_subnet_with_a_prober_wait_for_a_probe() {
 #[test]
 #[ignore = "needs the lab: tests/run cluster"]
 fn requested_ip_is_served_when_the_old_load_balancer_releases_it() {
+    // No other test uses this IP: the controller does not probe one that a Service has released in the last minute.
+    const MOVED: &str = "172.30.0.177";
     prepare();
-    apply(&layer2_pool("172.30.0.128/31"));
+    apply(&layer2_pool(&format!("{ADDRESS}/32, {MOVED}/32")));
     let old_owner = |change| {
-        client(&["ip", "address", change, FREE, "dev", "eth0"]).unwrap();
+        client(&["ip", "address", change, MOVED, "dev", "eth0"]).unwrap();
     };
     old_owner("add");
     let waited = std::panic::catch_unwind(|| {
-        apply(&requesting("moved", FREE));
-        wait_for_event("moved", "AllocationFailed", &format!("has {FREE}"));
+        apply(&requesting("moved", MOVED));
+        wait_for_event("moved", "AllocationFailed", &format!("has {MOVED}"));
         assert!(ingress("default", "moved").is_empty());
     });
     old_owner("delete");
     waited.unwrap();
-    wait_for_ip("moved", FREE);
+    wait_for_ip("moved", MOVED);
     wait_for_event("moved", "nodeAssigned", "");
     wait_for("the entry is removed", SOON, || {
-        get(&RECORDS)["data"][FREE].is_null().then_some(())
+        get(&RECORDS)["data"][MOVED].is_null().then_some(())
     });
 }
 
