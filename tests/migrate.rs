@@ -153,6 +153,32 @@ fn verify_passes_if_the_same_nodes_announce() {
 }
 
 #[test]
+fn verify_warns_if_the_origin_of_routes_would_change() {
+    let config = "address-pools: [{name: lan, protocol: bgp, addresses: [192.0.2.0/28]}]";
+    for (labels, is_warned) in [
+        (json!({}), true),
+        (json!({"ferrolb.io/origin": "incomplete"}), false),
+    ] {
+        let advertisement = json!({"metadata": {"name": "lan", "labels": labels}});
+        let (status, _, stderr) = Cluster::new(&["worker"], &[])
+            .with(CONFIG_MAP, json!({"data": {"config": config}}))
+            .with(
+                &format!("{RESOURCES}/l2advertisements"),
+                json!({"items": []}),
+            )
+            .with(
+                &format!("{RESOURCES}/bgpadvertisements"),
+                json!({"items": [advertisement]}),
+            )
+            .migrate(&["verify"]);
+        assert_eq!(status, 0, "{stderr}");
+        let advice =
+            "kubectl label -n metallb-system bgpadvertisements --all ferrolb.io/origin=incomplete";
+        assert_eq!(stderr.contains(advice), is_warned, "{stderr}");
+    }
+}
+
+#[test]
 fn without_a_configuration_there_is_nothing_to_convert() {
     let status = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}});
     let services = json!({"items": [{"spec": {"type": "LoadBalancer"}, "status": status}]});

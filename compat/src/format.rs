@@ -35,7 +35,7 @@ only_resources! {
     serving_endpoints
     /// Whether the labels and the network of a node decide if it announces.
     select_nodes
-    /// Whether routes have ORIGIN IGP and the attributes of all their advertisements, as in MetalLB's FRR mode.
+    /// Whether routes have ORIGIN IGP by default, and the attributes of all their advertisements, as in MetalLB's FRR mode.
     routes_like_frr
     /// Whether multihop BFD ignores the profile's minimum TTL, as FRR does since 8.0.
     ignore_minimum_ttl

@@ -13,6 +13,8 @@ pub const ANNOTATION_REACHABILITY_PROBE: &str = "ferrolb.io/reachability-probe";
 pub const ANNOTATION_DRAIN: &str = "ferrolb.io/drain";
 /// Label of a pod: if `false`, the pod is not marked NotReady when its node is found dead. FerroLB only.
 pub const LABEL_DEAD_NODE_FAILOVER: &str = "ferrolb.io/dead-node-failover";
+/// Label of a BGPAdvertisement: the ORIGIN of its routes in native mode, `igp` or `incomplete`. FerroLB only.
+pub const LABEL_ORIGIN: &str = "ferrolb.io/origin";
 /// The prefix of MetalLB 0.12's annotations.
 pub const ANNOTATION_PREFIX: &str = "metallb.universe.tf/";
 /// Annotation of a Service: the pool to allocate from (also one with `auto-assign: false`).

@@ -10,7 +10,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_protocols::bgp::PeerKey;
+use ferrolb_protocols::bgp::{Origin, PeerKey};
 use ipnet::IpNet;
 use serde::Serialize;
 
@@ -226,6 +226,8 @@ pub struct BgpAdvertisement {
     /// Prefix length of IPv6 routes.
     pub aggregation_length_v6: u8,
     pub local_pref: u32,
+    /// The ORIGIN of the routes in native mode. FRR mode always sends IGP.
+    pub native_origin: Origin,
     /// RFC 1997. Sorted, without duplicates.
     pub communities: Vec<u32>,
     /// RFC 8092. Sorted, without duplicates.

@@ -300,6 +300,10 @@ impl VerifyArgs {
         let parsed = Source::resources(parsed, &self.cluster, stdin, stderr)?.config;
         let (config, _) = names::rename(&source.config);
         warn(stderr, &check_peers(&parsed, &config.settings));
+        if self.resources.is_none() {
+            let change = compare::check_origin(&parsed, self.cluster.namespace());
+            warn(stderr, change.as_slice());
+        }
         let mut differences = compare::differences(&config, &parsed, BgpType::of(&config));
         let (errors, warnings): (Vec<_>, Vec<_>) = (self.check_nodes(&config).into_iter())
             .partition(|problem| {

@@ -126,3 +126,35 @@ fn change_of_the_format_keeps_bgp_sessions_and_announcements() {
         });
     }
 }
+
+/// The speakers change the format at different times. Routers would meanwhile use only the nodes whose routes have the better attributes.
+#[test]
+fn label_keeps_the_attributes_of_routes_when_the_format_changes() {
+    simulate(Manifest::Resources, Format::ConfigMap, async |cluster| {
+        let attributes = |cluster: &Cluster| {
+            let services = cluster.programs.api.all("services");
+            services
+                .iter()
+                .flat_map(|(_, service)| cluster.programs.lan.attributes(address(service).unwrap()))
+                .collect::<Vec<_>>()
+        };
+        let before = attributes(cluster);
+        assert!(!before.is_empty());
+        let set_label = |cluster: &Cluster, value: &str| {
+            let api = &cluster.programs.api;
+            api.change("bgpadvertisements", NAMESPACE, "routed", |object| {
+                object["metadata"]["labels"] = json!({"ferrolb.io/origin": value});
+            });
+        };
+        cluster.play(&Event::Write(Format::Resources, 1)).await;
+        set_label(cluster, "incomplete");
+        cluster.play(&Event::Delete(Deletion::ConfigMap)).await;
+        for _ in 0..65 {
+            cluster.wait(1).await;
+            assert_eq!(attributes(cluster), before);
+        }
+        set_label(cluster, "igp");
+        cluster.wait(10).await;
+        assert_ne!(attributes(cluster), before);
+    });
+}

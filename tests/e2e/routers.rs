@@ -118,6 +118,17 @@ impl Router {
         })
     }
 
+    /// The ORIGIN of each node's route to an IP.
+    pub(crate) fn origins(&self, ip: &str) -> Vec<String> {
+        let route = self.vtysh(&format!("show bgp ipv4 unicast {ip}/32 json"));
+        let route: serde_json::Value = serde_json::from_str(&route).unwrap();
+        let paths = route["paths"].as_array().unwrap();
+        paths
+            .iter()
+            .map(|path| path["origin"].as_str().unwrap().to_owned())
+            .collect()
+    }
+
     fn configure(&self, lines: &[&str]) {
         let directory = self.folder.path().to_str().unwrap();
         let mut args = vec!["--vty_socket", directory, "-c", "configure terminal"];

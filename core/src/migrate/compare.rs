@@ -4,9 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ferrolb_compat::go::duration::GoDuration;
+use ferrolb_compat::names::LABEL_ORIGIN;
+use ferrolb_protocols::bgp::Origin;
 use ipnet::IpNet;
 use serde_json::json;
 
+use super::MigrationProblem;
 use super::reverse::old_fields;
 use super::write::{address_entries, community_text, has_family};
 use crate::config::{BfdProfile, BgpType, Config, Peer, Pool, Requirement, Selector};
@@ -31,6 +34,23 @@ pub fn differences(config_map: &Config, resources: &Config, mode: BgpType) -> Ve
         });
     }
     differences
+}
+
+/// Warns if routes would get another ORIGIN than with the ConfigMap.
+///
+/// Routers prefer IGP, and the speakers do not change the format at the same moment. The first one would attract the connections of all
+/// others, and reset them. This is not among the [`differences`], because MetalLB 0.13.2 and later always sends IGP.
+pub fn check_origin(resources: &Config, namespace: &str) -> Option<MigrationProblem> {
+    let changes = resources
+        .bgp_advertisements
+        .iter()
+        .any(|advertisement| advertisement.native_origin != Origin::Incomplete);
+    changes.then(|| {
+        let message = format!(
+            "in native mode, the ORIGIN of BGP routes would change from INCOMPLETE to IGP, which can reset open connections (FerroLB keeps it after `kubectl label -n {namespace} bgpadvertisements --all {LABEL_ORIGIN}=incomplete`)"
+        );
+        MigrationProblem::warning("route-origin", message)
+    })
 }
 
 /// The effects of a configuration, for example `pool web, addresses`: `192.0.2.0/24`.

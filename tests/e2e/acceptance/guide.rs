@@ -228,9 +228,11 @@ fn guide_leads_from_metallb_to_custom_resources() {
     journey.take(4);
 
     router.wait_for_next_hops(BGP_IP, LATER, &NODES);
-    let sessions = router.sessions_opened();
+    let (sessions, origins) = (router.sessions_opened(), router.origins(BGP_IP));
     journey.take(5);
     assert_eq!(router.sessions_opened(), sessions);
+    // Whether a change of ORIGIN resets the connections depends on the order in which the speakers make it.
+    assert_eq!(router.origins(BGP_IP), origins);
     router.wait_for_next_hops(BGP_IP, LATER, &NODES);
 
     println!("{}", lab::run(problems::FERROLB, &["status"]));

@@ -3,8 +3,10 @@
 use std::collections::{BTreeSet, HashSet};
 
 use ferrolb_compat::Format;
+use ferrolb_compat::names::LABEL_ORIGIN;
 use ferrolb_compat::raw;
 use ferrolb_compat::yaml::decode::Field;
+use ferrolb_protocols::bgp::Origin;
 use ipnet::IpNet;
 
 use super::addresses::{self, MAX_CIDRS, network_with_host_bits};
@@ -192,9 +194,28 @@ impl Rules<'_> {
             .iter()
             .filter_map(|name| Some((&**name, self.pools.get(name)?)))
             .collect();
-        let advertisement = self.bgp_advertisement(place, raw, &pools)?;
+        let mut advertisement = self.bgp_advertisement(place, raw, &pools)?;
+        if let Some(origin) = self.origin_label(place) {
+            advertisement.native_origin = origin;
+        }
         self.config.bgp_advertisements.push(advertisement);
         Ok(())
+    }
+
+    /// An unknown value is only a warning, because MetalLB accepts any label.
+    fn origin_label(&mut self, place: &Scope<'_>) -> Option<Origin> {
+        let label = place.root.get(&["metadata", "labels", LABEL_ORIGIN])?;
+        let value = label.text(&[]);
+        match &*value.to_ascii_lowercase() {
+            "igp" => Some(Origin::Igp),
+            "incomplete" => Some(Origin::Incomplete),
+            _ => {
+                let message = format!("unknown ORIGIN {value:?}, so the label has no effect");
+                let warning = place.error("unknown-origin", label.id, message);
+                self.warnings.push(warning.help("write incomplete or igp"));
+                None
+            }
+        }
     }
 
     fn bgp_advertisement(
@@ -242,6 +263,11 @@ impl Rules<'_> {
             aggregation_length,
             aggregation_length_v6,
             local_pref: raw.localpref.value.unwrap_or(0),
+            native_origin: if self.config.format.routes_like_frr() {
+                Origin::Igp
+            } else {
+                Origin::Incomplete
+            },
             communities: communities.into_iter().collect(),
             large_communities: large_communities.into_iter().collect(),
             peers: texts(&raw.peers),

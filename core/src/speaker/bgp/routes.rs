@@ -44,12 +44,10 @@ impl Advertisement {
         bgp_type: BgpType,
         format: Format,
     ) -> Self {
-        let is_like_frr = bgp_type == BgpType::Frr || format.routes_like_frr();
         let attributes = Attributes {
-            origin: if is_like_frr {
-                Origin::Igp
-            } else {
-                Origin::Incomplete
+            origin: match bgp_type {
+                BgpType::Frr => Origin::Igp,
+                BgpType::Native => configured.native_origin,
             },
             local_pref: match (bgp_type, configured.local_pref) {
                 // MetalLB leaves out `set local-preference`.
@@ -63,7 +61,7 @@ impl Advertisement {
         };
         Self {
             position,
-            is_merged: is_like_frr,
+            is_merged: bgp_type == BgpType::Frr || format.routes_like_frr(),
             attributes: Arc::new(attributes),
             configured: BgpAdvertisement {
                 pools: Vec::new(),

@@ -1,4 +1,5 @@
 use ferrolb_compat::yaml::Document;
+use ferrolb_protocols::bgp::Origin;
 
 use super::super::tests::manifests;
 use super::super::validate_resources;
@@ -257,4 +258,32 @@ spec: {peers: [left, 192.0.2.1]}
     };
     assert_eq!(warning.code, "selects-nothing");
     assert_eq!(&*warning.field, "spec.peers[1]");
+}
+
+#[test]
+fn label_sets_the_origin_of_routes() {
+    for (value, origin, is_warned) in [
+        ("incomplete", Origin::Incomplete, false),
+        ("INCOMPLETE", Origin::Incomplete, false),
+        ("igp", Origin::Igp, false),
+        ("incomplet", Origin::Igp, true),
+    ] {
+        let text = format!(
+            "{{apiVersion: metallb.io/v1beta1, kind: BGPAdvertisement, metadata: {{name: all, labels: {{ferrolb.io/origin: {value}}}}}}}"
+        );
+        let documents = Document::parse_all(&text).unwrap();
+        let objects: Vec<_> = documents.iter().flat_map(Document::objects).collect();
+        let validation = validate_resources(&objects, None);
+        let codes: Vec<_> = validation
+            .warnings
+            .iter()
+            .map(|warning| warning.code)
+            .collect();
+        assert_eq!(codes.contains(&"unknown-origin"), is_warned, "{value}");
+        let config = validation.config.unwrap();
+        assert_eq!(
+            config.bgp_advertisements[0].native_origin, origin,
+            "{value}"
+        );
+    }
 }
