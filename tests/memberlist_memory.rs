@@ -1,6 +1,8 @@
 //! Limits the memory that a packet can allocate. A separate program because it replaces the global allocator.
 
-use ferrolb_protocols::memberlist::{Message, decode_datagram, decode_stream, encode_stream};
+use ferrolb_protocols::memberlist::{
+    Message, Node, State, decode_datagram, decode_stream, encode_stream,
+};
 
 #[path = "support/heap.rs"]
 #[expect(dead_code, reason = "shared with other tests")]
@@ -28,5 +30,30 @@ fn malformed_packets_allocate_little_memory() {
         assert!(peak <= 1 << 20, "datagram: {peak} bytes");
         let peak = heap::peak(|| decode_stream(&packet, None));
         assert!(peak <= 5 << 20, "stream: {peak} bytes");
+    }
+}
+
+/// glibc keeps a freed buffer of a few megabytes resident, and afterwards returns less of the other free memory to the system.
+#[test]
+fn memory_for_a_stream_grows_with_the_cluster() {
+    for (members, limit) in [(3, 128 << 10), (300, 1 << 20), (4000, 6 << 20)] {
+        let node = |number| Node {
+            name: format!("node-{number}").into(),
+            ip: [192, 0, 2, 1].into(),
+            port: 7946,
+            meta: vec![1; 50],
+            incarnation: number,
+        };
+        let message = Message::PushPull {
+            join: false,
+            nodes: (0..members)
+                .map(|number| (node(number), State::Alive))
+                .collect(),
+        };
+        let stream = encode_stream(&message, None, [0; 12]);
+        let mut decoded = Ok(None);
+        let peak = heap::peak(|| decoded = decode_stream(&stream, None));
+        assert_eq!(decoded, Ok(Some(message)));
+        assert!(peak <= limit, "{peak} bytes for {members} members");
     }
 }

@@ -191,8 +191,8 @@ impl ServiceEndpoints {
             Some((event, watch))
         });
         let mut events = pin!(events);
-        let mut batch = Vec::new();
         loop {
+            let mut batch = Vec::new();
             let merge_at = |service| self.services.get(service)?.merge_at;
             let next = self.changed.iter().filter_map(merge_at).min();
             tokio::select! {
@@ -206,7 +206,7 @@ impl ServiceEndpoints {
                 }
             }
             let is_listed = matches!(batch.last(), Some(Change::Synced(_)));
-            send_all(changes, &mut batch, is_listed).await;
+            send_all(changes, batch, is_listed).await;
         }
     }
 

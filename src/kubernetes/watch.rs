@@ -143,15 +143,15 @@ where
         changes: &mpsc::Sender<T>,
         mut handle: impl FnMut(Event<K>, &mut Vec<T>),
     ) {
-        let mut batch = Vec::new();
         loop {
             let event = self.next().await;
             let is_listed = matches!(event, Ok(Event::InitDone));
             let is_refused = event.is_err();
             // Keep the cached objects while they cannot be read.
             if let Ok(event) = event {
+                let mut batch = Vec::new();
                 handle(event, &mut batch);
-                send_all(changes, &mut batch, is_listed).await;
+                send_all(changes, batch, is_listed).await;
             }
             if is_listed || is_refused {
                 let _ = self.known.set(());
@@ -160,9 +160,9 @@ where
     }
 }
 
-/// Sends changes, and returns free memory to the system after a list.
-pub(super) async fn send_all<T>(changes: &mpsc::Sender<T>, batch: &mut Vec<T>, is_listed: bool) {
-    for change in batch.drain(..) {
+/// Sends changes, and returns free memory to the system after a list. The batch is not reused, because that of a list can take megabytes.
+pub(super) async fn send_all<T>(changes: &mpsc::Sender<T>, batch: Vec<T>, is_listed: bool) {
+    for change in batch {
         // If the receiver is gone, this task ends.
         let _ = changes.send(change).await;
     }

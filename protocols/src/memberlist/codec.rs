@@ -26,6 +26,10 @@ const MAX_DATAGRAM: usize = 64 << 10;
 pub(super) const MAX_STREAM: usize = 1 << 20;
 const MAX_DECOMPRESSED: usize = 4 << 20;
 
+/// The first size of the buffer for a decompressed message, which is enough for 100 members, and the factor by which the buffer grows.
+const FIRST_BUFFER: usize = 16 << 10;
+const BUFFER_GROWTH: usize = 16;
+
 /// MetalLB always compresses streams. Without a key, uncompressed streams have to be parsed again from the start for each segment.
 const MAX_UNCOMPRESSED: usize = 64 << 10;
 
@@ -168,9 +172,12 @@ fn decompress(body: &[u8], max: usize) -> Result<Vec<u8>, DecodeError> {
         return Err(DecodeError::Malformed);
     };
     let mut decoder = weezl::decode::Decoder::new(BitOrder::Lsb, 8);
-    let mut plain = vec![0; max];
+    let mut plain = Vec::new();
     let (mut read, mut written) = (0, 0);
     loop {
+        if written == plain.len() {
+            plain.resize((written * BUFFER_GROWTH).clamp(FIRST_BUFFER, max), 0);
+        }
         let progress = decoder.decode_bytes(&buf[read..], &mut plain[written..]);
         read += progress.consumed_in;
         written += progress.consumed_out;
