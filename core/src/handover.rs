@@ -86,7 +86,8 @@ pub struct Handover {
     links: BTreeMap<IpNet, Link>,
     own: Holdings,
     peers: Peers,
-    next_hops: NextHops,
+    /// Shared with the rules, which remember what the kernel has. With 10,000 IPs, a copy would take a megabyte.
+    next_hops: Arc<NextHops>,
     successors: BTreeMap<IpAddr, Name>,
     /// Whether the next hops have to be calculated again.
     is_outdated: bool,
@@ -105,7 +106,7 @@ impl Handover {
             links: BTreeMap::new(),
             own: Holdings::default(),
             peers: Peers::default(),
-            next_hops: NextHops::new(),
+            next_hops: Arc::default(),
             successors: BTreeMap::new(),
             is_outdated: false,
             unconfirmed: BTreeMap::new(),
@@ -268,11 +269,11 @@ impl Handover {
                 self.own.request_count(*ip);
             }
         }
-        (self.next_hops, self.successors) = (next_hops, successors);
+        (self.next_hops, self.successors) = (Arc::new(next_hops), successors);
         true
     }
 
-    pub fn next_hops(&self) -> &NextHops {
+    pub fn next_hops(&self) -> &Arc<NextHops> {
         &self.next_hops
     }
 
@@ -345,16 +346,15 @@ impl Handover {
         ))
     }
 
-    pub fn moved_ips(&self) -> Vec<MovedIp> {
-        let moved = self.own.ips().filter_map(|ip| {
+    pub fn moved_ips(&self) -> impl Iterator<Item = MovedIp> {
+        self.own.ips().filter_map(|ip| {
             let next = self.successors.get(&ip).cloned();
             (next.is_some() || !self.own.announces(ip)).then(|| MovedIp {
                 ip,
                 next,
                 connections: self.own.connections(ip),
             })
-        });
-        moved.collect()
+        })
     }
 }
 

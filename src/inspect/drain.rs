@@ -57,7 +57,7 @@ async fn count_connections(
                 .state
                 .handover
                 .as_ref()
-                .and_then(|state| state.moved.get(*ip));
+                .and_then(|state| state.moved.get(&ip.parse().ok()?));
             moved.is_some_and(|moved| moved.connections.is_some())
         };
         if moved.iter().all(is_counted) || Instant::now() >= end {

@@ -111,7 +111,9 @@ impl Cluster {
     pub(super) fn handover_lines(&self, ips: &[String]) -> Vec<String> {
         let mut lines = Vec::new();
         for (node, state) in self.handover_states() {
-            let moved = ips.iter().filter_map(|ip| state.moved.get_key_value(ip));
+            let moved = ips
+                .iter()
+                .filter_map(|ip| state.moved.get_key_value(&ip.parse().ok()?));
             for (ip, moved) in moved {
                 match (moved.connections, &moved.next) {
                     (Some(0), _) | (None, None) => {}

@@ -5,6 +5,7 @@
 //! routes: they must not contain sharing keys, passwords or other parts of the configuration that metrics do not show.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_core::reason::{Problem, Severity};
@@ -53,7 +54,7 @@ pub struct HandoverState {
     /// Why the speaker does without fast detection, although no setting turns that off.
     pub why_slow: Option<String>,
     /// The IPs that several nodes have connections to, or that this node has stopped announcing.
-    pub moved: BTreeMap<String, MovedIp>,
+    pub moved: BTreeMap<IpAddr, MovedIp>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
 
 use ferrolb::net::handover::{Rules, check, count_connections};
 use ferrolb_core::handover::{Inactive, Ingress, MAX_PASSES, NextHops};
@@ -158,7 +159,7 @@ impl Ring {
                 ip: self.ip(100),
                 interface: node.index("eth0"),
             };
-            let next_hops = NextHops::from([(ingress, self.ip((index + 1) % 3 + 1))]);
+            let next_hops = Arc::new(NextHops::from([(ingress, self.ip((index + 1) % 3 + 1))]));
             node.enter(|| Rules::default().set_next_hops(&next_hops).unwrap());
         }
     }
@@ -388,7 +389,7 @@ fn connection_that_no_node_knows_is_reset() {
         };
         ring.nodes[2].enter(|| {
             Rules::default()
-                .set_next_hops(&[(ingress, ring.ip(2))].into())
+                .set_next_hops(&Arc::new([(ingress, ring.ip(2))].into()))
                 .unwrap()
         });
         client.write_all(b"x").unwrap();
@@ -465,7 +466,11 @@ fn thousands_of_next_hops_expire_and_survive_a_flush() {
     let map = || nft(&node, "list map ip ferrolb-handover next");
     let mut rules = Rules::default();
     for (count, next) in [(10_000, 1), (3_000, 2), (0, 3), (5, 4)] {
-        node.enter(|| rules.set_next_hops(&next_hops(count, next)).unwrap());
+        node.enter(|| {
+            rules
+                .set_next_hops(&Arc::new(next_hops(count, next)))
+                .unwrap()
+        });
         let map = map();
         assert_eq!(map.matches(" timeout 1m55s").count(), count as usize);
         assert_eq!(
@@ -478,7 +483,7 @@ fn thousands_of_next_hops_expire_and_survive_a_flush() {
     assert_eq!(map().matches(": 192.0.2.4").count(), 5);
 
     nft(&node, "flush ruleset");
-    node.enter(|| rules.set_next_hops(&next_hops(6, 4)).unwrap());
+    node.enter(|| rules.set_next_hops(&Arc::new(next_hops(6, 4))).unwrap());
     assert_eq!(map().matches(": 192.0.2.4").count(), 6);
     rules.remove();
     assert_eq!(nft(&node, "list ruleset"), "");

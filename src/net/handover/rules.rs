@@ -32,6 +32,7 @@ use std::ffi::CStr;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_core::handover::{
@@ -84,7 +85,7 @@ const ACK: u8 = 0x10;
 pub struct Rules {
     socket: NetlinkSocket,
     /// What the kernel has, and when its timeouts began. `None`: unknown, such as the next hops of the previous speaker.
-    installed: Option<(NextHops, Instant)>,
+    installed: Option<(Arc<NextHops>, Instant)>,
 }
 
 impl Default for Rules {
@@ -130,7 +131,7 @@ impl Rules {
     ///
     /// # Errors
     /// The kernel rejects the change.
-    pub fn set_next_hops(&mut self, wanted: &NextHops) -> Result<(), Inactive> {
+    pub fn set_next_hops(&mut self, wanted: &Arc<NextHops>) -> Result<(), Inactive> {
         let now = Instant::now();
         if let Some((installed, since)) = self.installed.take() {
             let is_due = now >= since + RULE_RENEWAL && !wanted.is_empty();

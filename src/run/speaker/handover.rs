@@ -43,7 +43,7 @@ pub trait Netfilter: Send {
 
     /// # Errors
     /// See [`Rules::set_next_hops`].
-    fn set_next_hops(&mut self, next_hops: &NextHops) -> Result<(), Inactive>;
+    fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive>;
 
     fn traffic(&mut self) -> Traffic;
 }
@@ -91,7 +91,7 @@ impl Netfilter for Linux {
         self.rules.remove();
     }
 
-    fn set_next_hops(&mut self, next_hops: &NextHops) -> Result<(), Inactive> {
+    fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive> {
         self.rules.set_next_hops(next_hops)
     }
 
@@ -311,12 +311,12 @@ impl HandoverDriver {
     }
 
     pub(super) fn state(&self, speaker: &Speaker) -> HandoverState {
-        let moved = self.decisions.moved_ips().into_iter().map(|moved| {
+        let moved = self.decisions.moved_ips().map(|moved| {
             let state = MovedIp {
                 next: moved.next.map(|node| node.to_string()),
                 connections: moved.connections,
             };
-            (moved.ip.to_string(), state)
+            (moved.ip, state)
         });
         HandoverState {
             why_inactive: self.why_inactive().map(ToString::to_string),

@@ -39,7 +39,7 @@ const FIRST_USE: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 struct Tables {
     /// The next hops, and when they were last set.
-    rules: Option<(NextHops, Instant)>,
+    rules: Option<(Arc<NextHops>, Instant)>,
     passed: BTreeMap<IpAddr, Instant>,
     received: BTreeMap<IpAddr, Instant>,
     unreachable_since: Option<Instant>,
@@ -201,7 +201,7 @@ pub(super) struct Kernel {
 }
 
 impl Kernel {
-    fn set_rules(&self, rules: Option<(NextHops, Instant)>) {
+    fn set_rules(&self, rules: Option<(Arc<NextHops>, Instant)>) {
         let node = self.plug.node;
         self.plug
             .act(|state| state.clients.tables.entry(node).or_default().rules = rules);
@@ -239,7 +239,7 @@ impl Netfilter for Kernel {
         self.set_rules(None);
     }
 
-    fn set_next_hops(&mut self, next_hops: &NextHops) -> Result<(), Inactive> {
+    fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive> {
         self.set_rules(Some((next_hops.clone(), now())));
         Ok(())
     }

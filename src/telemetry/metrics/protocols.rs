@@ -179,7 +179,7 @@ pub(super) fn handover(state: &HandoverState, out: &mut Exposition) {
     }
     for (ip, moved) in &state.moved {
         if let Some(connections) = moved.connections {
-            samples! { out, &[("ip", ip)],
+            samples! { out, &[("ip", &*ip.to_string())],
                 /// Open connections that still go through this node, although it no longer announces their IP.
                 Gauge "ferrolb_handover_connections" => connections;
             }
