@@ -7,9 +7,10 @@ use serde_json::json;
 use super::api::Api;
 use super::checks::Format;
 use super::event::{Deletion, Event};
-use super::history::{Cluster, create_service};
+use super::history::Cluster;
 use super::networks::simulate;
 use super::node_name;
+use super::objects::create_service;
 use super::programs::Manifest;
 
 /// Two IPs of the layer 2 pool for each node, so that the hash does not elect the owner of all of them.

@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 
 use super::api::{Api, NAMESPACE};
 use super::checks::Format;
-use super::history::{create_nodes, in_virtual_time, write};
+use super::history::in_virtual_time;
 use super::lan::Lan;
+use super::objects::{create_nodes, write};
 use super::programs::{Manifest, Programs};
 
 /// A Service with the annotation that MetalLB writes since 0.13.9.

@@ -8,8 +8,9 @@ use serde_json::json;
 use super::api::{Api, NAMESPACE};
 use super::checks::Format;
 use super::event::Event;
-use super::history::{Cluster, History, in_virtual_time, set_drained};
+use super::history::{Cluster, History, in_virtual_time};
 use super::lan::Site;
+use super::objects::set_drained;
 use super::programs::Manifest;
 
 /// The first IP of the layer 2 pool.

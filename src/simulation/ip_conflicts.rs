@@ -7,11 +7,9 @@ use serde_json::{Value, json};
 
 use super::api::{Api, NAMESPACE};
 use super::checks::{Format, address};
-use super::history::{
-    Cluster, History, TAKEN_ADDRESSES, create_nodes, create_service, create_service_with,
-    in_virtual_time, write,
-};
+use super::history::{Cluster, History, in_virtual_time};
 use super::lan::{Lan, Occupant, Site, mac_of};
+use super::objects::{TAKEN_ADDRESSES, create_nodes, create_service, create_service_with, write};
 use super::programs::{Manifest, Programs};
 
 /// An IP of the layer 2 pool. Those up to 1 are assigned at the start.

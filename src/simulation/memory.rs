@@ -4,8 +4,9 @@ use serde_json::{Value, json};
 
 use super::api::{Api, NAMESPACE};
 use super::checks::Format;
-use super::history::{Cluster, History, in_virtual_time, write};
+use super::history::{Cluster, History, in_virtual_time};
 use super::nodes::create_endpoints;
+use super::objects::write;
 use super::programs::Manifest;
 use crate::heap;
 

@@ -14,8 +14,9 @@ use ipnet::IpNet;
 use serde_json::Value;
 
 use super::api::{Account, Api, NAMESPACE};
-use super::history::{create_nodes, in_virtual_time};
+use super::history::in_virtual_time;
 use super::lan::Lan;
+use super::objects::create_nodes;
 use super::programs::Programs;
 use super::variable;
 use crate::cli::check;

@@ -20,6 +20,7 @@ mod memory;
 mod mistakes;
 mod networks;
 mod nodes;
+mod objects;
 mod programs;
 mod status;
 

@@ -8,9 +8,10 @@ use serde_json::json;
 use super::api::{Api, NAMESPACE};
 use super::checks::Format;
 use super::event::Event;
-use super::history::{Cluster, History, create_service, in_virtual_time};
+use super::history::{Cluster, History, in_virtual_time};
 use super::lan::Site;
 use super::node_name;
+use super::objects::create_service;
 use super::programs::Manifest;
 
 const NODES: usize = 3;

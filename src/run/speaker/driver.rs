@@ -1,6 +1,4 @@
 //! The event loop: applies changes of the cluster, and connects layer 2, BGP, BFD and memberlist with the decisions.
-//!
-//! The speaker joins memberlist only after its initial sync, because the other speakers withdraw the IPs that it wins as soon as it joins.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -40,8 +38,11 @@ use ferrolb_protocols::{bfd, bgp};
 
 mod leaving;
 mod membership;
+mod reachability;
+mod start;
 
 pub use membership::Membership;
+use start::Start;
 
 /// Changes that are applied before other work.
 const BATCH: usize = 256;
@@ -256,18 +257,6 @@ fn hosts<M: Membership>(members: Option<&M>) -> Hosts {
     members.map_or_else(Hosts::new, |members| members.hosts().borrow().clone())
 }
 
-/// What the speaker waits for before it announces.
-#[derive(Debug, PartialEq, Eq)]
-enum Start {
-    /// Waiting for the initial sync of these kinds, then for a configuration with which the speaker may start.
-    Reading(BTreeSet<Kind>),
-    /// Finding out whether connection handover works, so that the other speakers never see it change in a restart.
-    Checking,
-    /// The speaker has joined memberlist, and is waiting for the list of live speakers.
-    Joining,
-    Done,
-}
-
 struct Driver<'a, C, M> {
     speaker: Speaker,
     reachability: Reachability,
@@ -337,41 +326,6 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             _ => self.handle(Event::Change(change)),
         }
         self.continue_start();
-    }
-
-    fn continue_start(&mut self) {
-        if let Start::Reading(missing) = &self.start
-            && missing.is_empty()
-            && self.speaker.config_state().may_start()
-        {
-            self.context.health.known(Kind::Config);
-            self.start = Start::Checking;
-            self.update_settings();
-        }
-        if self.start == Start::Checking && !self.handover.is_checking() {
-            self.start = Start::Joining;
-            self.update_settings();
-            self.join();
-        }
-        if self.start == Start::Joining && self.knows_speakers {
-            self.context.health.known(Kind::Speakers);
-            self.start = Start::Done;
-            self.handover.start();
-            self.handle(Event::Start);
-        }
-    }
-
-    /// Joins memberlist, but not before the speaker can announce: the other speakers then withdraw the IPs that this one wins.
-    fn join(&self) {
-        if matches!(self.start, Start::Reading(_) | Start::Checking) {
-            return;
-        }
-        self.publish_metadata();
-        if let Some(members) = &self.connections.members
-            && let Some(addresses) = &self.speaker_addresses
-        {
-            members.set_peers(addresses.as_ref());
-        }
     }
 
     fn update_members(&mut self, status: Status) {
@@ -552,21 +506,6 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         }
     }
 
-    /// Starts the reachability probes that are due.
-    fn test_addresses(&mut self) {
-        let now = Instant::now().into_std();
-        while let Some(test) = self.reachability.poll(now) {
-            (self.connections.tests.send)(test);
-        }
-    }
-
-    fn tested(&mut self, ip: IpAddr, outcome: Outcome) {
-        let time = crate::process::system::time().as_second();
-        let (now, time) = (Instant::now().into_std(), time.unsigned_abs());
-        self.reachability.tested(now, time, ip, outcome);
-        self.has_new_answers = true;
-    }
-
     /// Layer 2 answers ping for the addresses that BGP announces, too.
     fn update_routed(&mut self, announcements: &[Announcement]) {
         let routed = announcements
@@ -576,25 +515,6 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         if routed != self.routed {
             self.routed.clone_from(&routed);
             (self.connections.layer2)(Command::Routed(routed));
-        }
-    }
-
-    /// Updates the targets of the reachability probes and publishes their results, at most once a second because there may be thousands.
-    fn update_reachability(&mut self) {
-        if std::mem::take(&mut self.has_new_targets) {
-            let now = Instant::now().into_std();
-            self.reachability.set_targets(now, self.speaker.targets());
-            // An IP may now belong to a different Service.
-            self.has_new_answers = true;
-            let elsewhere = self.reachability.elsewhere();
-            if elsewhere != self.elsewhere {
-                self.elsewhere.clone_from(&elsewhere);
-                (self.connections.layer2)(Command::Elsewhere(elsewhere));
-            }
-        }
-        if std::mem::take(&mut self.has_new_answers) {
-            let answers = self.reachability.answers().collect();
-            self.context.metrics.publish_answers(answers);
         }
     }
 }
