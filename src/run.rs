@@ -51,6 +51,7 @@ where
     }
     exit_on_panic();
     raise_file_limit();
+    crate::process::system::fix_mmap_threshold();
     let run = || {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(WORKERS)

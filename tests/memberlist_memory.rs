@@ -33,7 +33,7 @@ fn malformed_packets_allocate_little_memory() {
     }
 }
 
-/// glibc keeps a freed buffer of a few megabytes resident, and afterwards returns less of the other free memory to the system.
+/// Speakers exchange such a message twice a minute, also in the smallest cluster.
 #[test]
 fn memory_for_a_stream_grows_with_the_cluster() {
     for (members, limit) in [(3, 128 << 10), (300, 1 << 20), (4000, 6 << 20)] {

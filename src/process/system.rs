@@ -22,6 +22,22 @@ pub(crate) fn random<T: SampleUniform>(range: impl SampleRange<T>) -> T {
     rand::random_range(range)
 }
 
+/// Has large allocations return to the system as soon as they are freed.
+///
+/// glibc starts that way, but raises its threshold to the size of each large block that is freed. The lists of a failover with 10,000 IPs
+/// would then come from the heap, where they leave about 5 MiB of resident gaps. Setting the threshold turns that adjustment off.
+pub(crate) fn fix_mmap_threshold() {
+    #[cfg(target_env = "gnu")]
+    {
+        /// glibc's initial value.
+        const THRESHOLD: libc::c_int = 128 << 10;
+
+        #[expect(unsafe_code, reason = "mallopt has no safe wrapper")]
+        // SAFETY: mallopt takes no pointer, and this parameter only decides where later allocations come from.
+        let _ = unsafe { libc::mallopt(libc::M_MMAP_THRESHOLD, THRESHOLD) };
+    }
+}
+
 /// Returns free heap memory to the system after a burst of work.
 ///
 /// Reading or writing 10,000 objects leaves tens of megabytes of free but resident heap behind, which glibc returns only when asked. Other allocators
