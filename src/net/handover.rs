@@ -30,6 +30,9 @@ const OPEN: [u8; 3] = [
 /// The states in which an entry has outlived its connection, by up to two minutes.
 const CLOSED: [u8; 2] = [NfCtTcpState::TimeWait as u8, NfCtTcpState::Close as u8];
 
+/// Linux's default of `nf_conntrack_tcp_timeout_syn_sent`, in seconds.
+const DEFAULT_SYN_TIMEOUT: u32 = 120;
+
 /// The cluster IP and port of the Service `default/kubernetes`, as the kubelet passes them to each pod.
 pub fn api_service() -> Option<SocketAddr> {
     let variable = |name| std::env::var(name).ok();
@@ -61,9 +64,32 @@ pub fn check(service: Option<SocketAddr>) -> Result<(), Inactive> {
             return Err(Inactive::NoTranslation);
         }
     }
-    match fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_tcp_loose") {
-        Ok(value) if value.trim() == "0" => Err(Inactive::StrictConntrack),
+    match netfilter_setting("nf_conntrack_tcp_loose") {
+        Some(0) => Err(Inactive::StrictConntrack),
         _ => Ok(()),
+    }
+}
+
+fn netfilter_setting(name: &str) -> Option<u32> {
+    let value = fs::read_to_string(format!("/proc/sys/net/netfilter/{name}")).ok()?;
+    value.trim().parse().ok()
+}
+
+/// Whether an entry comes from a lost SYN or a stray ACK.
+///
+/// A handshake in progress has no reply either. It can complete between the listing of the entry and its deletion, and the established
+/// connection would then be reset. A SYN therefore counts as lost only after a second, when the client repeats it (RFC 6298 §2.1).
+fn has_failed(entry: &conntrack::Entry<'_>, state: u8, syn_timeout: u32) -> bool {
+    const SYN_SENT: u8 = NfCtTcpState::SynSent as u8;
+    const SYN_RECEIVED: u8 = NfCtTcpState::SynRecv as u8;
+
+    match state {
+        _ if entry.has_reply() => false,
+        // The kernel rounds the remaining time down.
+        SYN_SENT => entry.timeout() < syn_timeout.saturating_sub(1),
+        // The reply has arrived while the kernel listed the entry.
+        SYN_RECEIVED => false,
+        _ => true,
     }
 }
 
@@ -79,13 +105,14 @@ pub fn check(service: Option<SocketAddr>) -> Result<(), Inactive> {
 pub fn count_connections(ips: &BTreeSet<IpAddr>) -> Result<ConnectionCounts, Inactive> {
     let mut by_client: HashMap<IpAddr, Vec<IpAddr>> = HashMap::new();
     let mut socket = NetlinkSocket::new();
+    let syn_timeout =
+        netfilter_setting("nf_conntrack_tcp_timeout_syn_sent").unwrap_or(DEFAULT_SYN_TIMEOUT);
     conntrack::for_each(&mut NetlinkSocket::new(), |entry| {
         let is_wanted = ips.contains(&entry.destination);
         let Some(state) = is_wanted.then(|| entry.tcp_state()).flatten() else {
             return;
         };
-        // A lost SYN and a stray ACK leave entries without a reply.
-        if CLOSED.contains(&state) || !entry.has_reply() {
+        if CLOSED.contains(&state) || has_failed(entry, state, syn_timeout) {
             // An entry that stays expires by itself.
             let _ = entry.delete(&mut socket);
         } else if OPEN.contains(&state) {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ferrolb::net::handover::{Rules, check, count_connections};
 use ferrolb_core::handover::{Inactive, Ingress, MAX_PASSES, NextHops};
@@ -348,10 +349,38 @@ fn closed_or_failed_connection_does_not_capture_a_later_one_from_the_same_port()
 
         let mut later = [4000, 4001].map(|port| ring.connect_from(port, 1));
         let ips = BTreeSet::from([ring.ip(100)]);
+        // A client repeats a lost SYN after a second.
+        std::thread::sleep(Duration::from_millis(1100));
         let counts = ring.nodes[0].enter(|| count_connections(&ips).unwrap());
         assert!(counts.is_empty());
         ring.move_to(0);
         later.iter_mut().for_each(exchange);
+    }
+}
+
+/// The reply can arrive between the listing of the entry and its deletion, and the established connection would then be reset.
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn count_keeps_the_entry_of_a_handshake_in_progress() {
+    for family in FAMILIES {
+        let ring = Ring::new(family);
+        ring.close();
+        ring.move_to(0);
+        let node = &ring.nodes[0];
+        let late_reply =
+            "chain output { type filter hook output priority raw; tcp sport 80 drop; }";
+        nft(node, &format!("table inet fault {{ {late_reply}; }}"));
+        let ips = BTreeSet::from([ring.ip(100)]);
+        // On a busy machine, an attempt can take longer than a handshake may.
+        let is_kept = (4000..4010).any(|port| {
+            let before = ring.passed();
+            ring.send_segment([port, PORT], SYN, 64);
+            node.enter(|| count_connections(&ips).unwrap());
+            ring.send_segment([port, PORT], ACK, 64);
+            // Without an entry, the ACK is unknown.
+            ring.passed() == before
+        });
+        assert!(is_kept, "{}", family.table);
     }
 }
 

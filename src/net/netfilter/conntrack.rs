@@ -68,6 +68,11 @@ impl<'a> Entry<'a> {
         tcp.ok()?.get_tcp_state().ok()
     }
 
+    /// The whole seconds until the entry expires.
+    pub(crate) fn timeout(&self) -> u32 {
+        self.attributes.get_timeout().unwrap_or_default()
+    }
+
     pub(crate) fn has_reply(&self) -> bool {
         let status = self.attributes.get_status();
         status.is_ok_and(|status| status & SEEN_REPLY != 0)
