@@ -262,7 +262,8 @@ fn connections_survive_until_a_local_pod_exits() {
         wait_until_moved_from(&ip, &[node]);
         client.open_more();
     });
-    delete("--grace-period=1");
+    // The kubelet may wait for the first grace period even if a later one is shorter, and the next tests need a new pod.
+    delete("--force");
     judge("policy Local, terminating pod", outcome.all_survive());
 }
 
@@ -350,6 +351,42 @@ spec: {policyName: no-net-admin, validationActions: [Deny]}
     assert!(output.contains("NET_ADMIN is forbidden"), "{output}");
 }
 
+/// An account that may only read and review permissions must get neither a false warning nor a false confirmation.
+fn preflight_says_when_it_may_not_check_net_admin() {
+    lab::apply(
+        "apiVersion: v1
+kind: ServiceAccount
+metadata: {name: reader, namespace: default}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: reader}
+rules:
+- {apiGroups: ['*'], resources: ['*'], verbs: [get, list]}
+- {apiGroups: [authorization.k8s.io], resources: [subjectaccessreviews], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: reader}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: reader}
+subjects: [{kind: ServiceAccount, name: reader, namespace: default}]
+",
+    );
+    let token = lab_command("token", &["default", "reader"]);
+    let config = kubectl(&["config", "view", "--raw", "--minify", "-o", "json"]);
+    let mut config: serde_json::Value = serde_json::from_str(&config).unwrap();
+    config["users"][0]["user"] = serde_json::json!({"token": token.trim()});
+    let file = lab::run_dir().join("reader.kubeconfig");
+    std::fs::write(&file, config.to_string()).unwrap();
+
+    let arguments = ["preflight", "--kubeconfig", file.to_str().unwrap()];
+    let output = lab::run(env!("CARGO_BIN_EXE_ferrolb"), &arguments);
+    println!("{output}");
+    let verdict = "not checked: this account may not impersonate the DaemonSet controller";
+    assert!(output.contains(verdict), "{output}");
+    assert!(!output.contains("capability-rejected"), "{output}");
+}
+
 #[test]
 #[ignore = "needs the lab: tests/run stacks"]
 fn slow_without_net_admin_short_faults_move_no_ip() {
@@ -376,6 +413,7 @@ fn slow_without_net_admin_short_faults_move_no_ip() {
         );
     }
     assert!(preflight.contains("accepts a speaker"), "{preflight}");
+    preflight_says_when_it_may_not_check_net_admin();
     if stack::minor_version() >= 30 {
         preflight_finds_a_policy_against_net_admin();
     }
@@ -500,4 +538,15 @@ fn slow_unreachable_or_deleted_node_causes_resets() {
     wait_for("the Node is registered again", LATER, || {
         lab::try_run("kubectl", &["get", "node", &name(node)]).ok()
     });
+    // Calico's agent writes the node's BGP address into the Node only when it starts.
+    let on_node = format!("--field-selector=spec.nodeName={}", name(node));
+    kubectl(&[
+        "delete",
+        "pods",
+        "-n",
+        "kube-system",
+        "-l",
+        "role=cni",
+        &on_node,
+    ]);
 }

@@ -32,6 +32,10 @@ struct Connection {
     opened_at: Instant,
     /// The client's port, by which the nodes' conntrack entries can be found.
     port: u16,
+    /// The bytes of each write.
+    size: usize,
+    /// When the last echo arrived or failed, to compare with the speakers' logs.
+    ended_at: jiff::Timestamp,
     error: Option<io::Error>,
 }
 
@@ -96,6 +100,8 @@ impl Client {
         Some(Connection {
             opened_at,
             port,
+            size,
+            ended_at: jiff::Timestamp::now(),
             error,
         })
     }
@@ -120,16 +126,19 @@ impl Outcome {
             .filter(|connection| counts(connection))
             .collect();
         assert!(!counted.is_empty(), "the action was too short");
-        let errors: Vec<(u16, &io::Error)> = counted
+        let errors: Vec<(&Connection, &io::Error)> = counted
             .iter()
-            .filter_map(|connection| Some((connection.port, connection.error.as_ref()?)))
+            .filter_map(|connection| Some((*connection, connection.error.as_ref()?)))
             .collect();
         match errors.first() {
             None => Ok(()),
-            Some((port, error)) => Err(format!(
-                "{} of {} open connections were lost, the first from port {port}: {error}",
+            Some((first, error)) => Err(format!(
+                "{} of {} open connections were lost, the first at {}, from port {} with writes of {} bytes: {error}",
                 errors.len(),
-                counted.len()
+                counted.len(),
+                first.ended_at,
+                first.port,
+                first.size
             )),
         }
     }
