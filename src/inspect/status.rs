@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
+use ferrolb_core::config::settings::Defaults;
 use ferrolb_core::reason::Severity;
 use ferrolb_core::text::counted;
 use ferrolb_core::view::ObjectKey;
@@ -104,6 +105,13 @@ impl Cluster {
         }
     }
 
+    fn defaults(&self) -> Defaults {
+        let config = self.controller.config();
+        config
+            .map(|config| config.settings.defaults)
+            .unwrap_or_default()
+    }
+
     /// The pools in use: their names, assigned addresses and all addresses.
     fn pools(&self) -> Vec<(String, i64, i64)> {
         if !self.has_earlier_config {
@@ -172,6 +180,12 @@ impl Cluster {
             share(all.speakers)
         )?;
         writeln!(out, "configuration   {}", all.configuration)?;
+        if self.defaults() == Defaults::Metallb {
+            writeln!(
+                out,
+                "defaults        metallb: FerroLB's additions are off, except conflict detection and explicit settings"
+            )?;
+        }
         for (name, used, total) in &all.pools {
             writeln!(out, "pool {name:<10} {used} of {total} addresses used")?;
         }
@@ -257,6 +271,7 @@ impl Cluster {
             "controllers": share(all.controllers),
             "speakers": share(all.speakers),
             "configuration": all.configuration,
+            "defaults": self.defaults().as_str(),
             "pools": all.pools.iter().map(|(name, used, total)| json!({"name": name, "used": used, "total": total})).collect::<Vec<_>>(),
             "bgpSessions": share(all.sessions),
             "services": {"announced": all.announced, "pending": all.pending, "notAnnounced": all.not_announced, "unknown": all.unknown, "otherClass": all.others},

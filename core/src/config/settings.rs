@@ -18,8 +18,28 @@ pub(super) const DEFAULT_REBOOT_HOLD_DOWN: Duration = Duration::from_secs(120);
 /// kube-proxy's timeout for the conntrack entry of an idle connection.
 pub(super) const DEFAULT_HANDOVER_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
+/// Whose behaviour applies where no setting says otherwise.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Defaults {
+    #[default]
+    Ferrolb,
+    /// FerroLB's additions are off. Conflict detection stays on, because waiting Services would otherwise take IPs that are in use.
+    Metallb,
+}
+
+impl Defaults {
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Ferrolb => "ferrolb",
+            Self::Metallb => "metallb",
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
+    /// Only for display: the other fields already have these defaults.
+    pub defaults: Defaults,
     pub bgp: BgpSettings,
     pub layer2: Layer2Settings,
     /// Whether to detect failed speakers faster than HashiCorp's memberlist does. `None`: only if a false alarm resets no connections.
@@ -41,6 +61,7 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
+            defaults: Defaults::default(),
             bgp: BgpSettings::default(),
             layer2: Layer2Settings::default(),
             fast_detection: None,

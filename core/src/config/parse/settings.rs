@@ -16,7 +16,7 @@ use super::{Scope, Validation, addresses, valid};
 use crate::config::error::Diagnostic;
 use crate::config::settings::{
     BgpSettings, DEFAULT_HANDOVER_TIMEOUT, DEFAULT_NETWORK_HOLD_DOWN, DEFAULT_REBOOT_HOLD_DOWN,
-    Layer2Settings, PeerEntry, PeerSettings, Settings,
+    Defaults, Layer2Settings, PeerEntry, PeerSettings, Settings,
 };
 use crate::config::{Config, Peer, Pool};
 use crate::text::excerpt;
@@ -45,6 +45,8 @@ const MAX_INTERFACE_NAME: usize = 15;
 
 record! {
     pub struct SettingsFile {
+        /// `ferrolb` or `metallb`.
+        "defaults" => defaults: String,
         "bgp" => bgp: BgpSection,
         "layer2" => layer2: Layer2Section,
         "gossip" => gossip: GossipSection,
@@ -182,26 +184,30 @@ pub(super) fn parse(
         .collect();
     let refresh_interval = duration(place, &layer2.refresh_interval, REFRESH_INTERVAL);
     let refresh_interval = valid(refresh_interval, &mut validation.errors).flatten();
+    let defaults = parse_defaults(place, &raw.defaults);
+    let defaults = valid(defaults, &mut validation.errors).unwrap_or_default();
+    let has_additions = defaults == Defaults::Ferrolb;
+    let is_on = |addition: &Field<Option<bool>>| addition.value.unwrap_or(has_additions);
     let mut duration_or = |field, range, default| {
         valid(duration(place, field, range), &mut validation.errors)
             .flatten()
-            .unwrap_or(Some(default))
+            .unwrap_or(default)
     };
     let failover = &raw.failover.value;
     let network_hold_down = duration_or(
         &failover.network_hold_down,
         HOLD_DOWN,
-        DEFAULT_NETWORK_HOLD_DOWN,
+        has_additions.then_some(DEFAULT_NETWORK_HOLD_DOWN),
     );
     let reboot_hold_down = duration_or(
         &failover.reboot_hold_down,
         HOLD_DOWN,
-        DEFAULT_REBOOT_HOLD_DOWN,
+        has_additions.then_some(DEFAULT_REBOOT_HOLD_DOWN),
     );
     let handover_timeout = duration_or(
         &layer2.handover_timeout,
         HANDOVER_TIMEOUT,
-        DEFAULT_HANDOVER_TIMEOUT,
+        Some(DEFAULT_HANDOVER_TIMEOUT),
     );
     let ownership = &layer2.ownership;
     let is_sticky = ownership.value.eq_ignore_ascii_case("sticky");
@@ -210,20 +216,22 @@ pub(super) fn parse(
         let error = place.error("invalid-ownership", ownership.node, message);
         validation.errors.push(error.help("use `hash` or `sticky`"));
     }
+    let fast_detection = raw.gossip.value.fast_detection.value;
     Settings {
+        defaults,
         bgp,
         layer2: Layer2Settings {
             interfaces,
             on_link_subnets,
             refresh_interval: refresh_interval.flatten(),
             is_sticky,
-            prefers_reachable: layer2.prefer_reachable.value.unwrap_or(true),
-            answers_ping: layer2.ping.value.unwrap_or(true),
-            tests_addresses: layer2.test_addresses.value.unwrap_or(true),
-            handover_timeout: handover_timeout.filter(|_| layer2.handover.value.unwrap_or(true)),
+            prefers_reachable: is_on(&layer2.prefer_reachable),
+            answers_ping: is_on(&layer2.ping),
+            tests_addresses: is_on(&layer2.test_addresses),
+            handover_timeout: handover_timeout.filter(|_| is_on(&layer2.handover)),
         },
-        fast_detection: raw.gossip.value.fast_detection.value,
-        dead_nodes: raw.failover.value.dead_nodes.value.unwrap_or(true),
+        fast_detection: fast_detection.or((!has_additions).then_some(false)),
+        dead_nodes: is_on(&failover.dead_nodes),
         network_hold_down,
         reboot_hold_down,
         detects_conflicts: raw
@@ -273,6 +281,18 @@ fn suggest(name: &str) -> Option<String> {
         Some(format!("{section}{field}"))
     })?;
     Some(format!("did you mean `{found}`?"))
+}
+
+fn parse_defaults(place: &Scope<'_>, field: &Field<String>) -> Result<Defaults, Diagnostic> {
+    match &*field.value.to_ascii_lowercase() {
+        "" | "ferrolb" => Ok(Defaults::Ferrolb),
+        "metallb" => Ok(Defaults::Metallb),
+        _ => {
+            let message = format!("invalid defaults {:?}", excerpt(&field.value));
+            let error = place.error("invalid-defaults", field.node, message);
+            Err(error.help("use `ferrolb` or `metallb`"))
+        }
+    }
 }
 
 fn parse_pool(place: &Scope<'_>, raw: &PoolSection, pools: &mut [Pool]) -> Result<(), Diagnostic> {

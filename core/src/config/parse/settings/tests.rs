@@ -6,7 +6,7 @@ use proptest::test_runner::{Config as ProptestConfig, RngSeed};
 use super::parse_duration;
 use crate::config::Config;
 use crate::config::parse::{parse_with_settings, validate};
-use crate::config::settings::{PeerSettings, Settings};
+use crate::config::settings::{Defaults, PeerSettings, Settings};
 
 /// Two peers with the same address, and a link-local one.
 const CONFIG: &str = "peers:
@@ -31,6 +31,38 @@ fn absent_settings_have_defaults() {
             &PeerSettings::default()
         );
     }
+}
+
+#[test]
+fn defaults_of_metallb_turn_off_all_additions_but_conflict_detection() {
+    let one_by_one = valid(
+        "layer2: {handover: false, prefer-reachable: false, test-addresses: false, ping: false}
+gossip: {fast-detection: false}
+failover: {dead-nodes: false, network-unavailable-hold-down: 0, reboot-hold-down: 0}
+",
+    );
+    let expected = Settings {
+        defaults: Defaults::Metallb,
+        ..one_by_one.settings
+    };
+    assert_eq!(valid("defaults: MetalLB").settings, expected);
+    assert_eq!(valid("defaults: ferrolb").settings, Settings::default());
+    assert!(parse_with_settings(CONFIG, Some("defaults: metalb")).is_err());
+}
+
+#[test]
+fn explicit_settings_win_over_the_defaults_of_metallb() {
+    let config = valid(
+        "defaults: metallb
+layer2: {handover: true}
+gossip: {fast-detection: true}
+failover: {reboot-hold-down: 5s}
+",
+    );
+    let settings = config.settings;
+    assert!(settings.layer2.handover_timeout.is_some() && !settings.layer2.answers_ping);
+    assert_eq!(settings.fast_detection, Some(true));
+    assert_eq!(settings.reboot_hold_down, Some(Duration::from_secs(5)));
 }
 
 #[test]
