@@ -43,12 +43,13 @@ mod observe;
 mod permissions;
 mod resource_status;
 pub(crate) mod retry;
-pub(crate) mod schema;
+pub mod schema;
 mod secrets;
 mod speakers;
 mod status;
 mod watch;
 
+pub use client::Http;
 #[cfg(target_os = "linux")]
 pub(crate) use client::chain;
 use client::{Credentials, Server, cannot, status_code};
@@ -121,6 +122,17 @@ impl Kubernetes {
         };
         let server = Server::wait(credentials, &options.namespace).await?;
         Ok(Self::with(server, options, component, speaker))
+    }
+
+    /// Like [`Kubernetes::start`], with the simulation's API server.
+    pub async fn start_simulated(
+        http: Http,
+        options: &Common,
+        component: &str,
+        speaker: Option<SpeakerParams<'_>>,
+    ) -> (Self, mpsc::Receiver<Change>) {
+        let server = Server::wait_for_fake(http, &options.namespace).await;
+        Self::with(server, options, component, speaker)
     }
 
     fn with(

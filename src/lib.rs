@@ -25,15 +25,6 @@ pub mod vip;
 #[path = "../tests/support/log.rs"]
 mod test_log;
 
-#[cfg(test)]
-#[path = "../tests/support/heap.rs"]
-#[expect(dead_code, reason = "shared with other tests")]
-mod heap;
-
-#[cfg(test)]
-#[cfg(target_os = "linux")]
-mod simulation;
-
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The commit of this build, if `FERROLB_COMMIT` was set while compiling.

@@ -1,4 +1,4 @@
 //! What a process gets from its environment: its options, the time of day, and random numbers.
 
 pub mod options;
-pub(crate) mod system;
+pub mod system;

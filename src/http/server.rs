@@ -84,7 +84,7 @@ impl Health {
         silence.filter(|silence| *silence > STUCK_AFTER)
     }
 
-    pub(crate) fn waiting_for(&self) -> Vec<&'static str> {
+    pub fn waiting_for(&self) -> Vec<&'static str> {
         let name = |kind: &Kind| match kind {
             Kind::Config => "a valid configuration",
             Kind::Services => "Services",

@@ -48,8 +48,7 @@ const CONNECT_BACKOFF: Limits = Limits::new(Duration::from_secs(1), Duration::fr
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
 
 /// An HTTP client.
-pub(super) type Http =
-    BoxCloneService<Request<Body>, Response<UnsyncBoxBody<Bytes, BoxError>>, BoxError>;
+pub type Http = BoxCloneService<Request<Body>, Response<UnsyncBoxBody<Bytes, BoxError>>, BoxError>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum State {
@@ -96,6 +95,26 @@ impl Server {
         let (server, endpoint) = Self::new(credentials, Some(namespace)).await?;
         server.wait_for_version(&endpoint.address).await;
         Ok(server)
+    }
+
+    /// A server in this process, for tests and the simulation. It has loaded its RBAC rules long ago.
+    pub(super) fn fake(http: Http, namespace: &str) -> Self {
+        let link = Arc::<Link>::default();
+        let long_ago = Instant::now() - 2 * LOADING_ROLES;
+        link.state.send_replace(State::Connected(long_ago));
+        Self {
+            client: kube::Client::new(observed(http.clone(), &link), namespace),
+            failover_client: kube::Client::new(with_limits(http), namespace),
+            link,
+        }
+    }
+
+    /// Like [`Server::wait`], with a server in this process.
+    pub(super) async fn wait_for_fake(http: Http, namespace: &str) -> Self {
+        let server = Self::fake(http, namespace);
+        server.link.state.send_replace(State::Connecting);
+        server.wait_for_version("fake").await;
+        server
     }
 
     async fn wait_for_version(&self, address: &str) {

@@ -82,8 +82,7 @@ impl Observer {
     }
 
     /// Connects to a fake server.
-    #[cfg(test)]
-    pub(crate) fn fake(http: super::client::Http, namespace: &str) -> Self {
+    pub fn fake(http: super::client::Http, namespace: &str) -> Self {
         Self {
             server: Server::fake(http, namespace),
             namespace: namespace.to_owned(),

@@ -38,7 +38,7 @@ static SCHEMAS: LazyLock<BTreeMap<(String, String), Value>> = LazyLock::new(|| {
 
 /// Why the API server rejects an object, or kubectl if the field is unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Violation {
+pub struct Violation {
     /// [`UNKNOWN_FIELD`], `wrong-type`, `missing-field` or `invalid-value`.
     pub code: &'static str,
     /// The keys and indices that lead to the value.
@@ -47,10 +47,10 @@ pub(crate) struct Violation {
 }
 
 /// The API server only warns, but kubectl rejects the object.
-pub(crate) const UNKNOWN_FIELD: &str = "unknown-field";
+pub const UNKNOWN_FIELD: &str = "unknown-field";
 
 /// Changes an object as the API server does. `None`: objects of this kind are not known here.
-pub(crate) fn admit(object: &mut Value) -> Option<Vec<Violation>> {
+pub fn admit(object: &mut Value) -> Option<Vec<Violation>> {
     let [kind, version] =
         ["kind", "apiVersion"].map(|key| object[key].as_str().unwrap_or_default());
     let key = (kind.to_owned(), version.to_owned());

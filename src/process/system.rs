@@ -5,7 +5,6 @@ use rand::distr::uniform::{SampleRange, SampleUniform};
 
 /// The time of day.
 pub(crate) fn time() -> Timestamp {
-    #[cfg(test)]
     if let Some(time) = simulated::time() {
         return time;
     }
@@ -14,7 +13,6 @@ pub(crate) fn time() -> Timestamp {
 
 /// A random number, for example for the jitter of a backoff.
 pub(crate) fn random<T: SampleUniform>(range: impl SampleRange<T>) -> T {
-    #[cfg(test)]
     let range = match simulated::random(range) {
         Ok(number) => return number,
         Err(range) => range,
@@ -52,8 +50,7 @@ pub(crate) fn release_memory() {
     }
 }
 
-#[cfg(test)]
-pub(crate) mod simulated {
+pub mod simulated {
     use std::cell::RefCell;
 
     use jiff::Timestamp;
@@ -67,11 +64,11 @@ pub(crate) mod simulated {
     }
 
     /// From now on, this thread's time of day follows Tokio's clock, and its random numbers depend on `seed`.
-    pub(crate) fn begin(seed: u64) {
+    pub fn begin(seed: u64) {
         SOURCES.set(Some((Instant::now(), StdRng::seed_from_u64(seed))));
     }
 
-    pub(crate) fn end() {
+    pub fn end() {
         SOURCES.set(None);
     }
 

@@ -304,7 +304,7 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
 }
 
 /// Runs a controller that is connected to the API server, with its leader election and the task that maintains the memberlist Secret.
-pub(crate) async fn run(
+pub async fn run(
     options: &Options,
     cluster: Kubernetes,
     changes: mpsc::Receiver<Change>,

@@ -200,11 +200,7 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
 }
 
 /// Takes over from frr-k8s, and returns the state of a new speaker.
-pub(crate) async fn prepare(
-    options: &Options,
-    cluster: &Kubernetes,
-    has_just_booted: bool,
-) -> Speaker {
+pub async fn prepare(options: &Options, cluster: &Kubernetes, has_just_booted: bool) -> Speaker {
     let common = &options.common;
     let frr_namespace = options.frr_namespace.as_ref().unwrap_or(&common.namespace);
     cluster

@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep_until};
 use tower::{BoxError, Service};
 
 use super::nodes::Transition;
-use crate::kubernetes::fake::{Answer, respond};
-use crate::telemetry::metrics::Registry;
+use crate::answer::{Answer, respond};
+use ferrolb::telemetry::metrics::Registry;
 
 mod account;
 mod admission;

@@ -17,7 +17,7 @@ use super::objects::{
     write,
 };
 use super::programs::{Manifest, Programs};
-use crate::process::system::simulated;
+use ferrolb::process::system::simulated;
 
 /// How long a deleted configuration stays in force.
 const DELETION: u64 = 45;

@@ -15,8 +15,8 @@ use ferrolb_protocols::{bfd, bgp};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use tokio::sync::{Notify, mpsc, watch};
 
-use crate::net::memberlist::Hosts;
-use crate::run::speaker::driver::Protocol;
+use ferrolb::net::memberlist::Hosts;
+use ferrolb::run::speaker::driver::Protocol;
 
 mod clients;
 mod connection;

@@ -19,9 +19,9 @@ use super::lan::Lan;
 use super::objects::create_nodes;
 use super::programs::Programs;
 use super::variable;
-use crate::cli::check;
-use crate::inspect::Cluster;
-use crate::kubernetes::{Observer, fake};
+use ferrolb::cli::check;
+use ferrolb::inspect::Cluster;
+use ferrolb::kubernetes::Observer;
 
 mod aggregates;
 mod operations;
@@ -170,7 +170,7 @@ impl Trial {
 
     fn observer(&self) -> Observer {
         let connection = self.programs.api.connection("person", Account::of_admin());
-        Observer::fake(fake::http(connection), NAMESPACE)
+        Observer::fake(crate::answer::http(connection), NAMESPACE)
     }
 
     /// Whether `ferrolb status` finds no error, and what it prints.

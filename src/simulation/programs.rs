@@ -13,13 +13,13 @@ use tokio_util::task::AbortOnDropHandle;
 use super::api::{Account, Api, NAMESPACE};
 use super::lan::{self, Lan};
 use super::nodes::{Kubelet, set_ready};
-use crate::cli::flags;
-use crate::cluster::Kind;
-use crate::http::server::Health;
-use crate::kubernetes::{SpeakerParams, fake};
-use crate::run::speaker::driver::{Connections, Membership as _, drive};
-use crate::run::{TaskContext, controller, speaker};
-use crate::telemetry::metrics::{self, Registry};
+use ferrolb::cli::flags;
+use ferrolb::cluster::Kind;
+use ferrolb::http::server::Health;
+use ferrolb::kubernetes::{Kubernetes, SpeakerParams};
+use ferrolb::run::speaker::driver::{Connections, Membership as _, drive};
+use ferrolb::run::{TaskContext, controller, speaker};
+use ferrolb::telemetry::metrics::{self, Registry};
 
 /// Which manifest the cluster uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -516,7 +516,12 @@ fn start(api: &Api, lan: &Lan, manifest: Manifest, pod: &Pod) -> Process {
         let mut registry = Registry::of_program("controller");
         metrics.register(&mut registry);
         let task = async move {
-            let start = fake::start(fake::http(api), &options.common, "metallb-controller", None);
+            let start = Kubernetes::start_simulated(
+                crate::answer::http(api),
+                &options.common,
+                "metallb-controller",
+                None,
+            );
             let (cluster, changes) = start.await;
             controller::run(&options, cluster, changes, context).await;
         };
@@ -547,8 +552,8 @@ fn start(api: &Api, lan: &Lan, manifest: Manifest, pod: &Pod) -> Process {
             options: &options,
             gossip: Some(members.status()),
         };
-        let start = fake::start(
-            fake::http(api),
+        let start = Kubernetes::start_simulated(
+            crate::answer::http(api),
             &options.common,
             "metallb-speaker",
             Some(selection),

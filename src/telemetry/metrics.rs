@@ -60,7 +60,7 @@ impl Registry {
     }
 
     /// The metrics that every component has, except for those read from `/proc`.
-    pub(crate) fn of_program(program: &'static str) -> Self {
+    pub fn of_program(program: &'static str) -> Self {
         let mut registry = Self::default();
         registry.add(move |out| {
             let labels = [
@@ -214,7 +214,7 @@ fn client(out: &mut Exposition, loaded: bool, stale: bool, updates: u64, update_
 #[derive(Debug, Default)]
 pub struct Controller {
     pub problems: Problems,
-    pub(crate) stats: ArcSwap<controller::Stats>,
+    pub stats: ArcSwap<controller::Stats>,
     /// The number of status writes by outcome: conflict, rejected, API server unavailable, and success.
     writes: [AtomicU64; 4],
 }

@@ -1,27 +1,6 @@
 use super::*;
 use crate::test_log::Log;
 
-impl Server {
-    pub(in crate::kubernetes) fn fake(http: Http, namespace: &str) -> Self {
-        let link = Arc::<Link>::default();
-        let long_ago = Instant::now() - 2 * LOADING_ROLES;
-        link.state.send_replace(State::Connected(long_ago));
-        Self {
-            client: kube::Client::new(observed(http.clone(), &link), namespace),
-            failover_client: kube::Client::new(with_limits(http), namespace),
-            link,
-        }
-    }
-
-    /// Like [`Server::wait`], with a fake server.
-    pub(in crate::kubernetes) async fn wait_for_fake(http: Http, namespace: &str) -> Self {
-        let server = Self::fake(http, namespace);
-        server.link.state.send_replace(State::Connecting);
-        server.wait_for_version("fake").await;
-        server
-    }
-}
-
 #[tokio::test]
 async fn lists_without_pages_are_compressed() {
     let http = tower::service_fn(async |request: Request<Body>| {

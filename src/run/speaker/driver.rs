@@ -51,7 +51,7 @@ const BATCH: usize = 256;
 const PUBLISH_DELAY: Duration = Duration::from_millis(100);
 
 /// The speaker announces nothing before it knows all objects of these kinds.
-pub(crate) const REQUIRED: [Kind; 5] = [
+pub const REQUIRED: [Kind; 5] = [
     Kind::Config,
     Kind::Services,
     Kind::Endpoints,

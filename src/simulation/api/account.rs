@@ -9,7 +9,7 @@ use super::NAMESPACE;
 
 /// What a service account may do.
 #[derive(Debug, Clone, Default)]
-pub(in crate::simulation) struct Account(Vec<Rule>);
+pub(crate) struct Account(Vec<Rule>);
 
 /// Without verbs, it permits everything.
 #[derive(Debug, Clone, Default)]
@@ -22,7 +22,7 @@ struct Rule {
 
 impl Account {
     /// Reads the roles of an account from a manifest, without those for some resources. `resource:verb`: only the rule with this verb.
-    pub(in crate::simulation) fn of(name: &str, manifest: &str, without: &[&str]) -> Self {
+    pub(crate) fn of(name: &str, manifest: &str, without: &[&str]) -> Self {
         let objects: Vec<Value> = serde_yaml::Deserializer::from_str(manifest)
             .map(|document| Value::deserialize(document).unwrap())
             .collect();
@@ -63,7 +63,7 @@ impl Account {
     }
 
     /// May do everything.
-    pub(in crate::simulation) fn of_admin() -> Self {
+    pub(crate) fn of_admin() -> Self {
         Self(vec![Rule::default()])
     }
 

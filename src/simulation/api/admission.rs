@@ -5,12 +5,12 @@ use k8s_openapi::ByteString;
 use serde_json::{Value, json};
 
 use super::{Api, DEFINITIONS, Key};
-use crate::kubernetes::schema::{self, UNKNOWN_FIELD};
-use crate::simulation::nodes::create_endpoints;
+use crate::nodes::create_endpoints;
+use ferrolb::kubernetes::schema::{self, UNKNOWN_FIELD};
 
 impl Api {
     /// Creates or replaces an object, unless it is refused. Returns what kubectl says.
-    pub(in crate::simulation) fn apply(&self, object: &Value) -> Vec<String> {
+    pub(crate) fn apply(&self, object: &Value) -> Vec<String> {
         let mut object = object.clone();
         let found = schema::admit(&mut object).unwrap_or_default();
         let messages = found
@@ -72,7 +72,7 @@ impl Api {
     }
 
     /// The plural name of its kind, its namespace and its name.
-    pub(in crate::simulation) fn key_of(object: &Value) -> Key {
+    pub(crate) fn key_of(object: &Value) -> Key {
         let kind = object["kind"].as_str().unwrap_or_default();
         let plural = DEFINITIONS.iter().find(|(_, known, _)| *known == kind);
         let plural = plural.map_or(format!("{}s", kind.to_lowercase()), |(plural, ..)| {

@@ -11,9 +11,9 @@ use tokio::time::Instant;
 
 use super::account::Account;
 use super::{CHANGES, Call, DEFINITIONS, Key, PAGE, Query, State, Watch};
-use crate::kubernetes::fake::{Answer, status};
-use crate::simulation::checks::address;
-use crate::simulation::nodes::{Transition, with_pod};
+use crate::answer::{Answer, status};
+use crate::checks::address;
+use crate::nodes::{Transition, with_pod};
 
 /// A request after its URL was read.
 struct Operation {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::request::Parts;
 use tokio::time::Instant;
 
-use crate::kubernetes::fake::Answer;
+use crate::answer::Answer;
 
 /// How often one request of a client may fail within [`WINDOW`]. The controllers' Lease needs the most: the leader election and the
 /// failover of dead nodes both read it, and both have deadlines of a few seconds.

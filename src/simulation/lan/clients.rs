@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 
 use super::connection::Plug;
 use super::{INTERFACE_INDEX, Lan, State, node_at, now};
-use crate::run::speaker::handover::Netfilter;
+use ferrolb::run::speaker::handover::Netfilter;
 
 /// As in `net::handover::rules`.
 const PASSED_TIMEOUT: Duration = Duration::from_secs(5);
@@ -152,29 +152,29 @@ impl State {
 
 impl Lan {
     /// Where the clients send the packets for an IP.
-    pub(in crate::simulation) fn neighbour(&self, ip: IpAddr) -> Option<usize> {
+    pub(crate) fn neighbour(&self, ip: IpAddr) -> Option<usize> {
         self.lock().clients.neighbours.get(&ip).copied()
     }
 
     /// The connections that were reset since the last call although their node was alive.
-    pub(in crate::simulation) fn take_lost_connections(&self) -> Vec<String> {
+    pub(crate) fn take_lost_connections(&self) -> Vec<String> {
         let mut state = self.lock();
         state.exchange_packets();
         state.clients.lost.drain(..).map(|(_, loss)| loss).collect()
     }
 
     /// Speakers that start at the same time may announce before they have found all others, and then know nothing of their connections.
-    pub(in crate::simulation) fn excuse_losses_of_a_joint_start(&self) {
+    pub(crate) fn excuse_losses_of_a_joint_start(&self) {
         self.lock().clients.healed_at = Some(now() + HEALING);
     }
 
     /// Closes all connections. The clients open new ones through the nodes that announce the IPs now.
-    pub(in crate::simulation) fn close_connections(&self) {
+    pub(crate) fn close_connections(&self) {
         self.lock().clients.open.clear();
     }
 
     /// Makes the clients forget the IPs that no Service has any more. Their connections end in any case.
-    pub(in crate::simulation) fn keep_clients_of(&self, ips: &BTreeSet<IpAddr>) {
+    pub(crate) fn keep_clients_of(&self, ips: &BTreeSet<IpAddr>) {
         let clients = &mut self.lock().clients;
         clients.neighbours.retain(|ip, _| ips.contains(ip));
         clients.first_announced.retain(|ip, _| ips.contains(ip));
@@ -184,7 +184,7 @@ impl Lan {
     }
 
     /// How many rules for passing packets on all nodes have.
-    pub(in crate::simulation) fn next_hops(&self) -> usize {
+    pub(crate) fn next_hops(&self) -> usize {
         let state = self.lock();
         let rules = state
             .clients

@@ -16,12 +16,12 @@ use tokio::sync::watch;
 
 use super::clients::Kernel;
 use super::{Host, INTERFACE, Lan, Occupant, PORT, Port, State, address, node_at, now};
-use crate::net::liveness::{LivenessFn, Probe};
-use crate::net::memberlist::Hosts;
-use crate::run::speaker::driver::{Membership, Protocol};
-use crate::run::speaker::handover::Netfilter;
-use crate::run::speaker::probes::ProbeFn;
-use crate::simulation::node_name;
+use crate::node_name;
+use ferrolb::net::liveness::{LivenessFn, Probe};
+use ferrolb::net::memberlist::Hosts;
+use ferrolb::run::speaker::driver::{Membership, Protocol};
+use ferrolb::run::speaker::handover::Netfilter;
+use ferrolb::run::speaker::probes::ProbeFn;
 
 /// The process of a speaker in the network.
 pub(super) struct Plug {
@@ -42,15 +42,15 @@ impl Plug {
     }
 }
 
-pub(in crate::simulation) struct Connection {
+pub(crate) struct Connection {
     pub(super) plug: Arc<Plug>,
-    pub(in crate::simulation) tests: Protocol<'static, Test, (IpAddr, Outcome)>,
-    pub(in crate::simulation) bgp: Protocol<'static, bgp::Command, bgp::Report>,
-    pub(in crate::simulation) bfd: Protocol<'static, bfd::Command, bfd::Report>,
+    pub(crate) tests: Protocol<'static, Test, (IpAddr, Outcome)>,
+    pub(crate) bgp: Protocol<'static, bgp::Command, bgp::Report>,
+    pub(crate) bfd: Protocol<'static, bfd::Command, bfd::Report>,
 }
 
 impl Connection {
-    pub(in crate::simulation) fn layer2(&self) -> Box<dyn FnMut(layer2::Command) + Send> {
+    pub(crate) fn layer2(&self) -> Box<dyn FnMut(layer2::Command) + Send> {
         let plug = self.plug.clone();
         Box::new(move |command| {
             plug.act(|state| {
@@ -86,7 +86,7 @@ impl Connection {
     }
 
     /// `has_capability` says whether the speaker has `NET_ADMIN`.
-    pub(in crate::simulation) fn netfilter(&self, has_capability: bool) -> Box<dyn Netfilter> {
+    pub(crate) fn netfilter(&self, has_capability: bool) -> Box<dyn Netfilter> {
         Box::new(Kernel {
             plug: self.plug.clone(),
             has_capability,
@@ -94,7 +94,7 @@ impl Connection {
     }
 
     /// Hosts answer after a millisecond.
-    pub(in crate::simulation) fn probe_node(&self) -> LivenessFn {
+    pub(crate) fn probe_node(&self) -> LivenessFn {
         let (lan, node) = (self.plug.lan.clone(), self.plug.node);
         Arc::new(move |address, question| {
             let lan = lan.clone();
@@ -119,7 +119,7 @@ impl Connection {
     }
 
     /// As `net::layer2::probe`.
-    pub(in crate::simulation) fn probe(&self) -> ProbeFn {
+    pub(crate) fn probe(&self) -> ProbeFn {
         let (lan, node) = (self.plug.lan.clone(), self.plug.node);
         Arc::new(move |ips, timing| {
             let lan = lan.clone();
@@ -136,7 +136,7 @@ impl Connection {
     }
 
     /// As `net::forwarding::check`.
-    pub(in crate::simulation) fn check_forwarding(
+    pub(crate) fn check_forwarding(
         &self,
     ) -> Box<dyn Fn(SocketAddr) -> BoxFuture<'static, bool> + Send> {
         let (lan, node) = (self.plug.lan.clone(), self.plug.node);
@@ -150,22 +150,22 @@ impl Connection {
         })
     }
 
-    pub(in crate::simulation) fn local_network(&self) -> watch::Receiver<LocalNetwork> {
+    pub(crate) fn local_network(&self) -> watch::Receiver<LocalNetwork> {
         let state = self.plug.lan.lock();
         state.hosts[self.plug.node].local_network.subscribe()
     }
 
-    pub(in crate::simulation) fn networks(&self) -> watch::Receiver<BTreeSet<IpNet>> {
+    pub(crate) fn networks(&self) -> watch::Receiver<BTreeSet<IpNet>> {
         let state = self.plug.lan.lock();
         state.hosts[self.plug.node].networks.subscribe()
     }
 
-    pub(in crate::simulation) fn is_requested(&self) -> Box<dyn Fn(IpAddr) -> bool + Send> {
+    pub(crate) fn is_requested(&self) -> Box<dyn Fn(IpAddr) -> bool + Send> {
         let lan = self.plug.lan.clone();
         Box::new(move |_| lan.lock().site.has_link_route)
     }
 
-    pub(in crate::simulation) fn members(&self) -> Member {
+    pub(crate) fn members(&self) -> Member {
         Member(self.plug.clone())
     }
 }
@@ -185,7 +185,7 @@ impl Drop for Plug {
 }
 
 /// The real memberlist, whose packets the simulated network carries.
-pub(in crate::simulation) struct Member(Arc<Plug>);
+pub(crate) struct Member(Arc<Plug>);
 
 impl Membership for Member {
     fn status(&self) -> watch::Receiver<Status> {

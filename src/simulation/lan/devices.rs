@@ -69,7 +69,7 @@ impl State {
 
 impl Lan {
     /// Starts a host that is no node, or stops it.
-    pub(in crate::simulation) fn set_host(&self, ip: IpAddr, is_on: bool) {
+    pub(crate) fn set_host(&self, ip: IpAddr, is_on: bool) {
         if is_on {
             self.occupy(ip, Occupant::Device);
         } else {
@@ -77,21 +77,21 @@ impl Lan {
         }
     }
 
-    pub(in crate::simulation) fn occupy(&self, ip: IpAddr, occupant: Occupant) {
+    pub(crate) fn occupy(&self, ip: IpAddr, occupant: Occupant) {
         self.lock().others.insert(ip, occupant);
     }
 
     /// The IPs for which something other than a speaker replies.
-    pub(in crate::simulation) fn occupied(&self) -> BTreeSet<IpAddr> {
+    pub(crate) fn occupied(&self) -> BTreeSet<IpAddr> {
         self.lock().others.keys().copied().collect()
     }
 
     /// The IPs that speakers have probed since the last call.
-    pub(in crate::simulation) fn take_probed(&self) -> BTreeSet<IpAddr> {
+    pub(crate) fn take_probed(&self) -> BTreeSet<IpAddr> {
         std::mem::take(&mut self.lock().probes.ips)
     }
 
-    pub(in crate::simulation) fn check_probe_rate(&self) -> Result<(), String> {
+    pub(crate) fn check_probe_rate(&self) -> Result<(), String> {
         match self.lock().probes.peak {
             ..=MAX_PROBES_PER_SECOND => Ok(()),
             peak => Err(format!("a node has sent {peak} probes within a second")),

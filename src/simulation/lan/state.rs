@@ -19,11 +19,11 @@ use super::{
     ASNS, BFD, CLIENTS_V6, Event, Faults, Host, INTERFACE_INDEX, OTHER_ROUTERS, PORT, Port, ROUTER,
     Route, State, address, node_at, now,
 };
-use crate::net::memberlist;
-use crate::simulation::node_name;
+use crate::node_name;
+use ferrolb::net::memberlist;
 
 /// The MAC address of the host with this IP.
-pub(in crate::simulation) fn mac_of(ip: IpAddr) -> MacAddr {
+pub(crate) fn mac_of(ip: IpAddr) -> MacAddr {
     let IpAddr::V4(ip) = ip else {
         unreachable!("all hosts have IPv4 addresses");
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{Outside, REPORTED, SETUPS, Trial, about, in_virtual_time, render};
-use crate::simulation::nodes::create_endpoints;
+use crate::nodes::create_endpoints;
 
 fn advertisement(name: &str, length: u8) -> Value {
     json!({

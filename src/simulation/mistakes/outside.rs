@@ -6,9 +6,9 @@ use ferrolb_protocols::layer2::client::Outcome;
 use serde_json::{Value, json};
 
 use super::setups::PASSWORD;
-use crate::simulation::api::Api;
-use crate::simulation::lan::{Lan, Site};
-use crate::simulation::nodes::set_ready;
+use crate::api::Api;
+use crate::lan::{Lan, Site};
+use crate::nodes::set_ready;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outside {

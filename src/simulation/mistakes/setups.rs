@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use crate::simulation::programs::Manifest;
+use crate::programs::Manifest;
 
 #[derive(Debug)]
 pub(super) struct Setup {

@@ -1,9 +1,15 @@
 //! The simulated cluster: the real controllers and speakers in one process and in virtual time, with an API server in memory and a simulated
 //! network. Random events happen, and when it is quiet again, everything that users rely on must be as it should be.
 //!
-//! A failure prints the seed, which repeats it exactly: `SEED=7 cargo test --lib simulation::one -- --ignored --nocapture`. With `SHRINK=1`, it
+//! A failure prints the seed, which repeats it exactly: `SEED=7 cargo test --workspace --test simulation -- --exact one --ignored --nocapture`. With `SHRINK=1`, it
 //! also prints the shortest history that still fails.
 
+#![cfg(test)]
+#![cfg(target_os = "linux")]
+
+#[path = "../../tests/support/answer.rs"]
+#[expect(dead_code, reason = "shared with other tests")]
+mod answer;
 mod api;
 mod checks;
 mod classes;
@@ -13,6 +19,9 @@ mod election;
 mod event;
 mod first_start;
 mod handover;
+#[path = "../../tests/support/heap.rs"]
+#[expect(dead_code, reason = "shared with other tests")]
+mod heap;
 mod history;
 mod ip_conflicts;
 mod lan;
@@ -26,6 +35,7 @@ mod status;
 
 use checks::Format;
 use event::{Deletion, Event};
+use ferrolb::kubernetes::Http;
 use history::History;
 use programs::Manifest;
 
