@@ -14,6 +14,7 @@ pub mod liveness;
 pub mod memberlist;
 pub mod namespace;
 pub(crate) mod netfilter;
+pub(crate) mod netlink;
 pub mod return_path;
 mod sys;
 pub(crate) mod thread;

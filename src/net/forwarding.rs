@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use netlink_bindings::rt_addr::{self, Ifaddrmsg};
-use netlink_socket2::NetlinkSocket;
 use nix::time::{ClockId, clock_gettime};
 use socket2::{Domain, Socket, Type};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use super::netlink::NetlinkSocket;
 use super::{filter, sys};
 
 /// A speaker that starts later than this after the boot has only been restarted. The kubelet starts its pods within a minute or two.

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use ferrolb_core::handover::{ConnectionCounts, Inactive};
 use netlink_bindings::conntrack::NfCtTcpState;
-use netlink_socket2::NetlinkSocket;
 
 use super::netfilter::conntrack;
+use super::netlink::NetlinkSocket;
 use super::{interfaces, return_path};
 
 mod rules;

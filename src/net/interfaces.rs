@@ -13,10 +13,10 @@ use libc::{IFA_F_DADFAILED, IFA_F_DEPRECATED, IFA_F_OPTIMISTIC, IFA_F_SECONDARY,
 use netlink_bindings::rt_addr::{self, Ifaddrmsg, IterableAddrAttrs};
 use netlink_bindings::rt_link::{self, Ifinfomsg, IterableLinkAttrs};
 use netlink_bindings::rt_route::{self, Rtmsg};
-use netlink_socket2::NetlinkSocket;
 use nix::net::if_::if_nametoindex;
 
 use super::family;
+use super::netlink::NetlinkSocket;
 
 /// All interfaces of this node, sorted by index.
 pub(crate) fn list() -> io::Result<Vec<Interface>> {

@@ -19,11 +19,11 @@ use netlink_bindings::rt_addr::{self, Ifaddrmsg};
 use netlink_bindings::rt_link::{self, Ifinfomsg};
 use netlink_bindings::rt_route::{self, Rtmsg};
 use netlink_bindings::traits::Pusher as _;
-use netlink_socket2::NetlinkSocket;
 use nix::errno::Errno;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::{getegid, geteuid};
 
+use super::netlink::NetlinkSocket;
 use super::{family, netlink_attribute};
 
 /// Attributes from linux/veth.h, linux/if_link.h and linux/ip.h.

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use netlink_bindings::nftables::{Chained, Nfgenmsg};
 use netlink_bindings::traits::Pusher;
-use netlink_socket2::NetlinkSocket;
 
 use super::family;
+use super::netlink::NetlinkSocket;
 
 pub(crate) mod conntrack;
 pub(crate) mod expressions;
@@ -39,7 +39,7 @@ pub(crate) fn transaction(
     batch.request().op_batch_begin_do(&batch_header);
     change(&header(like), &mut batch);
     batch.request().op_batch_end_do(&batch_header);
-    Ok(socket.request_chained(&batch.finalize())?.recv_all()?)
+    socket.request_batch(&batch.finalize())
 }
 
 pub(crate) fn delete_table(

@@ -9,10 +9,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ferrolb_protocols::interface::Interface;
 use netlink_bindings::rt_route::{self, Rtmsg};
 use netlink_bindings::rt_rule::{self, FibRuleAttrs, FibRuleHdr, IterableFibRuleAttrs};
-use netlink_socket2::NetlinkSocket;
 use nix::net::if_::if_indextoname;
 
 use super::interfaces;
+use super::netlink::NetlinkSocket;
 use super::sys::family;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

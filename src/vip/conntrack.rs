@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use ferrolb_core::vip::connections::Connection;
 use netlink_bindings::conntrack::NfCtTcpState;
-use netlink_socket2::NetlinkSocket;
 
 use crate::net::netfilter::conntrack::{Entry, for_each_to};
+use crate::net::netlink::NetlinkSocket;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Entries {

@@ -36,12 +36,12 @@ use anyhow::Context as _;
 use ipnet::IpNet;
 use netlink_bindings::nftables::{Nfgenmsg, Request, SetFlags};
 use netlink_bindings::traits::Pusher as _;
-use netlink_socket2::NetlinkSocket;
 
 use super::conntrack::{self, Entries};
 use super::options::Port;
 use crate::net::netfilter;
 use crate::net::netfilter::expressions::{self as nft, Expressions, octets};
+use crate::net::netlink::NetlinkSocket;
 use crate::net::thread::{Commands, Thread};
 
 const TABLE: &CStr = c"ferrolb-vip";

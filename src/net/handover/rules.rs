@@ -40,11 +40,11 @@ use ferrolb_core::handover::{
 };
 use netlink_bindings::nftables::{Chained, Nfgenmsg, Request, SetFlags};
 use netlink_bindings::traits::Pusher as _;
-use netlink_socket2::NetlinkSocket;
 
 use super::why_inactive;
 use crate::net::netfilter::expressions::{self as nft, ConntrackState, Expressions, octets};
 use crate::net::netfilter::{self, address_type, transaction};
+use crate::net::netlink::NetlinkSocket;
 
 const TABLE: &CStr = c"ferrolb-handover";
 

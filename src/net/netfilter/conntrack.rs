@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use netlink_bindings::conntrack::{IterableConntrackAttrs, IterableTupleAttrs, Nfgenmsg, Request};
 use netlink_bindings::nftables;
 use netlink_bindings::traits::Pusher as _;
-use netlink_socket2::NetlinkSocket;
 
 use super::expressions::push;
 use super::header;
 use crate::net::family;
+use crate::net::netlink::NetlinkSocket;
 
 /// net/netfilter/nf_internals.h: `CTA_FILTER_F_CTA_IP_DST`.
 const FILTER_DESTINATION: u32 = 1 << 1;

@@ -13,7 +13,6 @@ use futures::FutureExt as _;
 use futures::future::ready;
 use hyper::StatusCode;
 use netlink_bindings::rt_neigh::{self, Ndmsg};
-use netlink_socket2::NetlinkSocket;
 use tokio::net::UdpSocket;
 use tokio::runtime::{self, Handle};
 use tokio::time::{sleep, timeout};
@@ -22,6 +21,7 @@ use super::folder::Folder;
 use crate::http;
 use crate::http::server;
 use crate::net::namespace::Client;
+use crate::net::netlink::NetlinkSocket;
 use crate::telemetry::metrics;
 use crate::terminal::output::println;
 
