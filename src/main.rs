@@ -6,6 +6,8 @@ fn main() -> ExitCode {
     if cfg!(target_feature = "crt-static") {
         disable_nss_modules();
     }
+    #[cfg(target_os = "linux")]
+    ferrolb::process::clone3::enable_fallback();
     // An argument that is not UTF-8 is not a valid flag either, and appears in the error message.
     let args = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned());
     ferrolb::cli::run(&args.collect::<Vec<_>>())

@@ -1,4 +1,6 @@
 //! What a process gets from its environment: its options, the time of day, and random numbers.
 
+#[cfg(target_os = "linux")]
+pub mod clone3;
 pub mod options;
 pub mod system;

@@ -3,6 +3,7 @@
 //! A panic in any thread stops the process. Otherwise a speaker without one of its threads could announce addresses that it does not serve.
 
 use std::future::Future;
+use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +48,10 @@ where
     match log {
         Ok(log) => logging::init(log, filter),
         // The thread of the log did not start, so the error cannot be logged.
-        Err(_) => return ExitCode::FAILURE,
+        Err(error) => {
+            let _ = writeln!(std::io::stderr(), "cannot start a thread: {error}");
+            return ExitCode::FAILURE;
+        }
     }
     exit_on_panic();
     raise_file_limit();

@@ -198,7 +198,7 @@ fn log_problem(problem: &Problem) {
             %client,
             "rp_filter drops a client's packets: set it to 2, or correct the route"
         ),
-        Problem::StrictArpOff { .. } | Problem::NoCarrier { .. } => {}
+        Problem::Unavailable { .. } | Problem::StrictArpOff { .. } | Problem::NoCarrier { .. } => {}
     }
 }
 

@@ -11,6 +11,8 @@ mod acceptance;
 mod chaos;
 #[path = "e2e/failover.rs"]
 mod failover;
+#[path = "e2e/hosts.rs"]
+mod hosts;
 #[path = "e2e/ip_conflicts.rs"]
 mod ip_conflicts;
 #[path = "support/kernel.rs"]

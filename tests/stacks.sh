@@ -62,6 +62,6 @@ guest_bgp() { RUNNER="lab/guest run $IMAGES.guest.bgp" test_with_root "BGP and B
 
 # The cluster tests of .ci/run. On two cores, the emulated node fails its liveness probes if kubeadm's control planes run beside it.
 gate() {
-  cluster "on_stack kubeadm"
+  cluster "on_stack kubeadm" hosts
   cluster "on_stack ipvs" api_server
 }

@@ -10,6 +10,7 @@ pub mod dead_nodes;
 pub mod handover;
 pub mod ip;
 pub mod ip_conflicts;
+pub mod kernel;
 mod log;
 pub mod migrate;
 pub mod prober;

@@ -47,6 +47,7 @@ mod event;
 mod health;
 mod ip_conflicts;
 mod later_conflicts;
+mod layer2_outage;
 mod members;
 mod network_condition;
 mod networks;
@@ -250,7 +251,7 @@ impl Speaker {
                     ip,
                     protocol: announced.how.protocol(),
                     is_effective: match &announced.how {
-                        How::Layer2(_) => true,
+                        How::Layer2(_) => self.layer2_outage().is_none(),
                         How::Bgp(advertisements, _) => self.is_route_carried(advertisements, ip),
                     },
                 })

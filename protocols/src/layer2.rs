@@ -94,6 +94,8 @@ pub struct Counters {
 /// A problem that the operator has to solve.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Problem {
+    /// This process cannot open packet sockets or list the interfaces, and so replies on no interface at all.
+    Unavailable { error: String },
     /// Another device uses an announced address.
     AddressConflict {
         address: IpAddr,
@@ -131,7 +133,7 @@ impl Problem {
             Self::AddressConflict { address, .. }
             | Self::AddressOnHost { address, .. }
             | Self::RequestsDropped { address, .. } => Some(*address),
-            Self::StrictArpOff { .. } | Self::NoCarrier { .. } => None,
+            Self::Unavailable { .. } | Self::StrictArpOff { .. } | Self::NoCarrier { .. } => None,
         }
     }
 }

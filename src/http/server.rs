@@ -57,6 +57,8 @@ pub struct Health {
     beat: Mutex<Option<Instant>>,
     /// The kinds of objects whose initial sync is not complete yet.
     waiting: Mutex<BTreeSet<Kind>>,
+    /// See [`Health::set_fault`].
+    fault: Mutex<Option<String>>,
 }
 
 impl Health {
@@ -65,6 +67,7 @@ impl Health {
         Self {
             beat: Mutex::default(),
             waiting: Mutex::new(needs.iter().copied().collect()),
+            fault: Mutex::default(),
         }
     }
 
@@ -76,6 +79,24 @@ impl Health {
     /// Records that the initial sync of this kind is complete.
     pub fn known(&self, kind: Kind) {
         lock(&self.waiting).remove(&kind);
+    }
+
+    /// Sets why the component cannot do its work. A fault fails `/readyz`.
+    pub fn set_fault(&self, fault: Option<&str>) {
+        *lock(&self.fault) = fault.map(str::to_owned);
+    }
+
+    /// The fault of a component that has not accepted a configuration. It also fails `/metrics`, MetalLB's readiness probe, because the
+    /// configuration may yet make the component exit.
+    pub(crate) fn startup_fault(&self) -> Option<String> {
+        let is_starting = lock(&self.waiting).contains(&Kind::Config);
+        lock(&self.fault).clone().filter(|_| is_starting)
+    }
+
+    pub(crate) fn why_not_ready(&self) -> Option<String> {
+        let waiting = self.waiting_for().join(", ");
+        let waiting = (!waiting.is_empty()).then(|| format!("waiting for {waiting}"));
+        lock(&self.fault).clone().or(waiting)
     }
 
     /// How long the event loop has been stuck, if it is.
@@ -135,21 +156,21 @@ pub fn pages(registry: Registry, health: Arc<Health>) -> Router {
     };
     let check = |error: Option<String>| match error {
         None => response(StatusCode::OK, TEXT, "ok\n"),
-        Some(error) => response(StatusCode::SERVICE_UNAVAILABLE, TEXT, error),
+        Some(error) => response(StatusCode::SERVICE_UNAVAILABLE, TEXT, error + "\n"),
     };
     Arc::new(move |path| {
         let page = match path {
-            "/metrics" => build("/metrics", METRICS, Registry::render),
+            "/metrics" => match health.startup_fault() {
+                None => build("/metrics", METRICS, Registry::render),
+                fault => check(fault),
+            },
             "/problems" => build("/problems", JSON, Registry::problems),
             "/state" => build("/state", JSON, Registry::state),
             "/healthz" => check(health.stuck_for().map(|silence| {
                 let silence = humantime::format_duration(Duration::from_secs(silence.as_secs()));
-                format!("the event loop has been stuck for {silence}\n")
+                format!("the event loop has been stuck for {silence}")
             })),
-            "/readyz" => {
-                let waiting = health.waiting_for().join(", ");
-                check((!waiting.is_empty()).then(|| format!("waiting for {waiting}\n")))
-            }
+            "/readyz" => check(health.why_not_ready()),
             _ => {
                 let (namespace, name) = path.strip_prefix("/state/services/")?.split_once('/')?;
                 return Some(decision(speaker.clone(), ObjectKey::new(namespace, name)).boxed());

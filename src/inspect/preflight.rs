@@ -10,6 +10,7 @@ use super::{Cluster, Component, Finding, object, text_or};
 use crate::kubernetes::{DaemonSet, Observer};
 
 mod first_installation;
+mod kernels;
 mod nodes;
 
 pub use first_installation::FirstInstallation;

@@ -6,6 +6,7 @@ use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use ferrolb_core::kernel::KernelVersion;
 use futures::future::try_join_all;
 use netlink_bindings::rt_addr::{self, Ifaddrmsg};
 use nix::time::{ClockId, clock_gettime};
@@ -33,7 +34,17 @@ const MAX_TTL: libc::c_int = 255;
 
 const LOOPBACK_INDEX: u32 = 1;
 
+/// Whether the node should rank last until [`check`] succeeds. It does not on a kernel where the check could only fail.
 pub fn has_just_booted() -> bool {
+    let required = KernelVersion::FORWARDING_CHECK;
+    if let Some(version) = sys::kernel_before(required) {
+        tracing::info!(
+            event = "forwardingCheckInactive",
+            kernel = %version,
+            "the forwarding check needs {required}, taking IPs back at once after a reboot"
+        );
+        return false;
+    }
     network_age().is_ok_and(|age| age < BOOT_WINDOW)
 }
 

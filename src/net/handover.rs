@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use ferrolb_core::handover::{ConnectionCounts, Inactive};
+use ferrolb_core::kernel::KernelVersion;
 use netlink_bindings::conntrack::NfCtTcpState;
 
 use super::netfilter::conntrack;
@@ -49,6 +50,10 @@ pub fn api_service() -> Option<SocketAddr> {
 /// # Errors
 /// Why handover cannot work on this node.
 pub fn check(service: Option<SocketAddr>) -> Result<(), Inactive> {
+    // RHEL 7 has backported parts of nftables, so an old kernel that accepts the rules may still not apply them correctly.
+    if let Some(version) = super::sys::kernel_before(KernelVersion::HANDOVER) {
+        return Err(Inactive::OldKernel(version));
+    }
     let service = service.ok_or(Inactive::NoTranslation)?;
     let has_translation = || -> Result<bool, Inactive> {
         let mut is_found = false;

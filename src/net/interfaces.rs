@@ -72,7 +72,7 @@ pub(crate) fn list_in(vrf: Option<&str>) -> io::Result<Vec<Interface>> {
 
 /// DHCPv6 assigns addresses as /128, and the subnet is only a route (RFC 5942). This gives such an address the prefix length of that route.
 fn add_on_link_prefix(netlink: &mut NetlinkSocket, interface: &mut Interface) {
-    /// linux/rtnetlink.h: the reply describes the matching route, and not the destination.
+    /// linux/rtnetlink.h: the reply describes the matching route, and not the destination. Linux ignores the flag before 4.13.
     const RTM_F_FIB_MATCH: u32 = 0x2000;
 
     let has_subnet = interface.networks().iter().any(|net| net.addr().is_ipv6());
@@ -130,7 +130,8 @@ fn interface(header: &Ifinfomsg, link: &IterableLinkAttrs<'_>) -> Interface {
         has_broadcast: has(libc::IFF_BROADCAST),
         no_arp: has(libc::IFF_NOARP),
         is_port: link.get_master().unwrap_or(0) != 0 && port_kind != Some(c"vrf"),
-        is_bond_port: port_kind == Some(c"bond"),
+        // Linux names the kind of a port only since 3.14.
+        is_bond_port: port_kind.map_or(has(libc::IFF_SLAVE), |kind| kind == c"bond"),
         vrf: match (kind, port_kind) {
             (Some(kind), _) if kind == c"vrf" => Some(header.ifi_index.cast_unsigned()),
             (_, Some(kind)) if kind == c"vrf" => link.get_master().ok(),

@@ -13,6 +13,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 
+use anyhow::Context as _;
 use ferrolb_protocols::interface::Interface;
 use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use ferrolb_protocols::layer2::{Command, Counters, MacAddr, Problem, Protocol, ResponderId};
@@ -34,6 +35,7 @@ mod dropped;
 mod echo;
 mod groups;
 mod monitor;
+pub mod optional;
 pub mod probe;
 mod responder;
 pub mod tester;
@@ -158,8 +160,9 @@ impl Layer2 {
     /// Announces on interfaces with the names in `only`, or on all if it is empty, except for those that match `excluded`.
     ///
     /// # Errors
-    /// The capability `NET_RAW` is missing, or a socket cannot be opened.
+    /// The capability `NET_RAW` is missing, a socket cannot be opened, or the interfaces cannot be listed.
     pub fn start(only: Vec<String>, excluded: RegexSet) -> anyhow::Result<Self> {
+        interfaces::list().context("cannot list the network interfaces")?;
         Self::open(only, excluded).map_err(|error| {
             let context = match error.kind() {
                 io::ErrorKind::PermissionDenied => FORBIDDEN,

@@ -5,7 +5,9 @@ use std::mem::zeroed;
 use std::net::IpAddr;
 use std::os::fd::AsRawFd as _;
 
+use ferrolb_core::kernel::KernelVersion;
 use nix::sys::socket::{LinkAddr, recvfrom};
+use nix::sys::utsname::uname;
 use socket2::{Domain, SockAddr, SockAddrStorage, SockFilter, Socket, Type};
 
 /// Large enough that no frame is lost while this process is stalled.
@@ -13,6 +15,12 @@ const RECEIVE_BUFFER: usize = 1 << 20;
 
 /// Frames to read from one socket before the next.
 const BATCH: usize = 64;
+
+/// The version of the running kernel, if it is older than `required`.
+pub(super) fn kernel_before(required: KernelVersion) -> Option<KernelVersion> {
+    let version = KernelVersion::parse(uname().ok()?.release().to_str()?)?;
+    (version < required).then_some(version)
+}
 
 /// The family of an address in netlink messages: `AF_INET`, `AF_INET6`.
 pub(crate) fn family(address: IpAddr) -> u8 {

@@ -18,6 +18,7 @@ use crate::kubernetes::{Kubernetes, SpeakerParams};
 use crate::net::bfd::Bfd;
 use crate::net::bgp::Bgp;
 use crate::net::layer2::Layer2;
+use crate::net::layer2::optional::OptionalLayer2;
 use crate::net::layer2::tester::Tester;
 use crate::net::{self, memberlist};
 use crate::process::options::{Memberlist, Speaker as Options};
@@ -40,7 +41,7 @@ const EXCLUDED_INTERFACES: &str = "/etc/metallb/excludel2.yaml";
 
 /// The protocols that announce addresses.
 pub struct Protocols {
-    layer2: Arc<Layer2>,
+    layer2: OptionalLayer2,
     tester: Tester,
     tested: mpsc::UnboundedReceiver<(IpAddr, Outcome)>,
     bgp: Bgp,
@@ -50,18 +51,18 @@ pub struct Protocols {
 }
 
 impl Protocols {
-    /// Layer 2 uses only `interfaces`, or all if the list is empty, except for those that match `excluded`.
+    /// Starts the other protocols. `layer2` is the result of [`Layer2::start`].
     ///
     /// # Errors
-    /// A socket cannot be opened, for example because a capability is missing.
-    pub fn start(interfaces: Vec<String>, excluded: RegexSet) -> anyhow::Result<Self> {
-        let layer2 = Layer2::start(interfaces, excluded)?;
+    /// A thread or a file descriptor cannot be created.
+    pub fn start(layer2: anyhow::Result<Layer2>) -> anyhow::Result<Self> {
+        let layer2 = OptionalLayer2::new(layer2);
         let (tester, tested) = Tester::start()?;
         let (bgp_report, bgp_reports) = mpsc::unbounded_channel();
         let (bfd_report, bfd_reports) = mpsc::unbounded_channel();
         let bgp = Bgp::start(bgp_report, layer2.interfaces());
         Ok(Self {
-            layer2: Arc::new(layer2),
+            layer2,
             tester,
             tested,
             bgp,
@@ -74,14 +75,14 @@ impl Protocols {
     pub fn register(&self, registry: &mut Registry) {
         let bgp = self.bgp.metrics();
         registry.add(move |out: &mut Exposition| metrics::bgp(&bgp.peers(), out));
-        let (bgp, layer2) = (self.bgp.metrics(), Arc::downgrade(&self.layer2));
+        let (bgp, layer2) = (self.bgp.metrics(), self.layer2.downgrade());
         registry.add_state(move |state| {
             metrics::bgp_state(&bgp.peers(), state);
             if let Some(layer2) = layer2.upgrade() {
                 metrics::layer2_state(&layer2, state);
             }
         });
-        let (layer2, bfd) = (Arc::downgrade(&self.layer2), Arc::downgrade(&self.bfd));
+        let (layer2, bfd) = (self.layer2.downgrade(), Arc::downgrade(&self.bfd));
         registry.add(move |out: &mut Exposition| {
             if let Some(layer2) = layer2.upgrade() {
                 metrics::layer2(&layer2.counters(), out);
@@ -155,10 +156,13 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
     super::log_start("speaker", common);
     let node: Arc<str> = Arc::from(options.node_name.as_str());
 
-    let protocols = Protocols::start(Vec::new(), excluded_interfaces(EXCLUDED_INTERFACES)?)?;
+    let excluded = excluded_interfaces(EXCLUDED_INTERFACES)?;
+    let protocols = Protocols::start(Layer2::start(Vec::new(), excluded))?;
+    let health = Arc::new(Health::new(&driver::REQUIRED));
+    health.set_fault(protocols.layer2.error());
     let context = TaskContext {
         metrics: Arc::new(metrics::Speaker::new(node.clone())),
-        health: Arc::new(Health::new(&driver::REQUIRED)),
+        health: health.clone(),
         stop,
     };
     let mut registry = Registry::of_process("speaker");
@@ -196,7 +200,10 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
     protocols
         .drive(speaker, node, changes, cluster, members, context)
         .await;
-    Ok(())
+    match health.startup_fault() {
+        Some(fault) => Err(anyhow::anyhow!("cannot announce layer 2 IPs: {fault}")),
+        None => Ok(()),
+    }
 }
 
 /// Takes over from frr-k8s, and returns the state of a new speaker.

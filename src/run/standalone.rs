@@ -16,6 +16,7 @@ use super::speaker::Protocols;
 use crate::cluster::Kind;
 use crate::http::server::Health;
 use crate::kubernetes::Role;
+use crate::net::layer2::Layer2;
 use crate::net::namespace::Client;
 use crate::telemetry::metrics::{self, Registry};
 
@@ -73,7 +74,10 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
         health,
         stop,
     };
-    let start = |interfaces| Protocols::start(interfaces, RegexSet::empty());
+    let start = |interfaces| {
+        let layer2 = Layer2::start(interfaces, RegexSet::empty())?;
+        Protocols::start(Ok(layer2))
+    };
     let protocols = match options.network {
         Network::None => {
             tokio::spawn(demo::print_assigned(folder.clone()));

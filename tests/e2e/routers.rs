@@ -129,7 +129,7 @@ impl Router {
             .collect()
     }
 
-    fn configure(&self, lines: &[&str]) {
+    pub(crate) fn configure(&self, lines: &[&str]) {
         let directory = self.folder.path().to_str().unwrap();
         let mut args = vec!["--vty_socket", directory, "-c", "configure terminal"];
         args.extend(lines.iter().flat_map(|line| ["-c", line]));

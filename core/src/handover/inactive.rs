@@ -4,6 +4,8 @@ use std::fmt;
 
 use ferrolb_protocols::memberlist::Name;
 
+use crate::kernel::KernelVersion;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Inactive {
     /// The speaker has no configuration yet, or is still checking the kernel.
@@ -12,6 +14,7 @@ pub enum Inactive {
     NoLayer2,
     NoMemberlist,
     NoCapability,
+    OldKernel(KernelVersion),
     /// The kernel's error.
     Kernel(String),
     NoTranslation,
@@ -28,6 +31,11 @@ impl fmt::Display for Inactive {
             Self::NoLayer2 => write!(f, "no pool uses layer 2"),
             Self::NoMemberlist => write!(f, "memberlist is disabled"),
             Self::NoCapability => write!(f, "the speaker lacks the capability NET_ADMIN"),
+            Self::OldKernel(version) => write!(
+                f,
+                "it needs {} or later, and the node runs {version}",
+                KernelVersion::HANDOVER
+            ),
             Self::Kernel(error) => write!(
                 f,
                 "it needs the kernel modules nf_conntrack_netlink, nf_tables, nft_ct, nft_dup_ipv4 and nft_dup_ipv6 ({error})"

@@ -15,6 +15,7 @@ impl Reason {
     /// The reason for what the ARP and NDP responder of a node has detected.
     pub(crate) fn of_layer2(detected: Detected, node: Arc<str>) -> Self {
         match detected {
+            Detected::Unavailable { error } => Self::new(Layer2Unavailable { error }),
             Detected::AddressConflict {
                 address,
                 mac,
@@ -59,6 +60,26 @@ impl Reason {
                 reply_interface: answers,
             }),
         }
+    }
+}
+
+/// The speaker cannot open packet sockets or list the interfaces.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Layer2Unavailable {
+    pub error: String,
+}
+
+impl Describe for Layer2Unavailable {
+    fn class(&self) -> Class {
+        Class::error("layer2-unavailable", "Layer2Unavailable")
+    }
+
+    fn message(&self) -> String {
+        format!("the speaker announces no layer 2 IPs: {}", self.error)
+    }
+
+    fn advice(&self) -> String {
+        "run the speaker as root with the capability NET_RAW, allow packet and netlink sockets in its seccomp, SELinux or AppArmor profile, and restart its pod".to_owned()
     }
 }
 

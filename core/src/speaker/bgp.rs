@@ -158,6 +158,14 @@ impl Speaker {
         }
     }
 
+    /// Whether the configuration has an enabled peer that selects this node.
+    pub(super) fn has_bgp_peer(&self) -> bool {
+        self.config().is_some_and(|config| {
+            let peers = config.peers.iter().map(|peer| (peer, config));
+            !peers::desired(peers, &self.bgp.node_labels, &self.params.node_name).is_empty()
+        })
+    }
+
     /// Sets the labels of this node. Returns whether they have changed.
     pub(super) fn set_node_labels(&mut self, labels: &Labels) -> bool {
         if self.bgp.node_labels == *labels {

@@ -222,6 +222,10 @@ impl Speaker {
     /// Clients send ARP and NDP requests only for addresses in their own subnet, unless they have an on-link route to others.
     fn outside_networks(&self, service: &LoadBalancer) -> Option<Reason> {
         let announced = service.announced[Protocol::Layer2 as usize].as_ref()?;
+        // A speaker without layer 2 does not know the subnets of its node.
+        if self.layer2_outage().is_some() {
+            return None;
+        }
         // With BGP, routers have a route to the address.
         let is_routed = service.announced[Protocol::Bgp as usize].is_some();
         let networks = self.own_networks.keys();
@@ -264,6 +268,7 @@ impl Speaker {
     fn detected(&self) -> impl Iterator<Item = Problem> + '_ {
         let is_alone = self.election.is_alone();
         let is_problem = move |found: &&Found| match found {
+            Found::Unavailable { .. } => self.layer2_outage().is_some(),
             // In a single-node cluster, Services may use the node's own address.
             Found::AddressOnHost { .. } => !is_alone,
             Found::AddressConflict { mac, .. } => self.is_conflict_of_services(*mac),

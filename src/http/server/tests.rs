@@ -217,3 +217,16 @@ fn empty_host_listens_on_all_addresses() {
     let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, address.port()));
     assert_eq!(get_page(loopback, "/metrics").0, 200);
 }
+
+#[test]
+fn fault_fails_the_probes_of_metallb_only_until_the_configuration_is_accepted() {
+    let (address, health) = served();
+    let statuses = || ["/metrics", "/readyz", "/healthz"].map(|path| get_page(address, path).0);
+    health.set_fault(Some("no sockets"));
+    health.known(Kind::Services);
+    assert_eq!(statuses(), [503, 503, 200]);
+    health.known(Kind::Config);
+    assert_eq!(statuses(), [200, 503, 200]);
+    health.set_fault(None);
+    assert_eq!(statuses(), [200, 200, 200]);
+}

@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use ferrolb_compat::names::LABELS_CONTROL_PLANE;
 use serde_json::Value;
 
+use super::kernels;
 use crate::inspect::names;
 use crate::kubernetes::Observer;
 
@@ -32,7 +33,7 @@ fn blocking_taint(node: &Value) -> Option<String> {
     })
 }
 
-/// The lines of `preflight` about nodes that gain or lose a speaker. `current` are the nodes that have one now.
+/// The lines of `preflight` about the kernels, and about nodes that gain or lose a speaker. `current` are the nodes that have one now.
 pub(super) async fn outlook(
     observer: &Observer,
     current: &BTreeSet<&str>,
@@ -44,7 +45,7 @@ pub(super) async fn outlook(
         os.is_none_or(|os| os == "linux")
     });
     let (mut speakers, mut blocked) = (Vec::new(), Vec::new());
-    for node in linux {
+    for node in linux.clone() {
         let name = node["metadata"]["name"].as_str().unwrap_or_default();
         match blocking_taint(node) {
             None => speakers.push(name),
@@ -52,7 +53,7 @@ pub(super) async fn outlook(
         }
     }
     let are_too_few = speakers.len() < SPEAKERS_FOR_DEAD_NODES;
-    let mut text = String::new();
+    let mut text = kernels::outlook(linux);
     speakers.retain(|name| !current.contains(name));
     if !current.is_empty() && !speakers.is_empty() {
         writeln!(

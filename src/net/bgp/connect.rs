@@ -13,6 +13,7 @@ use ferrolb_protocols::bgp::session::Local;
 use ferrolb_protocols::bgp::{Cause, Params, SessionError};
 use ferrolb_protocols::interface::{Interface, InterfaceAddress};
 use nix::net::if_::if_nametoindex;
+use nix::unistd::gettid;
 use procfs::FromReadSI as _;
 use procfs::net::{TcpNetEntries, TcpState};
 use socket2::{Domain, Protocol, SockAddr, SockAddrStorage, Socket, Type};
@@ -33,9 +34,6 @@ const TCP_RTO_MAX_MS: libc::c_int = 44;
 
 /// A router that has restarted without closing the connection answers the next packet with a reset.
 const LONGEST_RETRANSMISSION: libc::c_int = 10_000;
-
-/// The TCP socket tables of this thread's network namespace.
-const TCP_TABLES: [&str; 2] = ["/proc/thread-self/net/tcp", "/proc/thread-self/net/tcp6"];
 
 const MAX_PASSWORD: usize = libc::TCP_MD5SIG_MAXKEYLEN;
 
@@ -145,9 +143,14 @@ impl Origin {
     }
 }
 
+/// The TCP socket tables of this thread's network namespace. `/proc/thread-self` would need Linux 3.17.
+fn tcp_tables() -> [String; 2] {
+    ["tcp", "tcp6"].map(|table| format!("/proc/self/task/{}/net/{table}", gettid()))
+}
+
 /// Whether a daemon on this node, such as Calico's, listens on port 179. FerroLB never does.
 fn has_bgp_listener() -> bool {
-    TCP_TABLES.iter().any(|path| {
+    tcp_tables().iter().any(|path| {
         let table = File::open(path).map(BufReader::new);
         let sockets = table
             .into_iter()
@@ -164,7 +167,10 @@ fn has_bgp_listener() -> bool {
 /// Whether there is a BGP connection between these addresses.
 fn has_session(source: IpAddr, peer: IpAddr) -> bool {
     let read = |path| TcpNetEntries::from_file(path, procfs::current_system_info());
-    let mut sockets = TCP_TABLES.iter().flat_map(read).flat_map(|table| table.0);
+    let mut sockets = tcp_tables()
+        .into_iter()
+        .flat_map(read)
+        .flat_map(|table| table.0);
     sockets.any(|socket| {
         let ends = [socket.local_address, socket.remote_address];
         socket.state == TcpState::Established

@@ -410,6 +410,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
         self.speaker.set_time(time.try_into().unwrap_or_default());
         if !matches!(self.start, Start::Reading(_)) {
             self.handover.configure(&self.speaker);
+            self.context.health.set_fault(self.speaker.layer2_outage());
         }
         self.speaker
             .set_handover_gap(self.handover.decisions.gap().is_some());

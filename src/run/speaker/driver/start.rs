@@ -27,6 +27,13 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             && missing.is_empty()
             && self.speaker.config_state().may_start()
         {
+            // The event loop may not have received the problems yet.
+            let problems = self.connections.layer2_problems.borrow().clone();
+            self.handle(Event::Layer2(problems));
+            if self.speaker.can_announce_nothing() {
+                // Only an exit stops a rollout with MetalLB's probes. The caller reports `Health::startup_fault`.
+                return self.context.stop.cancel();
+            }
             self.context.health.known(Kind::Config);
             self.start = Start::Checking;
             self.update_settings();

@@ -14,6 +14,7 @@ use ferrolb_core::view::{
 };
 
 mod gossip;
+mod layer2_outage;
 mod membership;
 mod routing;
 
