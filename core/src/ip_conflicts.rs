@@ -25,9 +25,6 @@ use ipnet::IpNet;
 /// How long a device is remembered after its last reply. A router that reboots is away for minutes.
 pub(crate) const DEVICE_MEMORY: Duration = Duration::from_secs(300);
 
-/// The most IPs that wait for their first probe. The prober's rate limit lets it finish this many in time, and further IPs get no probe.
-pub(crate) const MAX_PENDING_PROBES: usize = 12;
-
 /// How long an IP needs no probe after a probe has found it free, or after a Service has released it. For a while, the previous announcer
 /// may still reply, and so may a switch that suppresses ARP.
 const CLEARANCE: Duration = Duration::from_secs(60);
@@ -111,6 +108,8 @@ pub enum IpOwner {
     ApiServer,
     ControlPlaneEndpoint,
     BgpPeer,
+    /// A default gateway that a speaker has reported. A Service gets its IP only on request, and only if the gateway does not reply.
+    Gateway,
     /// An owner that has replied to a probe.
     Probed(Reply),
     /// A device that replied a few minutes ago, but not lately. It may only be rebooting.
@@ -120,7 +119,7 @@ pub enum IpOwner {
 impl IpOwner {
     /// Whether the cluster depends on the IP. A Service gets such an IP on request, or if its pool has no other IPs.
     pub(crate) fn is_infrastructure(&self) -> bool {
-        !matches!(self, Self::Probed(_) | Self::Silent(_))
+        !matches!(self, Self::Gateway | Self::Probed(_) | Self::Silent(_))
     }
 
     /// Whether a Service gets the IP on request, and otherwise only if no other IP is free.
@@ -144,6 +143,7 @@ impl fmt::Display for IpOwner {
             Self::ApiServer => f.write_str("an API server"),
             Self::ControlPlaneEndpoint => f.write_str("the control plane endpoint"),
             Self::BgpPeer => f.write_str("a BGP peer"),
+            Self::Gateway => f.write_str("a default gateway"),
             Self::Probed(Reply::Device(mac) | Reply::Router(mac)) | Self::Silent(mac) => {
                 write!(f, "the host with MAC address {mac}")
             }
@@ -167,6 +167,8 @@ pub struct ProbeRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Registration {
     pub node: Arc<str>,
+    /// The default gateways of the nodes in the subnet. Speakers of `82ed3fb8` report none.
+    pub gateways: BTreeSet<IpAddr>,
     /// The [`ProbeRequest::id`] that the report is for.
     pub request: Option<u32>,
     /// The replies by IP.

@@ -16,18 +16,23 @@ use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use ferrolb_protocols::random::Random;
 use ipnet::IpNet;
 
+pub(crate) use self::rate_limit::PACKETS_PER_SECOND;
 use self::rate_limit::RateLimit;
 use self::survey::{Surveys, subnet_of};
-use crate::ip_conflicts::{DEVICE_MEMORY, MAX_PENDING_PROBES, ProbeResult, Reply};
+use crate::ip_conflicts::{DEVICE_MEMORY, ProbeResult, Reply};
 use crate::speaker::Event;
 
 mod rate_limit;
+mod samples;
 mod survey;
 #[cfg(test)]
 mod tests;
 
 /// A first probe ends after this time with what is known by then. The controller waits two seconds, which include two API requests.
 const RESULT_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// The most IPs that wait for their first probe. The rate limit lets the prober finish this many in time, and further IPs get no probe.
+const MAX_PENDING_PROBES: usize = 12;
 
 /// How often the owner of an IP is probed while a Service waits for that IP.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -81,6 +86,8 @@ pub trait Surroundings {
 
     /// Whether a Service waits for the owner of an IP to disappear.
     fn is_awaited(&self, ip: IpAddr) -> bool;
+
+    fn is_in_pool(&self, ip: IpAddr) -> bool;
 
     fn is_bgp_peer(&self, ip: IpAddr) -> bool;
 
@@ -239,7 +246,7 @@ impl Prober {
     /// Takes the replies to a batch. `replies` lacks the IPs that could not be probed.
     pub fn finish_batch(&mut self, batch: Batch, mut replies: BTreeMap<IpAddr, Replies>) {
         if let Some(subnet) = batch.survey {
-            return self.surveys.finish_batch(subnet, &batch.ips, replies);
+            return self.surveys.finish_batch(subnet, &batch.ips, &replies);
         }
         for ip in batch.ips {
             if let Some(target) = self.targets.get_mut(&ip)

@@ -58,6 +58,8 @@ struct StoredRequest {
 #[derive(Serialize, Deserialize)]
 struct StoredProber {
     node: String,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    gateways: BTreeSet<IpAddr>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     request: Option<u32>,
     /// What replied to the probe for each IP, such as `device 02:00:00:00:00:01`.
@@ -181,6 +183,7 @@ fn encode_prober(prober: Registration) -> String {
     let replies = prober.replies.into_iter();
     let stored = StoredProber {
         node: prober.node.to_string(),
+        gateways: prober.gateways,
         request: prober.request,
         replies: replies.map(|(ip, reply)| (ip, text(reply))).collect(),
         skipped: prober.skipped,
@@ -198,6 +201,7 @@ fn decode_prober(name: &str, value: &str) -> Option<(IpNet, Registration)> {
     });
     let prober = Registration {
         node: stored.node.into(),
+        gateways: stored.gateways,
         request: stored.request,
         replies: replies.collect(),
         skipped: stored.skipped,
@@ -325,6 +329,7 @@ mod tests {
     fn each_class_reads_its_own_probes_and_all_entries() {
         let prober = Registration {
             node: "node-1".into(),
+            gateways: [ip("2001:db8::4")].into(),
             request: Some(7),
             replies: [
                 (ip("2001:db8::1"), Reply::Device(MAC)),

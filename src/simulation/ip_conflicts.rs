@@ -295,22 +295,86 @@ fn last_ips_of_a_small_subnet_are_assigned_behind_proxy_arp() {
     }
 }
 
-/// [`simulate`] checks the rate of the probes.
+/// Creates Services at once in a pool of 256 IPs, and checks that all are served after `seconds`. [`simulate`] checks the rate of the probes.
+async fn assert_burst_is_served(cluster: &mut Cluster, api: &Api, count: usize, seconds: u64) {
+    set_pool(api, "10.1.0.0/24");
+    cluster.wait(2).await;
+    let numbers = (0..count).map(|n| SERVICE + 2 * n);
+    for number in numbers.clone() {
+        create_service(api, number);
+    }
+    cluster.wait(seconds).await;
+    let occupied = cluster.programs.lan.occupied();
+    for number in numbers {
+        let ip = address_of(api, number).unwrap();
+        assert!(!occupied.contains(&ip), "{ip} is in use");
+        assert!(is_served(cluster, number, ip), "{ip}");
+    }
+}
+
+fn add_gateway(lan: &Lan, gateway: IpAddr) {
+    lan.set_site(Site {
+        gateway: Some(gateway),
+        ..Site::default()
+    });
+    lan.set_host(gateway, true);
+}
+
 #[test]
-fn burst_of_services_neither_floods_the_switch_nor_waits_for_all_probes() {
+fn burst_of_services_skips_devices_and_the_gateway() {
+    simulate(Manifest::ConfigMap, async |cluster, api| {
+        add_gateway(&cluster.programs.lan, ip(18));
+        for last in [5, 15, 16, 17, 30, 51, 53] {
+            cluster.programs.lan.set_host(ip(last), true);
+        }
+        assert_burst_is_served(cluster, api, 50, 10).await;
+    });
+}
+
+#[test]
+fn burst_that_is_too_large_for_probes_waits_ten_seconds_and_skips_the_gateway() {
+    simulate(Manifest::ConfigMap, async |cluster, api| {
+        add_gateway(&cluster.programs.lan, ip(110));
+        // With these, the probes of the first 80 Services would take more than 13 s.
+        for last in 10..40 {
+            cluster.programs.lan.set_host(ip(last), true);
+        }
+        // A speaker then takes up to 1.5 s to probe the remaining IPs.
+        assert_burst_is_served(cluster, api, 120, 12).await;
+    });
+}
+
+#[test]
+fn burst_does_not_wait_with_the_rbac_of_metallb() {
+    simulate(Manifest::Metallb, async |cluster, api| {
+        assert_burst_is_served(cluster, api, 60, 2).await;
+    });
+}
+
+#[test]
+fn old_load_balancer_with_many_ips_is_not_mistaken_for_proxy_arp() {
     for manifest in [Manifest::ConfigMap, Manifest::Metallb] {
-        simulate(manifest, async |cluster, api| {
-            set_pool(api, "10.1.0.0/24");
-            cluster.wait(2).await;
-            let numbers = (0..60).map(|n| SERVICE + 2 * n);
-            for number in numbers.clone() {
-                create_service(api, number);
+        simulate_nodes(1, manifest, async |cluster, api| {
+            let lan = cluster.programs.lan.clone();
+            let small = |last| IpAddr::from([10, 0, 0, last]);
+            lan.set_site(Site {
+                network: "10.0.0.0/27".parse().unwrap(),
+                ..Site::default()
+            });
+            let moved = small(4);
+            for last in 4..28 {
+                lan.occupy(small(last), Occupant::AliasOf(moved));
             }
-            cluster.wait(2).await;
-            for number in numbers {
-                let ip = address_of(api, number).unwrap();
-                assert!(is_served(cluster, number, ip), "{manifest:?} {ip}");
-            }
+            set_pool(api, "10.1.0.0/28, 10.0.0.4-10.0.0.27");
+            cluster.wait(5).await;
+            create_service_with(api, SERVICE, Some(moved));
+            // The speaker looks for proxies every ten minutes.
+            cluster.wait(1900).await;
+            assert!(lan.owners(moved).is_empty(), "{manifest:?}");
+            assert_eq!(events_with(api, "proxy ARP"), 0);
+            lan.set_host(moved, false);
+            cluster.wait(3).await;
+            assert!(is_served(cluster, SERVICE, moved), "{manifest:?}");
         });
     }
 }

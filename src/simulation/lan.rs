@@ -69,6 +69,8 @@ pub(super) struct Site {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Occupant {
     Device,
+    /// The device that has this other IP too, such as an old load balancer.
+    AliasOf(IpAddr),
     /// The kernel of this node, as with keepalived.
     Node(usize),
     /// `ferrolb vip` on this node.

@@ -132,13 +132,19 @@ impl Controller {
         }
         let peers = self.config().into_iter().flat_map(|config| &config.peers);
         owners.extend(peers.map(|peer| (peer.peer_address, IpOwner::BgpPeer)));
+        owners.extend(self.probes.gateways().map(|ip| (ip, IpOwner::Gateway)));
         owners.extend(api_servers.iter().map(|ip| (*ip, IpOwner::ApiServer)));
         for ip in control_plane_endpoint {
             owners.insert(*ip, IpOwner::ControlPlaneEndpoint);
         }
         for (ip, owner) in self.probes.devices.owners() {
             // A silent device must not make an IP available that the cluster depends on.
-            if !(matches!(owner, IpOwner::Silent(_)) && owners.contains_key(&ip)) {
+            let is_weaker = match owners.get(&ip) {
+                Some(IpOwner::Gateway) => owner.is_last_resort(),
+                Some(_) => matches!(owner, IpOwner::Silent(_)),
+                None => false,
+            };
+            if !is_weaker {
                 owners.insert(ip, owner);
             }
         }
@@ -237,7 +243,9 @@ impl Controller {
         let remaining = self.probes.cleared.get(ip).unwrap_or(Some(Probe::Full))?;
         match self.allocator.owners.get(&ip) {
             Some(IpOwner::ControlPlaneEndpoint) => Some(Probe::VipOnly),
-            None | Some(IpOwner::Silent(_)) => (!is_bgp_only).then_some(remaining),
+            None | Some(IpOwner::Gateway | IpOwner::Silent(_)) => {
+                (!is_bgp_only).then_some(remaining)
+            }
             Some(_) => None,
         }
     }

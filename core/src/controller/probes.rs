@@ -10,11 +10,21 @@ use ipnet::IpNet;
 
 use super::devices::Devices;
 use crate::ip_conflicts::{
-    Clearances, MAX_PENDING_PROBES, ProbeRequest, ProbeResult, Records, Registration, Reply, Update,
+    Clearances, ProbeRequest, ProbeResult, Records, Registration, Reply, Update,
 };
+use crate::prober::PACKETS_PER_SECOND;
 
 /// How long the leader waits for a report. After that, it assigns the IPs as MetalLB would.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The new IPs in one request. A speaker can probe this many in time even if the previous request has used up its rate limit.
+const IPS_PER_REQUEST: usize = PACKETS_PER_SECOND;
+
+/// How long the Services of a burst wait for their probes in all, including those for a second IP after a conflict.
+const BURST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The IPs that a speaker can probe within [`BURST_TIMEOUT`]. Further ones would wait in vain.
+const MAX_PENDING: usize = 10 * PACKETS_PER_SECOND;
 
 /// The time between requests that only refresh what is known. Each request is two writes, which reach all speakers.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
@@ -51,6 +61,12 @@ pub(super) struct Probes {
     pub(super) speaker_deadline: Option<Instant>,
     /// The reserved IPs without a result.
     pub(super) pending: BTreeMap<IpAddr, Probe>,
+    /// When all pending IPs are assigned. Set while they need several requests.
+    burst_deadline: Option<Instant>,
+    /// The pending IPs that a speaker has skipped once.
+    skipped: BTreeSet<IpAddr>,
+    /// The gateways in the last registration for each subnet. They outlast it, because IPs are assigned without a probe just then.
+    gateways: BTreeMap<IpNet, BTreeSet<IpAddr>>,
     pub(super) devices: Devices,
     /// The IPs that need no probe for a while, or only a [`Probe::VipOnly`].
     pub(super) cleared: Clearances<Option<Probe>>,
@@ -79,6 +95,10 @@ impl Probes {
             return self.give_up(|_| true);
         };
         self.devices.follow_entries(&before.taken, &records.taken);
+        for (subnet, prober) in &records.probers {
+            self.gateways.insert(*subnet, prober.gateways.clone());
+        }
+        self.gateways.retain(|_, gateways| !gateways.is_empty());
         self.revoked
             .retain(|subnet, revoked| records.probers.get(subnet) == Some(revoked));
         records
@@ -107,6 +127,13 @@ impl Probes {
                 continue;
             }
             sent.results.insert(ip, result);
+            // A survey may have used up the speaker's rate limit. One more request is enough, because the other cause is a lost link.
+            if result == ProbeResult::NotProbed
+                && self.pending.contains_key(&ip)
+                && self.skipped.insert(ip)
+            {
+                continue;
+            }
             let pending = self.pending.remove(&ip);
             if pending == Some(Probe::VipOnly)
                 && !matches!(result, ProbeResult::Reply(Reply::Vip(_)))
@@ -127,6 +154,10 @@ impl Probes {
         finished
     }
 
+    pub(super) fn gateways(&self) -> impl Iterator<Item = IpAddr> {
+        self.gateways.values().flatten().copied()
+    }
+
     /// Whether a speaker can probe an IP, or a speaker that might be able to is about to start.
     pub(super) fn can_probe(&self, ip: IpAddr) -> bool {
         self.records.as_ref().is_some_and(|records| {
@@ -136,7 +167,8 @@ impl Probes {
 
     /// Queues the probe of a reserved IP. Returns `false` if so many IPs wait already that this one is better assigned without a probe.
     pub(super) fn queue(&mut self, ip: IpAddr, probe: Probe) -> bool {
-        let has_room = self.pending.len() < MAX_PENDING_PROBES;
+        // Until the first speaker has registered, any IP may be a gateway.
+        let has_room = self.pending.len() < MAX_PENDING || self.speaker_deadline.is_some();
         if has_room {
             self.pending.insert(ip, probe);
         }
@@ -162,6 +194,9 @@ impl Probes {
     pub(super) fn time_out(&mut self, now: Instant) -> Vec<IpAddr> {
         if self.speaker_deadline.take_if(|end| *end <= now).is_some() {
             return self.give_up_without_prober();
+        }
+        if self.burst_deadline.take_if(|end| *end <= now).is_some() {
+            return self.give_up(|_| true);
         }
         let (Some(sent), Some(records)) = (&mut self.sent, &self.records) else {
             return Vec::new();
@@ -228,6 +263,17 @@ impl Probes {
         if self.speaker_deadline.is_some() || last.is_some_and(|last| !last.open.is_empty()) {
             return;
         }
+        self.skipped.retain(|ip| self.pending.contains_key(ip));
+        if self.pending.is_empty() {
+            self.burst_deadline = None;
+        } else if self.pending.len() > IPS_PER_REQUEST {
+            // The IPs have queued up while the last request was open, unless that was long ago.
+            let since = last
+                .map(|last| last.sent_at)
+                .filter(|sent_at| now <= *sent_at + REPORT_TIMEOUT);
+            self.burst_deadline
+                .get_or_insert(since.unwrap_or(now) + BURST_TIMEOUT);
+        }
         let watch: BTreeSet<IpAddr> = awaited
             .filter(|ip| self.can_probe(*ip))
             .take(MAX_WATCHED)
@@ -237,7 +283,13 @@ impl Probes {
         if self.pending.is_empty() && !is_refresh_due && !has_new_watch {
             return;
         }
-        let mut ips: BTreeSet<IpAddr> = self.pending.keys().chain(&watch).copied().collect();
+        let mut ips: BTreeSet<IpAddr> = self
+            .pending
+            .keys()
+            .take(IPS_PER_REQUEST)
+            .chain(&watch)
+            .copied()
+            .collect();
         // Rechecks would delay the Services that wait for their first probe.
         if self.pending.is_empty() && is_refresh_due {
             let due = self.devices.due(now).into_iter();
@@ -263,8 +315,9 @@ impl Probes {
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let open = self.sent.as_ref().filter(|sent| !sent.open.is_empty());
+        let report_deadline = open.map(|sent| sent.sent_at + REPORT_TIMEOUT);
         self.speaker_deadline
-            .or(open.map(|sent| sent.sent_at + REPORT_TIMEOUT))
+            .or(report_deadline.into_iter().chain(self.burst_deadline).min())
     }
 
     /// The changes that still have to be written to the ConfigMap.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use super::decision::{Decider, Decision};
 use super::{Controller, Effect, request, warnings};
 use crate::ip::Quoted;
+use crate::ip_conflicts::IpOwner;
 use crate::log::format_list;
 use crate::reason::{self, Reason};
 use crate::view::{KubernetesEvent, Labels, ObjectKey};
@@ -123,7 +124,8 @@ impl Controller {
         }));
         found.extend(addresses.iter().find_map(|ip| {
             let owner = self.allocator.owners.get(ip)?;
-            let is_hidden = self.allocator.has_ipvs_on_several_nodes && owner.is_infrastructure();
+            let is_needed = owner.is_infrastructure() || *owner == IpOwner::Gateway;
+            let is_hidden = self.allocator.has_ipvs_on_several_nodes && is_needed;
             is_hidden.then(|| {
                 Reason::new(reason::HiddenByIpvs {
                     address: *ip,

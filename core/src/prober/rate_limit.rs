@@ -6,7 +6,7 @@ use super::Timing;
 
 /// With dynamic ARP inspection, Cisco and Dell switches disable a port that sends more than 15 ARP packets in a second, and by default do
 /// not enable it again. The rest of that limit is left to the node's kernel and to the speaker's announcements.
-pub(super) const PACKETS_PER_SECOND: usize = 8;
+pub(crate) const PACKETS_PER_SECOND: usize = 8;
 
 /// A sliding window. Unlike a token bucket, it permits no burst on top of the rate.
 #[derive(Debug, Default)]

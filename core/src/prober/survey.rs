@@ -4,7 +4,7 @@
 //! probes the nodes that do not gossip their MAC addresses, because they run MetalLB or no speaker at all.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,12 +14,10 @@ use ferrolb_protocols::random::Random;
 use ipnet::IpNet;
 
 use super::rate_limit::PACKETS_PER_SECOND;
+use super::samples::Samples;
 use super::{Batch, Replies, Surroundings, Timing};
 use crate::ip_conflicts::{ProbeResult, Reply};
 use crate::speaker::Event;
-
-/// A MAC address that replies for this many random unused IPs of a subnet is an ARP or NDP proxy.
-const SAMPLES: usize = 3;
 
 /// Linux delays the replies of proxy ARP by up to 800 ms (`proxy_delay`).
 const SAMPLE_TIMING: Timing = Timing {
@@ -46,6 +44,8 @@ struct Survey {
     step: Step,
     /// Whether there were enough unused IPs for the samples.
     is_conclusive: bool,
+    /// The samples for which nothing has replied.
+    unanswered: BTreeSet<IpAddr>,
     /// The nodes that have not been probed yet. `None`: the list has not arrived.
     nodes: Option<BTreeMap<IpAddr, Arc<str>>>,
     /// The proxies that this or an earlier survey has found. They are never forgotten, because ignoring a reply keeps no Service waiting.
@@ -134,25 +134,21 @@ impl Surveys {
                 return false;
             }
         }
-        let local = speaker.local_network();
-        let is_own = |ip: &IpAddr| local.addresses.keys().any(|own| own.addr() == *ip);
-        let is_unused = |ip: &IpAddr| !probed.contains(ip) && !speaker.is_assigned(*ip);
-        let mut samples = random_hosts(subnet, &mut self.random);
-        samples.retain(|ip| !is_own(ip) && !local.gateways.contains(ip));
-        // A small subnet runs out of unused IPs. A proxy replies for the used ones too, and an ordinary device does not.
-        samples.sort_by_key(|ip| !is_unused(ip));
-        samples.truncate(SAMPLES);
-
-        let before = self.subnets.remove(&subnet);
-        let proxies = before.map(|survey| survey.proxies).unwrap_or_default();
+        let (proxies, unanswered) = self
+            .subnets
+            .remove(&subnet)
+            .map(|before| (before.proxies, before.unanswered))
+            .unwrap_or_default();
+        let samples = Samples::choose(subnet, &unanswered, probed, speaker, &mut self.random);
         let survey = Survey {
             started_at: now,
-            is_conclusive: samples.len() == SAMPLES && samples.iter().all(is_unused),
-            step: if samples.is_empty() {
+            is_conclusive: samples.is_conclusive,
+            step: if samples.ips.is_empty() {
                 Step::NodesQueued
             } else {
-                Step::SamplesQueued(samples)
+                Step::SamplesQueued(samples.ips)
             },
+            unanswered,
             nodes: None,
             proxies,
             suspects: BTreeSet::new(),
@@ -221,13 +217,18 @@ impl Surveys {
         &mut self,
         subnet: IpNet,
         ips: &[IpAddr],
-        mut replies: BTreeMap<IpAddr, Replies>,
+        replies: &BTreeMap<IpAddr, Replies>,
     ) {
         let Some(survey) = self.subnets.get_mut(&subnet) else {
             return;
         };
-        let mut macs_of = |ip: &IpAddr| replies.remove(ip).unwrap_or_default().macs;
+        let macs_of = |ip: &IpAddr| replies.get(ip).cloned().unwrap_or_default().macs;
         if matches!(survey.step, Step::SamplesSent) {
+            survey.unanswered = ips
+                .iter()
+                .copied()
+                .filter(|ip| macs_of(ip).is_empty())
+                .collect();
             let common = ips.iter().map(macs_of).reduce(|one, other| &one & &other);
             survey.step = Step::SamplesEnded(common.unwrap_or_default());
             return;
@@ -291,26 +292,4 @@ pub(super) fn subnet_of(local: &LocalNetwork, ip: IpAddr) -> Option<IpNet> {
         .filter(|own| own.contains(&ip) && own.prefix_len() < own.max_prefix_len())
         .max_by_key(|own| own.prefix_len())
         .map(IpNet::trunc)
-}
-
-/// Distinct random IPs of a subnet, without its first and last one.
-fn random_hosts(subnet: IpNet, random: &mut Random) -> Vec<IpAddr> {
-    // Enough to find the few unused IPs of a small subnet that is almost full.
-    const ATTEMPTS: usize = 256;
-
-    let random_ip = || match subnet {
-        IpNet::V4(subnet) => {
-            let host = Ipv4Addr::from_bits((random.next_u64() >> 32) as u32) & subnet.hostmask();
-            IpAddr::from(subnet.network() | host)
-        }
-        IpNet::V6(subnet) => {
-            let host = Ipv6Addr::from_bits(random.next_u64().into()) & subnet.hostmask();
-            IpAddr::from(subnet.network() | host)
-        }
-    };
-    let mut seen = BTreeSet::from([subnet.network(), subnet.broadcast()]);
-    std::iter::repeat_with(random_ip)
-        .take(ATTEMPTS)
-        .filter(|ip| seen.insert(*ip))
-        .collect()
 }

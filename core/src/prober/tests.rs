@@ -27,6 +27,7 @@ struct Lan {
     local: LocalNetwork,
     node_macs: BTreeMap<MacAddr, Arc<str>>,
     assigned: BTreeSet<IpAddr>,
+    pool: BTreeSet<IpAddr>,
     awaited: BTreeSet<IpAddr>,
     /// The MAC addresses that reply for an IP.
     hosts: Vec<(IpAddr, MacAddr)>,
@@ -46,6 +47,10 @@ impl Surroundings for Lan {
 
     fn is_awaited(&self, ip: IpAddr) -> bool {
         self.awaited.contains(&ip)
+    }
+
+    fn is_in_pool(&self, ip: IpAddr) -> bool {
+        self.pool.contains(&ip)
     }
 
     fn is_bgp_peer(&self, _: IpAddr) -> bool {
@@ -256,4 +261,35 @@ fn burst_is_paced_and_each_ip_gets_one_result_in_time() {
         .iter()
         .filter(|(_, result)| *result == ProbeResult::NoReply);
     assert_eq!((probed.count(), results.len()), (MAX_PENDING_PROBES, 100));
+}
+
+#[test]
+fn device_with_most_ips_of_the_subnet_is_no_proxy() {
+    let range: Vec<u8> = (13..=30).collect();
+    let scattered: Vec<u8> = (2..=30).filter(|last| last % 10 > 2).collect();
+    for seed in 0..100 {
+        for (lasts, is_pool) in [(&range, false), (&scattered, true)] {
+            let mut fixture = Fixture::new(27);
+            fixture.prober = Prober::new(Random::seeded(seed));
+            for last in lasts {
+                fixture.lan.hosts.push((ip(*last), mac(DEVICE)));
+                fixture.lan.pool.extend(is_pool.then(|| ip(*last)));
+            }
+            assert_eq!(fixture.probe(15), device(DEVICE), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn device_that_failed_the_proxy_test_passes_it_only_as_a_real_proxy() {
+    let mut fixture = Fixture::watching();
+    let sampled = fixture.sent.clone();
+    let others = (20..255).map(ip).filter(|ip| !sampled.contains(ip));
+    fixture.lan.hosts.extend(others.map(|ip| (ip, mac(DEVICE))));
+    assert_eq!(fixture.run(3_600_000), []);
+    fixture
+        .lan
+        .hosts
+        .extend((1..255).map(|last| (ip(last), mac(DEVICE))));
+    assert_eq!(fixture.run(610_000), [(ip(NEW), ProbeResult::NoReply)]);
 }

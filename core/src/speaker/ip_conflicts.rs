@@ -69,6 +69,10 @@ impl Surroundings for Speaker {
         self.new_ips.owner(ip).is_some() || self.probe_requests.is_watched(ip)
     }
 
+    fn is_in_pool(&self, ip: IpAddr) -> bool {
+        self.has_pool_in(&ip.into())
+    }
+
     fn is_bgp_peer(&self, ip: IpAddr) -> bool {
         let mut peers = self.config().into_iter().flat_map(|config| &config.peers);
         peers.any(|peer| peer.peer_address == ip)

@@ -51,9 +51,11 @@ impl Speaker {
     /// Whether the conflicts with a MAC address are reported for each Service.
     pub(super) fn is_conflict_of_services(&self, mac: MacAddr) -> bool {
         match self.node_macs.node_of(mac) {
-            Some((_, Contact::Member | Contact::Unknown)) => true,
+            Some((node, Contact::Member | Contact::Unknown)) => !self.node_macs.is_joining(node),
             // See `why_split`. The cause is over when the speaker has rejoined, although its last claims have not expired yet.
             Some((_, Contact::Lost | Contact::Rejoined)) => false,
+            // In a large cluster, neither gossip nor probes have told a new speaker the MAC addresses of all nodes yet.
+            None if self.node_macs.is_joining(&self.params.node_name) => false,
             None => !self.unidentified.0.contains_key(&mac),
         }
     }
@@ -62,7 +64,7 @@ impl Speaker {
     pub(super) fn why_split(&self) -> Option<Reason> {
         let others: BTreeSet<_> = conflicts(&self.detected)
             .filter_map(|(_, mac)| self.node_macs.node_of(mac))
-            .filter(|(_, contact)| *contact == Contact::Lost)
+            .filter(|(node, contact)| *contact == Contact::Lost && !self.node_macs.is_joining(node))
             .map(|(node, _)| node)
             .collect();
         (!others.is_empty()).then(|| {

@@ -14,12 +14,15 @@ const LIFETIME: Duration = Duration::from_secs(3600);
 /// After a speaker has rejoined, the conflicts with its node need this long to end: the speakers elect again, and the last claims expire.
 const SETTLING_TIME: Duration = CONFLICT_TIMEOUT.saturating_add(Duration::from_secs(5));
 
+/// How long a new node counts as joining. Speakers that start together see different members for a while, and announce the same IPs.
+const JOINING_TIME: Duration = Duration::from_secs(30);
+
 /// What this speaker knows about the speaker of another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Contact {
     /// A member of memberlist.
     Member,
-    /// A member that was lost a moment ago.
+    /// A member that was lost, or known only from a probe, a moment ago.
     Rejoined,
     /// A former member, which may have failed or be partitioned.
     Lost,
@@ -33,6 +36,9 @@ struct KnownNode {
     contact: Contact,
     /// When `contact` has changed. Events carry no time, so this is `None` until the next tick.
     since: Option<Instant>,
+    /// The first tick at which the node was known.
+    first_seen: Option<Instant>,
+    is_joining: bool,
 }
 
 impl KnownNode {
@@ -41,6 +47,8 @@ impl KnownNode {
             macs: BTreeSet::new(),
             contact,
             since: None,
+            first_seen: None,
+            is_joining: true,
         }
     }
 
@@ -67,7 +75,7 @@ impl NodeMacs {
             let node = known.or_insert(KnownNode::new(Contact::Member));
             node.macs.clone_from(&member.macs);
             if node.contact == Contact::Unknown {
-                node.set_contact(Contact::Member);
+                node.set_contact(Contact::Rejoined);
             }
         }
     }
@@ -81,6 +89,7 @@ impl NodeMacs {
 
     pub(super) fn pass_time(&mut self, now: Instant) {
         self.0.retain(|_, node| {
+            node.is_joining = now < *node.first_seen.get_or_insert(now) + JOINING_TIME;
             let age = now.duration_since(*node.since.get_or_insert(now));
             if node.contact == Contact::Rejoined && age >= SETTLING_TIME {
                 node.set_contact(Contact::Member);
@@ -96,6 +105,11 @@ impl NodeMacs {
             .filter(|(_, node)| node.macs.contains(&mac))
             .map(|(name, node)| (name, node.contact))
             .min_by_key(|(_, contact)| *contact == Contact::Lost)
+    }
+
+    /// Whether this speaker has only just learned of a node, which may be its own.
+    pub(super) fn is_joining(&self, node: &str) -> bool {
+        self.0.get(node).is_some_and(|node| node.is_joining)
     }
 
     pub(super) fn knows(&self, node: &str) -> bool {

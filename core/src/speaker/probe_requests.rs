@@ -45,11 +45,10 @@ struct Report {
 
 impl Report {
     /// The registration with the results for one subnet. `None`: some are missing.
-    fn for_subnet(&self, subnet: &IpNet, node: &Arc<str>) -> Option<Registration> {
+    fn for_subnet(&self, subnet: &IpNet, registration: Registration) -> Option<Registration> {
         let mut report = Registration {
-            node: node.clone(),
             request: Some(self.request),
-            ..Registration::default()
+            ..registration
         };
         for (ip, result) in self.results.iter().filter(|(ip, _)| subnet.contains(*ip)) {
             match (*result)? {
@@ -212,11 +211,19 @@ impl Speaker {
                 }
             };
             if is_vacant {
-                let prober = Registration {
-                    node: this_node.clone(),
-                    ..Registration::default()
+                update
+                    .probers
+                    .insert(subnet, Some(self.registration_for(&subnet)));
+            } else if let Some(stored) = records.probers.get(&subnet)
+                && stored.node == *this_node
+                && let Registration { gateways, .. } = self.registration_for(&subnet)
+                && gateways != stored.gateways
+            {
+                let renewed = Registration {
+                    gateways,
+                    ..stored.clone()
                 };
-                update.probers.insert(subnet, Some(prober));
+                update.probers.insert(subnet, Some(renewed));
             }
         }
         update.ipvs_node = match (&records.ipvs_node, self.local.has_ipvs) {
@@ -232,6 +239,22 @@ impl Speaker {
         self.probe_requests.subnets = registered;
     }
 
+    /// This speaker's registration for a subnet, without a report.
+    fn registration_for(&self, subnet: &IpNet) -> Registration {
+        let gateways = self.known_gateways().filter(|ip| subnet.contains(ip));
+        Registration {
+            node: self.params.node_name.clone(),
+            gateways: gateways.collect(),
+            ..Registration::default()
+        }
+    }
+
+    /// The default gateways of this node, and those that the other speakers gossip.
+    fn known_gateways(&self) -> impl Iterator<Item = IpAddr> {
+        let gossiped = self.election.health.gossip.gateways();
+        self.local.gateways.iter().copied().chain(gossiped)
+    }
+
     /// The subnets of this node that may contain other devices.
     fn subnets_to_probe(&self) -> impl Iterator<Item = IpNet> {
         let node = self.own_node.as_ref();
@@ -244,7 +267,7 @@ impl Speaker {
             .filter(|subnet| !pod_networks.iter().any(|pods| pods.contains(subnet)))
     }
 
-    fn has_pool_in(&self, subnet: &IpNet) -> bool {
+    pub(super) fn has_pool_in(&self, subnet: &IpNet) -> bool {
         self.config()
             .into_iter()
             .flat_map(|config| &config.pools)
@@ -261,7 +284,7 @@ impl Speaker {
         let mut update = requests.registrations.clone();
         if let Some(report) = &requests.report {
             for subnet in &report.subnets {
-                if let Some(finished) = report.for_subnet(subnet, &self.params.node_name)
+                if let Some(finished) = report.for_subnet(subnet, self.registration_for(subnet))
                     && records.probers.get(subnet) != Some(&finished)
                 {
                     update.probers.entry(*subnet).or_insert(Some(finished));

@@ -101,6 +101,10 @@ impl Gossip {
         self.ip_owners.get(&ip)
     }
 
+    pub(super) fn gateways(&self) -> impl Iterator<Item = IpAddr> {
+        self.gateways.values().flatten().copied()
+    }
+
     /// A node whose default gateway is this IP.
     pub(super) fn node_behind_gateway(&self, ip: IpAddr) -> Option<&Arc<str>> {
         self.gateways

@@ -63,7 +63,9 @@ impl Connection {
                     layer2::Command::Announce(ip) | layer2::Command::AnnounceOn(ip, _) => {
                         host.layer2.insert(ip);
                         state.send_gratuitous(plug.node, ip);
-                        if let Some(Occupant::Device | Occupant::Vip(_)) = state.others.get(&ip) {
+                        if let Some(Occupant::Device | Occupant::AliasOf(_) | Occupant::Vip(_)) =
+                            state.others.get(&ip)
+                        {
                             state.stolen.insert(ip);
                         }
                     }

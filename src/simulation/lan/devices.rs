@@ -36,6 +36,7 @@ impl State {
             let occupant = self.others.get(&ip).copied();
             let other = occupant.map(|occupant| match occupant {
                 Occupant::Device => ip,
+                Occupant::AliasOf(device) => device,
                 Occupant::Node(node) | Occupant::Vip(node) => address(node),
             });
             let macs = other

@@ -7,7 +7,7 @@ use ferrolb_protocols::layer2::MacAddr;
 use ipnet::IpNet;
 
 use super::*;
-use crate::ip_conflicts::{MAX_PENDING_PROBES, Records, Registration, Reply};
+use crate::ip_conflicts::{Records, Registration, Reply};
 use crate::view::Node;
 
 const MAC: MacAddr = MacAddr(2, 0, 0, 0, 0, 1);
@@ -323,9 +323,23 @@ fn only_the_first_services_of_a_burst_wait_for_a_probe() {
     let mut probing =
         Probing::new("address-pools: [{name: lan, protocol: layer2, addresses: [10.0.0.0/16]}]");
     probing.create((0..2000).map(|number| service(&format!("s{number}"))));
-    assert_eq!(probing.fixture.writes().len(), 2000 - MAX_PENDING_PROBES);
-    probing.report(V4, &[]);
-    assert_eq!(probing.fixture.writes().len(), MAX_PENDING_PROBES);
+    assert_eq!(probing.fixture.writes().len(), 2000 - 80);
+    for _ in 0..10 {
+        probing.report(V4, &[]);
+        assert_eq!(probing.fixture.writes().len(), 8);
+    }
+}
+
+#[test]
+fn gateway_is_skipped_while_its_subnet_has_no_prober() {
+    let mut probing = Probing::new(POOLS);
+    let prober = probing.records.probers.get_mut(&V4.parse().unwrap());
+    prober.unwrap().gateways.insert(ip("10.0.0.0"));
+    probing.exchange();
+    probing.records.probers.clear();
+    probing.exchange();
+    probing.create([service("a")]);
+    assert_eq!(probing.fixture.writes(), ["a: 10.0.0.1"]);
 }
 
 #[test]

@@ -12,7 +12,12 @@ const IPS: [&str; 3] = ["10.0.1.1", "10.0.1.2", "10.0.1.3"];
 
 fn members(nodes: &[&str]) -> Event {
     let member = |node: &&str| {
-        let macs = (*node == "b").then_some(MAC).into_iter().collect();
+        let macs = [if *node == "b" {
+            MAC
+        } else {
+            MacAddr(2, 0, 0, 0, 0, 0xa)
+        }]
+        .into();
         let metadata = Metadata {
             macs,
             ..Metadata::default()
@@ -84,5 +89,24 @@ fn node_that_never_gossiped_is_identified_before_it_is_reported() {
     host.handle(Event::NodeMacs(vec![(MAC, "b".into())]));
     let result = ProbeResult::Reply(Reply::Node(MAC));
     host.handle(Event::Probed(vec![(probed, result)]));
+    host.pass(1);
+    assert_eq!(messages(&host), [""; 0], "its speaker may be joining");
+    host.pass(30);
+    assert_each_service_names_the_node(&host);
+}
+
+#[test]
+fn joining_speakers_report_each_other_only_if_the_conflict_lasts() {
+    let mut host = with_services();
+    host.handle(members(&["a"]));
+    host.handle(conflicts());
+    let result = ProbeResult::Reply(Reply::Device(MAC));
+    host.handle(Event::Probed(vec![(IPS[0].parse().unwrap(), result)]));
+    for nodes in [&["a"][..], &["a", "b"], &["a"], &["a", "b"]] {
+        host.handle(members(nodes));
+        host.pass(5);
+        assert_eq!(messages(&host), [""; 0], "{nodes:?}");
+    }
+    host.pass(30);
     assert_each_service_names_the_node(&host);
 }
