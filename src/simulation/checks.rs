@@ -40,6 +40,8 @@ pub(super) struct Model {
     pool_losses: usize,
     /// Whether the pools in force were deleted, and so give no new addresses.
     has_deleted_pools: bool,
+    /// Whether a fault may have kept the controller from getting the result of a probe.
+    pub(super) may_skip_probes: bool,
 }
 
 impl Model {
@@ -179,9 +181,20 @@ impl Model {
             assigned.insert(ip);
             let (owners, routes) = (lan.owners(ip), lan.routes(ip));
             let is_routed = ip.to_string().starts_with("10.2.");
+            let only_candidate = lan.only_candidate(ip, programs.speakers.len());
+            let has_no_candidate = only_candidate
+                .is_some_and(|node| !nodes.contains(&node) || !lan.is_reachable(node));
+            if has_no_candidate {
+                obstructed.push(name);
+                continue;
+            }
             if occupied.contains(&ip) {
                 obstructed.push(name);
-                if !is_routed && owners.is_empty() {
+                // With our RBAC, the controller probes an IP before it assigns it automatically, unless the API server was failing.
+                let may_be_withheld = requested_address(service).is_some()
+                    || programs.manifest == Manifest::Metallb
+                    || self.may_skip_probes;
+                if !is_routed && owners.is_empty() && may_be_withheld {
                     continue;
                 }
             }

@@ -53,6 +53,16 @@ pub(super) enum Event {
     },
     /// The router replies to every ARP request, until the end.
     ProxyArp,
+    /// The nodes get a default gateway in the pool, and a Service requests its IP.
+    RequestGatewayIp,
+    /// A Service requests the IP of the fourth node.
+    RequestNodeIp,
+    /// The only pod of a Service with the policy `Local` moves to one node, and then to another one.
+    RollOut([usize; 2]),
+    /// A node shuts down in order, and is off for these seconds.
+    Reboot(usize, u64),
+    /// A node loses its power for these seconds.
+    Crash(usize, u64),
     /// The last node leaves the cluster for good, and a Service requests its IP.
     RemoveNode,
     /// For these seconds, all requests with this method and this text in their path fail. A Service is created meanwhile.
@@ -95,8 +105,8 @@ pub(super) enum Deletion {
 }
 
 impl Event {
-    pub(super) fn random(random: &mut Random, manifest: Manifest) -> Self {
-        let program = random.index(5);
+    pub(super) fn random(random: &mut Random, manifest: Manifest, nodes: usize) -> Self {
+        let program = random.index(2 + nodes);
         let seconds = 1 + random.below(20);
         let uses_resources = manifest == Manifest::Resources;
         let format = if uses_resources && random.index(3) > 0 {
@@ -110,7 +120,7 @@ impl Event {
                 [Deletion::Resources, Deletion::Pools, Deletion::Definitions][random.index(3)]
             }
         };
-        match random.index(37) {
+        match random.index(45) {
             0 | 1 => Self::Write(format, u8::try_from(2 + random.below(200)).unwrap()),
             2 => Self::Break(format),
             // With its roles, a controller that restarts accepts it.
@@ -139,6 +149,12 @@ impl Event {
             32 => Self::ProxyArp,
             33 => Self::RemoveNode,
             34..=36 => Self::FailRequests(REQUESTS[random.index(REQUESTS.len())], 2 * seconds),
+            // The first three nodes are never removed.
+            37..=39 => Self::RollOut([random.index(3), random.index(3)]),
+            40 | 41 => Self::Reboot(program, 10 + seconds),
+            42 => Self::Crash(program, 10 + seconds),
+            43 => Self::RequestGatewayIp,
+            44 => Self::RequestNodeIp,
             _ => Self::fault(random, program),
         }
     }
@@ -155,11 +171,37 @@ impl Event {
         }
     }
 
+    /// Whether connection handover promises to keep all connections of live nodes. After the other events, the control is the measure.
+    pub(super) fn keeps_connections(&self) -> bool {
+        match self {
+            Self::RestartSpeakers(_) => false,
+            // A node that was partitioned for longer has declared the others dead, and has taken all IPs.
+            Self::CutNode(_, seconds) => *seconds <= 4,
+            Self::Replace(.., Some(meanwhile)) => meanwhile.keeps_connections(),
+            _ => true,
+        }
+    }
+
+    /// Whether controller and speakers can exchange probes and their results throughout.
+    pub(super) fn keeps_probes_working(&self) -> bool {
+        matches!(
+            self,
+            Self::Write(..)
+                | Self::AddService
+                | Self::DeleteService(_)
+                | Self::Device { .. }
+                | Self::RequestGatewayIp
+                | Self::RequestNodeIp
+                | Self::RollOut(_)
+                | Self::Drain(..)
+        )
+    }
+
     /// Whether only memberlist's timeout moves the IPs: the node's kernel still replies, or the speakers have no connection handover.
     pub(super) fn is_detected_slowly(&self, manifest: Manifest) -> bool {
         match self {
             Self::Restart(_, is_graceful, _) => !is_graceful,
-            Self::CutNode(..) | Self::Unplug(_) => manifest == Manifest::Metallb,
+            Self::CutNode(..) | Self::Crash(..) | Self::Unplug(_) => manifest == Manifest::Metallb,
             Self::Replace(.., Some(meanwhile)) => meanwhile.is_detected_slowly(manifest),
             _ => false,
         }

@@ -7,11 +7,13 @@ use serde_json::json;
 
 use super::api::{Api, NAMESPACE};
 use super::checks::Format;
+use super::comparison::Client;
 use super::event::Event;
 use super::history::{Cluster, History, in_virtual_time};
-use super::lan::Site;
+use super::lan::{Site, address};
 use super::objects::set_drained;
 use super::programs::Manifest;
+use super::routine::LOCAL_IP;
 
 /// The first IP of the layer 2 pool.
 const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 1, 0, 0));
@@ -189,5 +191,151 @@ fn dropped_packets_end_in_a_reset_a_report_and_slow_detection() {
             "{problems:?}"
         );
         assert!(!interrupt(cluster, neighbour(cluster), 3000).await);
+    });
+}
+
+/// Compares some events with their control.
+#[track_caller]
+fn assert_not_worse(nodes: usize, events: &[Event]) {
+    let history = History {
+        seed: 1,
+        manifest: Manifest::ConfigMap,
+        nodes,
+        first: Format::ConfigMap,
+        events: events.iter().map(|event| (event.clone(), 5)).collect(),
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+fn longest_pause(cluster: &Cluster, ip: IpAddr, client: Client) -> Duration {
+    cluster.programs.lan.take_experience()[&ip].pause(client)
+}
+
+#[test]
+fn rolling_reboot_is_not_worse_than_with_metallb() {
+    for nodes in [2, 3] {
+        assert_not_worse(nodes, &[0, 1, 2].map(|node| Event::Reboot(node, 10)));
+    }
+}
+
+#[test]
+fn rollout_with_policy_local_is_not_worse_than_with_metallb() {
+    assert_not_worse(3, &[Event::RollOut([0, 1])]);
+}
+
+/// Linux retransmits after 6.2 s at the earliest, and the next time after 12.6 s.
+#[test]
+fn clients_of_a_crashed_node_are_reset_before_their_fifth_retransmission() {
+    simulate(Manifest::ConfigMap, 3, async |cluster, _, owner| {
+        cluster.play(&Event::Crash(owner, 20)).await;
+        let pause = longest_pause(cluster, IP, Client::Asks);
+        assert!(pause < Duration::from_secs(6), "{pause:?}");
+    });
+}
+
+#[test]
+fn slow_verdict_on_a_crashed_node_is_not_followed_by_another_timeout() {
+    simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {
+        configure(cluster, api, "gossip: {fast-detection: false}").await;
+        cluster.play(&Event::Crash(owner, 20)).await;
+        let clients = &cluster.programs.lan.take_experience()[&IP];
+        let later = clients.pause(Client::Asks) - clients.pause(Client::Short);
+        assert!(later < Duration::from_secs(1), "{later:?}");
+    });
+}
+
+#[test]
+fn reused_ports_work_after_a_false_alarm_if_the_substitute_was_a_holder() {
+    simulate(Manifest::ConfigMap, 3, async |cluster, _, owner| {
+        cluster.play(&Event::Drain(owner, 2)).await;
+        cluster.wait(20).await;
+        assert!(interrupt(cluster, owner, 2000).await);
+        cluster.wait(20).await;
+        let pause = longest_pause(cluster, IP, Client::ReusesPort);
+        assert!(pause < Duration::from_secs(4), "{pause:?}");
+    });
+}
+
+/// A node without a pod would drop the packet instead.
+#[test]
+fn unknown_packets_are_reset_by_the_announcing_node_in_rings_of_any_size() {
+    simulate(Manifest::ConfigMap, 6, async |cluster, _, _| {
+        for node in 0..6 {
+            // The former nodes stay in the ring.
+            let delay = Duration::from_secs(if node == 0 { 0 } else { 600 });
+            cluster.programs.lan.slow_down_counts(node, delay);
+        }
+        for node in [1, 2, 3, 4, 0, 5] {
+            cluster.roll_out(node).await;
+            cluster.wait(2).await;
+        }
+        cluster.wait(20).await;
+        assert_eq!(cluster.programs.lan.reset_by(LOCAL_IP), Some(5));
+    });
+}
+
+#[test]
+fn slow_count_delays_no_announcement_and_loses_no_connection() {
+    simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {
+        let delay = Duration::from_secs(30);
+        cluster.programs.lan.slow_down_counts(owner, delay);
+        let speaker = cluster.programs.controllers.len() + owner;
+        cluster.play(&Event::Restart(speaker, true, 1)).await;
+        cluster.wait(2).await;
+        assert_eq!(neighbour(cluster), owner);
+
+        set_drained(api, owner, true);
+        cluster.wait(2).await;
+        cluster.play(&Event::Restart(speaker, true, 1)).await;
+        cluster.wait(60).await;
+        assert_nothing_lost(cluster);
+    });
+}
+
+#[test]
+fn cable_flap_with_spanning_tree_leaves_handover_and_fast_detection_on() {
+    simulate(Manifest::ConfigMap, 3, async |cluster, _, owner| {
+        let lan = cluster.programs.lan.clone();
+        lan.unplug(owner);
+        lan.block(owner, true);
+        cluster.wait(2).await;
+        lan.unplug(None);
+        cluster.wait(30).await;
+        lan.block(owner, false);
+        cluster.wait(15).await;
+        let clients = &lan.take_experience()[&IP];
+        assert_eq!(clients.losses, [""; 0]);
+        assert!(clients.pause(Client::Asks) < Duration::from_secs(15));
+        assert_eq!(cluster.programs.problems(), [].into());
+        assert_eq!(neighbour(cluster), owner);
+        assert!(interrupt(cluster, owner, 700).await);
+    });
+}
+
+#[test]
+fn node_keeps_its_own_ip_while_its_speaker_is_down() {
+    simulate(Manifest::ConfigMap, 4, async |cluster, _, _| {
+        cluster.play(&Event::RequestNodeIp).await;
+        cluster.recover().await.unwrap();
+        assert_eq!(cluster.programs.lan.owners(address(3)), [3]);
+        let speaker = cluster.programs.controllers.len() + 3;
+        cluster.play(&Event::Restart(speaker, true, 120)).await;
+        cluster.wait(5).await;
+        cluster.play(&Event::RestartSpeakers(2)).await;
+        cluster.recover().await.unwrap();
+        assert_eq!(cluster.programs.lan.hijacked(), [].into());
+    });
+}
+
+#[test]
+fn passing_to_a_deleted_node_ends_although_its_kernel_replies() {
+    simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {
+        let speaker = cluster.programs.controllers.len() + owner;
+        cluster.programs.stop(speaker, true).await;
+        cluster.wait(20).await;
+        assert_nothing_lost(cluster);
+        api.delete("nodes", "", &super::node_name(owner));
+        cluster.wait(7).await;
+        assert_ne!(cluster.programs.lan.take_lost_connections(), [""; 0]);
     });
 }

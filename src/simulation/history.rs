@@ -4,20 +4,17 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ferrolb::process::system::simulated;
 use ferrolb_protocols::random::Random;
-use serde_json::json;
 use tokio::time::Instant;
 
-use super::api::{Api, NAMESPACE};
-use super::checks::{Format, Model, Source};
-use super::event::{Deletion, Event};
-use super::lan::{Lan, Site};
-use super::objects::{
-    TAKEN_ADDRESSES, create_nodes, create_service, create_service_with, delete, set_drained, spoil,
-    write,
-};
-use super::programs::{Manifest, Programs};
-use ferrolb::process::system::simulated;
+use super::api::Api;
+use super::checks::{Format, Source};
+pub(super) use super::cluster::Cluster;
+use super::comparison::{CONTROL, Experience, LONGEST_DETECTION, compare};
+use super::event::Event;
+use super::objects::{create_service, write};
+use super::programs::Manifest;
 
 /// How long a deleted configuration stays in force.
 const DELETION: u64 = 45;
@@ -25,17 +22,11 @@ const DELETION: u64 = 45;
 /// How long programs may need to read what a user has written, also after the API server was away.
 const READING: Duration = Duration::from_secs(10);
 
-/// How long everything must be as it should be.
-const STABLE: u64 = 10;
-
 /// The longest time for which a single fault may interrupt announcements.
 const LONGEST_GAP: Duration = Duration::from_secs(1);
 
-/// The same if the speakers wait for memberlist's timeout.
-const LONGEST_SLOW_GAP: Duration = Duration::from_secs(12);
-
-/// How long it may take until everything works again after the last event.
-const RECOVERY: u64 = 180;
+/// How often the control runs at most, each time with other random numbers, to find its worst case.
+const CONTROL_RUNS: u64 = 12;
 
 /// Runs a simulation, which repeats exactly with the same seed.
 pub(super) fn in_virtual_time<T>(seed: u64, simulation: impl Future<Output = T>) -> T {
@@ -76,8 +67,14 @@ impl History {
             0 => 1,
             _ => 2 + random.index(9),
         };
+        // A history takes time in proportion to its nodes, so most have few.
+        let nodes = match random.index(12) {
+            0 => 5 + random.index(8),
+            1..=4 => 4,
+            _ => 3,
+        };
         let events = (0..count).map(|_| {
-            let event = Event::random(&mut random, manifest);
+            let event = Event::random(&mut random, manifest, nodes);
             // Not close to the time when deletions take effect.
             let pause = match event {
                 Event::Delete(_) => DELETION + 20,
@@ -92,52 +89,52 @@ impl History {
         Self {
             seed,
             manifest,
-            nodes: 3 + usize::from(removes_node) + random.index(5) / 3,
+            // Only the fourth and fifth node have an IP in the pool.
+            nodes: if removes_node {
+                (nodes + 1).min(5)
+            } else {
+                nodes
+            },
             first,
             events,
         }
     }
 
-    /// Runs it in virtual time. Returns what went wrong, and the log.
+    /// Runs it in virtual time, and compares it with its control. Returns what went wrong, and the log.
     pub(super) fn run(&self, has_log: bool) -> (Result<(), String>, Vec<String>) {
-        in_virtual_time(self.seed, async {
+        let (result, log) = in_virtual_time(self.seed, async {
             let api = Api::new(has_log);
             let result = self.play(&api).await;
             (result, api.take_log())
+        });
+        let controls = (0..CONTROL_RUNS).map(|run| self.run_control(self.seed + run));
+        (result.and_then(|ours| compare(&ours, controls)), log)
+    }
+
+    /// What the clients experience with MetalLB's behaviour. The control need not pass the other checks: it announces IPs that are in use.
+    fn run_control(&self, seed: u64) -> BTreeMap<IpAddr, Experience> {
+        let control = Self {
+            seed,
+            ..self.clone()
+        };
+        in_virtual_time(seed, async {
+            let api = Api::new(false);
+            let mut cluster = Cluster::start(&control, &api, Some(CONTROL)).await.unwrap();
+            cluster.programs.lan.count_all_resets();
+            control.play_events(&mut cluster).await;
+            cluster.wait(30).await;
+            cluster.take_experience()
         })
     }
 
     /// A cluster that works, before anything happens.
     pub(super) async fn start(&self, api: &Api) -> Result<Cluster, String> {
-        create_nodes(api, self.nodes);
-        if self.manifest != Manifest::Metallb {
-            api.put("configmaps", NAMESPACE, TAKEN_ADDRESSES, json!({}));
-        }
-        api.set_definitions(self.manifest == Manifest::Resources);
-        let lan = Lan::new(self.nodes, self.seed);
-        let mut model = Model::default();
-        write(api, self.first, 1);
-        model.set(self.first, Source::Valid(1));
-        let services = 3;
-        for number in 1..=services {
-            create_service(api, number);
-        }
-        let programs = Programs::new(api.clone(), lan, self.manifest, self.nodes);
-        let mut cluster = Cluster {
-            programs,
-            model,
-            services,
-            nodes: self.nodes,
-            written_at: Instant::now(),
-        };
-        let started = cluster.recover().await;
-        started.map_err(|error| format!("at the start: {error}"))?;
-        Ok(cluster)
+        Cluster::start(self, api, None).await
     }
 
-    async fn play(&self, api: &Api) -> Result<(), String> {
-        let mut cluster = self.start(api).await?;
+    async fn play_events(&self, cluster: &mut Cluster) {
         cluster.programs.lan.take_gaps();
+        cluster.programs.lan.take_experience();
         let mut has_deleted = false;
         for (event, pause) in &self.events {
             if event.takes_away() {
@@ -152,20 +149,26 @@ impl History {
                     .await;
             }
             has_deleted |= matches!(event, Event::Delete(_));
-            api.log(|| format!("EVENT {event:?}"));
+            cluster.programs.api.log(|| format!("EVENT {event:?}"));
             cluster.play(event).await;
             cluster.wait(*pause).await;
         }
+    }
+
+    async fn play(&self, api: &Api) -> Result<BTreeMap<IpAddr, Experience>, String> {
+        let mut cluster = self.start(api).await?;
+        self.play_events(&mut cluster).await;
         cluster.recover().await?;
-        let lost = cluster.programs.lan.take_lost_connections();
-        if self.manifest != Manifest::Metallb && !lost.is_empty() {
-            return Err(lost.join(", "));
-        }
+        let promises_handover = self.manifest != Manifest::Metallb
+            && self
+                .events
+                .iter()
+                .all(|(event, _)| event.keeps_connections());
         if let [(event, _)] = &self.events[..]
             && event.is_survived()
         {
             let longest = if event.is_detected_slowly(self.manifest) {
-                LONGEST_SLOW_GAP
+                LONGEST_DETECTION
             } else {
                 LONGEST_GAP
             };
@@ -194,9 +197,20 @@ impl History {
         }
         api.check_request_rate()?;
         cluster.programs.lan.check_probe_rate()?;
+        // Only now has a client that hangs waited for longer than the comparison tolerates.
+        let experience = cluster.take_experience();
+        let mut losses = experience.values().flat_map(|one| &one.losses);
+        if promises_handover && let Some(loss) = losses.next() {
+            return Err(loss.clone());
+        }
+        if let Some(ip) = cluster.programs.lan.hijacked().first() {
+            return Err(format!(
+                "a node has announced {ip} of the gateway or another node"
+            ));
+        }
         match api.take_writers() {
             writers if writers.len() > 1 => Err(format!("several controllers write: {writers:?}")),
-            _ => Ok(()),
+            _ => Ok(experience),
         }
     }
 
@@ -221,237 +235,5 @@ impl History {
             }
         }
         self
-    }
-}
-
-pub(super) struct Cluster {
-    pub(super) programs: Programs,
-    model: Model,
-    services: usize,
-    nodes: usize,
-    written_at: Instant,
-}
-
-impl Cluster {
-    pub(super) async fn wait(&mut self, seconds: u64) {
-        self.programs.run_for(Duration::from_secs(seconds)).await;
-        self.programs.continue_update();
-        let services = self.programs.api.all("services");
-        let ips = services
-            .iter()
-            .filter_map(|(_, service)| super::checks::address(service));
-        self.programs.lan.keep_clients_of(&ips.collect());
-    }
-
-    /// Waits until everything is as it should be, and stays like that.
-    pub(super) async fn recover(&mut self) -> Result<(), String> {
-        self.programs.api.log(|| "QUIET".to_owned());
-        let mut good = 0;
-        for _ in 0..RECOVERY {
-            self.wait(1).await;
-            good = match self.model.check(&self.programs) {
-                Ok(()) => good + 1,
-                Err(_) => 0,
-            };
-            if good == STABLE {
-                self.programs.check_marks()?;
-                return self.model.check_addresses(&self.programs.api);
-            }
-        }
-        self.model.check(&self.programs)?;
-        Err("it does not stay as it should be".to_owned())
-    }
-
-    fn add_layer2_service(&mut self, requested: Option<IpAddr>) {
-        self.services += 1 + self.services % 2;
-        create_service_with(&self.programs.api, self.services, requested);
-    }
-
-    pub(super) async fn play(&mut self, event: &Event) {
-        let api = self.programs.api.clone();
-        let count = self.programs.controllers.len() + self.programs.speakers.len();
-        let client = |index: usize| {
-            let mut pods = self
-                .programs
-                .controllers
-                .iter()
-                .chain(&self.programs.speakers);
-            pods.nth(index % count).unwrap().client.clone()
-        };
-        match event {
-            Event::Write(format, number) => {
-                self.written_at = Instant::now();
-                write(&api, *format, *number);
-                self.model.set(*format, Source::Valid(*number));
-            }
-            Event::Break(format) => {
-                spoil(&api, *format);
-                self.model.set(*format, Source::Invalid);
-            }
-            // Beside custom resources, it has no effect.
-            Event::Renumber if self.model.format() == Format::Resources => {}
-            Event::Renumber => {
-                write(&api, Format::ConfigMap, 254);
-                api.change("configmaps", NAMESPACE, "config", |map| {
-                    let text = map["data"]["config"].as_str().unwrap();
-                    map["data"]["config"] = json!(text.replace("10.1.0.", "10.4.0."));
-                });
-                self.model.set(Format::ConfigMap, Source::Invalid);
-            }
-            Event::Delete(what) => {
-                delete(&api, *what);
-                self.model.delete(*what);
-            }
-            Event::Replace(what, seconds, meanwhile) => {
-                let deleted = delete(&api, *what);
-                if let Some(meanwhile) = meanwhile {
-                    Box::pin(self.play(meanwhile)).await;
-                }
-                self.wait(*seconds).await;
-                if *what == Deletion::Definitions {
-                    api.set_definitions(true);
-                }
-                for (plural, name, object) in deleted {
-                    api.put(&plural, NAMESPACE, &name, object);
-                }
-            }
-            Event::AddService => {
-                self.services += 1;
-                create_service(&api, self.services);
-            }
-            Event::DeleteService(index) => {
-                // Not the first two, so that there is always one for each protocol.
-                let name = format!("service-{}", 3 + index % (self.services - 2));
-                api.delete("services", "default", &name);
-                api.delete("endpointslices", "default", &name);
-            }
-            Event::Conflict(index, seconds) => {
-                let services = api.all("services");
-                let (_, service) = &services[index % services.len()];
-                let Some(ip) = super::checks::address(service) else {
-                    return;
-                };
-                let set = |is_on: bool, lan: &Lan| {
-                    lan.set_host(ip, is_on);
-                    let entries = [(ip.to_string(), "02:00:00:00:00:01")].into_iter();
-                    let entries: BTreeMap<_, _> = entries.filter(|_| is_on).collect();
-                    if api
-                        .all("configmaps")
-                        .iter()
-                        .any(|(name, _)| name == TAKEN_ADDRESSES)
-                    {
-                        api.change("configmaps", NAMESPACE, TAKEN_ADDRESSES, |map| {
-                            map["data"] = json!(entries)
-                        });
-                    }
-                };
-                set(true, &self.programs.lan);
-                self.wait(*seconds).await;
-                set(false, &self.programs.lan);
-            }
-            Event::Device {
-                ip,
-                is_requested,
-                seconds,
-            } => {
-                self.programs.lan.set_host(*ip, true);
-                self.add_layer2_service(is_requested.then_some(*ip));
-                if let Some(seconds) = seconds {
-                    self.wait(*seconds).await;
-                    self.programs.lan.set_host(*ip, false);
-                }
-            }
-            Event::ProxyArp => {
-                self.programs.lan.set_site(Site {
-                    has_proxy_arp: true,
-                    ..Site::default()
-                });
-            }
-            // With fewer nodes, the other events would be more than a single fault.
-            Event::RemoveNode if self.nodes <= 3 => {}
-            Event::RemoveNode => {
-                self.programs.remove_last_node().await;
-                self.nodes -= 1;
-                self.add_layer2_service(Some(super::lan::address(self.nodes)));
-            }
-            Event::FailRequests(kind, seconds) => {
-                api.fail_requests(Some(*kind));
-                // A running watch is not a new request, and would not notice.
-                api.end_watches(None);
-                self.add_layer2_service(None);
-                self.wait(*seconds).await;
-                api.fail_requests(None);
-            }
-            Event::Restart(index, new_pod, seconds) => {
-                let down = Duration::from_secs(*seconds);
-                self.programs.restart(index % count, *new_pod, down).await;
-            }
-            Event::RestartSpeakers(seconds) => {
-                let speakers = self.programs.controllers.len()..count;
-                for index in speakers.clone() {
-                    self.programs.stop(index, false).await;
-                }
-                self.wait(*seconds).await;
-                self.programs.lan.excuse_losses_of_a_joint_start();
-                for index in speakers {
-                    self.programs.start(index, false);
-                }
-            }
-            Event::UpdateSpeakers => self.programs.update_speakers().await,
-            Event::UpdateControllers => self.programs.update_controllers(false).await,
-            Event::BreakControllerUpdate => self.programs.update_controllers(true).await,
-            Event::CutNode(node, seconds) => {
-                let node = node % self.nodes;
-                let client = format!("speaker-{node}");
-                self.programs.lan.cut(node, true);
-                api.change_faults(&client, |faults| faults.is_cut = true);
-                self.wait(*seconds).await;
-                self.programs.lan.cut(node, false);
-                api.change_faults(&client, |faults| faults.is_cut = false);
-            }
-            Event::Unplug(node) => self.programs.lan.unplug(node % self.nodes),
-            Event::Drain(node, seconds) => {
-                set_drained(&api, node % self.nodes, true);
-                self.programs.run_for(Duration::from_millis(100)).await;
-                self.wait(*seconds).await;
-                set_drained(&api, node % self.nodes, false);
-            }
-            Event::CutProgram(index, seconds) => {
-                let client = client(*index);
-                api.change_faults(&client, |faults| faults.is_cut = true);
-                self.wait(*seconds).await;
-                api.change_faults(&client, |faults| faults.is_cut = false);
-            }
-            Event::RestartApi(seconds) => {
-                let clients: Vec<String> = (0..count).map(client).collect();
-                let set = |is_cut, is_forbidden| {
-                    for client in &clients {
-                        api.change_faults(client, |faults| {
-                            (faults.is_cut, faults.is_forbidden) = (is_cut, is_forbidden);
-                        });
-                    }
-                };
-                set(true, false);
-                self.wait(*seconds).await;
-                api.compact();
-                set(false, true);
-                self.wait(2).await;
-                set(false, false);
-            }
-            Event::Refuse(index, codes) => {
-                api.change_faults(&client(*index), |faults| faults.refuse.clone_from(codes));
-            }
-            Event::Delay(index, millis) => {
-                let delay = Duration::from_millis(*millis);
-                api.change_faults(&client(*index), |faults| faults.delay = delay);
-            }
-            Event::LosePackets => self.programs.lan.set_loss(50),
-            Event::Interrupt(index) => {
-                let client = client(*index);
-                api.change_faults(&client, |faults| faults.interrupt_list = true);
-                api.compact();
-                api.end_watches(Some(&client));
-            }
-        }
     }
 }

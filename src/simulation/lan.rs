@@ -21,6 +21,7 @@ use ferrolb::run::speaker::driver::Protocol;
 mod clients;
 mod connection;
 mod devices;
+mod kernel;
 mod state;
 
 use clients::Clients;
@@ -106,6 +107,12 @@ pub(super) enum Port {
 #[derive(Debug, Clone, Default)]
 struct Faults {
     is_cut: bool,
+    /// Whether the switch port towards the clients has a carrier, but forwards nothing, as with spanning tree.
+    is_blocked: bool,
+    is_shutting_down: bool,
+    /// Whether the speaker can tell that its node shuts down.
+    warns_readers: bool,
+    count_delay: Duration,
     /// `Some`: the node has just booted. The value says whether kube-proxy and the CNI agent have done their work.
     forwards_after_boot: Option<bool>,
     closed: Vec<Port>,
@@ -139,6 +146,11 @@ struct State {
     password: String,
     site: Site,
     clients: Clients,
+    tables: BTreeMap<usize, kernel::Tables>,
+    /// The IPs of the gateway and of live nodes that another node has announced.
+    hijacked: BTreeSet<IpAddr>,
+    /// Whether this is the control of a comparison.
+    is_control: bool,
 }
 
 /// What a speaker advertises to each peer.
@@ -229,6 +241,9 @@ impl Lan {
             password: String::new(),
             site: Site::default(),
             clients: Clients::default(),
+            tables: BTreeMap::new(),
+            hijacked: BTreeSet::new(),
+            is_control: false,
         };
         let lan = Self(Arc::new((Mutex::new(state), Notify::new())));
         tokio::spawn(lan.clone().run());
@@ -355,6 +370,19 @@ impl Lan {
         });
     }
 
+    /// Lets the switch port of a node drop all packets of clients, or forward them again.
+    pub(super) fn block(&self, node: usize, is_blocked: bool) {
+        self.lock().hosts[node].faults.is_blocked = is_blocked;
+    }
+
+    pub(super) fn hijacked(&self) -> BTreeSet<IpAddr> {
+        self.lock().hijacked.clone()
+    }
+
+    pub(super) fn site(&self) -> Site {
+        self.lock().site
+    }
+
     pub(super) fn set_site(&self, site: Site) {
         self.act(|state| {
             if std::mem::replace(&mut state.site, site) != site {
@@ -383,7 +411,9 @@ impl Lan {
 
     /// Makes a node one that has just booted, and sets whether it can forward yet.
     pub(super) fn set_forwarding_after_boot(&self, node: usize, forwards: bool) {
-        self.lock().hosts[node].faults.forwards_after_boot = Some(forwards);
+        let mut state = self.lock();
+        state.hosts[node].faults.forwards_after_boot = Some(forwards);
+        state.exchange_packets();
     }
 
     pub(super) fn has_just_booted(&self, node: usize) -> bool {

@@ -13,6 +13,8 @@ mod answer;
 mod api;
 mod checks;
 mod classes;
+mod cluster;
+mod comparison;
 mod configuration;
 mod dead_nodes;
 mod election;
@@ -31,6 +33,7 @@ mod networks;
 mod nodes;
 mod objects;
 mod programs;
+mod routine;
 mod status;
 
 use checks::Format;

@@ -222,7 +222,7 @@ impl Programs {
     /// A node and all that runs on it end without a word.
     pub(super) async fn power_off(&mut self, node: usize) {
         self.kubelets[node].is_off = true;
-        self.lan.cut(node, true);
+        self.lan.power_off(node);
         for index in self.programs_on(node) {
             self.stop(index, false).await;
         }
@@ -235,7 +235,7 @@ impl Programs {
         for index in self.programs_on(node) {
             self.stop(index, true).await;
         }
-        self.lan.cut(node, true);
+        self.lan.power_off(node);
         self.kubelets.pop();
         self.speakers.pop();
         self.api.delete("nodes", "", &name);

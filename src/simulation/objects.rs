@@ -12,6 +12,9 @@ use super::nodes::{create_endpoints, create_pods};
 /// The IPs of the fourth and fifth node. They are at the end of the layer 2 pool, for the event `RemoveNode`.
 const REMOVABLE_NODES: &str = "10.0.0.4/31";
 
+/// The IPs that only Services get which request them: the one with the policy `Local`, and the gateway's.
+const REQUESTED: &str = "10.1.0.16/31";
+
 /// The ConfigMap for IP conflicts, which our manifests create.
 pub(super) const TAKEN_ADDRESSES: &str = "ferrolb-taken-addresses";
 
@@ -78,17 +81,16 @@ peers:
 - {{my-asn: 64500, peer-asn: 64501, peer-address: {router}, bfd-profile: fast}}
 - {{my-asn: 64500, peer-asn: 64501, peer-address: {mark}, bfd-profile: fast}}
 address-pools:
-- {{name: lan, protocol: layer2, addresses: [10.1.0.0/28, {REMOVABLE_NODES}]}}
+- {{name: lan, protocol: layer2, addresses: [10.1.0.0/28, {REMOVABLE_NODES}, {REQUESTED}]}}
 - {{name: routed, protocol: bgp, auto-assign: false, addresses: [10.2.0.0/28]}}
 - {{name: mark-{number}, protocol: bgp, auto-assign: false, addresses: [10.3.0.{number}/32]}}
 "
         );
-        let map = json!({"data": {"config": text}});
-        return api.put("configmaps", NAMESPACE, "config", map);
+        return put_config(api, &text);
     }
     api.set_definitions(true);
     let pool = |addresses: &str| json!({"spec": {"addresses": [addresses], "autoAssign": false}});
-    let lan = json!({"spec": {"addresses": ["10.1.0.0/28", REMOVABLE_NODES]}});
+    let lan = json!({"spec": {"addresses": ["10.1.0.0/28", REMOVABLE_NODES, REQUESTED]}});
     let advertises = |pool: &str| json!({"spec": {"ipAddressPools": [pool]}});
     for (plural, name, _) in objects(api, "ipaddresspools") {
         api.delete(&plural, NAMESPACE, &name);
@@ -108,13 +110,37 @@ address-pools:
     api.put("ipaddresspools", NAMESPACE, &format!("mark-{number}"), mark);
 }
 
+/// Adds FerroLB's settings to the ConfigMap if they are missing. With custom resources, the ConfigMap is created for them.
+pub(super) fn ensure_settings(api: &Api, format: Format, settings: &str) {
+    let found = api.select("configmaps", |map| map["metadata"]["name"] == "config");
+    match found.first() {
+        Some((_, map)) if map["data"]["ferrolb"] != settings => {
+            api.change("configmaps", NAMESPACE, "config", |map| {
+                map["data"]["ferrolb"] = json!(settings);
+            });
+        }
+        None if format == Format::Resources => {
+            let map = json!({"data": {"ferrolb": settings}});
+            api.put("configmaps", NAMESPACE, "config", map);
+        }
+        _ => {}
+    }
+}
+
+/// Replaces `data.config`, and keeps the settings.
+fn put_config(api: &Api, text: &str) {
+    let found = api.select("configmaps", |map| map["metadata"]["name"] == "config");
+    let mut data = found
+        .first()
+        .map_or(json!({}), |(_, map)| map["data"].clone());
+    data["config"] = json!(text);
+    api.put("configmaps", NAMESPACE, "config", json!({"data": data}));
+}
+
 /// Makes a configuration invalid.
 pub(super) fn spoil(api: &Api, format: Format) {
     match format {
-        Format::ConfigMap => {
-            let map = json!({"data": {"config": "address-pools: ["}});
-            api.put("configmaps", NAMESPACE, "config", map);
-        }
+        Format::ConfigMap => put_config(api, "address-pools: ["),
         Format::Resources => {
             api.set_definitions(true);
             let pool = json!({"spec": {"addresses": ["10.1.0"]}});

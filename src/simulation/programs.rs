@@ -329,8 +329,20 @@ impl Programs {
         }
     }
 
-    /// SIGTERM with the time that the manifests give, or a crash. `index` counts controllers first.
+    /// The deletion of a pod, or a crash of its process. `index` counts controllers first.
     pub(super) async fn stop(&mut self, index: usize, with_signal: bool) {
+        let api = self.api.clone();
+        let pod = self.pods().nth(index).unwrap();
+        if with_signal && pod.node.is_some() {
+            api.change("pods", NAMESPACE, &pod.name, |pod| {
+                pod["metadata"]["deletionTimestamp"] = json!("2026-06-01T00:00:00Z");
+            });
+        }
+        self.end_process(index, with_signal).await;
+    }
+
+    /// SIGTERM with the time that the manifests give, or a crash.
+    pub(super) async fn end_process(&mut self, index: usize, with_signal: bool) {
         let api = self.api.clone();
         let pod = self.pods().nth(index).unwrap();
         api.log(|| format!("stop {}, signal: {with_signal}", pod.name));

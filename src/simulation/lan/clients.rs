@@ -1,33 +1,18 @@
-//! The clients' open connections, and the nodes' kernels that pass their packets on.
+//! The clients of the layer 2 IPs, and what they experience.
 //!
-//! The clients are as unlucky as possible: after every change of the network, they open a connection to each IP and send a packet on every
-//! open one.
+//! The clients are as unlucky as possible: after every change of the network, one of each kind opens a connection to each IP, and packets
+//! flow on every open connection that is not idle. Clients reconnect after an error, and have no timeout or keepalive.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use ferrolb_core::handover::{
-    ConnectionCounts, Inactive, Ingress, MAX_PASSES, NextHops, RULE_TIMEOUT, Traffic,
-};
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use super::kernel::Fate;
+use super::{Lan, State, now};
+use crate::comparison::{Client, Experience, HOLDER_CRASHES, NO_LINK};
 
-use super::connection::Plug;
-use super::{INTERFACE_INDEX, Lan, State, node_at, now};
-use ferrolb::run::speaker::handover::Netfilter;
-
-/// As in `net::handover::rules`.
-const PASSED_TIMEOUT: Duration = Duration::from_secs(5);
-const RECEIVED_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A node that clients cannot reach for longer counts as dead: that is memberlist's shortest timeout.
-const LONGEST_OUTAGE: Duration = Duration::from_secs(4);
-
-/// A node that was partitioned for longer has declared the others dead, and tells them so when it returns. Until they have refuted that,
-/// every node may take every IP, and lost connections do not count.
-const HEALING: Duration = Duration::from_secs(5);
+/// MetalLB's speakers can declare a node dead after this time, so its worst case loses the connections of a node that is away for longer.
+const LONGEST_OUTAGE: Duration = Duration::from_millis(4900);
 
 /// As in `layer2::gratuitous`.
 const REPETITIONS: Duration = Duration::from_millis(4400);
@@ -35,14 +20,26 @@ const REPETITIONS: Duration = Duration::from_millis(4400);
 /// Clients begin to use a new IP after this time. With the first pool, speakers announce before they have activated handover.
 const FIRST_USE: Duration = Duration::from_secs(2);
 
-/// What a node's kernel keeps when its speaker exits.
+/// Stands for all connections of this kind, which fare alike.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Connection {
+    pub(super) ip: IpAddr,
+    client: Client,
+    /// The node with the conntrack entry. `None`: the entry is gone.
+    pub(super) node: Option<usize>,
+    /// The pod, if the Service has the policy `Local`. The pods of other Services never exit.
+    pub(super) pod: Option<IpAddr>,
+}
+
 #[derive(Debug, Default)]
-struct Tables {
-    /// The next hops, and when they were last set.
-    rules: Option<(Arc<NextHops>, Instant)>,
-    passed: BTreeMap<IpAddr, Instant>,
-    received: BTreeMap<IpAddr, Instant>,
-    unreachable_since: Option<Instant>,
+pub(super) struct Progress {
+    /// How often the unluckiest of these clients has been reset before.
+    resets: u32,
+    stalled_since: Option<Instant>,
+    /// The nodes with the entry of a closed connection from the same port, which drop the packets of this one.
+    pub(super) captured_by: BTreeSet<usize>,
+    /// Why this connection may be lost.
+    exception: Option<&'static str>,
 }
 
 #[derive(Debug, Default)]
@@ -52,16 +49,61 @@ pub(super) struct Clients {
     first_announced: BTreeMap<IpAddr, Instant>,
     /// When each node last began to send gratuitous ARP for an IP.
     gratuitous: BTreeMap<(IpAddr, usize), Instant>,
-    /// The IP and the node of each connection. More of the same kind would fare alike.
-    open: BTreeSet<(IpAddr, usize)>,
-    lost: Vec<(IpAddr, String)>,
-    healed_at: Option<Instant>,
-    tables: BTreeMap<usize, Tables>,
+    /// The running pods of each Service with the policy `Local`, by node.
+    local_pods: BTreeMap<IpAddr, BTreeMap<usize, IpAddr>>,
+    pub(super) open: BTreeMap<Connection, Progress>,
+    /// The clients that are about to reconnect, with the number of their resets.
+    reconnecting: BTreeMap<(IpAddr, Client), u32>,
+    unserved_since: BTreeMap<IpAddr, Instant>,
+    unreachable_since: BTreeMap<usize, Instant>,
+    experience: BTreeMap<IpAddr, Experience>,
+}
+
+impl Clients {
+    /// Whether the pod of a connection has exited, which leaves the connection half-closed.
+    pub(super) fn is_half_closed(&self, connection: &Connection) -> bool {
+        let pods = self.local_pods.get(&connection.ip);
+        pods.zip(connection.pod)
+            .is_some_and(|(pods, pod)| !pods.values().any(|running| *running == pod))
+    }
+
+    /// Takes the conntrack entries from these connections. Their clients do not notice that by itself.
+    pub(super) fn forget(&mut self, is_forgotten: impl Fn(&Self, &Connection) -> bool) {
+        let all = self.open.keys().copied();
+        let forgotten: Vec<_> = all.filter(|one| is_forgotten(self, one)).collect();
+        for mut connection in forgotten {
+            let progress = self.open.remove(&connection).unwrap();
+            connection.node = None;
+            self.open.entry(connection).or_insert(progress);
+        }
+    }
+
+    fn excuse_connections_through(&mut self, node: usize, exception: &'static str) {
+        for (connection, progress) in &mut self.open {
+            if connection.node == Some(node) {
+                progress.exception = Some(exception);
+            }
+        }
+    }
+
+    /// Nothing can tell a client that only reads that its node is gone.
+    fn give_up_readers_through(&mut self, node: usize) {
+        self.open
+            .retain(|one, _| (one.node, one.client) != (Some(node), Client::Reads));
+    }
 }
 
 impl State {
-    fn is_reachable(&self, node: usize) -> bool {
-        !self.hosts[node].faults.is_cut && self.unplugged != Some(node)
+    pub(super) fn is_reachable(&self, node: usize) -> bool {
+        let faults = &self.hosts[node].faults;
+        !faults.is_cut && !faults.is_blocked && self.unplugged != Some(node)
+    }
+
+    /// Whether kube-proxy on a node has a pod for a packet to an IP. Otherwise it drops the packet.
+    pub(super) fn serves(&self, node: usize, ip: IpAddr) -> bool {
+        let pods = self.clients.local_pods.get(&ip);
+        self.hosts[node].faults.forwards_after_boot != Some(false)
+            && pods.is_none_or(|pods| pods.contains_key(&node))
     }
 
     /// After a node has withdrawn an IP, the last word is that of an owner whose gratuitous ARP is still being repeated.
@@ -83,70 +125,112 @@ impl State {
     }
 
     pub(super) fn exchange_packets(&mut self) {
-        let now = now();
+        self.follow_outages();
+        self.use_connections(|client| client != Client::Idle);
+        self.open_connections();
+    }
+
+    fn follow_outages(&mut self) {
         for node in 0..self.hosts.len() {
-            let is_reachable = self.is_reachable(node);
-            let since = &mut self
-                .clients
-                .tables
-                .entry(node)
-                .or_default()
-                .unreachable_since;
-            if since.is_some_and(|since| now > since + LONGEST_OUTAGE) {
-                self.clients.open.retain(|(_, through)| *through != node);
-                if is_reachable {
-                    self.clients.healed_at = Some(now + HEALING);
-                }
+            let since = self.clients.unreachable_since.remove(&node);
+            if since.is_some_and(|since| now() > since + LONGEST_OUTAGE) {
+                self.clients
+                    .excuse_connections_through(node, HOLDER_CRASHES);
+                self.clients.give_up_readers_through(node);
             }
-            *since = (!is_reachable).then(|| since.unwrap_or(now));
+            if self.hosts[node].faults.is_shutting_down {
+                self.clients
+                    .excuse_connections_through(node, HOLDER_CRASHES);
+            }
+            if !self.is_reachable(node) {
+                let since = since.unwrap_or_else(now);
+                self.clients.unreachable_since.insert(node, since);
+            }
         }
+    }
+
+    fn open_connections(&mut self) {
+        let now = now();
         for (ip, node) in self.clients.neighbours.clone() {
-            if self.is_reachable(node) && now >= self.clients.first_announced[&ip] + FIRST_USE {
-                self.clients.open.insert((ip, node));
+            if now < self.clients.first_announced[&ip] + FIRST_USE {
+                continue;
             }
-        }
-        for (ip, node) in self.clients.open.clone() {
-            if let Err(path) = self.send_packet(ip, node) {
-                self.clients.open.remove(&(ip, node));
-                let loss =
-                    format!("a connection to {ip} through node {node} was reset after {path:?}");
-                if self.clients.healed_at.is_none_or(|at| now >= at) {
-                    self.clients.lost.push((ip, loss));
+            let is_served = self.is_reachable(node) && self.serves(node, ip);
+            let experience = self.clients.experience.entry(ip).or_default();
+            if self.unplugged == Some(node) {
+                experience.exception = Some(NO_LINK);
+            }
+            let since = self.clients.unserved_since.remove(&ip).unwrap_or(now);
+            experience.record_pause(Client::Short, now - since);
+            if !is_served {
+                self.clients.unserved_since.insert(ip, since);
+                continue;
+            }
+            let pod = self.clients.local_pods.get(&ip).map(|pods| pods[&node]);
+            let with_closed_entries = self.close_short_connection(ip, node);
+            for client in Client::LONG_LIVED {
+                let connection = Connection {
+                    ip,
+                    client,
+                    node: Some(node),
+                    pod,
+                };
+                let resets = self.clients.reconnecting.remove(&(ip, client));
+                let progress = self.clients.open.entry(connection).or_default();
+                progress.resets = progress.resets.max(resets.unwrap_or_default());
+                progress.exception = None;
+                if client == Client::ReusesPort {
+                    progress.captured_by.clone_from(&with_closed_entries);
                 }
             }
         }
     }
 
-    /// Returns the nodes that the packet has visited if the last one resets the connection. The client repeats a packet that is dropped.
-    fn send_packet(&mut self, ip: IpAddr, through: usize) -> Result<(), Vec<usize>> {
-        let now = now();
-        let mut node = self.clients.neighbours[&ip];
-        let mut path = Vec::new();
-        while self.is_reachable(node) {
-            let tables = self.clients.tables.entry(node).or_default();
-            let rules = tables
-                .rules
-                .as_ref()
-                .filter(|(_, set_at)| now < *set_at + RULE_TIMEOUT);
-            let interface = INTERFACE_INDEX;
-            let next = rules.and_then(|(next_hops, _)| next_hops.get(&Ingress { ip, interface }));
-            if next.is_some() && !path.is_empty() {
-                tables.received.insert(ip, now);
-            }
-            if node == through {
-                break;
-            }
-            path.push(node);
-            let Some(next) = next.filter(|_| path.len() <= MAX_PASSES.into()) else {
-                return Err(path);
-            };
-            tables.passed.insert(ip, now);
-            if self.site.has_source_guard {
-                break;
-            }
-            node = node_at(SocketAddr::new(*next, 0));
+    fn use_connections(&mut self, is_active: impl Fn(Client) -> bool) {
+        let mut open = std::mem::take(&mut self.clients.open);
+        open.retain(|connection, progress| {
+            !is_active(connection.client) || self.use_connection(connection, progress)
+        });
+        self.clients.open = open;
+    }
+
+    /// Returns whether the connection is still open.
+    fn use_connection(&mut self, connection: &Connection, progress: &mut Progress) -> bool {
+        let Connection { ip, client, .. } = *connection;
+        let is_half_closed = self.clients.is_half_closed(connection);
+        if is_half_closed && client != Client::Writes {
+            // The client has read the pod's FIN.
+            return false;
         }
-        Ok(())
+        let receives = connection.node.is_some_and(|node| self.is_reachable(node));
+        let fate = if client == Client::Reads && !receives {
+            // Without data, the client sends no ACK that could be reset.
+            Fate::Dropped
+        } else {
+            self.send_packet(self.clients.neighbours[&ip], connection, progress)
+        };
+        let now = now();
+        let since = progress.stalled_since.take().unwrap_or(now);
+        let experience = self.clients.experience.entry(ip).or_default();
+        experience.record_pause(client, now - since);
+        match fate {
+            Fate::Delivered if !is_half_closed => {}
+            Fate::Delivered | Fate::Dropped => progress.stalled_since = Some(since),
+            Fate::Reset(path) => {
+                let is_expected = is_half_closed || progress.exception.is_some();
+                if !is_expected {
+                    let loss = format!("{connection:?} was reset after {path:?}");
+                    experience.losses.push(loss);
+                }
+                // MetalLB's resets all count, also those for which FerroLB has an exception.
+                let resets = progress.resets + u32::from(!is_expected || self.is_control);
+                experience.record_resets(client, resets);
+                let next = self.clients.reconnecting.entry((ip, client)).or_default();
+                *next = resets.max(*next);
+                return false;
+            }
+        }
+        true
     }
 }
 
@@ -156,16 +240,89 @@ impl Lan {
         self.lock().clients.neighbours.get(&ip).copied()
     }
 
-    /// The connections that were reset since the last call although their node was alive.
-    pub(crate) fn take_lost_connections(&self) -> Vec<String> {
+    /// What the clients have experienced since the last call. The idle ones now send their first packet.
+    pub(crate) fn take_experience(&self) -> BTreeMap<IpAddr, Experience> {
         let mut state = self.lock();
         state.exchange_packets();
-        state.clients.lost.drain(..).map(|(_, loss)| loss).collect()
+        state.use_connections(|client| client == Client::Idle);
+        for progress in state.clients.open.values_mut() {
+            progress.resets = 0;
+        }
+        state.clients.reconnecting.clear();
+        std::mem::take(&mut state.clients.experience)
     }
 
-    /// Speakers that start at the same time may announce before they have found all others, and then know nothing of their connections.
-    pub(crate) fn excuse_losses_of_a_joint_start(&self) {
-        self.lock().clients.healed_at = Some(now() + HEALING);
+    /// The connections that were reset since the last call although their node and their pod were alive.
+    pub(crate) fn take_lost_connections(&self) -> Vec<String> {
+        let all = self.take_experience().into_values();
+        all.flat_map(|experience| experience.losses).collect()
+    }
+
+    /// The node that resets a connection to an IP which no node knows. `None`: such a connection hangs.
+    pub(crate) fn reset_by(&self, ip: IpAddr) -> Option<usize> {
+        let unknown = Connection {
+            ip,
+            client: Client::Asks,
+            node: None,
+            pod: None,
+        };
+        let first = self.neighbour(ip)?;
+        match self
+            .lock()
+            .send_packet(first, &unknown, &Progress::default())
+        {
+            Fate::Reset(path) => path.last().copied(),
+            Fate::Delivered | Fate::Dropped => None,
+        }
+    }
+
+    /// Makes this the control of a comparison.
+    pub(crate) fn count_all_resets(&self) {
+        self.lock().is_control = true;
+    }
+
+    /// The connections through a node that shuts down may be reset. Its readers may hang only if `is_noticed` is false.
+    pub(crate) fn begin_shutdown(&self, node: usize, is_noticed: bool) {
+        let mut state = self.lock();
+        state.hosts[node].faults.is_shutting_down = true;
+        state.hosts[node].faults.warns_readers = is_noticed;
+    }
+
+    /// A node loses its conntrack entries and its rules.
+    pub(crate) fn power_off(&self, node: usize) {
+        let mut state = self.lock();
+        let faults = &mut state.hosts[node].faults;
+        faults.is_shutting_down = false;
+        if !std::mem::take(&mut faults.warns_readers) || !state.is_reachable(node) {
+            state.clients.give_up_readers_through(node);
+        }
+        state
+            .clients
+            .excuse_connections_through(node, HOLDER_CRASHES);
+        state.clients.forget(|_, one| one.node == Some(node));
+        state.tables.remove(&node);
+        drop(state);
+        self.cut(node, true);
+    }
+
+    /// Replaces the running pods of a Service with the policy `Local`.
+    pub(crate) fn set_local_pods(&self, ip: IpAddr, pods: BTreeMap<usize, IpAddr>) {
+        let mut state = self.lock();
+        state.clients.local_pods.insert(ip, pods);
+        state.exchange_packets();
+    }
+
+    /// The only node that can announce an IP: the one with the pod, or the one that has the IP itself.
+    pub(crate) fn only_candidate(&self, ip: IpAddr, nodes: usize) -> Option<usize> {
+        let state = self.lock();
+        match state.clients.local_pods.get(&ip) {
+            Some(pods) => pods.keys().next().copied(),
+            None => (0..nodes).find(|node| super::address(*node) == ip),
+        }
+    }
+
+    pub(crate) fn is_reachable(&self, node: usize) -> bool {
+        self.lock().is_reachable(node)
     }
 
     /// Closes all connections. The clients open new ones through the nodes that announce the IPs now.
@@ -179,81 +336,9 @@ impl Lan {
         clients.neighbours.retain(|ip, _| ips.contains(ip));
         clients.first_announced.retain(|ip, _| ips.contains(ip));
         clients.gratuitous.retain(|(ip, _), _| ips.contains(ip));
-        clients.lost.retain(|(ip, _)| ips.contains(ip));
-        clients.open.retain(|(ip, _)| ips.contains(ip));
-    }
-
-    /// How many rules for passing packets on all nodes have.
-    pub(crate) fn next_hops(&self) -> usize {
-        let state = self.lock();
-        let rules = state
-            .clients
-            .tables
-            .values()
-            .flat_map(|tables| &tables.rules);
-        rules.map(|(next_hops, _)| next_hops.len()).sum()
-    }
-}
-
-pub(super) struct Kernel {
-    pub(super) plug: Arc<Plug>,
-    pub(super) has_capability: bool,
-}
-
-impl Kernel {
-    fn set_rules(&self, rules: Option<(Arc<NextHops>, Instant)>) {
-        let node = self.plug.node;
-        self.plug
-            .act(|state| state.clients.tables.entry(node).or_default().rules = rules);
-    }
-}
-
-impl Netfilter for Kernel {
-    fn check(&self) -> BoxFuture<'static, Result<(), Inactive>> {
-        let result = self
-            .has_capability
-            .then_some(())
-            .ok_or(Inactive::NoCapability);
-        std::future::ready(result).boxed()
-    }
-
-    fn count_connections(
-        &self,
-        ips: BTreeSet<IpAddr>,
-    ) -> BoxFuture<'static, Result<ConnectionCounts, Inactive>> {
-        let open = &self.plug.lan.lock().clients.open;
-        let counts = ips
-            .into_iter()
-            .filter(|ip| open.contains(&(*ip, self.plug.node)));
-        let counts = counts.map(|ip| (ip, 1)).collect();
-        tokio::time::sleep(Duration::from_millis(5))
-            .map(|()| Ok(counts))
-            .boxed()
-    }
-
-    fn install(&mut self) -> Result<(), Inactive> {
-        Ok(())
-    }
-
-    fn remove(&mut self) {
-        self.set_rules(None);
-    }
-
-    fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive> {
-        self.set_rules(Some((next_hops.clone(), now())));
-        Ok(())
-    }
-
-    fn traffic(&mut self) -> Traffic {
-        let mut state = self.plug.lan.lock();
-        let tables = state.clients.tables.entry(self.plug.node).or_default();
-        let recent = |times: &BTreeMap<IpAddr, Instant>, timeout| {
-            let recent = times.iter().filter(|(_, at)| now() < **at + timeout);
-            recent.map(|(ip, _)| *ip).collect()
-        };
-        Traffic {
-            passed: recent(&tables.passed, PASSED_TIMEOUT),
-            received: recent(&tables.received, RECEIVED_TIMEOUT),
-        }
+        clients.unserved_since.retain(|ip, _| ips.contains(ip));
+        clients.reconnecting.retain(|(ip, _), _| ips.contains(ip));
+        clients.experience.retain(|ip, _| ips.contains(ip));
+        clients.open.retain(|one, _| ips.contains(&one.ip));
     }
 }

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use ipnet::IpNet;
 use tokio::sync::watch;
 
-use super::clients::Kernel;
+use super::kernel::Kernel;
 use super::{Host, INTERFACE, Lan, Occupant, PORT, Port, State, address, node_at, now};
 use crate::node_name;
 use ferrolb::net::liveness::{LivenessFn, Probe};
@@ -63,6 +63,7 @@ impl Connection {
                     layer2::Command::Announce(ip) | layer2::Command::AnnounceOn(ip, _) => {
                         host.layer2.insert(ip);
                         state.send_gratuitous(plug.node, ip);
+                        state.check_protected_ips(plug.node, ip);
                         if let Some(Occupant::Device | Occupant::AliasOf(_) | Occupant::Vip(_)) =
                             state.others.get(&ip)
                         {

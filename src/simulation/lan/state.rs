@@ -65,8 +65,16 @@ impl State {
         hosts
             .filter(|(_, host)| !host.faults.is_cut && !host.is_silent && host.layer2.contains(&ip))
             .map(|(node, _)| node)
-            .filter(|node| self.unplugged != Some(*node))
+            .filter(|node| self.is_reachable(*node))
             .collect()
+    }
+
+    /// Records an announcement of the gateway's IP, or of that of another live node.
+    pub(super) fn check_protected_ips(&mut self, node: usize, ip: IpAddr) {
+        let is_victim = |other| other != node && address(other) == ip && self.reaches(node, other);
+        if self.site.gateway == Some(ip) || (0..self.hosts.len()).any(is_victim) {
+            self.hijacked.insert(ip);
+        }
     }
 
     pub(super) fn announce_again(&mut self, node: usize) {

@@ -1,0 +1,201 @@
+//! The nodes' kernels: conntrack, and the rules that pass packets on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ferrolb_core::handover::{
+    ConnectionCounts, Inactive, Ingress, MAX_PASSES, NextHops, RULE_TIMEOUT, Traffic,
+};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use super::clients::{Connection, Progress};
+use super::connection::Plug;
+use super::{INTERFACE_INDEX, Lan, State, node_at, now};
+use ferrolb::run::speaker::handover::Netfilter;
+
+/// As in `net::handover::rules`.
+const PASSED_TIMEOUT: Duration = Duration::from_secs(5);
+const RECEIVED_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Linux's `nf_conntrack_tcp_timeout_time_wait`.
+const TIME_WAIT: Duration = Duration::from_secs(120);
+
+/// What a node's kernel keeps when its speaker exits.
+#[derive(Debug, Default)]
+pub(super) struct Tables {
+    /// The next hops, and when they were last set.
+    rules: Option<(Arc<NextHops>, Instant)>,
+    passed: BTreeMap<IpAddr, Instant>,
+    received: BTreeMap<IpAddr, Instant>,
+    /// When the newest entry of a closed connection to each IP expires.
+    closed: BTreeMap<IpAddr, Instant>,
+}
+
+impl Tables {
+    fn has_closed_entries(&self, ip: IpAddr) -> bool {
+        self.closed.get(&ip).is_some_and(|until| now() < *until)
+    }
+}
+
+/// What happens to a packet of a client.
+pub(super) enum Fate {
+    Delivered,
+    /// The client repeats the packet.
+    Dropped,
+    /// With the nodes that the packet has visited.
+    Reset(Vec<usize>),
+}
+
+impl State {
+    /// Leaves the entry of a closed connection on a node, and returns the other nodes that have such entries.
+    pub(super) fn close_short_connection(&mut self, ip: IpAddr, node: usize) -> BTreeSet<usize> {
+        let tables = self.tables.entry(node).or_default();
+        tables.closed.insert(ip, now() + TIME_WAIT);
+        self.tables
+            .iter()
+            .filter(|(other, tables)| **other != node && tables.has_closed_entries(ip))
+            .map(|(other, _)| *other)
+            .collect()
+    }
+
+    /// Follows a packet from the node to which the client sends it.
+    pub(super) fn send_packet(
+        &mut self,
+        mut node: usize,
+        connection: &Connection,
+        progress: &Progress,
+    ) -> Fate {
+        let (now, ip) = (now(), connection.ip);
+        let mut path = Vec::new();
+        while self.is_reachable(node) {
+            let is_served = self.serves(node, ip);
+            let tables = self.tables.entry(node).or_default();
+            let rules = tables
+                .rules
+                .as_ref()
+                .filter(|(_, set_at)| now < *set_at + RULE_TIMEOUT);
+            let interface = INTERFACE_INDEX;
+            let next = rules.and_then(|(next_hops, _)| next_hops.get(&Ingress { ip, interface }));
+            if next.is_some() && !path.is_empty() {
+                tables.received.insert(ip, now);
+            }
+            if connection.node == Some(node) {
+                return Fate::Delivered;
+            }
+            // A node without a rule behaves as with MetalLB, whatever its closed entries do.
+            if next.is_some()
+                && progress.captured_by.contains(&node)
+                && tables.has_closed_entries(ip)
+            {
+                break;
+            }
+            path.push(node);
+            let Some(next) = next.filter(|_| path.len() <= MAX_PASSES.into()) else {
+                return if is_served {
+                    Fate::Reset(path)
+                } else {
+                    Fate::Dropped
+                };
+            };
+            tables.passed.insert(ip, now);
+            if self.site.has_source_guard {
+                break;
+            }
+            node = node_at(SocketAddr::new(*next, 0));
+        }
+        Fate::Dropped
+    }
+
+    /// As `net::handover::count_connections`.
+    fn count_connections(&mut self, node: usize, ips: &BTreeSet<IpAddr>) -> ConnectionCounts {
+        let tables = self.tables.entry(node).or_default();
+        tables.closed.retain(|ip, _| !ips.contains(ip));
+        let mut counts = ConnectionCounts::new();
+        for (connection, progress) in &mut self.clients.open {
+            if ips.contains(&connection.ip) {
+                progress.captured_by.remove(&node);
+                if connection.node == Some(node) {
+                    *counts.entry(connection.ip).or_default() += 1;
+                }
+            }
+        }
+        counts
+    }
+}
+
+impl Lan {
+    /// Sets how much longer than usual a node needs to read its conntrack table.
+    pub(crate) fn slow_down_counts(&self, node: usize, delay: Duration) {
+        self.lock().hosts[node].faults.count_delay = delay;
+    }
+
+    /// How many rules for passing packets on all nodes have.
+    pub(crate) fn next_hops(&self) -> usize {
+        let state = self.lock();
+        let rules = state.tables.values().flat_map(|tables| &tables.rules);
+        rules.map(|(next_hops, _)| next_hops.len()).sum()
+    }
+}
+
+pub(super) struct Kernel {
+    pub(super) plug: Arc<Plug>,
+    pub(super) has_capability: bool,
+}
+
+impl Kernel {
+    fn set_rules(&self, rules: Option<(Arc<NextHops>, Instant)>) {
+        let node = self.plug.node;
+        self.plug
+            .act(|state| state.tables.entry(node).or_default().rules = rules);
+    }
+}
+
+impl Netfilter for Kernel {
+    fn check(&self) -> BoxFuture<'static, Result<(), Inactive>> {
+        let result = self
+            .has_capability
+            .then_some(())
+            .ok_or(Inactive::NoCapability);
+        std::future::ready(result).boxed()
+    }
+
+    fn count_connections(
+        &self,
+        ips: BTreeSet<IpAddr>,
+    ) -> BoxFuture<'static, Result<ConnectionCounts, Inactive>> {
+        let (lan, node) = (self.plug.lan.clone(), self.plug.node);
+        let time = Duration::from_millis(5) + lan.lock().hosts[node].faults.count_delay;
+        tokio::time::sleep(time)
+            .map(move |()| Ok(lan.lock().count_connections(node, &ips)))
+            .boxed()
+    }
+
+    fn install(&mut self) -> Result<(), Inactive> {
+        Ok(())
+    }
+
+    fn remove(&mut self) {
+        self.set_rules(None);
+    }
+
+    fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive> {
+        self.set_rules(Some((next_hops.clone(), now())));
+        Ok(())
+    }
+
+    fn traffic(&mut self) -> Traffic {
+        let mut state = self.plug.lan.lock();
+        let tables = state.tables.entry(self.plug.node).or_default();
+        let recent = |times: &BTreeMap<IpAddr, Instant>, timeout| {
+            let recent = times.iter().filter(|(_, at)| now() < **at + timeout);
+            recent.map(|(ip, _)| *ip).collect()
+        };
+        Traffic {
+            passed: recent(&tables.passed, PASSED_TIMEOUT),
+            received: recent(&tables.received, RECEIVED_TIMEOUT),
+        }
+    }
+}

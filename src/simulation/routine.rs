@@ -1,0 +1,100 @@
+//! An operator's routine: rollouts of a Service with the policy `Local`, and reboots.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use serde_json::json;
+
+use super::history::Cluster;
+use super::node_name;
+
+/// Automatic assignment and the simulated devices do not reach this IP.
+pub(super) const LOCAL_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 16));
+
+/// The seconds from SIGTERM to the exit of a pod, or to the power-off of a node.
+const GRACE: u64 = 3;
+
+/// The seconds for which the speaker of a node that has booted runs before kube-proxy does.
+const BOOT: u64 = 4;
+
+impl Cluster {
+    /// Starts the only pod of the Service `local` on a node, and stops the former one. The first call creates the Service.
+    pub(super) async fn roll_out(&mut self, node: usize) {
+        let before = self.local_pod;
+        if before == Some(node) {
+            return;
+        }
+        self.local_pod = Some(node);
+        self.publish_local_pods(node, before);
+        if before.is_none() {
+            let spec = json!({
+                "type": "LoadBalancer",
+                "clusterIP": "10.96.200.1",
+                "loadBalancerIP": LOCAL_IP,
+                "externalTrafficPolicy": "Local",
+                "ports": [{"port": 80, "protocol": "TCP"}],
+            });
+            let api = &self.programs.api;
+            api.put("services", "default", "local", json!({"spec": spec}));
+        }
+        self.wait(GRACE).await;
+        self.publish_local_pods(node, None);
+    }
+
+    fn publish_local_pods(&self, ready: usize, terminating: Option<usize>) {
+        let pods = [ready].into_iter().chain(terminating);
+        let pods = pods.map(|node| {
+            (
+                node,
+                IpAddr::from([10, 201, u8::try_from(node).unwrap(), 1]),
+            )
+        });
+        let endpoints = pods.clone().map(|(node, ip)| {
+            let is_ready = node == ready;
+            json!({
+                "addresses": [ip],
+                "nodeName": node_name(node),
+                "conditions": {"ready": is_ready, "serving": is_ready, "terminating": !is_ready},
+            })
+        });
+        let slice = json!({
+            "metadata": {"labels": {"kubernetes.io/service-name": "local"}},
+            "addressType": "IPv4",
+            "endpoints": endpoints.collect::<Vec<_>>(),
+        });
+        self.programs.lan.set_local_pods(LOCAL_IP, pods.collect());
+        self.programs
+            .api
+            .put("endpointslices", "default", "local", slice);
+    }
+
+    /// Turns a node off for some seconds, after an orderly shutdown or without one.
+    pub(super) async fn reboot(&mut self, node: usize, is_orderly: bool, seconds: u64) {
+        let lan = self.programs.lan.clone();
+        if is_orderly {
+            let mut api_replies = true;
+            self.programs
+                .api
+                .change_faults(&format!("speaker-{node}"), |faults| {
+                    api_replies = faults.refuse.is_empty() && !faults.interrupt_list;
+                });
+            lan.begin_shutdown(node, api_replies);
+            // The kubelet sends SIGTERM, but deletes no pod.
+            let speaker = self.programs.controllers.len() + node;
+            self.programs.end_process(speaker, true).await;
+            self.wait(GRACE).await;
+        }
+        // The controllers stay, as if they ran on other nodes: the other events restart them.
+        let speaker = self.programs.controllers.len() + node;
+        lan.power_off(node);
+        self.programs.end_process(speaker, false).await;
+        self.wait(seconds).await;
+        lan.set_forwarding_after_boot(node, false);
+        lan.cut(node, false);
+        let speaker = self.programs.controllers.len() + node;
+        self.programs.start(speaker, false);
+        self.wait(BOOT).await;
+        lan.set_forwarding_after_boot(node, true);
+        // By then the node ranks as in the control again.
+        self.wait(15).await;
+    }
+}
