@@ -60,6 +60,16 @@ pub trait Cluster: Clone + Send + Sync + 'static {
         std::future::ready(BTreeMap::new())
     }
 
+    /// Whether the API server says that a Node does not exist.
+    fn is_node_gone(&self, _name: &str) -> impl Future<Output = bool> + Send {
+        std::future::ready(false)
+    }
+
+    /// Whether the API server shows the pod of this process, without a `deletionTimestamp`.
+    fn own_pod_stays(&self) -> impl Future<Output = bool> + Send {
+        std::future::ready(false)
+    }
+
     /// Sets whether controllers mark the pods of dead nodes as not ready. Never blocks.
     fn mark_dead(&self, _is_on: bool) {}
 }

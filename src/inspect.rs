@@ -29,6 +29,7 @@ mod finding;
 mod handover;
 mod installation;
 mod legacy;
+mod moves;
 mod other_load_balancers;
 mod permissions;
 pub mod preflight;
@@ -80,6 +81,8 @@ pub struct Cluster {
     only: Option<ObjectKey>,
     /// Where that Service is announced.
     decision: Option<ServiceDecision>,
+    /// The history of that Service, the newest move first.
+    moves: Vec<crate::telemetry::state::MoveReport>,
     /// The pods and policies of that Service.
     backends: Backends,
     /// This host's policy routing rules, for `explain --client`.
@@ -150,6 +153,7 @@ impl Cluster {
             has_earlier_config: false,
             only: only.cloned(),
             decision: None,
+            moves: Vec::new(),
             backends: backends.unwrap_or_default(),
             policy_rules: None,
             namespace: observer.namespace.clone(),
@@ -172,6 +176,7 @@ impl Cluster {
         cluster.remove_stale_announcements();
         if let Some(key) = only {
             cluster.decision = cluster.decision_about(observer, key).await;
+            cluster.moves = cluster.read_moves(observer, key).await;
         }
         let config_map = object("ConfigMap", &observer.namespace, &config_map);
         cluster

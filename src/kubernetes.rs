@@ -15,7 +15,7 @@ use ferrolb_core::view::{ConfigSource, KubernetesEvent, ObjectKey, StatusWrite};
 use ferrolb_protocols::memberlist::Status;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{EventSource, Node, Service};
-use kube::api::DeleteParams;
+use kube::api::{DeleteParams, ListParams};
 use kube::core::DynamicObject;
 use kube::runtime::watcher::Event;
 use kube::{Api, Resource};
@@ -83,6 +83,8 @@ pub struct Kubernetes(Arc<Inner>);
 
 struct Inner {
     server: Server,
+    /// Selects the pod of this speaker.
+    pod: Option<ListParams>,
     pending: Arc<Pending>,
     events: Events,
     statuses: value::Sender<Vec<ResourceStatus>>,
@@ -164,6 +166,12 @@ impl Kubernetes {
         let client = Inner {
             events: Events::start(server.clone(), source),
             server: server.clone(),
+            pod: speaker.as_ref().and_then(|SpeakerParams { options, .. }| {
+                Some(speakers::own_pod(
+                    options.speaker_labels.as_ref()?,
+                    &options.node_name,
+                ))
+            }),
             pending: Arc::default(),
             statuses: value::Sender::default(),
             kept: value::Sender::default(),
@@ -257,6 +265,17 @@ impl Cluster for Kubernetes {
 
     async fn node_addresses(&self) -> BTreeMap<IpAddr, Arc<str>> {
         ip_conflicts::node_addresses(&self.0.server).await
+    }
+
+    async fn is_node_gone(&self, name: &str) -> bool {
+        speakers::is_node_gone(&self.0.server, name).await
+    }
+
+    async fn own_pod_stays(&self) -> bool {
+        match &self.0.pod {
+            Some(pod) => speakers::pod_stays(&self.0.server, pod).await,
+            None => false,
+        }
     }
 
     fn mark_dead(&self, is_on: bool) {

@@ -1,15 +1,10 @@
 //! Connection handover: decides to which node the kernel passes TCP packets that belong to none of this node's connections.
 //!
 //! A node is a *holder* of an IP while it announces the IP, and afterwards while it has connections to it. The speakers gossip their
-//! holdings. The holders of an IP form a ring in the order of their names, and each passes unknown packets to its successor, at most
-//! [`MAX_PASSES`] times in all. The ring does not depend on which node announces, so it is right before the holders have heard of a move.
+//! holdings. The holders of an IP form a [`ring`], and each passes unknown packets to its successor.
 //!
-//! For the same reason a holder keeps its place while its speaker restarts, or while it may be dead: the nodes never learn of a change at
-//! the same instant, and a node that changed places would be skipped in between. Only a holder that has no rule of its own, so that packets
-//! end there, comes last as seen from the announcing node.
-//!
-//! The speaker's event loop calls [`Handover::follow`] for each layer 2 command, and installs [`Handover::next_hops`] before it sends the
-//! command on.
+//! The speaker calls [`Handover::follow`] for each layer 2 command, and carries out [`Handover::take_requests`] before it sends the command
+//! on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,49 +13,52 @@ use std::time::{Duration, Instant};
 
 use ferrolb_protocols::layer2::Command;
 use ferrolb_protocols::layer2::interfaces::Link;
-use ferrolb_protocols::memberlist::{HandoverReport, Metadata, Name};
+use ferrolb_protocols::memberlist::{HandoverReport, Name};
 use ipnet::IpNet;
 
-use self::holdings::{ANNOUNCED, Holdings, RECEIVED};
+use self::holdings::{Holdings, RECEIVED};
 pub use self::inactive::Inactive;
-use self::peers::{Peer, Peers};
+pub use self::kernel::{
+    ConnectionCounts, Count, ENOUGH_PASSES, Ingress, MAX_PASSES, NextHop, NextHops, RULE_RENEWAL,
+    RULE_TIMEOUT, Reply, Request, Traffic,
+};
+use self::ring::{Rings, has_flag};
 use crate::config::Config;
+use crate::nodes::NodeTable;
 
 mod holdings;
 mod inactive;
-mod peers;
+mod kernel;
+mod ring;
 #[cfg(test)]
 mod tests;
-
-/// How often a packet is passed on at most. In a ring of two, three or six, an unknown packet then ends where the client sent it.
-pub const MAX_PASSES: u8 = 6;
-
-/// How long the kernel keeps a next hop, and how often the speaker renews it. The rules outlast a restart, but not an uninstall.
-pub const RULE_TIMEOUT: Duration = Duration::from_secs(115);
-pub const RULE_RENEWAL: Duration = Duration::from_secs(15);
 
 /// In how many seconds this node may pass packets on before its live successor reports any. That is longer than memberlist's timeout,
 /// because a paused speaker reports nothing. The seconds need not follow each other, because a client's retransmissions grow apart.
 const MAX_UNCONFIRMED: u32 = 10;
 
-/// A load balancer IP, and the interface on which its packets arrive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ingress {
-    pub ip: IpAddr,
-    pub interface: u32,
-}
+/// The same for a successor whose link has just come up. Only that node then leaves the ring, so the time of a tolerated outage is enough.
+const MAX_UNCONFIRMED_ON_NEW_LINK: u32 = 5;
 
-/// The IP of the node to which unknown packets go, on the link where they have arrived.
-pub type NextHops = BTreeMap<Ingress, IpAddr>;
+/// The range of the backoff between attempts to activate handover. kube-proxy or a kernel module may come later than the speaker.
+const FIRST_RETRY: Duration = Duration::from_secs(2);
+const LAST_RETRY: Duration = Duration::from_secs(600);
 
-/// The number of open connections to each IP that has any.
-pub type ConnectionCounts = BTreeMap<IpAddr, u32>;
+/// How long handover stays off after the network has dropped its packets. Only another move can show whether that has been corrected.
+const RETRY_AFTER_DROPS: Duration = Duration::from_secs(3600);
 
-/// The IPs for which the kernel has lately passed packets on, and received packets that another node passed on.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Traffic {
-    pub passed: BTreeSet<IpAddr>,
-    pub received: BTreeSet<IpAddr>,
+/// How long the first count may delay the start of the speaker. With the check before it, that is less than a second.
+const FIRST_COUNT: Duration = Duration::from_millis(800);
+
+/// What handover has to know about the Services.
+pub(crate) trait Services {
+    /// The IPs of all Services in pools that use layer 2.
+    fn layer2_ips(&self) -> BTreeSet<IpAddr>;
+
+    fn is_assigned(&self, ip: IpAddr) -> bool;
+
+    /// See [`Count::backends`].
+    fn backends(&self, is_wanted: impl Fn(IpAddr) -> bool) -> BTreeMap<IpAddr, Arc<[IpAddr]>>;
 }
 
 /// An IP whose connections are spread over several nodes, or that this node no longer announces.
@@ -74,48 +72,78 @@ pub struct MovedIp {
 }
 
 #[derive(Debug)]
-pub struct Handover {
+enum Phase {
+    /// The configuration needs no handover, or there is none yet.
+    Unwanted(Inactive),
+    /// Handover is wanted, and the next attempt is due at this time.
+    Failed(Inactive, Instant),
+    /// An attempt is running. The reason stays until it succeeds.
+    Activating(Inactive),
+    Active,
+}
+
+#[derive(Debug)]
+pub(crate) struct Handover {
     this_node: Name,
+    phase: Phase,
+    backoff: Duration,
     /// See [`Layer2Settings::handover_timeout`](crate::config::settings::Layer2Settings::handover_timeout).
     timeout: Option<Duration>,
     /// The addresses of the pools that layer 2 announces.
     pools: Vec<IpNet>,
-    /// Whether the kernel has the rules.
-    is_active: bool,
-    is_node_deleted: bool,
+    /// Whether this node may stop forwarding at any time, because it shuts down or its Node is deleted.
+    is_leaving: bool,
     links: BTreeMap<IpNet, Link>,
     own: Holdings,
-    peers: Peers,
+    /// When the running count began.
+    counting_since: Option<Instant>,
     /// Shared with the rules, which remember what the kernel has. With 10,000 IPs, a copy would take a megabyte.
     next_hops: Arc<NextHops>,
     successors: BTreeMap<IpAddr, Name>,
-    /// Whether the next hops have to be calculated again.
-    is_outdated: bool,
+    /// When the next hops were calculated. `None`: they are outdated.
+    calculated_at: Option<Instant>,
     /// For each IP, the successor that reports no passed packets, and in how many seconds this node has passed some on.
     unconfirmed: BTreeMap<IpAddr, (Name, u32)>,
+    requests: Vec<Request>,
 }
 
 impl Handover {
-    pub fn new(this_node: Name) -> Self {
+    pub(crate) fn new(this_node: Name) -> Self {
         Self {
             this_node,
+            phase: Phase::Unwanted(Inactive::Starting),
+            backoff: FIRST_RETRY,
             timeout: None,
             pools: Vec::new(),
-            is_active: false,
-            is_node_deleted: false,
+            is_leaving: false,
             links: BTreeMap::new(),
             own: Holdings::default(),
-            peers: Peers::default(),
+            counting_since: None,
             next_hops: Arc::default(),
             successors: BTreeMap::new(),
-            is_outdated: false,
+            calculated_at: None,
             unconfirmed: BTreeMap::new(),
+            requests: Vec::new(),
         }
     }
 
-    /// # Errors
-    /// Why this configuration needs no handover.
-    pub fn configure(&mut self, config: &Config) -> Result<(), Inactive> {
+    pub(crate) fn why_inactive(&self) -> Option<&Inactive> {
+        match &self.phase {
+            Phase::Active => None,
+            Phase::Unwanted(why) | Phase::Failed(why, _) | Phase::Activating(why) => Some(why),
+        }
+    }
+
+    fn is_active(&self) -> bool {
+        matches!(self.phase, Phase::Active)
+    }
+
+    pub(crate) fn is_activating(&self) -> bool {
+        matches!(self.phase, Phase::Activating(_))
+    }
+
+    /// Follows the configuration, and begins an attempt to activate handover if one is due. The speaker must know all Services.
+    pub(crate) fn configure(&mut self, now: Instant, config: &Config, has_memberlist: bool) {
         self.timeout = config.settings.layer2.handover_timeout;
         self.pools = config
             .pools
@@ -123,55 +151,113 @@ impl Handover {
             .filter(|pool| config.l2_advertisements_of(pool).next().is_some())
             .flat_map(|pool| pool.addresses.iter().copied())
             .collect();
-        if self.pools.is_empty() {
-            return Err(Inactive::NoLayer2);
+        let obstacles = [
+            (self.pools.is_empty(), Inactive::NoLayer2),
+            (self.timeout.is_none(), Inactive::TurnedOff),
+            (!has_memberlist, Inactive::NoMemberlist),
+        ];
+        if let Some((_, why)) = obstacles.into_iter().find(|(applies, _)| *applies) {
+            return self.deactivate(Phase::Unwanted(why));
         }
-        self.timeout.map(drop).ok_or(Inactive::TurnedOff)
+        self.phase = Phase::Activating(match &self.phase {
+            Phase::Unwanted(_) => Inactive::Starting,
+            Phase::Failed(why, retry_at) if *retry_at <= now => why.clone(),
+            _ => return,
+        });
+        self.requests.push(Request::Check);
     }
 
-    /// Reports that the rules are installed. `counts` are the connections that the node already has, such as those from before a restart.
-    pub fn activate(&mut self, now: Instant, counts: &ConnectionCounts) {
-        self.is_active = true;
-        self.is_outdated = true;
-        self.own.adopt(now, counts);
+    /// Takes a reply of the kernel, except for the traffic: see [`Handover::observe`].
+    pub(crate) fn handle(&mut self, now: Instant, reply: Reply, services: &impl Services) {
+        match (reply, &self.phase) {
+            (Reply::Checked, Phase::Activating(_)) => self.requests.push(Request::Install),
+            (Reply::Installed, Phase::Activating(_)) => {
+                self.count(now, services.layer2_ips(), services)
+            }
+            (Reply::Failed(why), Phase::Activating(_) | Phase::Active) => self.fail(now, why),
+            (Reply::Counted(started, result), _) if self.counting_since == Some(started) => {
+                self.counting_since = None;
+                match (result, self.is_active()) {
+                    (Ok(counts), true) => self.own.counted(now, started, &counts),
+                    (Ok(counts), false) => {
+                        self.own.adopt(now, &counts);
+                        self.activate();
+                    }
+                    // The holdings stay until the next count.
+                    (Err(error), true) => {
+                        tracing::warn!(op = "countConnections", %error, "cannot count open connections");
+                    }
+                    (Err(why), false) => self.fail(now, why),
+                }
+            }
+            // The configuration has changed since the request.
+            _ => {}
+        }
     }
 
-    pub fn deactivate(&mut self) {
-        self.is_active = false;
-        self.is_outdated = true;
+    /// When to call [`Handover::stop_waiting_for_count`].
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        let since = self.counting_since.filter(|_| self.is_activating());
+        since.map(|since| since + FIRST_COUNT)
+    }
+
+    /// Activates handover although the conntrack table is still being read. Until then, the node may have connections to any IP.
+    pub(crate) fn stop_waiting_for_count(&mut self, services: &impl Services) {
+        if let Some(started) = self.counting_since {
+            self.own.assume(started, services.layer2_ips());
+            self.activate();
+        }
+    }
+
+    fn activate(&mut self) {
+        tracing::info!(event = "handoverActive", "connection handover is active");
+        self.phase = Phase::Active;
+        self.invalidate();
+    }
+
+    fn fail(&mut self, now: Instant, why: Inactive) {
+        let delay = match why {
+            Inactive::Dropped(_) => RETRY_AFTER_DROPS,
+            _ => self.backoff,
+        };
+        self.backoff = (2 * self.backoff).min(LAST_RETRY);
+        self.deactivate(Phase::Failed(why, now + delay));
+    }
+
+    fn deactivate(&mut self, phase: Phase) {
+        let before = self.why_inactive().cloned();
+        self.phase = phase;
+        self.counting_since = None;
+        let Some(why) = self
+            .why_inactive()
+            .filter(|why| Some(*why) != before.as_ref())
+        else {
+            return;
+        };
+        tracing::info!(event = "handoverInactive", reason = %why, "connection handover is not active");
+        self.invalidate();
         self.unconfirmed.clear();
         self.own.forget_former();
+        self.requests.push(Request::Remove);
     }
 
-    pub fn set_links(&mut self, links: BTreeMap<IpNet, Link>) {
+    /// Has the next hops calculated again. Call this when the table of nodes has changed.
+    pub(crate) fn invalidate(&mut self) {
+        self.calculated_at = None;
+    }
+
+    pub(crate) fn set_links(&mut self, links: BTreeMap<IpNet, Link>) {
         self.links = links;
-        self.is_outdated = true;
+        self.invalidate();
     }
 
-    /// `None`: no other speaker has responded.
-    pub fn set_members(&mut self, now: Instant, members: Option<&BTreeMap<Name, Metadata>>) {
-        let members = members.into_iter().flatten();
-        let others = members.filter(|(name, _)| **name != self.this_node);
-        self.peers.update(
-            now,
-            others
-                .map(|(name, metadata)| (name, metadata.handover.as_ref()))
-                .collect(),
-        );
-        self.is_outdated = true;
-    }
-
-    /// A node that leaves the cluster may stop forwarding at any time, although its kernel still replies.
-    pub fn set_node_deleted(&mut self, node: &Name, is_deleted: bool) {
-        if *node == self.this_node {
-            self.is_node_deleted = is_deleted;
-        } else if is_deleted {
-            self.peers.stop_probing(node);
-        }
+    /// A leaving node gossips no holdings, so that its clients are reset while it still forwards. It keeps its rules for the other holders.
+    pub(crate) fn set_leaving(&mut self, is_leaving: bool) {
+        self.is_leaving = is_leaving;
     }
 
     /// Follows which IPs this node announces.
-    pub fn follow(&mut self, now: Instant, command: &Command) {
+    pub(crate) fn follow(&mut self, now: Instant, command: &Command, nodes: &NodeTable) {
         let ip = match *command {
             Command::Announce(ip) | Command::AnnounceOn(ip, _) => {
                 self.own.announce(ip);
@@ -179,166 +265,208 @@ impl Handover {
             }
             Command::Withdraw(ip) => {
                 self.own.withdraw(now, ip);
-                if !self.is_active {
+                if !self.is_active() {
                     self.own.forget(ip);
                 }
                 ip
             }
+            // Other nodes have got connections although this one has never withdrawn the IPs, as in a false alarm.
+            Command::AnnounceAgain => {
+                for ip in self.successors.keys() {
+                    self.own.request_cleanup(now, *ip);
+                }
+                return;
+            }
             _ => return,
         };
+        if self.successors.contains_key(&ip) {
+            self.own.request_cleanup(now, ip);
+        }
         // Most IPs are new and have no other holder. Thousands of those must not cause a calculation each.
-        self.is_outdated = self.is_outdated || self.peers.holders(ip).next().is_some();
+        if self.calculated_at.is_some() && Rings::new(nodes, now).holders(ip).next().is_some() {
+            self.invalidate();
+        }
     }
 
-    /// Lets holdings and unreachable nodes expire. Call this every second.
-    pub fn tick(&mut self, now: Instant) {
-        let timeout = self.timeout.unwrap_or_default();
-        self.is_outdated |= self.own.expire(now, timeout);
-        self.is_outdated |= self.peers.expire(now, timeout);
+    /// Lets holdings expire, renews the rules, and starts a count if one is due. Call this every second once the speaker announces.
+    pub(crate) fn tick(&mut self, now: Instant, nodes: &NodeTable, services: &impl Services) {
+        if !self.is_active() {
+            return;
+        }
+        let rings = Rings::new(nodes, now);
+        if self.own.expire(now, self.timeout.unwrap_or_default())
+            || self
+                .calculated_at
+                .is_some_and(|at| rings.have_changed_since(at))
+        {
+            self.invalidate();
+        }
+        if !self.update_next_hops(now, nodes) {
+            self.requests
+                .push(Request::SetNextHops(self.next_hops.clone()));
+        }
+        if self.counting_since.is_none()
+            && let Some(mut ips) = self.own.take_ips_to_count(now)
+        {
+            // The conntrack entries of a deleted Service can stay for a day.
+            ips.retain(|ip| services.is_assigned(*ip));
+            self.count(now, ips, services);
+        }
+        if self.next_hops.is_empty() {
+            self.own.set_received(BTreeSet::new());
+            self.unconfirmed.clear();
+        } else {
+            self.requests.push(Request::ReadTraffic);
+        }
     }
 
-    /// The addresses of holders without a speaker. Such a node stays in the rings while [`Handover::kernel_replied`] confirms it.
-    pub fn addresses_to_probe(&self) -> impl Iterator<Item = IpAddr> {
-        self.peers
-            .addresses_to_probe()
-            .filter(|ip| self.is_active && self.links.keys().any(|own| own.contains(ip)))
+    fn count(&mut self, now: Instant, ips: BTreeSet<IpAddr>, services: &impl Services) {
+        let backends = services.backends(|ip| ips.contains(&ip) && !self.own.announces(ip));
+        self.counting_since = Some(now);
+        self.requests
+            .push(Request::Count(now, Count { ips, backends }));
     }
 
-    pub fn kernel_replied(&mut self, now: Instant, address: IpAddr) {
-        self.peers.confirm(now, address);
-    }
-
-    /// The IPs whose connections to count now, if a count is due. A count also deletes the conntrack entries of closed connections, which
-    /// would keep the packets of another holder's connection from the same port on this node.
-    pub fn take_ips_to_count(&mut self, now: Instant) -> Option<BTreeSet<IpAddr>> {
-        self.own.take_ips_to_count(now)
-    }
-
-    /// Takes the result of a count that began at `started`.
-    pub fn counted(&mut self, now: Instant, started: Instant, counts: &ConnectionCounts) {
-        self.own.counted(now, started, counts);
-    }
-
-    /// Compares what this node has passed on with what its successors report. Call this every second.
-    ///
-    /// # Errors
-    /// The packets do not arrive. Connections would hang, which is worse than a reset.
-    pub fn observe(&mut self, traffic: Traffic) -> Result<(), Inactive> {
+    /// Compares what this node has passed on with what its successors report. If the packets do not arrive, connections hang, which is
+    /// worse than a reset.
+    pub(crate) fn observe(&mut self, now: Instant, traffic: Traffic, nodes: &mut NodeTable) {
         self.own.set_received(traffic.received);
         let silent_successor = |ip: &IpAddr| {
             let name = self.successors.get(ip)?;
-            let peer = self.peers.get(name)?;
-            (peer.is_present_for(*ip) && !peer.has_flag(*ip, RECEIVED)).then_some(name)
+            let row = nodes.row(name)?;
+            let has_carrier = self
+                .links
+                .iter()
+                .any(|(own, link)| own.contains(ip) && link.has_carrier);
+            (has_carrier && row.is_present_for(*ip) && !has_flag(row, *ip, RECEIVED))
+                .then_some(name)
         };
         self.unconfirmed
             .retain(|ip, (name, _)| silent_successor(ip) == Some(name));
+        let mut undelivered = Vec::new();
         for ip in traffic.passed {
             let Some(name) = silent_successor(&ip) else {
                 continue;
             };
+            let limit = match nodes.row(name) {
+                Some(row) if row.has_new_link(ip) => MAX_UNCONFIRMED_ON_NEW_LINK,
+                _ => MAX_UNCONFIRMED,
+            };
             let (_, seconds) = self.unconfirmed.entry(ip).or_insert((name.clone(), 0));
             *seconds += 1;
-            if *seconds > MAX_UNCONFIRMED {
-                return Err(Inactive::Dropped(name.clone()));
+            if *seconds > limit {
+                undelivered.push((ip, name.clone()));
             }
         }
-        Ok(())
+        for (ip, name) in undelivered {
+            if !nodes.block_new_link(&name, ip) {
+                return self.fail(now, Inactive::Dropped(name));
+            }
+            self.invalidate();
+        }
     }
 
-    /// Calculates the next hops again if something has changed, and returns whether it has.
-    pub fn update_next_hops(&mut self) -> bool {
-        if !std::mem::take(&mut self.is_outdated) {
+    /// Gives the kernel new next hops if they are outdated, and returns whether they were. Until the first call, the kernel keeps those of
+    /// the previous process.
+    pub(crate) fn update_next_hops(&mut self, now: Instant, nodes: &NodeTable) -> bool {
+        if self.calculated_at.is_some() {
             return false;
         }
+        self.calculated_at = Some(now);
+        let rings = Rings::new(nodes, now);
         let (mut next_hops, mut successors) = (NextHops::new(), BTreeMap::new());
-        for ip in self.own.ips().filter(|_| self.is_active) {
-            let Some((name, successor)) = self.successor(ip) else {
+        for ip in self.own.ips().filter(|_| self.is_active()) {
+            let is_withdrawn = !self.own.announces(ip);
+            let Some((name, successor)) = rings.successor(&self.this_node, ip, !is_withdrawn)
+            else {
                 continue;
             };
             for (own, link) in self.links.iter().filter(|(own, _)| own.contains(&ip)) {
                 if let Some(address) = successor.address_in(own) {
                     let interface = link.index;
-                    next_hops.insert(Ingress { ip, interface }, address);
+                    next_hops.insert(
+                        Ingress { ip, interface },
+                        NextHop {
+                            address,
+                            is_withdrawn,
+                        },
+                    );
                     successors.insert(ip, name.clone());
                 }
             }
         }
         for (ip, name) in &successors {
-            // After a false alarm, another node has connections although this one has never withdrawn the IP.
             if self.successors.get(ip) != Some(name) {
-                self.own.request_count(*ip);
+                self.own.request_cleanup(now, *ip);
             }
         }
         (self.next_hops, self.successors) = (Arc::new(next_hops), successors);
+        if self.is_active() {
+            self.requests
+                .push(Request::SetNextHops(self.next_hops.clone()));
+        }
         true
     }
 
-    pub fn next_hops(&self) -> &Arc<NextHops> {
-        &self.next_hops
+    pub(crate) fn take_requests(&mut self) -> Vec<Request> {
+        std::mem::take(&mut self.requests)
     }
 
-    /// The holder that follows this node in the ring of an IP.
-    fn successor(&self, ip: IpAddr) -> Option<(&Name, &Peer)> {
-        let ring: Vec<_> = self
-            .peers
-            .holders(ip)
-            .filter(|(_, peer)| peer.passes_on(ip))
-            .collect();
-        let after = ring.iter().find(|(name, _)| **name > self.this_node);
-        let next = after.or(ring.first()).copied();
-        // A dead end stands just before the announcing node. If no other node announces, the first name takes its place.
-        let is_announcer =
-            |(_, peer): &(&Name, &Peer)| peer.is_present_for(ip) && peer.has_flag(ip, ANNOUNCED);
-        let is_last = match next {
-            None => true,
-            Some(_) if self.own.announces(ip) => false,
-            Some(next) if ring.iter().any(is_announcer) => is_announcer(&next),
-            Some(_) => after.is_none(),
-        };
-        // Of several dead ends, only one can be reached. A live speaker comes first, because it is about to add its rule.
-        let dead_end = self
-            .peers
-            .holders(ip)
-            .filter(|(_, peer)| is_last && peer.may_be_dead_end(ip))
-            .max_by_key(|(_, peer)| (peer.holds(ip), peer.left_at().is_none(), peer.left_at()));
-        dead_end.or(next)
+    pub(crate) fn can_pass_to(&self, ip: IpAddr) -> bool {
+        self.is_active() && self.links.keys().any(|own| own.contains(&ip))
+    }
+
+    pub(crate) fn passes_to(&self, node: &Name) -> bool {
+        self.successors.values().any(|name| name == node)
+    }
+
+    /// Whether connections may depend on this node's place in a ring.
+    pub(crate) fn is_holder(&self) -> bool {
+        self.is_active() && self.own.ips().next().is_some()
     }
 
     /// What this speaker gossips.
-    pub fn report(&self) -> Option<HandoverReport> {
+    pub(crate) fn report(&self) -> Option<HandoverReport> {
         let addresses = self
             .links
             .iter()
             .filter(|(own, link)| {
-                link.has_carrier
-                    && !self.is_node_deleted
-                    && self.pools.iter().any(|pool| overlaps(own, pool))
+                link.has_carrier && self.pools.iter().any(|pool| overlaps(own, pool))
             })
             .map(|(own, _)| *own);
-        self.is_active.then(|| HandoverReport {
+        self.is_active().then(|| HandoverReport {
             addresses: addresses.collect(),
-            holdings: Some(Arc::new(
-                self.own.flags(|ip| self.successors.contains_key(ip)),
-            )),
+            holdings: Some(match self.is_leaving {
+                true => Arc::default(),
+                false => Arc::new(self.own.flags(|ip| self.successors.contains_key(ip))),
+            }),
         })
     }
 
     /// Why a false alarm would reset connections, if it would. The default of `fast-detection` depends on this.
-    pub fn gap(&self) -> Option<String> {
+    pub(crate) fn gap(&self, now: Instant, nodes: &NodeTable) -> Option<String> {
         if self.pools.is_empty() {
             return None;
         }
-        let inactive = Some(&self.this_node).filter(|_| !self.is_active);
-        if let Some(node) = inactive.or_else(|| self.peers.first_inactive()) {
+        // A speaker without handover still counts while it restarts.
+        let inactive = nodes
+            .rows()
+            .find(|(_, row)| row.is_current(now) && row.holdings().is_none())
+            .map(|(name, _)| name);
+        if let Some(node) = Some(&self.this_node)
+            .filter(|_| !self.is_active())
+            .or(inactive)
+        {
             return Some(format!("connection handover is not active on {node}"));
         }
-        let subnets: BTreeSet<IpNet> = self
-            .links
-            .keys()
-            .chain(self.peers.addresses())
-            .map(IpNet::trunc)
-            .collect();
-        let is_outside = |pool: &&IpNet| !subnets.iter().any(|subnet| overlaps(subnet, pool));
+        let subnets = self.links.keys();
+        let is_outside = |pool: &&IpNet| {
+            let others = nodes.rows().flat_map(|(_, row)| row.links());
+            !subnets
+                .clone()
+                .chain(others)
+                .any(|subnet| overlaps(subnet, pool))
+        };
         let outside = self.pools.iter().find(is_outside)?;
         Some(format!(
             "connection handover needs node IPs in the subnet of {}",
@@ -346,7 +474,7 @@ impl Handover {
         ))
     }
 
-    pub fn moved_ips(&self) -> impl Iterator<Item = MovedIp> {
+    pub(crate) fn moved_ips(&self) -> impl Iterator<Item = MovedIp> {
         self.own.ips().filter_map(|ip| {
             let next = self.successors.get(&ip).cloned();
             (next.is_some() || !self.own.announces(ip)).then(|| MovedIp {

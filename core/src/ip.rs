@@ -3,8 +3,10 @@
 //! IPv4-mapped IPv6 addresses are IPv4 everywhere, as in Go's `net.IP`: `ferrolb_compat::go::ip` converts them when it
 //! parses text.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use ferrolb_compat::go::quote::quote;
 
@@ -84,4 +86,13 @@ impl fmt::Display for Quoted<'_> {
         let quoted: Vec<String> = self.0.iter().map(|ip| format!("\"{ip}\"")).collect();
         write!(f, "[{}]", quoted.join(" "))
     }
+}
+
+/// The union of sorted lists. A single list is shared instead of copied.
+pub fn union(lists: &[&Arc<[IpAddr]>]) -> Arc<[IpAddr]> {
+    if let [only] = lists {
+        return Arc::clone(only);
+    }
+    let all: BTreeSet<IpAddr> = lists.iter().flat_map(|list| list.iter().copied()).collect();
+    all.into_iter().collect()
 }

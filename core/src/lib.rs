@@ -13,6 +13,7 @@ pub mod ip_conflicts;
 pub mod kernel;
 mod log;
 pub mod migrate;
+pub mod nodes;
 pub mod prober;
 pub mod reachability;
 pub mod reason;

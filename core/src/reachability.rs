@@ -46,6 +46,9 @@ const SETTLE: Duration = Duration::from_secs(10);
 const MAX_LISTED: usize = 4;
 const LISTED: Duration = Duration::from_secs(30);
 
+/// What the live speakers gossip, from the table of nodes.
+type Speakers = BTreeMap<Arc<str>, Metadata>;
+
 /// An address that layer 2 announces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
@@ -92,7 +95,7 @@ impl Address {
         }
     }
 
-    fn test(&self, ip: IpAddr, speakers: &BTreeMap<Arc<str>, Metadata>) -> Test {
+    fn test(&self, ip: IpAddr, speakers: &Speakers) -> Test {
         let announcer = speakers
             .get(&self.target.node)
             .map(|speaker| speaker.macs.clone());
@@ -108,7 +111,7 @@ impl Address {
         self.last_answer.is_some() || self.role == Role::Second
     }
 
-    fn needs_second(&self) -> bool {
+    fn needs_second_speaker(&self) -> bool {
         self.role == Role::First && self.has_answered()
     }
 
@@ -121,8 +124,6 @@ impl Address {
 pub struct Reachability {
     node: Arc<str>,
     is_enabled: bool,
-    /// What all speakers report about themselves.
-    speakers: BTreeMap<Arc<str>, Metadata>,
     addresses: BTreeMap<IpAddr, Address>,
     /// How many of the addresses this speaker probes, one after the other.
     tested_here: u32,
@@ -139,7 +140,6 @@ impl Reachability {
         Self {
             node,
             is_enabled: false,
-            speakers: BTreeMap::new(),
             addresses: BTreeMap::new(),
             tested_here: 0,
             last: None,
@@ -150,23 +150,20 @@ impl Reachability {
         }
     }
 
-    pub fn set_enabled(&mut self, now: Instant, is_enabled: bool) {
+    pub fn set_enabled(&mut self, now: Instant, is_enabled: bool, speakers: &Speakers) {
         if std::mem::replace(&mut self.is_enabled, is_enabled) != is_enabled {
-            self.assign(now);
+            self.assign(now, speakers);
         }
     }
 
-    /// Sets what all speakers report about themselves. `None`: the speakers are unknown.
-    pub fn set_speakers(&mut self, now: Instant, speakers: Option<&BTreeMap<Arc<str>, Metadata>>) {
-        let speakers = speakers.cloned().unwrap_or_default();
-        if self.speakers != speakers {
-            self.speakers = speakers;
-            self.assign(now);
-        }
-    }
-
-    /// Replaces all targets. If Services share an address, the first one with a TCP port counts.
-    pub fn set_targets(&mut self, now: Instant, targets: impl Iterator<Item = (IpAddr, Target)>) {
+    /// Replaces all targets. Call this also when the speakers have changed.
+    /// If Services share an address, the first one with a TCP port counts.
+    pub fn set_targets(
+        &mut self,
+        now: Instant,
+        targets: impl Iterator<Item = (IpAddr, Target)>,
+        speakers: &Speakers,
+    ) {
         let mut wanted: BTreeMap<IpAddr, Target> = BTreeMap::new();
         for (ip, target) in targets {
             let known = wanted.get(&ip);
@@ -196,7 +193,7 @@ impl Reachability {
                 address.target = target;
             }
         }
-        self.assign(now);
+        self.assign(now, speakers);
     }
 
     /// The addresses that other nodes announce.
@@ -207,11 +204,11 @@ impl Reachability {
     }
 
     /// Decides which addresses this speaker probes.
-    fn assign(&mut self, now: Instant) {
-        let others = self.speakers.iter().filter(|(node, _)| **node != self.node);
+    fn assign(&mut self, now: Instant, speakers: &Speakers) {
+        let others = speakers.iter().filter(|(node, _)| **node != self.node);
         let listed = others.flat_map(|(_, metadata)| metadata.silent.iter().flatten());
         let listed: BTreeSet<&IpAddr> = listed.collect();
-        let testers = self.speakers.iter().filter(|(node, metadata)| {
+        let testers = speakers.iter().filter(|(node, metadata)| {
             if **node == self.node {
                 self.is_enabled
             } else {
@@ -254,7 +251,7 @@ impl Reachability {
     }
 
     /// The next probe, if one is due.
-    pub fn poll(&mut self, now: Instant) -> Option<Test> {
+    pub fn poll(&mut self, now: Instant, speakers: &Speakers) -> Option<Test> {
         self.polled_at = now;
         while let Some((at, ip)) = self.extra.first().copied()
             && at <= now
@@ -262,7 +259,7 @@ impl Reachability {
             self.extra.pop_first();
             let address = self.addresses.get(&ip);
             if let Some(address) = address.filter(|address| address.is_tested_here()) {
-                return Some(address.test(ip, &self.speakers));
+                return Some(address.test(ip, speakers));
             }
         }
         if now < self.next_at {
@@ -272,7 +269,7 @@ impl Reachability {
         let following = self.addresses.range((after, Unbounded));
         let mut following = following.chain(&self.addresses);
         let (ip, address) = following.find(|(_, address)| address.is_tested_here())?;
-        let test = address.test(*ip, &self.speakers);
+        let test = address.test(*ip, speakers);
         self.last = Some(*ip);
         self.next_at += self.interval();
         if self.next_at + MAX_DELAY < now {
@@ -315,7 +312,9 @@ impl Reachability {
 
     /// The addresses that a second speaker should probe now. `None`: this speaker probes no addresses.
     pub fn listed(&self, now: Instant) -> Option<BTreeSet<IpAddr>> {
-        let failed = self.failed().filter(|(_, address)| address.needs_second());
+        let failed = self
+            .failed()
+            .filter(|(_, address)| address.needs_second_speaker());
         let count = failed.clone().count();
         let turn = now.saturating_duration_since(self.started).as_secs() / LISTED.as_secs();
         let begin = usize::try_from(turn).unwrap_or_default() * MAX_LISTED % count.max(1);
@@ -330,7 +329,9 @@ impl Reachability {
     }
 
     pub fn problems(&self) -> impl Iterator<Item = Problem> + '_ {
-        let reported = self.failed().filter(|(_, address)| !address.needs_second());
+        let reported = self
+            .failed()
+            .filter(|(_, address)| !address.needs_second_speaker());
         reported.map(|(ip, address)| Problem {
             about: address.target.service.clone(),
             reason: Reason::new(reason::NoAnswer {

@@ -1,6 +1,6 @@
 //! Decides which Services this node announces by layer 2 and BGP.
 //!
-//! Pass each [`Event`] to [`Speaker::handle`], and apply the effects from [`Speaker::poll_effect`]. Protocol commands come before
+//! Pass each [`Event`] to [`Announcer::handle`], and apply the effects from [`Announcer::poll_effect`]. Protocol commands come before
 //! Kubernetes Events.
 //!
 //! The announcements depend on the latest state of the cluster and the configuration, not on the order of events. The exceptions are
@@ -13,30 +13,30 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ferrolb_compat::go::ip::parse_ip;
+use ferrolb_protocols::layer2::Command;
 use ferrolb_protocols::layer2::interfaces::LocalNetwork;
-use ferrolb_protocols::memberlist::{EVERYWHERE, Held, Metadata};
-use ipnet::IpNet;
+use ferrolb_protocols::memberlist::Held;
 
 use self::bgp::Bgp;
 use self::claims::AnnouncedAddresses;
-use self::election::{CandidateChange, Election};
+use self::election::{Election, ElectionRules};
 pub use self::event::{Announcement, Drain, Effect, Event, Params, Stats};
 use self::ip_conflicts::NewIps;
 use self::later_conflicts::Unidentified;
+pub use self::machine::{Input, LEAVE_TIMEOUT, LINGER_TIME, Output, PUBLISH_DELAY, Speaker};
+use self::moves::Moves;
+pub use self::moves::{MOVE_EVENT, Move, MoveCause};
 use self::network_condition::HoldDown;
-use self::networks::Return;
-use self::node_macs::NodeMacs;
+use self::networks::OwnNetworks;
 use self::probe_requests::ProbeRequests;
 pub use self::problems::Explanation;
 use self::reboot::RebootHoldDown;
-use self::service::{Announced, Endpoints, Entry, How, LoadBalancer};
+use self::service::{Announced, Endpoints, Entry, LoadBalancer};
 use self::service_state::Pools;
-use crate::config::Config;
 use crate::config::live::LiveConfig;
 pub use crate::ip_conflicts::ProbeResult;
-use crate::reachability::Target;
-use crate::status::ResourceStatus;
-use crate::view::{Change, Endpoint, KubernetesEvent, Node, ObjectKey, PortNames, Service};
+use crate::nodes::{CandidateChange, NodeTable};
+use crate::view::{self, Change, KubernetesEvent, Node, ObjectKey, Service};
 
 mod announcements;
 mod bgp;
@@ -44,22 +44,22 @@ mod claims;
 mod configuration;
 mod election;
 mod event;
-mod health;
 mod ip_conflicts;
 mod later_conflicts;
 mod layer2_outage;
+mod machine;
 mod members;
+mod moves;
 mod network_condition;
 mod networks;
-mod node_macs;
 mod ownership;
 mod probe_requests;
 mod problems;
 mod protected_ips;
+mod queries;
 mod reboot;
 mod service;
 mod service_state;
-mod shared;
 #[cfg(test)]
 mod tests;
 mod weights;
@@ -73,39 +73,31 @@ enum Phase {
 }
 
 #[derive(Debug, Default)]
-pub struct Speaker {
+pub struct Announcer {
     params: Params,
     phase: Phase,
     config: LiveConfig,
     pools: Pools,
     services: BTreeMap<ObjectKey, Entry>,
-    election: Election,
+    election: ElectionRules,
+    pub(crate) nodes: NodeTable,
     /// This speaker's Node. The election must not read it, because the other speakers may not watch it.
     own_node: Option<Node>,
-    /// Everything that the speakers gossip, including signals that only some of them send.
-    speakers: BTreeMap<Arc<str>, Metadata>,
-    /// The other members by their IP, including those that have recently failed or left.
-    recent_members: BTreeMap<IpAddr, Arc<str>>,
+    /// The last answer of [`NodeTable::ips_without_speaker`], to find the Services that a change affects.
+    protected_ips: BTreeSet<IpAddr>,
     layer2: AnnouncedAddresses,
     local: LocalNetwork,
     new_ips: NewIps,
     probe_requests: ProbeRequests,
-    node_macs: NodeMacs,
+    moves: Moves,
     unidentified: Unidentified,
     bgp: Bgp,
     /// The problems that layer 2 has found.
     detected: Vec<ferrolb_protocols::layer2::Problem>,
     drain: Drain,
-    /// Other nodes that are drained.
-    drained: BTreeSet<Arc<str>>,
-    /// Whether all speakers let the addresses of drained nodes move. MetalLB's do not.
-    can_drain: bool,
     missing_interfaces: BTreeSet<String>,
-    /// The subnets in which clients reach this node.
-    own_networks: BTreeMap<IpNet, Return>,
-    /// The subnets whose link is down, and until when they stay in `own_networks` nevertheless.
-    lost_networks: BTreeMap<IpNet, Instant>,
-    /// See [`Speaker::set_handover_gap`].
+    own_networks: OwnNetworks,
+    /// See [`Announcer::set_handover_gap`].
     has_handover_gap: bool,
     hold_down: HoldDown,
     reboot: Option<RebootHoldDown>,
@@ -116,27 +108,34 @@ pub struct Speaker {
     updates: u64,
 }
 
-impl Speaker {
+impl Announcer {
     pub fn new(params: Params) -> Self {
         Self {
-            election: Election::new(params.node_name.clone(), params.ignore_exclude_label),
-            can_drain: params.node_name.is_empty(),
-            own_networks: EVERYWHERE.map(|network| (network, None)).into(),
+            election: ElectionRules::new(params.node_name.clone(), params.ignore_exclude_label),
+            nodes: NodeTable::new(params.node_name.clone()),
             params,
             ..Self::default()
         }
     }
 
-    pub fn handle(&mut self, event: Event) {
+    fn election(&self) -> Election<'_> {
+        self.election.among(self.nodes.shared())
+    }
+
+    pub fn handle(&mut self, now: Instant, event: Event) {
         if self.phase == Phase::Stopped {
             return;
         }
+        let (cause, was_away) = (
+            MoveCause::of_event(&event),
+            matches!(event, Event::Start | Event::Revived),
+        );
         match event {
             Event::Change(change) => {
                 self.updates += 1;
-                self.handle_change(change);
+                self.handle_change(now, change);
             }
-            Event::Time(now) => {
+            Event::Tick => {
                 self.config.pass_time(now);
                 self.update_config();
                 let settings = self.config().map(|config| &config.settings);
@@ -144,12 +143,19 @@ impl Speaker {
                     self.hold_down.tick(now, length);
                 }
                 self.tick_reboot_hold_down(now);
-                self.expire_lost_networks(now);
+                self.own_networks.expire(now);
+                let protected = self.update_protected_ips();
+                self.elect_addresses(&protected);
+                self.update_weights(now);
                 self.expire_probe_state(now);
                 self.update_registrations(now);
             }
-            Event::Members(members) => self.set_members(members),
-            Event::Hosts(members) => self.set_recent_members(members),
+            Event::Members(members, hosts) => self.set_members(now, members, &hosts),
+            Event::Revived => {
+                self.announce_again();
+                self.note_revival(now);
+            }
+            Event::Networks(networks) => self.set_networks(now, &networks),
             Event::LocalNetwork(local) => self.set_local_network(local),
             Event::Probed(results) => {
                 self.new_ips_probed(&results);
@@ -158,7 +164,7 @@ impl Speaker {
             }
             Event::NodeMacs(macs) => {
                 for (mac, node) in macs {
-                    self.node_macs.add_probed(mac, node);
+                    self.nodes.add_probed_mac(now, node, mac);
                 }
             }
             Event::ProxyArp(subnet, mac) => self.report_proxy_arp(subnet, mac),
@@ -181,9 +187,24 @@ impl Speaker {
         self.commands
             .extend(self.layer2.take_commands().map(Effect::Layer2));
         self.update_bgp();
+        self.note_moves(now, cause, was_away);
     }
 
-    fn handle_change(&mut self, change: Change) {
+    /// Has layer 2 repeat its gratuitous packets.
+    pub(crate) fn announce_again(&mut self) {
+        self.commands
+            .push_back(Effect::Layer2(Command::AnnounceAgain));
+    }
+
+    /// The layer 2 commands that [`Announcer::poll_effect`] is going to return.
+    pub(crate) fn layer2_commands(&self) -> impl Iterator<Item = &Command> {
+        self.commands.iter().filter_map(|effect| match effect {
+            Effect::Layer2(command) => Some(command),
+            _ => None,
+        })
+    }
+
+    fn handle_change(&mut self, now: Instant, change: Change) {
         match change {
             Change::Config(source) => {
                 self.config.update(&source);
@@ -191,32 +212,31 @@ impl Speaker {
             }
             Change::Service(service) => self.set_service(*service),
             Change::ServiceDeleted(key) => self.remove_service(&key, "serviceDeleted"),
-            Change::Endpoints(all) => {
-                self.set_endpoints(&all.service, &all.endpoints, all.port_names)
-            }
-            Change::EndpointsDeleted(key) => self.set_endpoints(&key, &[], None),
+            Change::Endpoints(all) => self.set_endpoints(all),
+            Change::EndpointsDeleted(service) => self.set_endpoints(view::Endpoints {
+                service,
+                ..view::Endpoints::default()
+            }),
             Change::Node(node) => {
                 if node.name == self.params.node_name {
                     let is_starting = self.phase == Phase::Starting;
-                    self.hold_down.set_condition(node.network, is_starting);
+                    self.hold_down.set_condition(now, node.network, is_starting);
                     if self.set_node_labels(&node.labels) {
                         self.update_config();
                     }
-                }
-                // Speakers exchange this by memberlist.
-                if self.params.node_name.is_empty() && node.is_drained {
-                    self.drained.insert(node.name.clone());
-                    self.update_drained();
                 }
                 self.set_node(&node.name.clone(), Some(node));
             }
             Change::NodeDeleted(name) => self.set_node(&name, None),
             Change::Speakers(speakers) => {
-                let change = self.election.set_ready_pods(speakers);
+                let change = self.nodes.set_ready_pods(speakers);
+                self.election
+                    .ownership
+                    .set_partitioned(self.nodes.shared().is_in_minority());
                 self.log_speakers(&change);
                 self.elect_all(&change);
             }
-            Change::IpConflicts(records) => self.set_conflict_records(records),
+            Change::IpConflicts(records) => self.set_conflict_records(now, records),
             // Only the controller needs these.
             Change::ProbesForbidden
             | Change::ApiServers(_)
@@ -241,92 +261,6 @@ impl Speaker {
         effect
     }
 
-    /// The addresses that this node announces, ordered by Service.
-    pub fn announcements(&self) -> impl Iterator<Item = Announcement> + '_ {
-        self.load_balancers().flat_map(move |(key, service)| {
-            let announced = service.announced.iter().flatten();
-            announced.flat_map(move |announced| {
-                announced.addresses.iter().map(move |&ip| Announcement {
-                    service: key.clone(),
-                    ip,
-                    protocol: announced.how.protocol(),
-                    is_effective: match &announced.how {
-                        How::Layer2(_) => self.layer2_outage().is_none(),
-                        How::Bgp(advertisements, _) => self.is_route_carried(advertisements, ip),
-                    },
-                })
-            })
-        })
-    }
-
-    /// The addresses that this or another node announces by layer 2. Excludes IPs with a conflict, for which a reply would prove nothing.
-    pub fn targets(&self) -> impl Iterator<Item = (IpAddr, Target)> + '_ {
-        let is_running = self.phase == Phase::Running && self.config.loaded();
-        let services = self.services.iter().filter(move |_| is_running);
-        let targets = services.filter_map(|(key, entry)| {
-            let it = self.pools.state_of(entry).ok()?;
-            let is_selected = it.pool.layer2_for(&it.service.labels).next().is_some();
-            let target = Target {
-                service: it.service.reference(key),
-                node: it.service.owner.clone()?,
-                port: it.service.open_port,
-            };
-            (it.endpoints.any && is_selected).then_some((&it.service.addresses, target))
-        });
-        let targets =
-            targets.flat_map(|(all, target)| all.iter().map(move |ip| (*ip, target.clone())));
-        targets.filter(|(ip, _)| {
-            self.new_ips.owner(*ip).is_none() && !self.probe_requests.is_taken(*ip)
-        })
-    }
-
-    /// The IPs of all Services in pools that use layer 2.
-    pub fn layer2_ips(&self) -> BTreeSet<IpAddr> {
-        self.services
-            .values()
-            .filter_map(|entry| self.pools.state_of(entry).ok())
-            .filter(|state| !state.pool.layer2.is_empty())
-            .flat_map(|state| state.service.addresses.iter().copied())
-            .collect()
-    }
-
-    /// The status of the configuration and of all announced Services. Empty with the ConfigMap, `None` while not running.
-    pub fn resource_statuses(&self) -> Option<Vec<ResourceStatus>> {
-        if self.phase != Phase::Running {
-            return None;
-        }
-        let Some(configuration) = self.config.status() else {
-            return Some(Vec::new());
-        };
-        let services = self.load_balancers().flat_map(move |(key, service)| {
-            let announced = service.announced.iter().flatten();
-            announced.filter_map(|announced| match &announced.how {
-                How::Layer2(interfaces) => {
-                    Some(ResourceStatus::Layer2(key.clone(), interfaces.clone()))
-                }
-                How::Bgp(advertisements, _) => {
-                    let peers = self.bgp.routes.peers_of(advertisements);
-                    (!peers.is_empty()).then(|| ResourceStatus::Bgp(key.clone(), peers))
-                }
-            })
-        });
-        Some(std::iter::once(configuration).chain(services).collect())
-    }
-
-    pub fn config(&self) -> Option<&Config> {
-        self.config.current.as_deref()
-    }
-
-    pub fn stats(&self) -> Stats {
-        Stats {
-            config_loaded: self.config.loaded(),
-            config_stale: self.config.error().is_some(),
-            updates: self.updates,
-            update_errors: self.config.errors,
-            is_drained: self.drain != Drain::No,
-        }
-    }
-
     fn set_service(&mut self, service: Service) {
         if let Some(reboot) = &mut self.reboot {
             reboot.add_target(&service);
@@ -349,6 +283,10 @@ impl Speaker {
             known.invalid_address = addresses.as_ref().err().map(|text| (*text).into());
             let addresses = addresses.unwrap_or_default();
             let before = std::mem::replace(&mut known.addresses, addresses.clone());
+            if before.first() != addresses.first() {
+                // The new IP has no former node.
+                (known.owner, known.former_owner, known.moves) = Default::default();
+            }
             known.open_port = open_port;
             known.requests_ip = requests_ip;
             known.labels = service.labels;
@@ -383,15 +321,11 @@ impl Speaker {
         }
     }
 
-    fn set_endpoints(
-        &mut self,
-        key: &ObjectKey,
-        endpoints: &[Endpoint],
-        port_names: Option<PortNames>,
-    ) {
+    fn set_endpoints(&mut self, all: view::Endpoints) {
+        let key = &all.service;
         let entry = self.services.entry(key.clone()).or_default();
-        entry.port_names = port_names;
-        entry.endpoints = Endpoints::new(endpoints, &self.params.node_name);
+        (entry.port_names, entry.endpoint_ips) = (all.port_names, all.ips);
+        entry.endpoints = Endpoints::new(&all.endpoints, &self.params.node_name);
         if entry.service.is_some() {
             self.elect(key);
         } else if entry.endpoints == Endpoints::default() {
@@ -404,17 +338,18 @@ impl Speaker {
         if *name == self.params.node_name {
             self.own_node.clone_from(&node);
         }
-        let change = self.election.set_node(name, node);
+        let change = self.nodes.set_node(name, node);
         self.elect_all(&change);
     }
 
     /// Decides again whether nodes of the control plane must announce.
     fn update_control_plane(&mut self) {
-        if self.phase != Phase::Running || !self.election.update_control_plane() {
+        if self.phase != Phase::Running || !self.election.update_control_plane(self.nodes.shared())
+        {
             return;
         }
         self.elect_all(&CandidateChange::All);
-        if self.election.is_needed_although_excluded() {
+        if self.election().is_needed_although_excluded() {
             let message = "no other node has a speaker, announcing from this node of the control plane although it has the label \
                            node.kubernetes.io/exclude-from-external-load-balancers";
             tracing::warn!(event = "excludeLabelIgnored", "{message}");
@@ -438,7 +373,7 @@ impl Speaker {
             event = "stateSynced",
             "speaker synced, can announce IPs now"
         );
-        if self.election.health.live().is_none() {
+        if self.nodes.shared().live().is_none() {
             self.log_speakers(&CandidateChange::All);
         }
         self.probe_withheld_ips();
@@ -472,7 +407,8 @@ impl Speaker {
             && let Some(entry) = self.services.get_mut(key)
         {
             let state = self.pools.state_of(entry).ok();
-            let owner = state.and_then(|state| self.election.owner(state));
+            let owner =
+                state.and_then(|state| self.election.among(self.nodes.shared()).owner(state));
             if let Some(service) = &mut entry.service {
                 service.set_owner(owner, &mut self.election);
             }
@@ -529,7 +465,9 @@ impl Speaker {
             let state = self.pools.state_of(entry).ok();
             let owner = state.and_then(|state| {
                 let before = state.service.owner.clone();
-                self.election.next_owner(state, before, change)
+                self.election
+                    .among(self.nodes.shared())
+                    .next_owner(state, before, change)
             });
             let Some(service) = &mut entry.service else {
                 continue;

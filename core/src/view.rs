@@ -161,11 +161,13 @@ pub struct Port {
 }
 
 /// All endpoints of a Service, from Endpoints or EndpointSlices.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Endpoints {
     pub service: ObjectKey,
     /// One entry per address and subset or slice: an address may occur several times.
     pub endpoints: Vec<Endpoint>,
+    /// The sorted IPs of all endpoints, also of those that are terminating or not ready.
+    pub ips: Arc<[IpAddr]>,
     /// The names of the endpoints' ports, if they are known.
     pub port_names: Option<PortNames>,
 }

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ferrolb_core::rebalance::{self, Placement};
-use ferrolb_core::speaker::{Effect, Event, Params, ProbeResult, Speaker};
+use ferrolb_core::speaker::{Announcer, Effect, Event, Params, ProbeResult};
 use ferrolb_core::view::{Change, ConfigSource, Endpoint, Endpoints, ObjectKey, Service};
 use ferrolb_protocols::memberlist::{Input, Metadata, Networks, Reach, Status};
 
@@ -36,7 +36,7 @@ const CALM: usize = 120;
 
 struct Cluster {
     network: Network,
-    speakers: Vec<Speaker>,
+    speakers: Vec<Announcer>,
     statuses: Vec<Status>,
     /// What each node announces.
     announced: Vec<BTreeSet<usize>>,
@@ -74,7 +74,7 @@ impl Cluster {
         let mut cluster = Self {
             network,
             speakers: (0..nodes)
-                .map(|_| Speaker::new(Params::default()))
+                .map(|_| Announcer::new(Params::default()))
                 .collect(),
             statuses: vec![Status::Joining; nodes],
             announced: vec![BTreeSet::new(); nodes],
@@ -102,7 +102,7 @@ impl Cluster {
         } else {
             "layer2: {ownership: hash}"
         };
-        let mut speaker = Speaker::new(Params {
+        let mut speaker = Announcer::new(Params {
             node_name: name(node),
             ..Params::default()
         });
@@ -114,9 +114,15 @@ impl Cluster {
             settings: Some(settings.into()),
             ..ConfigSource::default()
         };
-        speaker.handle(Event::Change(Change::Config(config.into())));
+        speaker.handle(
+            self.network.now,
+            Event::Change(Change::Config(config.into())),
+        );
         let pods = self.nodes().map(name).collect();
-        speaker.handle(Event::Change(Change::Speakers(Some(pods))));
+        speaker.handle(
+            self.network.now,
+            Event::Change(Change::Speakers(Some(pods))),
+        );
         for number in 0..ADDRESSES {
             let nodes = if number == LOCAL { 0..2 } else { self.nodes() };
             let endpoint = |node| Endpoint {
@@ -126,12 +132,19 @@ impl Cluster {
                 serving: true,
                 pods: 1,
             };
-            speaker.handle(Event::Change(Change::Endpoints(Endpoints {
-                port_names: None,
-                service: key(number),
-                endpoints: nodes.map(endpoint).collect(),
-            })));
-            speaker.handle(Event::Change(Change::Service(Box::new(service(number)))));
+            speaker.handle(
+                self.network.now,
+                Event::Change(Change::Endpoints(Endpoints {
+                    ips: [].into(),
+                    port_names: None,
+                    service: key(number),
+                    endpoints: nodes.map(endpoint).collect(),
+                })),
+            );
+            speaker.handle(
+                self.network.now,
+                Event::Change(Change::Service(Box::new(service(number)))),
+            );
         }
         self.speakers[node] = speaker;
         self.statuses[node] = Status::Joining;
@@ -165,7 +178,7 @@ impl Cluster {
                 Status::Isolated => None,
                 Status::Members(members) => Some(members.clone()),
             };
-            self.handle(node, Event::Members(members));
+            self.handle(node, Event::Members(members, Default::default()));
             self.handle(node, Event::Start);
         }
         for (address, owner) in &self.settled {
@@ -176,10 +189,13 @@ impl Cluster {
 
     fn handle(&mut self, node: usize, event: Event) {
         let speaker = &mut self.speakers[node];
-        speaker.handle(event);
+        speaker.handle(self.network.now, event);
         while let Some(effect) = speaker.poll_effect() {
             if let Effect::Probe(ip) = effect {
-                speaker.handle(Event::Probed(vec![(ip, ProbeResult::NoReply)]));
+                speaker.handle(
+                    self.network.now,
+                    Event::Probed(vec![(ip, ProbeResult::NoReply)]),
+                );
             }
         }
         let announcements = speaker.announcements();

@@ -21,6 +21,7 @@ pub struct Interface {
     pub no_arp: bool,
     /// Whether the interface belongs to a bridge or bond, which receives its packets. Members of a VRF receive their own.
     pub is_port: bool,
+    pub is_bridge: bool,
     /// Whether the interface is a port of a bond.
     pub is_bond_port: bool,
     /// The index of the VRF device that the interface belongs to, or that it is.

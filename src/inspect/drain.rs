@@ -40,15 +40,13 @@ async fn poll(observer: &Observer, speaker: &Component) -> anyhow::Result<Compon
     Ok(speaker)
 }
 
-/// The connections that still go through a node, or `None` without handover. `moved` are the layer 2 IPs that have just left the node.
+/// The connections that still go through a node, or `None` if its speaker is still counting them.
+/// `moved` are the layer 2 IPs that have just left the node.
 async fn count_connections(
     observer: &Observer,
     speaker: &Component,
     moved: &[&String],
 ) -> anyhow::Result<Option<u32>> {
-    if !speaker.has_handover() {
-        return Ok(None);
-    }
     let end = Instant::now() + COUNT_TIME;
     loop {
         let speaker = poll(observer, speaker).await?;
@@ -61,7 +59,7 @@ async fn count_connections(
             moved.is_some_and(|moved| moved.connections.is_some())
         };
         if moved.iter().all(is_counted) || Instant::now() >= end {
-            return Ok(Some(speaker.remaining_connections()));
+            return Ok(speaker.counted_connections());
         }
     }
 }
@@ -79,11 +77,18 @@ pub async fn wait(
     let started = Instant::now();
     let cluster = Cluster::read(observer, None).await?;
     let speaker = cluster.speaker_on(node)?;
+    anyhow::ensure!(
+        speaker.is_reachable(),
+        "the speaker on {node} no longer replies"
+    );
     let is_terminal = std::io::stdout().is_terminal();
-    let (mut count, mut shown) = (speaker.remaining_connections(), None);
-    while count > 0 && timeout.is_none_or(|timeout| started.elapsed() < timeout) {
+    let (mut count, mut shown) = (speaker.counted_connections(), None);
+    while count != Some(0) && timeout.is_none_or(|timeout| started.elapsed() < timeout) {
         let elapsed = humantime::format_duration(Duration::from_secs(started.elapsed().as_secs()));
-        let progress = format!("waiting for {} ({elapsed})", connections_text(count));
+        let progress = match count {
+            Some(count) => format!("waiting for {} ({elapsed})", connections_text(count)),
+            None => format!("{node} is still counting its connections ({elapsed})"),
+        };
         if is_terminal {
             write!(out, "\r{progress}\x1b[K")?;
         } else if shown != Some(count) {
@@ -91,17 +96,18 @@ pub async fn wait(
         }
         out.flush()?;
         shown = Some(count);
-        count = poll(observer, speaker).await?.remaining_connections();
+        count = poll(observer, speaker).await?.counted_connections();
     }
     if is_terminal && shown.is_some() {
         writeln!(out)?;
     }
     match count {
-        0 if !speaker.has_handover() => {}
-        0 => writeln!(out, "{node} has no open layer 2 connections")?,
-        _ => writeln!(out, "timeout: {node} still has {}", connections_text(count))?,
+        Some(0) if !speaker.has_handover() => {}
+        Some(0) => writeln!(out, "{node} has no open layer 2 connections")?,
+        None => writeln!(out, "timeout: {node} is still counting its connections")?,
+        Some(count) => writeln!(out, "timeout: {node} still has {}", connections_text(count))?,
     }
-    Ok(count == 0)
+    Ok(count == Some(0))
 }
 
 /// Drains a node. Returns whether it no longer announces anything. `will_wait` says whether [`wait`] follows.
@@ -141,7 +147,10 @@ pub async fn drain(
         })
         .map(|one| &one.ip)
         .collect();
-    let connections = count_connections(observer, speaker, &moved).await?;
+    let connections = match speaker.has_handover() {
+        true => count_connections(observer, speaker, &moved).await?,
+        false => None,
+    };
     let cluster = Cluster::read(observer, None).await?;
     let decisions = cluster
         .decisions_about(observer, left.iter().map(|(_, service)| service))
@@ -175,13 +184,17 @@ pub async fn drain(
             out,
             "open connections may have been reset, because handover is inactive: {why}"
         )?,
-        (None, Some(0)) if !will_wait => writeln!(out, "{node} has no open layer 2 connections")?,
-        (None, Some(count)) if !will_wait => writeln!(
+        (None, _) if will_wait || !speaker.has_handover() => {}
+        (None, Some(0)) => writeln!(out, "{node} has no open layer 2 connections")?,
+        (None, Some(count)) => writeln!(
             out,
             "{node} still has {}; --wait waits for their end",
             connections_text(count)
         )?,
-        (None, _) => {}
+        (None, None) => writeln!(
+            out,
+            "{node} is still counting its connections; --wait waits for their end"
+        )?,
     }
     let undo = format!("To undo: ferrolb drain{} --undo {node}", observer.flags);
     match left.len() {

@@ -83,6 +83,7 @@ impl Cluster {
             report: Report::new(findings.iter().copied(), &self.services),
             findings,
             lines: Vec::new(),
+            moves: &self.moves,
             announcers: announcers.collect(),
             knows_announcers: self.knows_announcers(),
         };
@@ -228,12 +229,18 @@ impl Cluster {
                 node,
                 format!("announces it by ARP or NDP, so all requests arrive there; {requests}"),
             );
+            if let Some(text) = self.since_line(node) {
+                add("since", text);
+            }
             for ip in self.outside_networks(node, &service.ingress) {
                 let text = format!(
                     "no interface of {node} has a network with {ip}: only hosts with a route to it on this link can ask (otherwise use an address of such a network, or BGP)"
                 );
                 add("network", text);
             }
+        }
+        for text in self.move_lines() {
+            add("moved", text);
         }
         for text in self
             .handover_lines(&service.ingress)

@@ -1,6 +1,6 @@
 //! What the commands say about connection handover, and about the slower failover without it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -26,6 +26,24 @@ impl Component {
     pub(super) fn has_handover(&self) -> bool {
         let state = self.state.handover.as_ref();
         state.is_some_and(|state| state.why_inactive.is_none())
+    }
+
+    /// Like [`Component::remaining_connections`], but `None` while the speaker is still counting some.
+    pub(super) fn counted_connections(&self) -> Option<u32> {
+        let announced: BTreeSet<&str> = self
+            .state
+            .announced
+            .iter()
+            .filter(|one| one.protocol == "layer2")
+            .map(|one| &*one.ip)
+            .collect();
+        self.state
+            .handover
+            .iter()
+            .flat_map(|state| &state.moved)
+            .filter(|(ip, _)| !announced.contains(&*ip.to_string()))
+            .map(|(_, moved)| moved.connections)
+            .sum()
     }
 
     /// The connections that go through the node although it no longer announces their IP.

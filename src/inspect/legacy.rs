@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ferrolb_core::classes::Classes;
 use ferrolb_core::reason::{NodeReason, Problem};
-use ferrolb_core::speaker::{Event, Params, Speaker};
+use ferrolb_core::speaker::{Announcer, Event, Params};
 use ferrolb_core::view::{Change, ObjectKey};
 use ferrolb_protocols::bgp::Families;
 use ferrolb_protocols::memberlist::{Metadata, Networks, PodNetwork, Reach};
@@ -46,7 +46,7 @@ pub(super) async fn read(
 }
 
 /// A speaker that belongs to no node, and only observes.
-pub(super) struct Replay(Speaker);
+pub(super) struct Replay(Announcer);
 
 impl Replay {
     pub(super) fn new(components: &[Component], classes: Classes, changes: &[Change]) -> Self {
@@ -55,7 +55,8 @@ impl Replay {
                 .iter()
                 .filter(|component| component.pod.is_speaker)
         };
-        let mut speaker = Speaker::new(Params {
+        let now = std::time::Instant::now();
+        let mut speaker = Announcer::new(Params {
             classes,
             ignore_exclude_label: components
                 .iter()
@@ -66,15 +67,15 @@ impl Replay {
             .filter(|speaker| speaker.pod.is_ready)
             .map(|speaker| speaker.pod.node.clone())
             .collect();
-        speaker.handle(Event::Change(Change::Speakers(Some(ready))));
+        speaker.handle(now, Event::Change(Change::Speakers(Some(ready))));
         for change in changes {
-            speaker.handle(Event::Change(change.clone()));
+            speaker.handle(now, Event::Change(change.clone()));
         }
         let gossip: BTreeMap<_, _> = speakers()
             .map(|speaker| (speaker.pod.node.clone(), metadata(speaker)))
             .collect();
-        speaker.handle(Event::Observed(gossip));
-        speaker.handle(Event::Start);
+        speaker.handle(now, Event::Observed(gossip));
+        speaker.handle(now, Event::Start);
         Self(speaker)
     }
 

@@ -1,7 +1,9 @@
 //! The endpoints of each Service, from EndpointSlices or, where they are missing, from Endpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_core::view::{self, ObjectKey};
@@ -139,6 +141,7 @@ async fn slice_version(server: &Server) -> Option<&'static str> {
 struct Slice {
     key: ObjectKey,
     endpoints: Vec<view::Endpoint>,
+    ips: Arc<[IpAddr]>,
     port_names: Option<view::PortNames>,
 }
 
@@ -235,6 +238,7 @@ impl ServiceEndpoints {
             let slice = Slice {
                 key: slice,
                 endpoints: object.endpoints,
+                ips: object.ips,
                 port_names: object.port_names,
             };
             if slices.set(slice) {
@@ -264,7 +268,12 @@ impl ServiceEndpoints {
                 self.changed.insert(service);
             } else {
                 let all = slices.objects.iter().map(|slice| &slice.endpoints);
-                let thousands = all.clone().map(Vec::len).sum::<usize>() / 1000;
+                let ips: Vec<_> = slices.objects.iter().map(|slice| &slice.ips).collect();
+                let sizes = slices
+                    .objects
+                    .iter()
+                    .map(|slice| slice.ips.len().max(slice.endpoints.len()));
+                let thousands = sizes.sum::<usize>() / 1000;
                 let names = slices.objects.iter().map(|slice| slice.port_names.as_ref());
                 let pause = PAUSE_PER_THOUSAND * thousands.try_into().unwrap_or(u32::MAX);
                 slices.merge_at = (!is_listed).then_some(now + pause);
@@ -272,6 +281,7 @@ impl ServiceEndpoints {
                     service,
                     // Many slices can have endpoints on the same nodes.
                     endpoints: reduce(all.flatten()),
+                    ips: ferrolb_core::ip::union(&ips),
                     port_names: names.collect::<Option<Vec<_>>>().map(|all| {
                         all.into_iter()
                             .flat_map(view::PortNames::iter)

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use ferrolb_core::speaker::MOVE_EVENT;
 use ferrolb_core::view::{KubernetesEvent, RESOURCE_KINDS};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource};
@@ -51,8 +52,10 @@ impl Events {
 
     /// Queues an Event, or drops it if the queue is full.
     pub(super) fn record(&self, event: KubernetesEvent) {
+        // The Events about moves leave room for the others.
+        let has_room = event.reason != MOVE_EVENT || self.0.capacity() > QUEUE / 2;
         let queued = (event, crate::process::system::time(), Instant::now());
-        if self.0.try_send(queued).is_ok() {
+        if has_room && self.0.try_send(queued).is_ok() {
             return;
         }
         let dropped = DROPPED.fetch_add(1, Ordering::Relaxed) + 1;
@@ -67,11 +70,17 @@ impl Events {
 }
 
 async fn send_all(server: Server, source: EventSource, mut waiting: mpsc::Receiver<Queued>) {
-    let mut aggregator = Aggregator::default();
+    // The Events about moves have a rate limit of their own, so that a flapping IP displaces no Warning and no `nodeAssigned`.
+    let (mut moves, mut others) = (Aggregator::default(), Aggregator::default());
     while let Some((event, at, since)) = waiting.recv().await {
         if waiting.len() >= BURST {
             tokio::time::sleep_until(since + BURST_DELAY).await;
         }
+        let aggregator = if event.reason == MOVE_EVENT {
+            &mut moves
+        } else {
+            &mut others
+        };
         let Some(occurrence) = aggregator.add(event, at) else {
             continue;
         };

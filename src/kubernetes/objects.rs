@@ -263,6 +263,8 @@ pub(crate) struct Endpoints {
     pub(crate) metadata: ObjectMeta,
     /// See [`reduce`].
     pub(crate) endpoints: Vec<view::Endpoint>,
+    /// See [`view::Endpoints::ips`].
+    pub(crate) ips: Arc<[std::net::IpAddr]>,
     pub(crate) port_names: Option<view::PortNames>,
 }
 
@@ -359,8 +361,14 @@ impl From<AllEndpoints> for Endpoints {
                 add(address.ip, address.node_name.map(Into::into), false, false);
             }
         }
+        let mut ips: Vec<std::net::IpAddr> = all
+            .iter()
+            .filter_map(|endpoint| endpoint.address.parse().ok())
+            .collect();
+        ips.sort_unstable();
         Self {
             metadata: object.metadata,
+            ips: ips.into(),
             endpoints: reduce(&all),
             port_names: (is_complete || !names.is_empty()).then(|| names.into_iter().collect()),
         }

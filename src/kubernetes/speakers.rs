@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_protocols::memberlist::Status;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Api;
 use kube::api::ListParams;
 use tokio::sync::watch as value;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
+use super::client::{Server, status_code};
 use super::{Tasks, objects};
 use crate::cluster::{Change, Kind};
 
@@ -68,6 +69,42 @@ pub(super) async fn run(
             tokio::time::sleep(INTERVAL).await;
         }
     }
+}
+
+/// Selects the speaker pod of a node. Not all manifests tell a speaker the name of its pod.
+pub(super) fn own_pod(labels: &str, node: &str) -> ListParams {
+    ListParams::default()
+        .labels(labels)
+        .fields(&format!("spec.nodeName={node}"))
+}
+
+/// Whether this speaker's pod exists and is not being deleted. The list bypasses the API server's cache, which may lack the deletion.
+pub(super) async fn pod_stays(server: &Server, own_pod: &ListParams) -> bool {
+    let pods: Api<Pod> = Api::default_namespaced(server.client.clone());
+    let stays = |pod: &Pod| {
+        // A pending pod is the successor of one that was deleted by force.
+        let phase = pod
+            .status
+            .as_ref()
+            .and_then(|status| status.phase.as_deref());
+        pod.metadata.deletion_timestamp.is_none() && phase != Some("Pending")
+    };
+    let listed = pods.list(own_pod).await;
+    listed.is_ok_and(|pods| !pods.items.is_empty() && pods.iter().all(stays))
+}
+
+/// Whether the Node of a departed speaker is deleted. The speaker repeats the request, so an error needs no retry.
+pub(super) async fn is_node_gone(server: &Server, name: &str) -> bool {
+    // The name comes from gossip, and becomes a part of the URL.
+    if !name
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
+    {
+        return false;
+    }
+    let nodes: Api<Node> = Api::all(server.client.clone());
+    let result = timeout(INTERVAL, nodes.get(name)).await;
+    matches!(result, Ok(Err(error)) if status_code(&error) == Some(404))
 }
 
 /// The nodes of the speaker pods that are ready, and the addresses of all speaker pods.

@@ -1,19 +1,20 @@
 //! The kernel's side of connection handover. [`ferrolb_core::handover`] decides where packets go.
 
-use std::collections::{BTreeSet, HashMap};
 use std::fs;
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use ferrolb_core::handover::{ConnectionCounts, Inactive};
+use ferrolb_core::handover::{ConnectionCounts, Count, Inactive};
 use ferrolb_core::kernel::KernelVersion;
 use netlink_bindings::conntrack::NfCtTcpState;
+use socket2::{Domain, Socket, Type};
 
+use self::internal::InternalClients;
 use super::netfilter::conntrack;
 use super::netlink::NetlinkSocket;
-use super::{interfaces, return_path};
 
+mod internal;
 mod rules;
 
 pub use rules::Rules;
@@ -21,18 +22,18 @@ pub use rules::Rules;
 /// The first packet is enough for a conntrack entry, so the connection need not succeed.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The states in which a client can still send data, or wait for it.
-const OPEN: [u8; 3] = [
-    NfCtTcpState::Established as u8,
-    NfCtTcpState::FinWait as u8,
-    NfCtTcpState::CloseWait as u8,
-];
+/// A refused connection leaves no entry, and one of several API servers may be down.
+const CONNECT_ATTEMPTS: usize = 8;
 
-/// The states in which an entry has outlived its connection, by up to two minutes.
-const CLOSED: [u8; 2] = [NfCtTcpState::TimeWait as u8, NfCtTcpState::Close as u8];
-
-/// Linux's default of `nf_conntrack_tcp_timeout_syn_sent`, in seconds.
-const DEFAULT_SYN_TIMEOUT: u32 = 120;
+const SYN_SENT: u8 = NfCtTcpState::SynSent as u8;
+const SYN_RECEIVED: u8 = NfCtTcpState::SynRecv as u8;
+const ESTABLISHED: u8 = NfCtTcpState::Established as u8;
+/// One side has closed the connection, and the other one can still send.
+const FIN_WAIT: u8 = NfCtTcpState::FinWait as u8;
+const CLOSE_WAIT: u8 = NfCtTcpState::CloseWait as u8;
+/// The entry has outlived its connection, by up to two minutes.
+const TIME_WAIT: u8 = NfCtTcpState::TimeWait as u8;
+const CLOSE: u8 = NfCtTcpState::Close as u8;
 
 /// The cluster IP and port of the Service `default/kubernetes`, as the kubelet passes them to each pod.
 pub fn api_service() -> Option<SocketAddr> {
@@ -44,7 +45,8 @@ pub fn api_service() -> Option<SocketAddr> {
 
 /// Finds out whether conntrack can tell the connections of this node from others. Blocks.
 ///
-/// The sign is a translated connection to `service`, a cluster IP. An eBPF data plane translates without netfilter. Every packet of an open
+/// The sign is that netfilter translates a new connection to `service`, a cluster IP. An older entry may be left from before another data
+/// plane started. An eBPF data plane translates without netfilter. Every packet of an open
 /// connection would look unknown there, and be passed on.
 ///
 /// # Errors
@@ -55,19 +57,8 @@ pub fn check(service: Option<SocketAddr>) -> Result<(), Inactive> {
         return Err(Inactive::OldKernel(version));
     }
     let service = service.ok_or(Inactive::NoTranslation)?;
-    let has_translation = || -> Result<bool, Inactive> {
-        let mut is_found = false;
-        let visit = |entry: &conntrack::Entry<'_>| is_found |= entry.is_translated();
-        conntrack::for_each_to(&mut NetlinkSocket::new(), service.ip(), visit)
-            .map_err(why_inactive)?;
-        Ok(is_found)
-    };
-    if !has_translation()? {
-        // After a reboot, the speaker may have connected through a router before kube-proxy had any rules.
-        let _ = TcpStream::connect_timeout(&service, CONNECT_TIMEOUT);
-        if !has_translation()? {
-            return Err(Inactive::NoTranslation);
-        }
+    if !is_translated(service).map_err(why_inactive)? {
+        return Err(Inactive::NoTranslation);
     }
     match netfilter_setting("nf_conntrack_tcp_loose") {
         Some(0) => Err(Inactive::StrictConntrack),
@@ -75,77 +66,102 @@ pub fn check(service: Option<SocketAddr>) -> Result<(), Inactive> {
     }
 }
 
+fn is_translated(service: SocketAddr) -> io::Result<bool> {
+    let mut netlink = NetlinkSocket::new();
+    // Without `NET_ADMIN`, this fails before the API server gets a connection, which it would log.
+    conntrack::is_translated(&mut netlink, service, service)?;
+    for _ in 0..CONNECT_ATTEMPTS {
+        let socket = Socket::new(Domain::for_address(service), Type::STREAM, None)?;
+        let result = socket.connect_timeout(&service.into(), CONNECT_TIMEOUT);
+        let is_refused =
+            result.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
+        if !is_refused && let Some(source) = socket.local_addr()?.as_socket() {
+            return conntrack::is_translated(&mut netlink, source, service);
+        }
+    }
+    Ok(false)
+}
+
 fn netfilter_setting(name: &str) -> Option<u32> {
     let value = fs::read_to_string(format!("/proc/sys/net/netfilter/{name}")).ok()?;
     value.trim().parse().ok()
 }
 
-/// Whether an entry comes from a lost SYN or a stray ACK.
-///
-/// A handshake in progress has no reply either. It can complete between the listing of the entry and its deletion, and the established
-/// connection would then be reset. A SYN therefore counts as lost only after a second, when the client repeats it (RFC 6298 §2.1).
-fn has_failed(entry: &conntrack::Entry<'_>, state: u8, syn_timeout: u32) -> bool {
-    const SYN_SENT: u8 = NfCtTcpState::SynSent as u8;
-    const SYN_RECEIVED: u8 = NfCtTcpState::SynRecv as u8;
+enum Verdict {
+    Open,
+    /// The entry would keep a connection hanging.
+    Stale,
+    /// The connection is opening or closing, or does not use TCP.
+    Other,
+}
 
-    match state {
-        _ if entry.has_reply() => false,
-        // The kernel rounds the remaining time down.
-        SYN_SENT => entry.timeout() < syn_timeout.saturating_sub(1),
-        // The reply has arrived while the kernel listed the entry.
-        SYN_RECEIVED => false,
-        _ => true,
+/// The full timeouts of the entries of handshakes, in seconds. An entry has no age, but its remaining time shows it.
+struct HandshakeTimeouts {
+    syn_sent: u32,
+    syn_received: u32,
+}
+
+impl HandshakeTimeouts {
+    /// Falls back to Linux's defaults.
+    fn read() -> Self {
+        Self {
+            syn_sent: netfilter_setting("nf_conntrack_tcp_timeout_syn_sent").unwrap_or(120),
+            syn_received: netfilter_setting("nf_conntrack_tcp_timeout_syn_recv").unwrap_or(60),
+        }
     }
 }
 
-/// Counts the open TCP connections of clients to these IPs, and deletes the conntrack entries of closed and failed ones. Blocks.
-///
-/// A client can reuse the port of such a connection for one through another node. The old entry would make those packets look like
-/// out-of-window packets of this node, which are dropped instead of passed on.
-///
-/// The connections of this node's own processes and pods do not count, because they do not depend on which node announces the IP.
+fn judge(entry: &conntrack::Entry<'_>, count: &Count, timeouts: &HandshakeTimeouts) -> Verdict {
+    // A handshake can complete between the listing of its entry and the deletion, and the established connection would then be reset. It
+    // therefore counts as failed only after a second, when the client repeats its SYN (RFC 6298 §2.1). The kernel rounds the time down.
+    let is_overdue = |full: u32| entry.timeout() < full.saturating_sub(1);
+    let has_lost_its_pod = || {
+        entry
+            .backend()
+            .is_some_and(|backend| count.is_gone(entry.destination, backend))
+    };
+    match entry.tcp_state() {
+        // The kernel omits the state of a connection in a flowtable.
+        None if entry.is_offloaded_tcp() => Verdict::Open,
+        None => Verdict::Other,
+        // A client can reuse the port for a connection through another node, or has completed the handshake there. This entry would make
+        // those packets look like out-of-window packets of this node, which are dropped instead of passed on.
+        Some(TIME_WAIT | CLOSE) => Verdict::Stale,
+        Some(SYN_SENT) if is_overdue(timeouts.syn_sent) => Verdict::Stale,
+        Some(SYN_RECEIVED) if is_overdue(timeouts.syn_received) => Verdict::Stale,
+        Some(SYN_SENT | SYN_RECEIVED) => Verdict::Other,
+        // The entry of a stray ACK.
+        Some(_) if !entry.has_reply() => Verdict::Stale,
+        // A client that only writes does not see the FIN, and a pod that is gone sends no reset.
+        Some(FIN_WAIT | CLOSE_WAIT) if has_lost_its_pod() => Verdict::Stale,
+        Some(ESTABLISHED | FIN_WAIT | CLOSE_WAIT) => Verdict::Open,
+        Some(_) => Verdict::Other,
+    }
+}
+
+/// Counts the open TCP connections of external clients, and deletes the conntrack entries that would keep connections hanging. Blocks.
 ///
 /// # Errors
 /// The kernel does not list its connections.
-pub fn count_connections(ips: &BTreeSet<IpAddr>) -> Result<ConnectionCounts, Inactive> {
-    let mut by_client: HashMap<IpAddr, Vec<IpAddr>> = HashMap::new();
+pub fn count_connections(count: &Count) -> Result<ConnectionCounts, Inactive> {
+    let internal = InternalClients::read(&count.ips).map_err(why_inactive)?;
+    let timeouts = HandshakeTimeouts::read();
+    let mut counts = ConnectionCounts::new();
     let mut socket = NetlinkSocket::new();
-    let syn_timeout =
-        netfilter_setting("nf_conntrack_tcp_timeout_syn_sent").unwrap_or(DEFAULT_SYN_TIMEOUT);
     conntrack::for_each(&mut NetlinkSocket::new(), |entry| {
-        let is_wanted = ips.contains(&entry.destination);
-        let Some(state) = is_wanted.then(|| entry.tcp_state()).flatten() else {
+        if !count.ips.contains(&entry.destination) {
             return;
-        };
-        if CLOSED.contains(&state) || has_failed(entry, state, syn_timeout) {
+        }
+        match judge(entry, count, &timeouts) {
             // An entry that stays expires by itself.
-            let _ = entry.delete(&mut socket);
-        } else if OPEN.contains(&state) {
-            by_client
-                .entry(entry.source)
-                .or_default()
-                .push(entry.destination);
+            Verdict::Stale => drop(entry.delete(&mut socket)),
+            Verdict::Open if !internal.contains(entry.source) => {
+                *counts.entry(entry.destination).or_default() += 1;
+            }
+            Verdict::Open | Verdict::Other => {}
         }
     })
     .map_err(why_inactive)?;
-    let mut counts = ConnectionCounts::new();
-    if by_client.is_empty() {
-        return Ok(counts);
-    }
-    let internal: BTreeSet<String> = interfaces::list()
-        .map_err(why_inactive)?
-        .into_iter()
-        .filter(|interface| interface.is_loopback || interface.is_of_cni_plugin())
-        .map(|interface| interface.name)
-        .collect();
-    for (client, destinations) in by_client {
-        let route = return_path::route_to(client);
-        if !route.is_ok_and(|route| internal.contains(&route.interface)) {
-            for ip in destinations {
-                *counts.entry(ip).or_default() += 1;
-            }
-        }
-    }
     Ok(counts)
 }
 

@@ -137,6 +137,7 @@ fn interface(header: &Ifinfomsg, link: &IterableLinkAttrs<'_>) -> Interface {
             (_, Some(kind)) if kind == c"vrf" => link.get_master().ok(),
             _ => None,
         },
+        is_bridge: kind == Some(c"bridge"),
         leads_to_namespace: link.get_link_netnsid().is_ok() && is_cable,
         addresses: Vec::new(),
         has_link_local: false,

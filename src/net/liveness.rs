@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ferrolb_core::nodes::KernelProbe;
 use ferrolb_protocols::layer2::echo;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, select_all};
@@ -27,6 +28,9 @@ const PROBES: [(Duration, Probe); 4] = [
 /// Shorter than the indirect pings of a heartbeat check take, so that the probes do not delay its verdict.
 const TIMEOUT: Duration = Duration::from_millis(150);
 
+/// How long a single ping waits. Nodes that need longer are never declared dead.
+const PING_TIMEOUT: Duration = Duration::from_millis(50);
+
 /// See [`reply`].
 pub type LivenessFn = Arc<dyn Fn(IpAddr, Probe) -> BoxFuture<'static, ()> + Send + Sync>;
 
@@ -41,6 +45,17 @@ pub enum Probe {
 /// Probes by this node's sockets.
 pub fn by_sockets() -> LivenessFn {
     Arc::new(|address, probe| reply(address, probe).boxed())
+}
+
+/// Whether the kernel of a node replies to a probe that the speaker has requested.
+pub async fn run(send: LivenessFn, probe: KernelProbe) -> bool {
+    if probe.is_full_set {
+        kernel_replies(send, probe.ip).await
+    } else {
+        timeout(PING_TIMEOUT, send(probe.ip, Probe::Ping))
+            .await
+            .is_ok()
+    }
 }
 
 /// Whether the kernel of a node replies to any of the probes in time.

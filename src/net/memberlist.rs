@@ -2,16 +2,17 @@
 //!
 //! They are served by a thread of their own, because the other members declare a speaker dead if it replies late.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Context as _;
+pub use ferrolb_protocols::memberlist::Hosts;
 use ferrolb_protocols::memberlist::{
-    self, DecodeError, Input, Key, Memberlist, Message, Metadata, Name, Nonce, Output, State,
-    Status, Warnings, decode_datagram,
+    self, DecodeError, Input, Key, Memberlist, Message, Metadata, Name, Nonce, Output, Status,
+    Warnings, decode_datagram,
 };
 use ferrolb_protocols::random::Random;
 use tokio::sync::{mpsc, watch};
@@ -54,13 +55,9 @@ pub struct Counters {
     pub memberlist: memberlist::Counters,
 }
 
-/// The IP and state of each other node, including nodes that have recently failed or left.
-pub type Hosts = BTreeMap<Name, (IpAddr, State)>;
-
 /// The IP and state of each member.
 pub fn hosts(list: &Memberlist) -> Hosts {
-    let host =
-        |member: &memberlist::Member| (member.node.name.clone(), (member.node.ip, member.state));
+    let host = |member: &memberlist::Member| (member.node.name.clone(), member.host());
     list.members().map(host).collect()
 }
 

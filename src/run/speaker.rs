@@ -24,15 +24,13 @@ use crate::net::{self, memberlist};
 use crate::process::options::{Memberlist, Speaker as Options};
 use crate::telemetry::metrics::{self, Exposition, Registry};
 use ferrolb_core::prober::{Replies, Timing};
-use ferrolb_core::speaker::{Params, Speaker};
+use ferrolb_core::speaker::{Announcer, Params};
 use ferrolb_protocols::layer2::client::Outcome;
 use ferrolb_protocols::memberlist::{Key, valid_name};
 use ferrolb_protocols::{bfd, bgp};
 
-pub mod dead_nodes;
 pub mod driver;
-pub mod handover;
-pub mod probes;
+pub mod netfilter;
 
 use driver::{Connections, Protocol, drive};
 
@@ -97,8 +95,7 @@ impl Protocols {
     /// Runs a speaker until it is stopped, then shuts down the protocols.
     pub async fn drive<C: Cluster>(
         self,
-        speaker: Speaker,
-        node: Arc<str>,
+        speaker: Announcer,
         changes: mpsc::Receiver<Change>,
         cluster: C,
         members: Option<Arc<memberlist::Handle>>,
@@ -125,12 +122,15 @@ impl Protocols {
                 reports: self.bfd_reports,
             },
             members,
-            netfilter: Some(Box::new(handover::Linux::new(net::handover::api_service()))),
+            netfilter: Some(Box::new(netfilter::Linux::new(
+                net::handover::api_service(),
+                speaker.classes().class_in_names(),
+            ))),
             probe: Arc::new(|ips, timing| Box::pin(probe(ips, timing))),
             check_forwarding: Box::new(|target| Box::pin(net::forwarding::check(target))),
             probe_node: net::liveness::by_sockets(),
         };
-        drive(speaker, node, changes, connections, context).await;
+        drive(speaker, changes, connections, context).await;
         drop(layer2);
         // Close BGP first: FRR treats a BFD session going down as a failure, and would not read our NOTIFICATION.
         bgp.shutdown().await;
@@ -198,7 +198,7 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
     };
     let speaker = prepare(&options, &cluster, net::forwarding::has_just_booted()).await;
     protocols
-        .drive(speaker, node, changes, cluster, members, context)
+        .drive(speaker, changes, cluster, members, context)
         .await;
     match health.startup_fault() {
         Some(fault) => Err(anyhow::anyhow!("cannot announce layer 2 IPs: {fault}")),
@@ -207,13 +207,13 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
 }
 
 /// Takes over from frr-k8s, and returns the state of a new speaker.
-pub async fn prepare(options: &Options, cluster: &Kubernetes, has_just_booted: bool) -> Speaker {
+pub async fn prepare(options: &Options, cluster: &Kubernetes, has_just_booted: bool) -> Announcer {
     let common = &options.common;
     let frr_namespace = options.frr_namespace.as_ref().unwrap_or(&common.namespace);
     cluster
         .delete_frr_configuration(frr_namespace, &options.node_name)
         .await;
-    let speaker = Speaker::new(Params {
+    let speaker = Announcer::new(Params {
         node_name: options.node_name.as_str().into(),
         bgp_type: options.bgp_type,
         classes: common.classes.clone(),

@@ -92,7 +92,8 @@ fn prober(api: &Api) -> usize {
 fn set_pool(api: &Api, addresses: &str) {
     api.change("configmaps", NAMESPACE, "config", |map| {
         let text = map["data"]["config"].as_str().unwrap();
-        map["data"]["config"] = json!(text.replace("10.1.0.0/28, 10.0.0.4/31, 10.1.0.16/31", addresses));
+        map["data"]["config"] =
+            json!(text.replace("10.1.0.0/28, 10.0.0.4/31, 10.1.0.16/31", addresses));
     });
 }
 

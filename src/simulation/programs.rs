@@ -588,8 +588,7 @@ fn start(api: &Api, lan: &Lan, manifest: Manifest, pod: &Pod) -> Process {
             bfd: connection.bfd,
             members: Some(members),
         };
-        let node = options.node_name.as_str().into();
-        drive(speaker, node, changes, connections, context).await;
+        drive(speaker, changes, connections, context).await;
     };
     Process::new(task, stop, health, registry)
 }

@@ -393,6 +393,12 @@ impl Speaker {
             /// 1 if the addresses of this node have moved to others, before maintenance.
             Gauge "ferrolb_drained" => stats.is_drained;
         }
+        for (cause, count) in speaker::MoveCause::ALL.into_iter().zip(stats.moves) {
+            samples! { out, &[("cause", cause.code())],
+                /// Layer 2 IPs that this node has taken over from another node, by cause.
+                Counter "ferrolb_layer2_moves_total" => count;
+            }
+        }
         if let Some(state) = &*self.handover.load() {
             protocols::handover(state, out);
         }

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_core::reason::{Problem, Severity};
-use ferrolb_core::speaker::Explanation;
+use ferrolb_core::speaker::{Explanation, Move};
 use ferrolb_core::view::ObjectKey;
 use ferrolb_protocols::bgp::PeerKey;
 use serde::{Deserialize, Serialize};
@@ -170,12 +170,47 @@ pub struct ServiceDecision {
     pub peers: Vec<PeerKey>,
     /// The BGP peers that have the route, each with the nodes that advertise the route to it.
     pub routers: BTreeMap<String, Vec<String>>,
+    /// The last few times that this speaker has started to announce the Service by layer 2. Unlike the rest, these differ between speakers.
+    pub moves: Vec<MoveReport>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct MoveReport {
+    /// An age, because the clocks of the nodes may differ.
+    pub milliseconds_ago: u64,
+    pub to: String,
+    /// `None`: no other node is known to have announced the IP.
+    pub from: Option<String>,
+    pub cause: Option<String>,
+    /// The cause as a sentence.
+    pub why: Option<String>,
+}
+
+impl MoveReport {
+    fn new(node: &str, Move { at, from }: &Move) -> Self {
+        let age = tokio::time::Instant::from_std(*at).elapsed();
+        Self {
+            milliseconds_ago: age.as_millis().try_into().unwrap_or(u64::MAX),
+            to: node.to_owned(),
+            from: from.as_ref().map(|(from, _)| from.to_string()),
+            cause: from.as_ref().map(|(_, cause)| cause.code().to_owned()),
+            why: from
+                .as_ref()
+                .map(|(from, cause)| cause.describe(from, node)),
+        }
+    }
 }
 
 impl From<Explanation> for ServiceDecision {
     fn from(explanation: Explanation) -> Self {
         let names = |nodes: &[Arc<str>]| nodes.iter().map(ToString::to_string).collect();
+        let (node, moves) = &explanation.moves;
         Self {
+            moves: moves
+                .iter()
+                .map(|moved| MoveReport::new(node, moved))
+                .collect(),
             uses_bgp: explanation.uses_bgp,
             is_local: explanation.is_local,
             has_endpoint: explanation.has_endpoint,

@@ -101,7 +101,7 @@ pub(super) async fn wait_until_free(
     loop {
         let mut hosts = vec![address];
         hosts.extend(peers);
-        hosts.extend(gossip.hosts().borrow().values().map(|(ip, _)| *ip));
+        hosts.extend(gossip.hosts().borrow().values().map(|host| host.ip));
         let foreign_macs = foreign_macs(address, &probe(hosts, Timing::REPEATED).await);
         if foreign_macs.is_empty() {
             return;

@@ -7,10 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb::net::handover::{Rules, check, count_connections};
-use ferrolb_core::handover::{Inactive, Ingress, MAX_PASSES, NextHops};
+use ferrolb_core::handover::{
+    Count, ENOUGH_PASSES, Inactive, Ingress, MAX_PASSES, NextHop, NextHops,
+};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::world::{Namespace, TIMEOUT, eventually};
+
+mod entries;
 
 const PORT: u16 = 80;
 
@@ -58,6 +62,20 @@ fn nft(node: &Namespace, command: &str) -> String {
     let output = node.exec("nft", &[command]);
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
+}
+
+fn via(address: IpAddr) -> NextHop {
+    NextHop {
+        address,
+        is_withdrawn: false,
+    }
+}
+
+fn count_of(ips: &BTreeSet<IpAddr>) -> Count {
+    Count {
+        ips: ips.clone(),
+        ..Count::default()
+    }
 }
 
 impl Ring {
@@ -155,12 +173,22 @@ impl Ring {
 
     /// Lets each node pass unknown packets on to the next one. The rules stay without their `Rules`.
     fn close(&self) {
+        self.close_with([false; 3]);
+    }
+
+    fn close_with(&self, is_withdrawn: [bool; 3]) {
         for (index, node) in self.nodes.iter().enumerate() {
             let ingress = Ingress {
                 ip: self.ip(100),
                 interface: node.index("eth0"),
             };
-            let next_hops = Arc::new(NextHops::from([(ingress, self.ip((index + 1) % 3 + 1))]));
+            let next_hops = Arc::new(NextHops::from([(
+                ingress,
+                NextHop {
+                    address: self.ip((index + 1) % 3 + 1),
+                    is_withdrawn: is_withdrawn[index],
+                },
+            )]));
             node.enter(|| Rules::default().set_next_hops(&next_hops).unwrap());
         }
     }
@@ -302,7 +330,7 @@ fn connections_through_all_nodes_work_and_close_after_moves() {
         let traffic = ring.nodes[0].enter(|| Rules::default().traffic());
         assert_eq!((&traffic.passed, &traffic.received), (&ips, &ips));
 
-        let count = || ring.nodes[0].enter(|| count_connections(&ips).unwrap());
+        let count = || ring.nodes[0].enter(|| count_connections(&count_of(&ips)).unwrap());
         // The node's own connections do not depend on the IP's announcement.
         let _own = ring.nodes[0].enter(|| TcpStream::connect(ring.service()).unwrap());
         assert_eq!(count(), [(ring.ip(100), 1)].into());
@@ -351,7 +379,7 @@ fn closed_or_failed_connection_does_not_capture_a_later_one_from_the_same_port()
         let ips = BTreeSet::from([ring.ip(100)]);
         // A client repeats a lost SYN after a second.
         std::thread::sleep(Duration::from_millis(1100));
-        let counts = ring.nodes[0].enter(|| count_connections(&ips).unwrap());
+        let counts = ring.nodes[0].enter(|| count_connections(&count_of(&ips)).unwrap());
         assert!(counts.is_empty());
         ring.move_to(0);
         later.iter_mut().for_each(exchange);
@@ -375,7 +403,7 @@ fn count_keeps_the_entry_of_a_handshake_in_progress() {
         let is_kept = (4000..4010).any(|port| {
             let before = ring.passed();
             ring.send_segment([port, PORT], SYN, 64);
-            node.enter(|| count_connections(&ips).unwrap());
+            node.enter(|| count_connections(&count_of(&ips)).unwrap());
             ring.send_segment([port, PORT], ACK, 64);
             // Without an entry, the ACK is unknown.
             ring.passed() == before
@@ -392,7 +420,7 @@ fn unknown_packets_go_round_only_a_few_times() {
         let mut own = ring.connect(0);
         ring.close();
         let mut expected = 0;
-        for (ttl, passes) in [(255, MAX_PASSES), (64, MAX_PASSES), (18, 2), (1, 0)] {
+        for (ttl, passes) in [(255, ENOUGH_PASSES), (64, ENOUGH_PASSES), (18, 2), (1, 0)] {
             // No Service has this port, so the last node routes the packet back to the announcing one.
             ring.send_segment([u16::try_from(4000 + ttl).unwrap(), 9], ACK, ttl);
             expected += u64::from(passes);
@@ -418,7 +446,7 @@ fn connection_that_no_node_knows_is_reset() {
         };
         ring.nodes[2].enter(|| {
             Rules::default()
-                .set_next_hops(&Arc::new([(ingress, ring.ip(2))].into()))
+                .set_next_hops(&Arc::new([(ingress, via(ring.ip(2)))].into()))
                 .unwrap()
         });
         client.write_all(b"x").unwrap();
@@ -478,6 +506,12 @@ fn handover_needs_a_translated_cluster_ip_and_loose_tracking() {
             node.enter(|| check(Some(ring.service()))),
             Err(Inactive::StrictConntrack)
         );
+        // The entries of the earlier checks are still there.
+        nft(node, &format!("flush chain {} proxy output", family.table));
+        assert_eq!(
+            node.enter(|| check(Some(ring.service()))),
+            Err(Inactive::NoTranslation)
+        );
     }
 }
 
@@ -488,7 +522,13 @@ fn thousands_of_next_hops_expire_and_survive_a_flush() {
     let next_hops = |count: u32, next: u8| -> NextHops {
         let hop = |number| {
             let ip = std::net::Ipv4Addr::from(0x0a00_0000 + number).into();
-            (Ingress { ip, interface: 1 }, [192, 0, 2, next].into())
+            (
+                Ingress { ip, interface: 1 },
+                NextHop {
+                    address: [192, 0, 2, next].into(),
+                    is_withdrawn: next % 2 == 1,
+                },
+            )
         };
         (0..count).map(hop).collect()
     };

@@ -15,7 +15,7 @@ use ferrolb::run::TaskContext;
 use ferrolb::run::speaker::driver::{Connections, Protocol, drive};
 use ferrolb::run::speaker::probe;
 use ferrolb::telemetry::metrics;
-use ferrolb_core::speaker::Speaker;
+use ferrolb_core::speaker::Announcer;
 use ferrolb_core::view::{
     ConfigSource, Endpoint, Endpoints, KubernetesEvent, ObjectKey, Port, Service, StatusWrite,
 };
@@ -208,7 +208,7 @@ impl Lan {
             health: Arc::new(Health::new(&[])),
             stop: stop.clone(),
         };
-        let speaker = Speaker::new(ferrolb_core::speaker::Params {
+        let speaker = Announcer::new(ferrolb_core::speaker::Params {
             node_name: name.clone(),
             ..ferrolb_core::speaker::Params::default()
         });
@@ -245,7 +245,7 @@ impl Lan {
                 .enable_all()
                 .build()
                 .unwrap();
-            runtime.block_on(drive(speaker, name, changed, connections, context));
+            runtime.block_on(drive(speaker, changed, connections, context));
         };
         let thread = node.namespace.enter(|| thread::spawn(run));
         let running = Running {
@@ -352,6 +352,7 @@ impl Lan {
             .chain(not_ready.iter().map(|node| endpoint(node, false)))
             .collect();
         let change = Change::Endpoints(Endpoints {
+            ips: [].into(),
             port_names: None,
             service: key.clone(),
             endpoints,

@@ -38,8 +38,8 @@ pub(super) struct Holdings {
     announced: BTreeSet<IpAddr>,
     former: BTreeMap<IpAddr, Former>,
     received: BTreeSet<IpAddr>,
-    /// The IPs to count once, even if this node announces them.
-    requested: BTreeSet<IpAddr>,
+    /// The IPs to count even if this node announces them, and until when.
+    requested: BTreeMap<IpAddr, Instant>,
     /// When the last count began and ended.
     last_count: Option<(Instant, Instant)>,
 }
@@ -60,6 +60,17 @@ impl Holdings {
         for (ip, count) in counts {
             if !self.announces(*ip) {
                 self.add_former(now, *ip, Some(*count));
+            }
+        }
+    }
+
+    /// Holds all these IPs until the count that began at `started` has ended.
+    pub(super) fn assume(&mut self, started: Instant, ips: BTreeSet<IpAddr>) {
+        // This process has not announced them, so no connections can be about to come.
+        let long_ago = started.checked_sub(SETTLING).unwrap_or(started);
+        for ip in ips {
+            if !self.announces(ip) {
+                self.add_former(long_ago, ip, None);
             }
         }
     }
@@ -121,8 +132,9 @@ impl Holdings {
             .collect()
     }
 
-    pub(super) fn request_count(&mut self, ip: IpAddr) {
-        self.requested.insert(ip);
+    /// Has the stale conntrack entries of an IP deleted. That takes several counts, because a handshake only becomes stale after a second.
+    pub(super) fn request_cleanup(&mut self, now: Instant, ip: IpAddr) {
+        self.requested.insert(ip, now + SETTLING);
     }
 
     pub(super) fn take_ips_to_count(&mut self, now: Instant) -> Option<BTreeSet<IpAddr>> {
@@ -136,7 +148,8 @@ impl Holdings {
             now >= ended + interval.max((ended - started) * COUNT_PAUSE_FACTOR)
         });
         is_due.then(|| {
-            let mut ips = std::mem::take(&mut self.requested);
+            let mut ips: BTreeSet<IpAddr> = self.requested.keys().copied().collect();
+            self.requested.retain(|_, until| now < *until);
             ips.extend(self.open().map(|(ip, _)| *ip));
             ips
         })

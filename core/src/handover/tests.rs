@@ -1,4 +1,6 @@
-use super::holdings::HAS_RULE;
+use ferrolb_protocols::memberlist::{Hosts, Metadata};
+
+use super::holdings::{ANNOUNCED, HAS_RULE};
 use super::*;
 
 const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 100));
@@ -12,20 +14,52 @@ fn address(node: u8) -> IpNet {
     IpNet::new([10, 0, 0, node].into(), 24).unwrap()
 }
 
-/// An active speaker of a cluster with one pool.
-fn speaker(node: u8, pool: &str) -> (Handover, Instant) {
-    #[expect(clippy::disallowed_methods, reason = "only the start of virtual time")]
-    let now = Instant::now();
-    let mut handover = Handover::new(name(node));
-    handover.timeout = Some(3600 * SECOND);
-    handover.pools = vec![pool.parse().unwrap()];
-    let link = Link {
-        index: 2,
-        has_carrier: true,
-    };
-    handover.set_links([(address(node), link)].into());
-    handover.activate(now, &ConnectionCounts::new());
-    (handover, now)
+/// An active speaker of a cluster with one pool, which announces [`IP`].
+struct Speaker {
+    handover: Handover,
+    nodes: NodeTable,
+    now: Instant,
+}
+
+impl Speaker {
+    fn new(node: u8) -> Self {
+        #[expect(clippy::disallowed_methods, reason = "only the start of virtual time")]
+        let now = Instant::now();
+        let (mut handover, nodes) = (Handover::new(name(node)), NodeTable::new(name(node)));
+        handover.timeout = Some(3600 * SECOND);
+        handover.pools = vec!["10.0.0.96/28".parse().unwrap()];
+        let link = Link {
+            index: 2,
+            has_carrier: true,
+        };
+        handover.set_links([(address(node), link)].into());
+        handover.activate();
+        handover.follow(now, &Command::Announce(IP), &nodes);
+        Self {
+            handover,
+            nodes,
+            now,
+        }
+    }
+
+    fn set_members(&mut self, members: BTreeMap<Name, Metadata>) {
+        self.nodes
+            .set_members(self.now, Some(members), &Hosts::new());
+    }
+
+    fn next_hop(&mut self) -> Option<IpAddr> {
+        self.handover.invalidate();
+        self.handover.update_next_hops(self.now, &self.nodes);
+        self.handover
+            .next_hops
+            .values()
+            .next()
+            .map(|hop| hop.address)
+    }
+
+    fn gap(&self) -> Option<String> {
+        self.handover.gap(self.now, &self.nodes)
+    }
 }
 
 /// A member with these flags for [`IP`].
@@ -39,11 +73,6 @@ fn holder(node: u8, flags: u32) -> (Name, Metadata) {
         ..Metadata::default()
     };
     (name(node), metadata)
-}
-
-fn next_hop(handover: &mut Handover) -> Option<IpAddr> {
-    handover.update_next_hops();
-    handover.next_hops().values().next().copied()
 }
 
 #[test]
@@ -60,16 +89,16 @@ fn ring_visits_all_live_holders_before_one_whose_rules_have_expired() {
         let mut path = vec![owner];
         for _ in 0..3 {
             let node = *path.last().unwrap();
-            let (mut handover, now) = speaker(node, "10.0.0.96/28");
-            handover.follow(now, &Command::Announce(IP));
+            let mut speaker = Speaker::new(node);
             if node != owner {
-                handover.follow(now, &Command::Withdraw(IP));
+                speaker
+                    .handover
+                    .follow(speaker.now, &Command::Withdraw(IP), &speaker.nodes);
             }
-            handover.set_members(now, Some(&all));
-            handover.set_members(now, Some(&members));
-            handover.kernel_replied(now + RULE_TIMEOUT, address(absent).addr());
-            handover.tick(now + RULE_TIMEOUT);
-            let next = next_hop(&mut handover).unwrap();
+            speaker.set_members(all.clone());
+            speaker.set_members(members.clone());
+            speaker.now += RULE_TIMEOUT;
+            let next = speaker.next_hop().unwrap();
             path.extend((1..=4).find(|node| address(*node).addr() == next));
         }
         assert_eq!(path.last(), Some(&absent), "{path:?}");
@@ -79,56 +108,58 @@ fn ring_visits_all_live_holders_before_one_whose_rules_have_expired() {
 
 #[test]
 fn restart_of_a_speaker_without_handover_leaves_the_gap() {
-    let (mut handover, now) = speaker(1, "10.0.0.96/28");
-    let others = BTreeMap::from([holder(2, 0)]);
-    let mut all = others.clone();
-    all.insert(name(3), Metadata::default());
-    handover.set_members(now, Some(&all));
-    handover.set_members(now, Some(&others));
-    handover.tick(now + 30 * SECOND);
-    assert!(handover.gap().is_some_and(|gap| gap.contains("node-3")));
-    all.extend([holder(3, 0)]);
-    handover.set_members(now + 31 * SECOND, Some(&all));
-    assert_eq!(handover.gap(), None);
+    let mut speaker = Speaker::new(1);
+    speaker.set_members([holder(2, 0), (name(3), Metadata::default())].into());
+    speaker.set_members([holder(2, 0)].into());
+    speaker.now += 30 * SECOND;
+    speaker.nodes.expire(speaker.now, 3600 * SECOND);
+    assert!(speaker.gap().is_some_and(|gap| gap.contains("node-3")));
+    speaker.set_members([holder(2, 0), holder(3, 0)].into());
+    assert_eq!(speaker.gap(), None);
 }
 
 #[test]
 fn pool_outside_the_subnets_of_the_nodes_is_a_gap() {
-    let (handover, _) = speaker(1, "192.0.2.0/28");
-    assert!(handover.gap().is_some_and(|gap| gap.contains("192.0.2.0")));
+    let mut speaker = Speaker::new(1);
+    speaker.handover.pools = vec!["192.0.2.0/28".parse().unwrap()];
+    assert!(speaker.gap().is_some_and(|gap| gap.contains("192.0.2.0")));
 }
 
 #[test]
 fn only_packets_that_never_arrive_are_evidence_of_a_filter() {
-    let (mut handover, now) = speaker(1, "10.0.0.96/28");
-    handover.follow(now, &Command::Announce(IP));
+    let mut speaker = Speaker::new(1);
     let mut observe = |flags, has_passed: bool| {
-        handover.set_members(now, Some(&[holder(2, flags)].into()));
-        assert_eq!(next_hop(&mut handover), Some(address(2).addr()));
-        handover.observe(Traffic {
+        speaker.set_members([holder(2, flags)].into());
+        assert_eq!(speaker.next_hop(), Some(address(2).addr()));
+        let traffic = Traffic {
             passed: has_passed.then_some(IP).into_iter().collect(),
             ..Traffic::default()
-        })
+        };
+        speaker
+            .handover
+            .observe(speaker.now, traffic, &mut speaker.nodes);
+        speaker.handover.why_inactive().cloned()
     };
     for second in 0..60 {
         let flags = if second % 8 == 7 { RECEIVED } else { 0 };
-        assert_eq!(observe(flags, true), Ok(()));
+        assert_eq!(observe(flags, true), None);
     }
     // A client waits longer and longer between its retransmissions.
-    let verdict = (0..60).find_map(|second| observe(0, second % 20 < 5).err());
+    let verdict = (0..60).find_map(|second| observe(0, second % 20 < 5));
     assert_eq!(verdict, Some(Inactive::Dropped(name(2))));
 }
 
 #[test]
-fn announcing_node_counts_once_when_another_holder_appears() {
-    let (mut handover, now) = speaker(1, "10.0.0.96/28");
-    handover.follow(now, &Command::Announce(IP));
+fn announcing_node_counts_only_for_a_while_after_another_holder_has_appeared() {
+    let mut speaker = Speaker::new(1);
     let mut count = |members: BTreeMap<Name, Metadata>| {
-        handover.set_members(now, Some(&members));
-        handover.update_next_hops();
-        handover.take_ips_to_count(now)
+        speaker.now += 5 * SECOND;
+        speaker.set_members(members);
+        speaker.next_hop();
+        speaker.handover.own.take_ips_to_count(speaker.now)
     };
     assert_eq!(count([].into()), None);
     assert_eq!(count([holder(2, 0)].into()), Some([IP].into()));
+    assert_eq!(count([holder(2, HAS_RULE)].into()), Some([IP].into()));
     assert_eq!(count([holder(2, HAS_RULE)].into()), None);
 }

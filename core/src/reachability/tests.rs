@@ -8,6 +8,7 @@ struct Cluster {
     now: Instant,
     time: u64,
     speakers: BTreeMap<Arc<str>, Reachability>,
+    gossip: Speakers,
     targets: BTreeMap<IpAddr, Target>,
     /// What the addresses do. Otherwise they answer.
     broken: BTreeMap<IpAddr, Outcome>,
@@ -32,7 +33,7 @@ impl Cluster {
             .collect();
         let speaker = |name: &Arc<str>| {
             let mut speaker = Reachability::new(name.clone(), now);
-            speaker.set_enabled(now, true);
+            speaker.set_enabled(now, true, &Speakers::new());
             (name.clone(), speaker)
         };
         let target = |number: u8| {
@@ -52,6 +53,7 @@ impl Cluster {
             time: 1_000_000,
             speakers: names.iter().map(speaker).collect(),
             targets: (0..SERVICES).map(target).collect(),
+            gossip: Speakers::new(),
             broken: BTreeMap::new(),
             deaf: BTreeSet::new(),
             networks: BTreeMap::new(),
@@ -67,7 +69,7 @@ impl Cluster {
                 .targets
                 .iter()
                 .map(|(ip, target)| (*ip, target.clone()));
-            speaker.set_targets(self.now, targets);
+            speaker.set_targets(self.now, targets, &self.gossip);
         }
     }
 
@@ -82,7 +84,7 @@ impl Cluster {
                 if speaker.next_deadline().is_none_or(|at| at > self.now) {
                     continue;
                 }
-                while let Some(test) = speaker.poll(self.now) {
+                while let Some(test) = speaker.poll(self.now, &self.gossip) {
                     self.log.push((self.now, node.clone(), test.ip));
                     let outcome = match self.broken.get(&test.ip) {
                         _ if self.deaf.contains(node) => Outcome::NoNeighbour,
@@ -105,9 +107,9 @@ impl Cluster {
             };
             (node.clone(), metadata)
         };
-        let all = self.speakers.iter().map(metadata).collect();
+        self.gossip = self.speakers.iter().map(metadata).collect();
         for speaker in self.speakers.values_mut() {
-            speaker.set_speakers(self.now, Some(&all));
+            speaker.assign(self.now, &self.gossip);
         }
     }
 
@@ -318,13 +320,12 @@ fn tests_nothing_alone_or_if_switched_off() {
     cluster.gossip();
     let now = cluster.now;
     for speaker in cluster.speakers.values_mut() {
-        speaker.set_enabled(now, false);
+        speaker.set_enabled(now, false, &cluster.gossip);
         assert_eq!((speaker.next_deadline(), speaker.listed(now)), (None, None));
     }
     // Without memberlist, speakers cannot share the work.
     let speaker = cluster.speakers.values_mut().next().unwrap();
-    speaker.set_enabled(now, true);
-    speaker.set_speakers(now, None);
+    speaker.set_enabled(now, true, &Speakers::new());
     assert_eq!(speaker.next_deadline(), None);
 }
 

@@ -272,6 +272,6 @@ impl Describe for HandoverDropped {
     }
 
     fn advice(&self) -> String {
-        "let the nodes send packets with the source IPs of clients (IP source guard of the switch, port security of the hypervisor, the node's output firewall), or set `layer2.handover: false` in FerroLB's settings".to_owned()
+        "let the nodes send packets with the source IPs of clients (IP source guard of the switch, port security of the hypervisor, the node's output firewall), replace the qdisc fq if `tc -s qdisc` shows horizon_drops, or set `layer2.handover: false` in FerroLB's settings".to_owned()
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::service::{Announced, How};
 use super::service_state::ServiceState;
-use super::{Drain, Effect, Phase, Speaker};
+use super::{Announcer, Drain, Effect, Phase};
 use crate::config::Protocol;
 use crate::log::format_list;
 use crate::reason::NodeReason;
@@ -13,7 +13,7 @@ use crate::view::{KubernetesEvent, ObjectKey};
 
 const PROTOCOLS: [Protocol; 2] = [Protocol::Layer2, Protocol::Bgp];
 
-impl Speaker {
+impl Announcer {
     /// Announces or withdraws one Service, if necessary.
     pub(super) fn process(&mut self, key: &ObjectKey) {
         let Some(entry) = self.services.get(key) else {
@@ -71,6 +71,14 @@ impl Speaker {
         for announced in plans.into_iter().filter_map(|(.., announced)| announced) {
             self.announce(key, announced);
         }
+        // A later announcement by the elected node, such as with the first ready pod, takes nothing over.
+        let this_node = Some(self.params.node_name.clone());
+        if let Some(service) = self
+            .service_mut(key)
+            .filter(|service| service.owner == this_node)
+        {
+            service.former_owner = None;
+        }
         self.probe_new_ips(&addresses, is_planned && waits_for_probes, is_ready);
     }
 
@@ -95,16 +103,19 @@ impl Speaker {
                 Err("noMatchingAdvertisement")
             } else if service.owner.as_ref() != Some(this_node) {
                 Err("notOwner")
+            } else if self.drain == Drain::Begun && service.announced[protocol as usize].is_none() {
+                // The other speakers already elect without this node. Two new announcers would not know of each other's connections.
+                Err("drained")
             } else if self.is_of_other_node(&service.addresses) {
                 Err("addressOfOtherNode")
             } else {
-                Ok(How::Layer2(self.election.interfaces(&selected)))
+                Ok(How::Layer2(self.election().interfaces(&selected)))
             };
         }
         let selected = pool.bgp.iter();
         let selected = selected.filter(|ad| ad.selects(&self.bgp.node_labels, &service.labels));
         let selected: Arc<[_]> = selected.cloned().collect();
-        match self.election.exclusion(this_node) {
+        match self.election().exclusion(this_node) {
             Some(NodeReason::NoNetwork) => Err("nodeNetworkUnavailable"),
             Some(_) => Err("nodeLabeledExcludeBalancers"),
             None if self.is_of_other_node(&service.addresses) => Err("addressOfOtherNode"),
@@ -128,6 +139,10 @@ impl Speaker {
         let before = service.announced[protocol as usize].replace(announced.clone());
         let about = service.reference(key);
         let is_new = before.is_none();
+        if is_new && protocol == Protocol::Layer2 {
+            let former = service.former_owner.take();
+            self.moves.gained.push((key.clone(), former));
+        }
         if before
             .as_ref()
             .is_none_or(|before| before.how != announced.how)

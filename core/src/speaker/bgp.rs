@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use ferrolb_protocols::{bfd, bgp};
 
-use super::{Effect, Phase, Speaker};
+use super::{Announcer, Effect, Phase};
 use crate::config::Config;
 use crate::reason::{self, Reason};
 use crate::view::Labels;
@@ -54,7 +54,7 @@ impl Bgp {
     }
 }
 
-impl Speaker {
+impl Announcer {
     /// Queues the commands for BGP and BFD that an event has caused.
     pub(super) fn update_bgp(&mut self) {
         if self.phase != Phase::Running || self.bgp.is_closed {

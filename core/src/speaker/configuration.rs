@@ -5,14 +5,14 @@
 
 use ferrolb_protocols::layer2::Command;
 
-use super::election::CandidateChange;
 use super::service_state::Pools;
-use super::{Effect, Phase, Speaker};
+use super::{Announcer, Effect, Phase};
 use crate::config::live::{Rejection, State};
 use crate::config::settings::Layer2Settings;
 use crate::config::{Config, Selector};
+use crate::nodes::CandidateChange;
 
-impl Speaker {
+impl Announcer {
     pub fn config_state(&self) -> State {
         let services = self.load_balancers();
         let mut services = services.filter(|(_, service)| !service.has_other_class);
@@ -56,7 +56,7 @@ impl Speaker {
             .filter(|(command, old)| command != old);
         self.commands
             .extend(changed.map(|(command, _)| Effect::Layer2(command)));
-        self.election.health.objects.selects_nodes = pools.format.select_nodes();
+        self.nodes.set_selects_nodes(pools.format.select_nodes());
         self.election.ignores_node_ips = !config.settings.detects_conflicts;
         self.pools = pools;
         self.bgp.must_update_peers = true;

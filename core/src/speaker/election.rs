@@ -3,7 +3,7 @@
 //! Like in MetalLB, the node with the lowest SHA-256 of `<node name>#<first IP>` announces. The hash must not change: during a
 //! rolling upgrade, MetalLB's speakers and ours must elect the same node.
 //!
-//! **All speakers elect from the same input.** An [`Election`] learns about nodes only from [`super::shared`]. What this speaker alone
+//! **All speakers elect from the same input.** An [`Election`] learns about nodes only from the [`SharedView`]. What this speaker alone
 //! knows cannot change the result. It can only keep the elected node from announcing a protected IP: see [`super::protected_ips`]. The
 //! node's own drain state and claims are the exceptions, because the node uses them a moment before its gossip has reached the others.
 //!
@@ -49,15 +49,14 @@ use ferrolb_compat::names::{LABEL_EXCLUDED_NODE, LABELS_CONTROL_PLANE};
 use ring::digest::{SHA256, digest};
 
 use super::claims::Interfaces;
-use super::health::{Handicaps, HealthSignals};
 use super::ownership::Ownership;
 use super::service_state::ServiceState;
-use super::shared::{Gossip, Nodes};
 use crate::config::{L2Advertisement, Selector};
 use crate::ip::bits;
+use crate::nodes::{CandidateChange, Handicaps, Nodes, SharedView};
 use crate::reason::NodeReason;
 use crate::text::MAX_NAMES;
-use crate::view::{Labels, Node};
+use crate::view::Labels;
 
 /// Whether a node lacks interfaces, and its weight.
 type Preference = (bool, Reverse<u32>);
@@ -71,10 +70,10 @@ struct Rank {
     hash: Option<[u8; 32]>,
 }
 
+/// What the election needs besides the nodes.
 #[derive(Debug, Default)]
-pub(super) struct Election {
+pub(super) struct ElectionRules {
     pub(super) this_node: Arc<str>,
-    pub(super) health: HealthSignals,
     /// Whether conflict detection is off, so that any node may announce the IP of another node.
     pub(super) ignores_node_ips: bool,
     pub(super) ownership: Ownership,
@@ -83,84 +82,48 @@ pub(super) struct Election {
     needs_control_plane: bool,
 }
 
-/// How the candidates have changed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum CandidateChange {
-    None,
-    /// `worse` nodes were removed or moved back in the order, `better` ones were added or moved forward.
-    Some {
-        worse: Nodes,
-        better: Nodes,
-    },
-    /// The source of the live speakers has changed.
-    All,
-}
-
-impl Election {
+impl ElectionRules {
     pub(super) fn new(this_node: Arc<str>, ignore_exclude_label: bool) -> Self {
         Self {
-            health: HealthSignals::new(this_node.clone()),
             this_node,
             ignore_exclude_label,
             ..Self::default()
         }
     }
 
-    pub(super) fn set_members(&mut self, members: Option<Nodes>) -> CandidateChange {
-        let (is_first, before) = self.health.set_members(members);
-        self.ownership.set_partitioned(self.health.is_in_minority());
-        if is_first {
-            CandidateChange::All
-        } else {
-            CandidateChange::between(before.as_ref(), self.health.members())
+    pub(super) fn among<'a>(&'a self, health: &'a SharedView) -> Election<'a> {
+        Election {
+            rules: self,
+            health,
         }
     }
 
-    pub(super) fn set_ready_pods(&mut self, nodes: Option<Nodes>) -> CandidateChange {
-        let before = self.health.set_ready_pods(nodes);
-        self.ownership.set_partitioned(self.health.is_in_minority());
-        if self.health.has_members() {
-            CandidateChange::None
-        } else {
-            CandidateChange::between(before.as_ref(), self.health.live())
-        }
+    /// Decides whether control plane nodes ignore the exclude-from-external-load-balancers label. Returns whether that has changed.
+    pub(super) fn update_control_plane(&mut self, health: &SharedView) -> bool {
+        let election = self.among(health);
+        let needs_control_plane = health.objects.selects_nodes
+            && match health.live() {
+                Some(live) => live.iter().all(|node| election.has_exclude_label(node)),
+                None => (health.objects.names())
+                    .filter(|node| health.objects.get(node).is_some())
+                    .all(|node| election.has_exclude_label(node)),
+            };
+        std::mem::replace(&mut self.needs_control_plane, needs_control_plane) != needs_control_plane
     }
+}
 
-    /// Replaces a Node. `None`: it was deleted.
-    pub(super) fn set_node(&mut self, name: &Arc<str>, node: Option<Node>) -> CandidateChange {
-        let was_ready = self.health.is_ready(name);
-        let before = self.health.objects.get(name).cloned();
-        self.health.objects.set(name, node);
-        let (is_ready, now) = (self.health.is_ready(name), self.health.objects.get(name));
-        let others = |node: &Node| Node {
-            ready: true,
-            ..node.clone()
-        };
-        let addresses =
-            |node: Option<&Node>| node.map(|node| node.addresses.clone()).unwrap_or_default();
-        let has_moved = addresses(before.as_ref()) != addresses(now);
-        let has_changed = before.as_ref().map(others) != now.map(others);
-        if has_moved || has_changed && self.health.objects.selects_nodes {
-            return CandidateChange::All;
-        }
-        if was_ready == is_ready || self.health.has_members() {
-            return CandidateChange::None;
-        }
-        let (one, none) = (Nodes::from([name.clone()]), Nodes::new());
-        let (worse, better) = if is_ready { (none, one) } else { (one, none) };
-        CandidateChange::Some { worse, better }
-    }
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Election<'a> {
+    rules: &'a ElectionRules,
+    pub(super) health: &'a SharedView,
+}
 
-    /// Replaces the gossiped signals. Returns whether they have changed.
-    pub(super) fn set_gossip(&mut self, gossip: Gossip) -> bool {
-        std::mem::replace(&mut self.health.gossip, gossip) != self.health.gossip
-    }
-
+impl<'a> Election<'a> {
     /// The nodes that have an IP as their own address.
-    pub(super) fn nodes_with(&self, ip: IpAddr) -> impl Iterator<Item = &Arc<str>> {
-        let HealthSignals {
+    pub(super) fn nodes_with(self, ip: IpAddr) -> impl Iterator<Item = &'a Arc<str>> {
+        let SharedView {
             gossip, objects, ..
-        } = &self.health;
+        } = self.health;
         [gossip.owners_of(ip), objects.owners_of(ip)]
             .into_iter()
             .flatten()
@@ -175,14 +138,14 @@ impl Election {
     pub(super) fn is_of_other(&self, node: &Arc<str>, addresses: &[IpAddr]) -> bool {
         let is_of_other =
             |ip: &IpAddr| self.is_node_ip(*ip) && self.nodes_with(*ip).all(|owner| owner != node);
-        !self.ignores_node_ips && addresses.iter().any(is_of_other)
+        !self.rules.ignores_node_ips && addresses.iter().any(is_of_other)
     }
 
     /// The names of all interfaces on which this node announces a Service with these advertisements.
     pub(super) fn interfaces(&self, advertisements: &[&L2Advertisement]) -> Interfaces {
         let selected = advertisements
             .iter()
-            .filter(|advertisement| self.selects(advertisement, &self.this_node))
+            .filter(|advertisement| self.selects(advertisement, &self.rules.this_node))
             .map(|advertisement| &advertisement.interfaces);
         if selected.clone().any(Vec::is_empty) {
             return Interfaces::default();
@@ -220,27 +183,15 @@ impl Election {
     }
 
     fn ignores_exclude_label(&self, node: &str) -> bool {
-        self.ignore_exclude_label
-            || self.needs_control_plane && self.has_label(node, &LABELS_CONTROL_PLANE)
-    }
-
-    /// Decides whether control plane nodes ignore the exclude-from-external-load-balancers label. Returns whether that has changed.
-    pub(super) fn update_control_plane(&mut self) -> bool {
-        let needs_control_plane = self.health.objects.selects_nodes
-            && match self.health.live() {
-                Some(live) => live.iter().all(|node| self.has_exclude_label(node)),
-                None => (self.health.objects.names())
-                    .filter(|node| self.health.objects.get(node).is_some())
-                    .all(|node| self.has_exclude_label(node)),
-            };
-        std::mem::replace(&mut self.needs_control_plane, needs_control_plane) != needs_control_plane
+        self.rules.ignore_exclude_label
+            || self.rules.needs_control_plane && self.has_label(node, &LABELS_CONTROL_PLANE)
     }
 
     /// Whether this node announces despite the exclude-from-external-load-balancers label, without being configured to ignore it.
     pub(super) fn is_needed_although_excluded(&self) -> bool {
-        !self.ignore_exclude_label
-            && self.has_exclude_label(&self.this_node)
-            && self.ignores_exclude_label(&self.this_node)
+        !self.rules.ignore_exclude_label
+            && self.has_exclude_label(&self.rules.this_node)
+            && self.ignores_exclude_label(&self.rules.this_node)
     }
 
     /// Whether a node lacks the interfaces of the advertisements of a Service, and the sum of the weights that they give to it.
@@ -299,10 +250,10 @@ impl Election {
             return Err(NodeReason::OtherHost);
         }
         let preference = self.preference(node, state)?;
-        let claim = if *node == self.this_node {
-            self.ownership.own_claim(ip, addresses)
+        let claim = if *node == self.rules.this_node {
+            self.rules.ownership.own_claim(ip, addresses)
         } else {
-            self.ownership.claim_of(node, ip)
+            self.rules.ownership.claim_of(node, ip)
         };
         // Go and Rust both format addresses as in RFC 5952.
         let hash = digest(&SHA256, format!("{node}#{ip}").as_bytes());
@@ -315,17 +266,17 @@ impl Election {
     }
 
     /// The given nodes that can announce a Service, with their ranks. The lowest rank wins.
-    fn able<'a>(
+    fn able<'n>(
         &self,
-        nodes: impl IntoIterator<Item = &'a Arc<str>>,
+        nodes: impl IntoIterator<Item = &'n Arc<str>>,
         state: ServiceState<'_>,
-    ) -> impl Iterator<Item = (Rank, &'a Arc<str>)> {
+    ) -> impl Iterator<Item = (Rank, &'n Arc<str>)> {
         let rank = move |node| Some((self.rank(node, state).ok()?, node));
         nodes.into_iter().filter_map(rank)
     }
 
     /// The nodes that may be able to announce a Service.
-    fn nodes_for<'a>(&'a self, state: ServiceState<'a>) -> impl Iterator<Item = &'a Arc<str>> {
+    fn nodes_for<'n>(&'n self, state: ServiceState<'n>) -> impl Iterator<Item = &'n Arc<str>> {
         let live = self.health.live().filter(|_| !state.service.is_local);
         let ready = state.endpoints.nodes.iter();
         let ready = ready.filter(move |_| live.is_none());
@@ -384,50 +335,58 @@ impl Election {
             .collect()
     }
 
+    /// Why another node cannot announce a Service, or is less healthy than this one.
+    pub(super) fn why_behind(
+        &self,
+        node: &Arc<str>,
+        state: ServiceState<'_>,
+    ) -> Option<NodeReason> {
+        match self.rank(node, state) {
+            Err(reason) => Some(reason),
+            Ok(rank) => {
+                let own = self
+                    .health
+                    .of(&self.rules.this_node, state.service.addresses[0]);
+                self.health.why_last(node, rank.handicaps, own.handicaps)
+            }
+        }
+    }
+
     /// Whether this speaker is the one that reports an address's problem that affects all nodes.
     pub(super) fn is_reporter(&self, ip: IpAddr) -> bool {
-        let Some(live) = self.health.live().filter(|_| !self.this_node.is_empty()) else {
+        let Some(live) = self
+            .health
+            .live()
+            .filter(|_| !self.rules.this_node.is_empty())
+        else {
             return true;
         };
         let count = u128::try_from(live.len()).unwrap_or(1).max(1);
         let index = usize::try_from(bits(ip) % count).unwrap_or_default();
-        live.iter().nth(index) == Some(&self.this_node)
+        live.iter().nth(index) == Some(&self.rules.this_node)
     }
 
     /// Picks one speaker for a job that any of them can do.
     pub(super) fn is_first_live_node(&self) -> bool {
-        self.health.live().and_then(Nodes::first) == Some(&self.this_node)
+        self.health.live().and_then(Nodes::first) == Some(&self.rules.this_node)
     }
 
     /// Whether no other node has a live speaker.
     pub(super) fn is_alone(&self) -> bool {
         let live = self.health.live();
-        live.is_some_and(|live| live.iter().all(|node| *node == self.this_node))
+        live.is_some_and(|live| live.iter().all(|node| *node == self.rules.this_node))
     }
 
     /// The nodes with a live speaker, or all known nodes if there is no list of speakers.
-    pub(super) fn nodes(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(super) fn nodes(self) -> impl Iterator<Item = &'a Arc<str>> {
         let live = self.health.live();
         let objects = &self.health.objects;
-        let own = Some(&self.this_node).filter(|_| !objects.are_shared());
+        let own = Some(&self.rules.this_node).filter(|_| !objects.are_shared());
         let known = objects.names().chain(own).filter(move |_| live.is_none());
         live.into_iter().flatten().chain(known)
     }
 
-    pub(super) fn labels(&self, node: &str) -> Option<&Labels> {
+    pub(super) fn labels(&self, node: &str) -> Option<&'a Labels> {
         self.health.objects.get(node).map(|node| &node.labels)
-    }
-}
-
-impl CandidateChange {
-    fn between(before: Option<&Nodes>, now: Option<&Nodes>) -> Self {
-        match (before, now) {
-            _ if before == now => Self::None,
-            (Some(before), Some(now)) => Self::Some {
-                worse: before.difference(now).cloned().collect(),
-                better: now.difference(before).cloned().collect(),
-            },
-            _ => Self::All,
-        }
     }
 }

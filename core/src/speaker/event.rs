@@ -1,14 +1,14 @@
-//! The speaker's inputs (parameters and events) and outputs (effects).
+//! The announcer's inputs (parameters and events) and outputs (effects).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Instant;
 
-use ferrolb_protocols::memberlist::Metadata;
+use ferrolb_protocols::memberlist::{Hosts, Metadata};
 use ferrolb_protocols::{bfd, bgp, layer2 as l2};
 use ipnet::IpNet;
 
+use super::MoveCause;
 use crate::classes::Classes;
 use crate::config::{BgpType, Protocol};
 use crate::ip_conflicts::ProbeResult;
@@ -28,12 +28,15 @@ pub struct Params {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     Change(Change),
-    /// The current time. Send this every second.
-    Time(Instant),
+    /// Send this every second.
+    Tick,
     /// The nodes whose speakers are memberlist members. `None` if no other speaker has responded.
-    Members(Option<BTreeMap<Arc<str>, Metadata>>),
-    /// The IPs of the other members, including those that have recently failed or left.
-    Hosts(BTreeMap<IpAddr, Arc<str>>),
+    /// The hosts say how the other speakers have departed.
+    Members(Option<BTreeMap<Arc<str>, Metadata>>, Hosts),
+    /// Other members had declared this node dead, and have announced its IPs meanwhile.
+    Revived,
+    /// The subnets in which clients reach this node.
+    Networks(BTreeSet<IpNet>),
     /// This node's IPs, MAC addresses and default gateways.
     LocalNetwork(l2::interfaces::LocalNetwork),
     /// The results of [`Effect::Probe`], and later changes for the IPs that a Service waits for.
@@ -105,4 +108,6 @@ pub struct Stats {
     pub updates: u64,
     pub update_errors: u64,
     pub is_drained: bool,
+    /// The layer 2 IPs that this node has taken over, by [`MoveCause`].
+    pub moves: [u64; MoveCause::ALL.len()],
 }

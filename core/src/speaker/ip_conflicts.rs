@@ -12,7 +12,7 @@ use std::time::Instant;
 use ferrolb_protocols::layer2::MacAddr;
 use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 
-use super::{Effect, Phase, Speaker};
+use super::{Announcer, Effect, Phase};
 use crate::config::Protocol;
 use crate::ip_conflicts::{Clearances, ProbeResult, Reply};
 use crate::prober::Surroundings;
@@ -56,7 +56,7 @@ impl NewIps {
     }
 }
 
-impl Surroundings for Speaker {
+impl Surroundings for Announcer {
     fn local_network(&self) -> &LocalNetwork {
         &self.local
     }
@@ -79,15 +79,15 @@ impl Surroundings for Speaker {
     }
 
     fn is_node_mac(&self, mac: MacAddr) -> bool {
-        self.node_macs.node_of(mac).is_some()
+        self.nodes.node_of(mac).is_some() || self.own_macs().contains(&mac)
     }
 
     fn knows_macs_of(&self, node: &str) -> bool {
-        *self.params.node_name == *node || self.node_macs.knows(node)
+        *self.params.node_name == *node || self.nodes.knows_macs_of(node)
     }
 }
 
-impl Speaker {
+impl Announcer {
     pub(super) fn detects_conflicts(&self) -> bool {
         self.config()
             .is_none_or(|config| config.settings.detects_conflicts)
@@ -108,7 +108,7 @@ impl Speaker {
         for ip in now.iter().filter(|ip| !before.contains(ip)) {
             let is_shared = self.election.ownership.services_with(*ip) > 1;
             let is_cleared = self.new_ips.cleared.remove(*ip).is_some();
-            if !is_shared && !is_cleared && !self.election.is_node_ip(*ip) {
+            if !is_shared && !is_cleared && !self.election().is_node_ip(*ip) {
                 self.new_ips.states.insert(*ip, State::New);
             }
         }
@@ -175,7 +175,6 @@ impl Speaker {
     pub(super) fn expire_probe_state(&mut self, now: Instant) {
         self.new_ips.cleared.pass_time(now);
         self.probe_requests.pass_time(now);
-        self.node_macs.pass_time(now);
     }
 
     pub(super) fn new_ips_probed(&mut self, results: &[(IpAddr, ProbeResult)]) {

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use ferrolb_protocols::layer2::{MacAddr, Problem as Found};
 
-use super::node_macs::Contact;
-use super::{Effect, Speaker};
+use super::{Announcer, Effect};
 use crate::ip_conflicts::ProbeResult;
+use crate::nodes::SpeakerState;
 use crate::reason::{self, Reason};
 use crate::text::MAX_NAMES;
 
@@ -29,7 +29,7 @@ fn conflicts(problems: &[Found]) -> impl Iterator<Item = (IpAddr, MacAddr)> {
     })
 }
 
-impl Speaker {
+impl Announcer {
     /// Replaces the problems of layer 2. An unknown MAC address gets a probe, because the prober then looks for the MAC addresses of nodes.
     pub(super) fn set_detected(&mut self, problems: Vec<Found>) {
         let (known_ips, known_macs): (BTreeSet<IpAddr>, BTreeSet<MacAddr>) =
@@ -38,7 +38,7 @@ impl Speaker {
             let is_new = !known_ips.contains(&ip) && !known_macs.contains(&mac);
             if is_new
                 && self.detects_conflicts()
-                && self.node_macs.node_of(mac).is_none()
+                && self.nodes.node_of(mac).is_none()
                 && !self.unidentified.0.contains_key(&mac)
             {
                 self.unidentified.0.insert(mac, ip);
@@ -50,12 +50,14 @@ impl Speaker {
 
     /// Whether the conflicts with a MAC address are reported for each Service.
     pub(super) fn is_conflict_of_services(&self, mac: MacAddr) -> bool {
-        match self.node_macs.node_of(mac) {
-            Some((node, Contact::Member | Contact::Unknown)) => !self.node_macs.is_joining(node),
+        match self.nodes.node_of(mac) {
+            Some((node, SpeakerState::Member | SpeakerState::Unknown)) => {
+                !self.nodes.is_joining(node)
+            }
             // See `why_split`. The cause is over when the speaker has rejoined, although its last claims have not expired yet.
-            Some((_, Contact::Lost | Contact::Rejoined)) => false,
+            Some((_, SpeakerState::Left | SpeakerState::Failed | SpeakerState::Rejoined)) => false,
             // In a large cluster, neither gossip nor probes have told a new speaker the MAC addresses of all nodes yet.
-            None if self.node_macs.is_joining(&self.params.node_name) => false,
+            None if self.nodes.is_joining(&self.params.node_name) => false,
             None => !self.unidentified.0.contains_key(&mac),
         }
     }
@@ -63,8 +65,11 @@ impl Speaker {
     /// One problem for all conflicts with nodes whose speakers this one has lost: each side of a partition announces all IPs.
     pub(super) fn why_split(&self) -> Option<Reason> {
         let others: BTreeSet<_> = conflicts(&self.detected)
-            .filter_map(|(_, mac)| self.node_macs.node_of(mac))
-            .filter(|(node, contact)| *contact == Contact::Lost && !self.node_macs.is_joining(node))
+            .filter_map(|(_, mac)| self.nodes.node_of(mac))
+            .filter(|(node, state)| {
+                matches!(state, SpeakerState::Left | SpeakerState::Failed)
+                    && !self.nodes.is_joining(node)
+            })
             .map(|(node, _)| node)
             .collect();
         (!others.is_empty()).then(|| {

@@ -2,9 +2,9 @@
 
 use ferrolb_protocols::layer2::Problem;
 
-use super::Speaker;
+use super::Announcer;
 
-impl Speaker {
+impl Announcer {
     /// Why this speaker cannot serve the layer 2 pools. `None`: it can, or no pool uses layer 2.
     pub fn layer2_outage(&self) -> Option<&str> {
         // Without sockets, layer 2 detects no other problem.

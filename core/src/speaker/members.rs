@@ -4,46 +4,44 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ferrolb_protocols::memberlist::{Forwarding, Metadata};
+use ferrolb_protocols::memberlist::{Forwarding, Hosts, Metadata};
 
-use super::Speaker;
-use super::election::CandidateChange;
+use super::Announcer;
 use super::event::Drain;
-use super::shared::Gossip;
 use crate::log::format_list;
+use crate::nodes::CandidateChange;
 
-impl Speaker {
-    pub(super) fn set_members(&mut self, members: Option<BTreeMap<Arc<str>, Metadata>>) {
-        let nodes = members.as_ref().map(|all| all.keys().cloned().collect());
-        let members = members.unwrap_or_default();
-        self.node_macs.set_members(&members);
-        self.can_drain = members.values().all(|metadata| metadata.can_drain);
-        let others = members
-            .iter()
-            .filter(|(node, _)| **node != self.params.node_name);
-        let drained = others.clone().filter(|(_, metadata)| metadata.is_drained);
-        self.drained = drained.map(|(node, _)| node.clone()).collect();
-        let held = others.map(|(node, metadata)| Some((node.clone(), metadata.held.clone()?)));
-        let held = held.collect::<Option<_>>();
-        let held = held.filter(|_| self.keeps_addresses() && nodes.is_some());
+impl Announcer {
+    pub(super) fn set_members(
+        &mut self,
+        now: Instant,
+        members: Option<BTreeMap<Arc<str>, Metadata>>,
+        hosts: &Hosts,
+    ) {
+        let held = members
+            .as_ref()
+            .filter(|_| self.keeps_addresses())
+            .and_then(|all| {
+                all.iter()
+                    .filter(|(node, _)| **node != self.params.node_name)
+                    .map(|(node, metadata)| Some((node.clone(), metadata.held.clone()?)))
+                    .collect()
+            });
         let affected = self.election.ownership.set_others(held);
-        let has_new_signals = self.set_speakers(members);
-        let change = self.election.set_members(nodes);
+        let (change, has_new_signals) = self.nodes.set_members(now, members, hosts);
+        let protected = self.update_protected_ips();
+        self.election
+            .ownership
+            .set_partitioned(self.nodes.shared().is_in_minority());
         self.log_speakers(&change);
         match affected {
             Some(addresses) if !has_new_signals => {
                 self.elect_all(&change);
-                self.elect_addresses(&addresses);
+                self.elect_addresses(&[addresses, protected].concat());
             }
             _ => self.elect_all(&CandidateChange::All),
         }
         self.update_drained();
-    }
-
-    /// Replaces what the speakers gossip. Returns whether the election's part of it has changed.
-    fn set_speakers(&mut self, speakers: BTreeMap<Arc<str>, Metadata>) -> bool {
-        self.speakers = speakers;
-        self.election.set_gossip(Gossip::new(&self.speakers))
     }
 
     /// Sets whether a false alarm would reset connections: see [`Handover::gap`](crate::handover::Handover::gap).
@@ -97,17 +95,13 @@ impl Speaker {
         let held = speakers.iter();
         let held = held.filter_map(|(node, metadata)| Some((node.clone(), metadata.held.clone()?)));
         self.election.ownership.set_others(Some(held.collect()));
-        self.set_speakers(speakers);
+        self.nodes.set_speakers(speakers);
     }
 
     pub(super) fn update_drained(&mut self) {
-        let this_node = Some(&self.params.node_name).filter(|_| self.drain >= Drain::Layer2);
-        let drained = self.drained.iter().chain(this_node);
-        let drained = drained.filter(|_| self.can_drain).cloned().collect();
         let is_last_choice = self.drain != Drain::No || self.is_held_down_after_reboot();
         self.bgp.routes.set_leaving(is_last_choice);
-        let has_changed = self.election.health.drained != drained;
-        self.election.health.drained = drained;
+        let has_changed = self.nodes.update_drained(self.drain >= Drain::Layer2);
         if has_changed || self.drain == Drain::Done {
             self.elect_all(&CandidateChange::All);
         }
@@ -121,7 +115,7 @@ impl Speaker {
         };
         let joined = (joined.len() > 0).then(|| format_list(joined));
         let left = (left.len() > 0).then(|| format_list(left));
-        match self.election.health.live() {
+        match self.nodes.shared().live() {
             Some(live) => tracing::info!(
                 event = "speakersChanged",
                 speakers = live.len(),

@@ -2,7 +2,7 @@
 //!
 //! Calico sets the condition during each restart of calico-node, although the kernel keeps forwarding. Moving the node's IPs then would
 //! reset all their connections. Each speaker therefore times the condition of its own node, and gossips whether it has outlasted the
-//! hold-down. The election reads only that verdict, so all speakers agree without comparing clocks: see `HealthSignals::is_in_effect`.
+//! hold-down. The election reads only that verdict, so all speakers agree without comparing clocks: see `SharedView::is_in_effect`.
 
 use std::time::{Duration, Instant};
 
@@ -15,25 +15,30 @@ pub(super) enum HoldDown {
     /// The condition is not set.
     #[default]
     Idle,
-    /// The condition is set. Changes of objects carry no time, so the start is that of the next tick.
-    Running(Option<Instant>),
+    /// The condition has been set since this time.
+    Running(Instant),
     Expired,
 }
 
 impl HoldDown {
     /// Follows this node's condition. A node that starts with the condition set has no connections to protect, and gets no hold-down.
-    pub(super) fn set_condition(&mut self, condition: NetworkCondition, is_starting: bool) {
+    pub(super) fn set_condition(
+        &mut self,
+        now: Instant,
+        condition: NetworkCondition,
+        is_starting: bool,
+    ) {
         *self = match (condition, *self) {
             (NetworkCondition::Available, _) => Self::Idle,
             (_, Self::Idle) if is_starting => Self::Expired,
-            (_, Self::Idle) => Self::Running(None),
+            (_, Self::Idle) => Self::Running(now),
             (_, unchanged) => unchanged,
         };
     }
 
     pub(super) fn tick(&mut self, now: Instant, length: Duration) {
         if let Self::Running(start) = self
-            && now >= *start.get_or_insert(now) + length
+            && now >= *start + length
         {
             tracing::warn!(
                 event = "networkUnavailable",

@@ -1,12 +1,13 @@
 //! Tracks the subnets in which clients can reach this node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use ferrolb_protocols::memberlist::{Networks, Reach};
+use ferrolb_protocols::memberlist::{EVERYWHERE, Networks, Reach};
 use ipnet::IpNet;
 
-use super::Speaker;
+use super::Announcer;
+use crate::nodes::SharedView;
 
 /// A subnet that comes back counts only after this delay, so that a flapping link does not move addresses many times a second.
 const DEBOUNCE: Duration = Duration::from_secs(1);
@@ -18,50 +19,84 @@ const SETTLED: Duration = Duration::from_secs(35);
 const CARRIER_HOLD_DOWN: Duration = Duration::from_secs(7);
 
 /// When a subnet that came back starts to count, and when it counts in full. `None`: the subnet has been reachable since startup.
-pub(super) type Return = Option<(Instant, Instant)>;
+type Return = Option<(Instant, Instant)>;
 
-impl Speaker {
-    /// Sets the subnets in which clients reach this node.
-    pub fn set_networks(&mut self, now: Instant, networks: &BTreeSet<IpNet>) {
-        self.expire_lost_networks(now);
-        self.lost_networks
-            .retain(|network, _| !networks.contains(network));
-        if self.is_slow_by_default() {
-            // Until the interfaces are known, the subnets cover all addresses.
+/// The subnets in which clients reach this node.
+#[derive(Debug)]
+pub(super) struct OwnNetworks {
+    counting: BTreeMap<IpNet, Return>,
+    /// The subnets whose link is down, and until when they count nevertheless.
+    lost: BTreeMap<IpNet, Instant>,
+}
+
+impl Default for OwnNetworks {
+    /// Until the interfaces are known, the subnets cover all addresses.
+    fn default() -> Self {
+        Self {
+            counting: EVERYWHERE.map(|network| (network, None)).into(),
+            lost: BTreeMap::new(),
+        }
+    }
+}
+
+impl OwnNetworks {
+    fn set(
+        &mut self,
+        now: Instant,
+        networks: &BTreeSet<IpNet>,
+        holds_down: bool,
+        nodes: &SharedView,
+    ) {
+        self.expire(now);
+        self.lost.retain(|network, _| !networks.contains(network));
+        if holds_down {
             let real = self
-                .own_networks
+                .counting
                 .keys()
                 .filter(|network| network.prefix_len() > 0);
             for lost in real.filter(|network| !networks.contains(network)) {
-                self.lost_networks
-                    .entry(*lost)
-                    .or_insert(now + CARRIER_HOLD_DOWN);
+                self.lost.entry(*lost).or_insert(now + CARRIER_HOLD_DOWN);
             }
         }
         let known = |network: &IpNet| {
-            let known = self.own_networks.iter();
-            let known = known.filter(|(subnet, _)| subnet.contains(network));
-            known.map(|(_, returned)| *returned).min()
+            self.counting
+                .iter()
+                .filter(|(subnet, _)| subnet.contains(network))
+                .map(|(_, returned)| *returned)
+                .min()
         };
         let returned = |network: &IpNet| {
             // After a failure of the whole network, all nodes count as soon as they are back.
-            let settling = if self.election.health.has_other_in(network) {
+            let settling = if nodes.has_other_in(network) {
                 SETTLED
             } else {
                 DEBOUNCE
             };
             Some((now + DEBOUNCE, now + settling))
         };
-        let networks = networks.iter().chain(self.lost_networks.keys());
-        let networks =
-            networks.map(|subnet| (*subnet, known(subnet).unwrap_or_else(|| returned(subnet))));
-        self.own_networks = networks.collect();
+        self.counting = networks
+            .iter()
+            .chain(self.lost.keys())
+            .map(|subnet| (*subnet, known(subnet).unwrap_or_else(|| returned(subnet))))
+            .collect();
     }
 
-    pub(super) fn expire_lost_networks(&mut self, now: Instant) {
-        for (network, _) in self.lost_networks.extract_if(.., |_, until| *until <= now) {
-            self.own_networks.remove(&network);
+    pub(super) fn expire(&mut self, now: Instant) {
+        for (network, _) in self.lost.extract_if(.., |_, until| *until <= now) {
+            self.counting.remove(&network);
         }
+    }
+
+    pub(super) fn subnets(&self) -> impl Iterator<Item = &IpNet> + Clone {
+        self.counting.keys()
+    }
+}
+
+impl Announcer {
+    pub(super) fn set_networks(&mut self, now: Instant, networks: &BTreeSet<IpNet>) {
+        let holds_down = self.is_slow_by_default();
+        self.own_networks
+            .set(now, networks, holds_down, self.nodes.shared());
     }
 
     /// The subnets of this node to gossip to the other speakers, if the election prefers nodes that clients can reach.
@@ -75,7 +110,7 @@ impl Speaker {
             Some((_, settled)) if now < *settled => Reach::Recently,
             _ => Reach::Yes,
         };
-        let networks = self.own_networks.iter();
+        let networks = self.own_networks.counting.iter();
         let networks = networks.filter(|(network, _)| self.announces_in(network));
         let networks = networks.map(|(network, returned)| (*network, reach(returned)));
         Some(Networks(networks.collect()))
@@ -85,7 +120,7 @@ impl Speaker {
     pub(super) fn has_no_network(&self) -> bool {
         self.own_node
             .as_ref()
-            .is_some_and(|node| self.election.health.is_in_effect(&node.name, node.network))
+            .is_some_and(|node| self.nodes.shared().is_in_effect(&node.name, node.network))
     }
 
     /// Whether layer 2 announces addresses of a subnet.
@@ -103,6 +138,6 @@ impl Speaker {
 
     /// The subnets of this node as all speakers know them. `None`: the election ignores subnets.
     pub fn known_networks(&self) -> Option<&Networks> {
-        self.election.health.networks_of(&self.params.node_name)
+        self.nodes.shared().networks_of(&self.params.node_name)
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use ferrolb_protocols::layer2::MacAddr;
 use ipnet::IpNet;
 
-use super::{Effect, Phase, Speaker};
+use super::{Announcer, Effect, Phase};
 use crate::ip_conflicts::{ProbeResult, Records, Registration, Update};
 use crate::view::KubernetesEvent;
 
@@ -39,8 +39,7 @@ struct Report {
     results: BTreeMap<IpAddr, Option<ProbeResult>>,
     /// The IPs whose results are kept up to date.
     watched: BTreeSet<IpAddr>,
-    /// Changes of objects carry no time, so this is `None` until the next tick.
-    started_at: Option<Instant>,
+    started_at: Instant,
 }
 
 impl Report {
@@ -86,7 +85,7 @@ impl ProbeRequests {
 
     pub(super) fn pass_time(&mut self, now: Instant) {
         if let Some(report) = &mut self.report
-            && *report.started_at.get_or_insert(now) + WATCH_TIME <= now
+            && report.started_at + WATCH_TIME <= now
         {
             report.watched.clear();
         }
@@ -109,8 +108,8 @@ impl ProbeRequests {
     }
 }
 
-impl Speaker {
-    pub(super) fn set_conflict_records(&mut self, records: Option<Box<Records>>) {
+impl Announcer {
+    pub(super) fn set_conflict_records(&mut self, now: Instant, records: Option<Box<Records>>) {
         let requests = &mut self.probe_requests;
         let before = std::mem::replace(&mut requests.records, records).unwrap_or_default();
         // Another speaker may have registered first.
@@ -129,11 +128,11 @@ impl Speaker {
                 self.new_ips.clear(ip);
             }
         }
-        self.start_report();
+        self.start_report(now);
     }
 
     /// Starts the probes of a request, unless this speaker has done so already.
-    fn start_report(&mut self) {
+    fn start_report(&mut self, now: Instant) {
         let Some(records) = &self.probe_requests.records else {
             return;
         };
@@ -164,7 +163,7 @@ impl Speaker {
             subnets,
             watched: &request.watch & &ips,
             results: ips.into_iter().map(|ip| (ip, None)).collect(),
-            started_at: None,
+            started_at: now,
         });
     }
 
@@ -192,8 +191,8 @@ impl Speaker {
             .no_takeover_until
             .is_none_or(|end| end <= now);
         let is_dead = |node: &Arc<str>| {
-            self.election
-                .health
+            self.nodes
+                .shared()
                 .live()
                 .is_some_and(|live| !live.contains(node))
         };
@@ -229,7 +228,7 @@ impl Speaker {
         update.ipvs_node = match (&records.ipvs_node, self.local.has_ipvs) {
             (Some(node), false) if node == this_node => Some(None),
             // The controller ignores the IPVS entry only if its Node is deleted, so a takeover is never urgent.
-            (Some(node), true) if is_dead(node) && self.election.is_first_live_node() => {
+            (Some(node), true) if is_dead(node) && self.election().is_first_live_node() => {
                 Some(Some(this_node.clone()))
             }
             (None, true) => Some(Some(this_node.clone())),
@@ -251,7 +250,7 @@ impl Speaker {
 
     /// The default gateways of this node, and those that the other speakers gossip.
     fn known_gateways(&self) -> impl Iterator<Item = IpAddr> {
-        let gossiped = self.election.health.gossip.gateways();
+        let gossiped = self.nodes.shared().gossip.gateways();
         self.local.gateways.iter().copied().chain(gossiped)
     }
 
@@ -260,7 +259,7 @@ impl Speaker {
         let node = self.own_node.as_ref();
         let pod_networks = node.map_or(&[][..], |node| &node.pod_networks);
         self.own_networks
-            .keys()
+            .subnets()
             .copied()
             // The prefix length is 0 until the interfaces are known.
             .filter(|subnet| self.detects_conflicts() && subnet.prefix_len() > 0)

@@ -10,8 +10,9 @@ use ipnet::IpNet;
 
 use super::bgp::aggregates::Aggregates;
 use super::bgp::routers::RouteCache;
+use super::moves::Move;
 use super::service::{Announced, Entry, How, LoadBalancer};
-use super::{Phase, Speaker};
+use super::{Announcer, Phase};
 use crate::config::{Protocol, Selector};
 use crate::reason::{self, ConfigLocation, EndpointReason, NodeReason, Problem, Reason};
 use crate::text::MAX_NAMES;
@@ -37,9 +38,11 @@ pub struct Explanation {
     /// The nodes that can announce the Service by layer 2, the elected node first.
     pub candidates: Vec<Arc<str>>,
     pub others: Vec<(Arc<str>, NodeReason)>,
+    /// This node, and when it has started to announce the Service by layer 2.
+    pub moves: (Arc<str>, Vec<Move>),
 }
 
-impl Speaker {
+impl Announcer {
     /// The current problems that users need to fix.
     pub fn problems(&self) -> impl Iterator<Item = Problem> + '_ {
         let is_running = self.phase == Phase::Running && self.config.loaded();
@@ -124,7 +127,7 @@ impl Speaker {
         // The controller reports that there is no advertisement.
         if !uses_layer2 && !pool.uses(Protocol::Bgp)
             || has_endpoint && is_announced
-            || !self.election.is_reporter(address)
+            || !self.election().is_reporter(address)
         {
             return None;
         }
@@ -141,14 +144,14 @@ impl Speaker {
         let advertisements = pool.layer2_for(&service.labels);
         let selected =
             advertisements.map(|advertisement| Selector::describe(&advertisement.node_selectors));
-        let nodes = self.election.why_none(state);
+        let nodes = self.election().why_none(state);
         Some(Reason::new(reason::NoNode::new(address, nodes, selected)))
     }
 
     /// Why no router has the route of a Service, if this speaker is to report it.
     fn why_no_route<'a>(&'a self, entry: &'a Entry, known: &mut RouteCache<'a>) -> Option<Reason> {
         let state = self.pools.state_of(entry).ok()?;
-        let is_reporter = self.election.is_reporter(state.service.addresses[0]);
+        let is_reporter = self.election().is_reporter(state.service.addresses[0]);
         self.routers(state)
             // Routes are not computed for peers that run with their last valid settings.
             .filter(|_| is_reporter && self.bgp.last_valid.is_empty())?
@@ -173,11 +176,12 @@ impl Speaker {
             is_local: state.service.is_local,
             endpoints: endpoints.nodes.to_vec(),
             candidates: if uses_layer2 && endpoints.any {
-                self.election.candidates(state)
+                self.election().candidates(state)
             } else {
                 Vec::new()
             },
-            others: self.election.why_none(state),
+            moves: (self.params.node_name.clone(), state.service.moves.to_vec()),
+            others: self.election().why_none(state),
         })
     }
 
@@ -205,7 +209,7 @@ impl Speaker {
     /// Many clients do not connect to the first or last address of their subnet (the network and broadcast addresses).
     fn network_address(&self, announced: &Announced) -> Option<Reason> {
         let is_layer2 = matches!(announced.how, How::Layer2(_));
-        let mut networks = self.own_networks.keys().filter(|_| is_layer2);
+        let mut networks = self.own_networks.subnets().filter(|_| is_layer2);
         networks.find_map(|network| {
             let mut ips = announced.addresses.iter();
             let is_edge = |ip: &&IpAddr| [network.network(), network.broadcast()].contains(ip);
@@ -228,7 +232,7 @@ impl Speaker {
         }
         // With BGP, routers have a route to the address.
         let is_routed = service.announced[Protocol::Bgp as usize].is_some();
-        let networks = self.own_networks.keys();
+        let networks = self.own_networks.subnets();
         let declared = &self.config()?.settings.layer2.on_link_subnets;
         let is_outside = |ip: &&IpAddr| {
             let mut on_link = networks.clone().chain(declared);
@@ -254,19 +258,19 @@ impl Speaker {
         let (address, network) = service.addresses.iter().find_map(|ip| {
             let mut links = self
                 .own_networks
-                .keys()
+                .subnets()
                 .filter(|subnet| !EVERYWHERE.contains(subnet));
             Some((*ip, *links.find(|subnet| subnet.contains(ip))?))
         })?;
         let is_only_routed =
             pool.layer2_for(&service.labels).next().is_none() && self.routers(state).is_some();
-        (is_only_routed && self.election.is_reporter(address))
+        (is_only_routed && self.election().is_reporter(address))
             .then_some(Reason::new(reason::RoutedInNetwork { address, network }))
     }
 
     /// The problems that layer 2 has detected on this node and its network.
     fn detected(&self) -> impl Iterator<Item = Problem> + '_ {
-        let is_alone = self.election.is_alone();
+        let is_alone = self.election().is_alone();
         let is_problem = move |found: &&Found| match found {
             Found::Unavailable { .. } => self.layer2_outage().is_some(),
             // In a single-node cluster, Services may use the node's own address.
@@ -281,7 +285,7 @@ impl Speaker {
         self.detected.iter().filter(is_problem).flat_map(|found| {
             let mut reason = Reason::of_layer2(found.clone(), self.params.node_name.clone());
             reason.modify::<reason::AddressConflict>(|conflict| {
-                let node = self.node_macs.node_of(conflict.mac);
+                let node = self.nodes.node_of(conflict.mac);
                 conflict.node = node.map(|(name, _)| name.clone());
             });
             let address = found.address().into_iter();

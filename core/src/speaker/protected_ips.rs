@@ -1,33 +1,35 @@
 //! The IPs of nodes and their default gateways, which no other node may announce: the nodes would become unreachable.
 //!
 //! Each speaker gossips those of its own node, so that all speakers decide alike. A speaker also protects what it alone knows of: its own
-//! gateway while not all speakers gossip theirs, and the IP of a member that has just left. That knowledge is applied after the election,
+//! gateway while not all speakers gossip theirs, and the IPs of a live node without a speaker. That knowledge is applied after the election,
 //! and only withholds an announcement. It can therefore never lead to two announcers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::Speaker;
+use super::Announcer;
 
-impl Speaker {
-    /// Replaces the IPs of the other members, including those that have recently failed or left.
-    pub(super) fn set_recent_members(&mut self, members: BTreeMap<IpAddr, Arc<str>>) {
-        let before = std::mem::replace(&mut self.recent_members, members);
-        let changed: Vec<IpAddr> = before
-            .keys()
-            .chain(self.recent_members.keys())
-            .filter(|ip| before.get(ip) != self.recent_members.get(ip))
+impl Announcer {
+    /// Follows the table of nodes, and returns the IPs whose protection has changed.
+    pub(super) fn update_protected_ips(&mut self) -> Vec<IpAddr> {
+        let before = std::mem::replace(
+            &mut self.protected_ips,
+            self.nodes.ips_without_speaker().collect(),
+        );
+        before
+            .symmetric_difference(&self.protected_ips)
             .copied()
-            .collect();
-        self.elect_addresses(&changed);
+            .filter(|ip| self.is_assigned(*ip))
+            .collect()
     }
 
     /// Whether another node has one of these IPs. A node keeps its IP while its speaker restarts, although it is no member then.
     pub(super) fn is_of_other_node(&self, addresses: &[IpAddr]) -> bool {
         let is_of_former_member =
-            |ip: &IpAddr| self.recent_members.contains_key(ip) && !self.election.is_node_ip(*ip);
-        self.election.is_of_other(&self.params.node_name, addresses)
+            |ip: &IpAddr| self.protected_ips.contains(ip) && !self.election().is_node_ip(*ip);
+        self.election()
+            .is_of_other(&self.params.node_name, addresses)
             || self.detects_conflicts() && addresses.iter().any(is_of_former_member)
     }
 
@@ -36,7 +38,7 @@ impl Speaker {
         if self.local.gateways.contains(&ip) {
             Some(&self.params.node_name)
         } else {
-            self.election.health.gossip.node_behind_gateway(ip)
+            self.nodes.shared().gossip.node_behind_gateway(ip)
         }
     }
 

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_compat::go::ip::parse_ip;
 
-use super::{Effect, Speaker};
+use super::{Announcer, Effect};
 use crate::view::{InternalTraffic, ObjectKey, Service};
 
 /// The interval between rounds is the time that the hold-down has lasted, divided by this. It thus grows exponentially.
@@ -68,7 +68,7 @@ impl RebootHoldDown {
     }
 }
 
-impl Speaker {
+impl Announcer {
     /// Tells a new speaker that its node has just booted. The caller must then report the result of each [`Effect::CheckForwarding`].
     pub fn after_reboot(mut self) -> Self {
         self.reboot = Some(RebootHoldDown::default());

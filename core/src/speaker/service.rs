@@ -9,7 +9,8 @@ use ferrolb_compat::Format;
 
 use super::bgp::routes::Advertisement;
 use super::claims::Interfaces;
-use super::election::Election;
+use super::election::ElectionRules;
+use super::moves::Move;
 use crate::config::Protocol;
 use crate::view::{Endpoint, Labels, ObjectKey, ObjectReference, PortNames};
 
@@ -21,6 +22,8 @@ pub(super) struct Entry {
     /// The port names of the endpoints, if known.
     pub(super) port_names: Option<PortNames>,
     pub(super) endpoints: Endpoints,
+    /// See [`crate::view::Endpoints::ips`].
+    pub(super) endpoint_ips: Arc<[IpAddr]>,
 }
 
 #[derive(Debug, Default)]
@@ -47,6 +50,10 @@ pub(super) struct LoadBalancer {
     pub(super) is_moved: bool,
     /// The node that announces the Service by layer 2.
     pub(super) owner: Option<Arc<str>>,
+    /// The node that was elected before `owner`, until this node has taken over from it.
+    pub(super) former_owner: Option<Arc<str>>,
+    /// The last few times that this node has started to announce the Service by layer 2, the oldest first.
+    pub(super) moves: Box<[Move]>,
     /// The address that this node holds for the Service.
     pub(super) held: Option<IpAddr>,
     /// Since when the number of pods has differed from the advertised number.
@@ -64,7 +71,7 @@ impl LoadBalancer {
         }
     }
 
-    pub(super) fn set_owner(&mut self, owner: Option<Arc<str>>, election: &mut Election) {
+    pub(super) fn set_owner(&mut self, owner: Option<Arc<str>>, election: &mut ElectionRules) {
         let is_ours = owner.as_ref() == Some(&election.this_node);
         let held = self.addresses.first().copied().filter(|_| is_ours);
         if held != self.held {
@@ -76,7 +83,10 @@ impl LoadBalancer {
             }
             self.held = held;
         }
-        self.owner = owner;
+        let before = std::mem::replace(&mut self.owner, owner);
+        if before.is_some() && before != self.owner {
+            self.former_owner = before;
+        }
     }
 
     pub(super) fn reference(&self, key: &ObjectKey) -> ObjectReference {

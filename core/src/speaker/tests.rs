@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
 
-use super::{Announcement, Drain, Effect, Event, Params, Phase, ProbeResult, Speaker, Stats};
+use super::{Announcement, Announcer, Drain, Effect, Event, Params, Phase, ProbeResult, Stats};
 use crate::config::BgpType;
 use crate::config::Protocol;
 use crate::ip_conflicts::Reply;
@@ -45,7 +45,7 @@ mod weights;
 
 /// A speaker and the state that its commands result in. Commands without an effect are errors.
 pub(super) struct Host {
-    pub(super) speaker: Speaker,
+    pub(super) speaker: Announcer,
     pub(super) addresses: BTreeSet<IpAddr>,
     /// Where an address is announced, unless on all interfaces.
     pub(super) announced_on: BTreeMap<IpAddr, Arc<[String]>>,
@@ -78,10 +78,10 @@ impl Host {
 
     /// All Nodes exist, but the one of this speaker is not known yet.
     pub(super) fn with(params: Params) -> Self {
-        let mut speaker = Speaker::new(params.clone());
+        let mut speaker = Announcer::new(params.clone());
         for name in ["a", "b", "c", "d"] {
             if name != &*params.node_name {
-                speaker.handle(node(name, true));
+                speaker.handle(start_of_time(), node(name, true));
             }
         }
         Self {
@@ -106,9 +106,10 @@ impl Host {
     }
 
     pub(super) fn pass(&mut self, seconds: u64) {
-        self.handle(Event::Time(self.now));
+        self.handle(Event::Tick);
         self.now += Duration::from_secs(seconds);
-        self.handle(Event::Time(self.now));
+        self.speaker.nodes.expire(self.now, Duration::ZERO);
+        self.handle(Event::Tick);
     }
 
     /// A running speaker on node `a` with [`POOLS`] and live speakers on `a` and `b`.
@@ -124,7 +125,7 @@ impl Host {
     pub(super) fn handle(&mut self, event: Event) {
         // Those of other hosts.
         self.log.take();
-        self.speaker.handle(event);
+        self.speaker.handle(self.now, event);
         self.take_logs();
         let mut urgent = true;
         let mut answers = Vec::new();
@@ -336,7 +337,7 @@ impl Host {
 }
 
 #[expect(clippy::disallowed_methods, reason = "only differences count")]
-fn start_of_time() -> Instant {
+pub(super) fn start_of_time() -> Instant {
     Instant::now()
 }
 
@@ -406,6 +407,7 @@ pub(super) fn local(name: &str, ingress: &[&str]) -> Event {
 /// Endpoints with `node`, `!node` (not ready) or `~node` (terminating, but serving) each; `node@7`: at address 7.
 pub(super) fn endpoints(name: &str, nodes: &[&str]) -> Event {
     Event::Change(Change::Endpoints(Endpoints {
+        ips: [].into(),
         port_names: None,
         service: key(name),
         endpoints: nodes
@@ -434,6 +436,10 @@ pub(super) fn speakers(nodes: &[&str]) -> Event {
     )))
 }
 
+pub(super) fn member_list(members: Option<BTreeMap<Arc<str>, Metadata>>) -> Event {
+    Event::Members(members, BTreeMap::new())
+}
+
 pub(super) fn members(nodes: &[&str]) -> Event {
     members_without(&nodes.iter().map(|node| (*node, "")).collect::<Vec<_>>())
 }
@@ -449,7 +455,7 @@ pub(super) fn members_without(nodes: &[(&str, &str)]) -> Event {
         };
         (Arc::from(*node), metadata)
     });
-    Event::Members(Some(members.collect()))
+    member_list(Some(members.collect()))
 }
 
 pub(super) fn node(name: &str, ready: bool) -> Event {
@@ -651,6 +657,7 @@ fn counts_updates() {
             updates: before + 3,
             update_errors: 0,
             is_drained: false,
+            moves: Default::default(),
         }
     );
 }

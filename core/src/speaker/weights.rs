@@ -6,13 +6,13 @@
 use std::time::{Duration, Instant};
 
 use super::service::{Announced, How, LoadBalancer, Readiness};
-use super::{Phase, Speaker};
+use super::{Announcer, Phase};
 use crate::config::Protocol;
 
 /// How long the number of pods must differ by at least a quarter before the new number is advertised.
 const DELAY: Duration = Duration::from_secs(60);
 
-impl Speaker {
+impl Announcer {
     fn weighs_by_pods(&self) -> bool {
         self.config()
             .is_some_and(|config| config.settings.bgp.weight_by_pods)
@@ -27,9 +27,8 @@ impl Speaker {
         known.unwrap_or(endpoints.local_for_bgp)
     }
 
-    /// Advertises the pod counts that have differed for long enough. The routes are only sent with the next event, so the caller must pass
-    /// one.
-    pub fn update_weights(&mut self, now: Instant) {
+    /// Advertises the pod counts that have differed for long enough.
+    pub(super) fn update_weights(&mut self, now: Instant) {
         if self.phase != Phase::Running || !self.weighs_by_pods() {
             return;
         }

@@ -102,6 +102,7 @@ impl Memberlist {
             visible_at: live.map_or(now + TAKEOVER, |member| member.visible_at),
             trusted_until,
             was_silent: false,
+            suspected_for: Duration::ZERO,
             node,
         };
         self.members.others.insert(member.node.name.clone(), member);
@@ -172,7 +173,8 @@ impl Memberlist {
             return;
         };
         member.node.incarnation = claim.incarnation;
-        member.suspicion = None;
+        let suspicion = member.suspicion.take();
+        member.suspected_for = suspicion.map_or(Duration::ZERO, |suspicion| suspicion.silence(now));
         member.changed = now;
         if claim.from == claim.node {
             member.state = State::Left;

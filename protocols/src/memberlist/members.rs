@@ -1,7 +1,7 @@
 //! The local view of the cluster's nodes.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use super::codec::encode_datagram;
@@ -28,9 +28,31 @@ pub struct Member {
     pub(super) trusted_until: Instant,
     /// Whether the node had stopped acking heartbeats when it was declared dead.
     pub(super) was_silent: bool,
+    /// See [`Host::suspected_for`].
+    pub(super) suspected_for: Duration,
 }
 
+/// What the users of memberlist know about another node besides its metadata.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Host {
+    pub ip: IpAddr,
+    pub state: State,
+    /// For how long a dead node had not replied to memberlist's pings before the verdict. Heartbeats decide sooner.
+    pub suspected_for: Duration,
+}
+
+/// The other nodes, including those that have recently failed or left.
+pub type Hosts = BTreeMap<Name, Host>;
+
 impl Member {
+    pub fn host(&self) -> Host {
+        Host {
+            ip: self.node.ip,
+            state: self.state,
+            suspected_for: self.suspected_for,
+        }
+    }
+
     pub fn is_live(&self) -> bool {
         matches!(self.state, State::Alive | State::Suspect)
     }

@@ -13,6 +13,19 @@ const MAX_FACTOR: f64 = 6.0;
 /// How much n confirmations shorten the timeout, from 0 (longest) to 1 (shortest): ln(n + 1) / ln(3).
 const REDUCTION: [f64; 3] = [0.0, 0.631, 1.0];
 
+/// How long a probe takes to fail, before a suspicion begins: memberlist's `ProbeInterval`.
+const FAILED_PROBE: Duration = Duration::from_secs(1);
+
+fn min_timeout(size: usize) -> Duration {
+    let size_factor = f64::from(u32::try_from(size).unwrap_or(u32::MAX)).log10();
+    MIN_TIMEOUT.mul_f64(size_factor.max(1.0))
+}
+
+/// The shortest silence after which HashiCorp's memberlist can declare one of so many nodes dead.
+pub fn shortest_detection(size: usize) -> Duration {
+    FAILED_PROBE + min_timeout(size)
+}
+
 #[derive(Debug, Clone)]
 pub(super) struct Suspicion {
     pub(super) since: Instant,
@@ -25,10 +38,9 @@ pub(super) struct Suspicion {
 impl Suspicion {
     /// Like in memberlist, `size` includes dead nodes.
     pub(super) fn new(now: Instant, from: Name, size: usize) -> Self {
-        let size_factor = f64::from(u32::try_from(size).unwrap_or(u32::MAX)).log10();
         Self {
             since: now,
-            min: MIN_TIMEOUT.mul_f64(size_factor.max(1.0)),
+            min: min_timeout(size),
             can_be_confirmed: size >= 4,
             accusers: vec![from],
         }
@@ -43,6 +55,11 @@ impl Suspicion {
             self.accusers.push(from.clone());
         }
         new
+    }
+
+    /// For how long the suspect has been silent at least.
+    pub(super) fn silence(&self, now: Instant) -> Duration {
+        FAILED_PROBE + now.saturating_duration_since(self.since)
     }
 
     pub(super) fn deadline(&self) -> Instant {

@@ -55,7 +55,7 @@ pub(crate) struct Line {
 }
 
 pub(crate) struct Network {
-    now: Instant,
+    pub(crate) now: Instant,
     hosts: Vec<Host>,
     events: BinaryHeap<Reverse<(Instant, u64, usize, Event)>>,
     scheduled: u64,

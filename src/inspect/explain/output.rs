@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::inspect::report::Report;
 use crate::inspect::{Finding, names};
+use crate::telemetry::state::MoveReport;
 
 pub struct Explanation<'a> {
     pub(super) service: &'a Service,
@@ -20,6 +21,7 @@ pub struct Explanation<'a> {
     pub(super) lines: Vec<(String, String)>,
     /// Each IP of the Service, with the nodes that announce it by any protocol.
     pub(super) announcers: Vec<(&'a str, Vec<Arc<str>>)>,
+    pub(super) moves: &'a [MoveReport],
     pub(super) knows_announcers: bool,
 }
 
@@ -83,6 +85,7 @@ impl Explanation<'_> {
             "verdict": self.verdict(),
             "addresses": self.service.ingress,
             "announcedBy": self.announced_by().iter().map(|node| &**node).collect::<Vec<_>>(),
+            "moves": self.moves,
             "problems": self.findings.iter().map(|finding| finding.to_json(&[&finding.about])).collect::<Vec<_>>(),
             "details": self.lines.iter().map(|(what, text)| json!({"about": what, "text": text})).collect::<Vec<_>>(),
         })

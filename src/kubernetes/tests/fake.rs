@@ -103,6 +103,7 @@ pub(super) fn client(server: Server) -> super::Kubernetes {
     super::Kubernetes(Arc::new(super::Inner {
         events: super::Events::start(server.clone(), Default::default()),
         server,
+        pod: None,
         pending: Arc::default(),
         statuses: Default::default(),
         kept: Default::default(),

@@ -3,6 +3,7 @@
 //! ```text
 //! table ip ferrolb-handover {
 //!     set moved { type ipv4_addr . iface_index; flags timeout; }
+//!     set withdrawn { type ipv4_addr . iface_index; flags timeout; }
 //!     map next { type ipv4_addr . iface_index : ipv4_addr; flags timeout; }
 //!     set passed { type ipv4_addr; flags dynamic, timeout; timeout 5s; }
 //!     set received { type ipv4_addr; flags dynamic, timeout; timeout 30s; }
@@ -16,7 +17,8 @@
 //!     }
 //!     chain pass {
 //!         ip ttl > 22 ip ttl set 22
-//!         ip ttl > 16 update @passed { ip daddr } counter dup to ip daddr . iif map @next device iif drop
+//!         ip ttl < 17 ip daddr . iif != @withdrawn accept
+//!         ip ttl > 10 update @passed { ip daddr } counter dup to ip daddr . iif map @next device iif drop
 //!     }
 //! }
 //! ```
@@ -28,7 +30,7 @@
 //!
 //! The TTL is the budget of a packet: it only ever falls, so no disagreement between the nodes can cause a loop.
 
-use std::ffi::CStr;
+use std::ffi::{CStr, CString};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
@@ -36,19 +38,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_core::handover::{
-    Inactive, Ingress, MAX_PASSES, NextHops, RULE_RENEWAL, RULE_TIMEOUT, Traffic,
+    ENOUGH_PASSES, Inactive, Ingress, MAX_PASSES, NextHops, RULE_RENEWAL, RULE_TIMEOUT, Traffic,
 };
 use netlink_bindings::nftables::{Chained, Nfgenmsg, Request, SetFlags};
 use netlink_bindings::traits::Pusher as _;
+use ring::digest::{SHA256, digest};
 
 use super::why_inactive;
 use crate::net::netfilter::expressions::{self as nft, ConntrackState, Expressions, octets};
 use crate::net::netfilter::{self, address_type, transaction};
 use crate::net::netlink::NetlinkSocket;
 
-const TABLE: &CStr = c"ferrolb-handover";
+const TABLE_NAME: &str = "ferrolb-handover";
 
 const MOVED: &CStr = c"moved";
+const WITHDRAWN: &CStr = c"withdrawn";
 const NEXT: &CStr = c"next";
 const PASSED: &CStr = c"passed";
 const RECEIVED: &CStr = c"received";
@@ -56,9 +60,10 @@ const RECEIVED: &CStr = c"received";
 const PREROUTING: &CStr = c"prerouting";
 const PASS: &CStr = c"pass";
 
-/// A packet with this TTL is not passed on. It is enough for the way from a node to any pod, and less than what a client's packet has left.
-const LAST_TTL: u8 = 16;
-const FIRST_TTL: u8 = LAST_TTL + MAX_PASSES;
+/// The first node lowers the TTL to this value, which is less than what a client's packet has left.
+const FIRST_TTL: u8 = 22;
+/// A packet with this TTL is not passed on. It is enough for the way from a node to any pod.
+const LAST_TTL: u8 = FIRST_TTL - MAX_PASSES;
 
 /// Bridges the pauses between a client's first retransmissions.
 const PASSED_TIMEOUT: Duration = Duration::from_secs(5);
@@ -68,7 +73,7 @@ const RECEIVED_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RECORDED: u32 = 65_535;
 
 /// The elements of one transaction. A netlink attribute holds 64 KiB, and the socket's buffer 208 KiB.
-const CHUNK: usize = 500;
+const CHUNK: usize = 400;
 
 /// linux/netfilter/nf_tables.h: `NFTA_SET_TIMEOUT`.
 const SET_TIMEOUT: u16 = 11;
@@ -81,8 +86,32 @@ const SYN: u8 = 0x02;
 const RST: u8 = 0x04;
 const ACK: u8 = 0x10;
 
+/// The table of one installation. Each class has its own, because a speaker that starts replaces all elements.
+struct Table {
+    name: CString,
+    priority: i32,
+}
+
+impl Table {
+    fn of_class(class: Option<&str>) -> Self {
+        let mut name = TABLE_NAME.to_owned();
+        if let Some(class) = class {
+            // A class can be longer than the name of a table may be.
+            let hash = digest(&SHA256, class.as_bytes());
+            let start = hash.as_ref().first_chunk().copied().unwrap_or_default();
+            name = format!("{name}-{:08x}", u32::from_be_bytes(start));
+        }
+        Self {
+            name: CString::new(name).expect("the name has no null byte"),
+            // `82ed3fb8` used the table without a class for all classes. Its elements stay until they expire, and the new ones come first.
+            priority: libc::NF_IP_PRI_MANGLE - i32::from(class.is_some()),
+        }
+    }
+}
+
 /// The tables of this node. Dropping the value leaves them in place. All methods block until the kernel has made the change.
 pub struct Rules {
+    table: Table,
     socket: NetlinkSocket,
     /// What the kernel has, and when its timeouts began. `None`: unknown, such as the next hops of the previous speaker.
     installed: Option<(Arc<NextHops>, Instant)>,
@@ -90,10 +119,7 @@ pub struct Rules {
 
 impl Default for Rules {
     fn default() -> Self {
-        Self {
-            socket: NetlinkSocket::new(),
-            installed: None,
-        }
+        Self::of_class(None)
     }
 }
 
@@ -105,6 +131,14 @@ fn families() -> impl Iterator<Item = IpAddr> {
 }
 
 impl Rules {
+    pub fn of_class(class: Option<&str>) -> Self {
+        Self {
+            table: Table::of_class(class),
+            socket: NetlinkSocket::new(),
+            installed: None,
+        }
+    }
+
     /// Adds the tables, or replaces their rules. Existing next hops stay until [`Rules::set_next_hops`].
     ///
     /// # Errors
@@ -113,7 +147,7 @@ impl Rules {
         families()
             .try_for_each(|like| {
                 transaction(&mut self.socket, like, |header, batch| {
-                    declare(header, batch, like)
+                    declare(&self.table, header, batch, like)
                 })
             })
             .map_err(why_inactive)
@@ -123,7 +157,7 @@ impl Rules {
     pub fn remove(&mut self) {
         self.installed = None;
         for like in families() {
-            let _ = netfilter::delete_table(&mut self.socket, like, TABLE);
+            let _ = netfilter::delete_table(&mut self.socket, like, &self.table.name);
         }
     }
 
@@ -154,17 +188,23 @@ impl Rules {
                 .collect();
             let mut chunks = keys.chunks(CHUNK);
             transaction(&mut self.socket, like, |header, batch| {
-                declare(header, batch, like);
-                for set in [MOVED, NEXT] {
+                declare(&self.table, header, batch, like);
+                for set in [MOVED, NEXT, WITHDRAWN] {
                     // A delete request without elements flushes the set.
                     let mut flush = batch.request().op_delsetelem_do(header);
-                    flush.encode().push_table(TABLE).push_set(set);
+                    flush.encode().push_table(&self.table.name).push_set(set);
                 }
-                add_elements(header, batch, chunks.next().unwrap_or_default(), wanted);
+                add_elements(
+                    &self.table,
+                    header,
+                    batch,
+                    chunks.next().unwrap_or_default(),
+                    wanted,
+                );
             })?;
             for chunk in chunks {
                 transaction(&mut self.socket, like, |header, batch| {
-                    add_elements(header, batch, chunk, wanted)
+                    add_elements(&self.table, header, batch, chunk, wanted)
                 })?;
             }
         }
@@ -185,10 +225,10 @@ impl Rules {
                 transaction(&mut self.socket, like, |header, batch| {
                     if renews {
                         // `nft flush table` deletes the rules, but keeps the sets.
-                        declare(header, batch, like);
+                        declare(&self.table, header, batch, like);
                     }
-                    delete_elements(header, batch, chunk, installed);
-                    add_elements(header, batch, chunk, wanted);
+                    delete_elements(&self.table, header, batch, chunk, installed);
+                    add_elements(&self.table, header, batch, chunk, wanted);
                 })?;
             }
         }
@@ -212,7 +252,7 @@ impl Rules {
 
     fn list(&mut self, set: &CStr, like: IpAddr) -> io::Result<Vec<IpAddr>> {
         let mut request = Request::new().op_getsetelem_dump(&netfilter::header(like));
-        request.encode().push_table(TABLE).push_set(set);
+        request.encode().push_table(&self.table.name).push_set(set);
         let mut replies = self.socket.request(&request)?;
         let mut ips = Vec::new();
         while let Some(reply) = replies.recv() {
@@ -230,29 +270,32 @@ impl Rules {
     }
 }
 
-/// The encoded keys that have a next hop, each with that next hop.
-fn elements(keys: &[&Ingress], next_hops: &NextHops) -> Vec<(Vec<u8>, IpAddr)> {
+/// The encoded keys that belong into a set, each with its next hop.
+fn elements(set: &CStr, keys: &[&Ingress], next_hops: &NextHops) -> Vec<(Vec<u8>, IpAddr)> {
     let encode = |key: &Ingress| [&octets(key.ip)[..], &key.interface.to_ne_bytes()].concat();
     keys.iter()
-        .filter_map(|key| Some((encode(key), *next_hops.get(key)?)))
+        .filter_map(|key| Some((key, next_hops.get(key)?)))
+        .filter(|(_, hop)| set != WITHDRAWN || hop.is_withdrawn)
+        .map(|(key, hop)| (encode(key), hop.address))
         .collect()
 }
 
 fn delete_elements(
+    table: &Table,
     header: &Nfgenmsg,
     batch: &mut Chained<'static>,
     keys: &[&Ingress],
     installed: &NextHops,
 ) {
-    let deleted = elements(keys, installed);
-    if deleted.is_empty() {
-        return;
-    }
-    for set in [MOVED, NEXT] {
+    for set in [MOVED, NEXT, WITHDRAWN] {
+        let deleted = elements(set, keys, installed);
+        if deleted.is_empty() {
+            continue;
+        }
         let mut request = batch.request().op_delsetelem_do(header);
         let mut list = request
             .encode()
-            .push_table(TABLE)
+            .push_table(&table.name)
             .push_set(set)
             .nested_elements();
         for (key, _) in &deleted {
@@ -267,20 +310,21 @@ fn delete_elements(
 }
 
 fn add_elements(
+    table: &Table,
     header: &Nfgenmsg,
     batch: &mut Chained<'static>,
     keys: &[&Ingress],
     wanted: &NextHops,
 ) {
-    let added = elements(keys, wanted);
-    if added.is_empty() {
-        return;
-    }
-    for set in [MOVED, NEXT] {
+    for set in [MOVED, NEXT, WITHDRAWN] {
+        let added = elements(set, keys, wanted);
+        if added.is_empty() {
+            continue;
+        }
         let mut request = batch.request().set_create().op_newsetelem_do(header);
         let mut list = request
             .encode()
-            .push_table(TABLE)
+            .push_table(&table.name)
             .push_set(set)
             .nested_elements();
         for (key, next) in &added {
@@ -299,18 +343,18 @@ fn add_elements(
 }
 
 /// Adds the table, its sets and its chains unless they exist, and replaces the rules.
-fn declare(header: &Nfgenmsg, batch: &mut Chained<'static>, like: IpAddr) {
-    let mut table = batch.request().set_create().op_newtable_do(header);
-    table.encode().push_name(TABLE);
-    drop(table);
+fn declare(table: &Table, header: &Nfgenmsg, batch: &mut Chained<'static>, like: IpAddr) {
+    let mut request = batch.request().set_create().op_newtable_do(header);
+    request.encode().push_name(&table.name);
+    drop(request);
 
     let (ip_type, ip_length) = address_type(like);
     let expiring = SetFlags::Timeout as u32;
-    for (id, name) in [(1, MOVED), (2, NEXT)] {
+    for (id, name) in [(1, MOVED), (2, NEXT), (5, WITHDRAWN)] {
         let mut request = batch.request().set_create().op_newset_do(header);
         let set = request
             .encode()
-            .push_table(TABLE)
+            .push_table(&table.name)
             .push_name(name)
             .push_id(id)
             .push_key_type(ip_type << TYPE_BITS | INTERFACE_TYPE)
@@ -327,7 +371,7 @@ fn declare(header: &Nfgenmsg, batch: &mut Chained<'static>, like: IpAddr) {
         let mut request = batch.request().set_create().op_newset_do(header);
         let mut set = request
             .encode()
-            .push_table(TABLE)
+            .push_table(&table.name)
             .push_name(name)
             .push_id(id)
             .push_flags(expiring | SetFlags::Eval as u32)
@@ -343,23 +387,23 @@ fn declare(header: &Nfgenmsg, batch: &mut Chained<'static>, like: IpAddr) {
 
     for name in [PASS, PREROUTING] {
         let mut request = batch.request().set_create().op_newchain_do(header);
-        let chain = request.encode().push_table(TABLE).push_name(name);
+        let chain = request.encode().push_table(&table.name).push_name(name);
         if name == PREROUTING {
             chain
                 .push_type(c"filter")
                 .nested_hook()
                 .push_num(libc::NF_INET_PRE_ROUTING.cast_unsigned())
-                .push_priority(libc::NF_IP_PRI_MANGLE);
+                .push_priority(table.priority);
         }
     }
     // A delete request that names only the table deletes all its rules.
     let mut flush = batch.request().op_delrule_do(header);
-    flush.encode().push_table(TABLE);
+    flush.encode().push_table(&table.name);
     drop(flush);
     for (chain, parts) in rules(like) {
         let request = batch.request().set_create().set_append();
         let mut rule = request.op_newrule_do(header);
-        let rule = rule.encode().push_table(TABLE).push_chain(chain);
+        let rule = rule.encode().push_table(&table.name).push_chain(chain);
         rule.nested_expressions()
             .as_vec_mut()
             .extend(parts.concat());
@@ -401,6 +445,14 @@ fn rules(like: IpAddr) -> Vec<(&'static CStr, Vec<Expressions>)> {
             vec![
                 nft::ttl_is_above(FIRST_TTL, like),
                 nft::set_ttl(FIRST_TTL, like),
+            ],
+        ),
+        (
+            PASS,
+            vec![
+                nft::ttl_is_below(FIRST_TTL - ENOUGH_PASSES + 1, like),
+                nft::destination_and_interface_are_not_in(WITHDRAWN, like),
+                nft::accept_packet(),
             ],
         ),
         (

@@ -1,7 +1,7 @@
 //! Reads and deletes the kernel's entries of tracked connections.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use netlink_bindings::conntrack::{IterableConntrackAttrs, IterableTupleAttrs, Nfgenmsg, Request};
 use netlink_bindings::nftables;
@@ -15,8 +15,11 @@ use crate::net::netlink::NetlinkSocket;
 /// net/netfilter/nf_internals.h: `CTA_FILTER_F_CTA_IP_DST`.
 const FILTER_DESTINATION: u32 = 1 << 1;
 
-/// linux/netfilter/nf_conntrack_common.h: `IPS_SEEN_REPLY`.
+/// linux/netfilter/nf_conntrack_common.h: `IPS_SEEN_REPLY` and `IPS_OFFLOAD`.
 const SEEN_REPLY: u32 = 1 << 1;
+const OFFLOAD: u32 = 1 << 14;
+
+const TCP: u8 = 6;
 
 /// linux/netfilter/nfnetlink_conntrack.h: `CTA_TUPLE_ORIG` and `CTA_ID`.
 const TUPLE_ORIG: u16 = 1;
@@ -78,12 +81,51 @@ impl<'a> Entry<'a> {
         status.is_ok_and(|status| status & SEEN_REPLY != 0)
     }
 
-    /// Whether netfilter or IPVS has changed the destination. Open vSwitch keeps its translations in other zones.
-    pub(crate) fn is_translated(&self) -> bool {
-        let reply = self.attributes.get_tuple_reply().ok();
-        let responder = reply.and_then(|reply| source(&reply));
-        responder.is_some_and(|responder| responder != self.destination)
-            && self.attributes.get_zone().is_err()
+    pub(crate) fn is_offloaded_tcp(&self) -> bool {
+        let protocol = self
+            .original
+            .get_tuple_proto()
+            .and_then(|tuple| tuple.get_proto_num());
+        protocol.is_ok_and(|protocol| protocol == TCP)
+            && self
+                .attributes
+                .get_status()
+                .is_ok_and(|status| status & OFFLOAD != 0)
+    }
+
+    /// The destination to which netfilter or IPVS has changed the original one.
+    pub(crate) fn backend(&self) -> Option<IpAddr> {
+        let responder = source(&self.attributes.get_tuple_reply().ok()?)?;
+        (responder != self.destination).then_some(responder)
+    }
+}
+
+/// Whether a TCP connection has an entry with another destination. Only the default zone counts: Open vSwitch translates in others.
+pub(crate) fn is_translated(
+    socket: &mut NetlinkSocket,
+    from: SocketAddr,
+    to: SocketAddr,
+) -> io::Result<bool> {
+    let mut header = Nfgenmsg::new();
+    header.nfgen_family = family(to.ip());
+    let mut request = Request::new().op_get_do(&header);
+    let ips = request.encode().nested_tuple_orig().nested_tuple_ip();
+    let ips = match (from.ip(), to.ip()) {
+        (IpAddr::V4(from), IpAddr::V4(to)) => ips.push_ip_v4_src(from).push_ip_v4_dst(to),
+        (IpAddr::V6(from), IpAddr::V6(to)) => ips.push_ip_v6_src(from).push_ip_v6_dst(to),
+        _ => return Ok(false),
+    };
+    ips.end_nested()
+        .nested_tuple_proto()
+        .push_proto_num(TCP)
+        .push_proto_src_port(from.port())
+        .push_proto_dst_port(to.port());
+    match socket.request(&request)?.recv_one() {
+        Ok((_, attributes)) => {
+            Ok(Entry::read(attributes).is_some_and(|entry| entry.backend().is_some()))
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
     }
 }
 

@@ -118,6 +118,7 @@ impl Objects {
             "Endpoints" => {
                 let found = objects::Endpoints::deserialize(document)?;
                 let endpoints = view::Endpoints {
+                    ips: [].into(),
                     service: key.clone(),
                     endpoints: found.endpoints,
                     port_names: found.port_names,

@@ -219,7 +219,10 @@ impl State {
             Fate::Reset(path) => {
                 let is_expected = is_half_closed || progress.exception.is_some();
                 if !is_expected {
-                    let loss = format!("{connection:?} was reset after {path:?}");
+                    let loss = format!(
+                        "{connection:?} was reset by {path:?} after a pause of {:?}",
+                        now - since
+                    );
                     experience.losses.push(loss);
                 }
                 // MetalLB's resets all count, also those for which FerroLB has an exception.

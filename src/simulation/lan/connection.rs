@@ -19,9 +19,9 @@ use super::{Host, INTERFACE, Lan, Occupant, PORT, Port, State, address, node_at,
 use crate::node_name;
 use ferrolb::net::liveness::{LivenessFn, Probe};
 use ferrolb::net::memberlist::Hosts;
+use ferrolb::run::speaker::driver::ProbeFn;
 use ferrolb::run::speaker::driver::{Membership, Protocol};
-use ferrolb::run::speaker::handover::Netfilter;
-use ferrolb::run::speaker::probes::ProbeFn;
+use ferrolb::run::speaker::netfilter::Netfilter;
 
 /// The process of a speaker in the network.
 pub(super) struct Plug {

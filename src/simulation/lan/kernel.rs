@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_core::handover::{
-    ConnectionCounts, Inactive, Ingress, MAX_PASSES, NextHops, RULE_TIMEOUT, Traffic,
+    ConnectionCounts, Count, ENOUGH_PASSES, Inactive, Ingress, MAX_PASSES, NextHops, RULE_TIMEOUT,
+    Traffic,
 };
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -14,7 +15,7 @@ use futures::future::BoxFuture;
 use super::clients::{Connection, Progress};
 use super::connection::Plug;
 use super::{INTERFACE_INDEX, Lan, State, node_at, now};
-use ferrolb::run::speaker::handover::Netfilter;
+use ferrolb::run::speaker::netfilter::Netfilter;
 
 /// As in `net::handover::rules`.
 const PASSED_TIMEOUT: Duration = Duration::from_secs(5);
@@ -93,7 +94,14 @@ impl State {
                 break;
             }
             path.push(node);
-            let Some(next) = next.filter(|_| path.len() <= MAX_PASSES.into()) else {
+            let limit = |is_withdrawn| {
+                usize::from(if is_withdrawn {
+                    MAX_PASSES
+                } else {
+                    ENOUGH_PASSES
+                })
+            };
+            let Some(next) = next.filter(|next| path.len() <= limit(next.is_withdrawn)) else {
                 return if is_served {
                     Fate::Reset(path)
                 } else {
@@ -104,13 +112,19 @@ impl State {
             if self.site.has_source_guard {
                 break;
             }
-            node = node_at(SocketAddr::new(*next, 0));
+            node = node_at(SocketAddr::new(next.address, 0));
         }
         Fate::Dropped
     }
 
     /// As `net::handover::count_connections`.
-    fn count_connections(&mut self, node: usize, ips: &BTreeSet<IpAddr>) -> ConnectionCounts {
+    fn count_connections(&mut self, node: usize, count: &Count) -> ConnectionCounts {
+        let ips = &count.ips;
+        self.clients.forget(|clients, one| {
+            one.node == Some(node)
+                && clients.is_half_closed(one)
+                && one.pod.is_some_and(|pod| count.is_gone(one.ip, pod))
+        });
         let tables = self.tables.entry(node).or_default();
         tables.closed.retain(|ip, _| !ips.contains(ip));
         let mut counts = ConnectionCounts::new();
@@ -164,12 +178,12 @@ impl Netfilter for Kernel {
 
     fn count_connections(
         &self,
-        ips: BTreeSet<IpAddr>,
+        count: Count,
     ) -> BoxFuture<'static, Result<ConnectionCounts, Inactive>> {
         let (lan, node) = (self.plug.lan.clone(), self.plug.node);
         let time = Duration::from_millis(5) + lan.lock().hosts[node].faults.count_delay;
         tokio::time::sleep(time)
-            .map(move |()| Ok(lan.lock().count_connections(node, &ips)))
+            .map(move |()| Ok(lan.lock().count_connections(node, &count)))
             .boxed()
     }
 

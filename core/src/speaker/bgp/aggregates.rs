@@ -1,7 +1,7 @@
 //! Finds aggregates that attract the traffic of a Service with externalTrafficPolicy Local to nodes without its pods.
 //!
 //! A node advertises an aggregate as soon as one Service in it needs that, so a Service cannot be judged alone. A router uses the most
-//! specific route that it gets, from all nodes that send it. [`Speaker::problems`] calls this; the routes themselves do not change.
+//! specific route that it gets, from all nodes that send it. [`Announcer::problems`] calls this; the routes themselves do not change.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use super::routers::Routers;
 use super::routes::Advertisement;
 use crate::config::Peer;
 use crate::reason::{self, Reason};
-use crate::speaker::Speaker;
+use crate::speaker::Announcer;
 use crate::speaker::service::Entry;
 use crate::speaker::service_state::ServiceState;
 use crate::text::MAX_NAMES;
@@ -32,7 +32,7 @@ type OriginsByRoute<'a> = BTreeMap<(*const Advertisement, IpNet), Origins<'a>>;
 
 /// The aggregates of all Services. They are collected on first use, because most configurations have none.
 pub(in crate::speaker) struct Aggregates<'a> {
-    speaker: &'a Speaker,
+    speaker: &'a Announcer,
     origins: OnceCell<OriginsByRoute<'a>>,
 }
 
@@ -41,7 +41,7 @@ fn is_aggregate(prefix: IpNet) -> bool {
 }
 
 impl<'a> Aggregates<'a> {
-    pub(in crate::speaker) fn new(speaker: &'a Speaker) -> Self {
+    pub(in crate::speaker) fn new(speaker: &'a Announcer) -> Self {
         Self {
             speaker,
             origins: OnceCell::new(),
@@ -60,7 +60,7 @@ impl<'a> Aggregates<'a> {
         let mut aggregated = addresses.iter().filter(has_aggregate).peekable();
         if !state.service.is_local
             || aggregated.peek().is_none()
-            || !speaker.election.is_reporter(addresses[0])
+            || !speaker.election().is_reporter(addresses[0])
         {
             return None;
         }
@@ -92,7 +92,7 @@ impl<'a> Aggregates<'a> {
         ip: IpAddr,
         peer: &Peer,
     ) -> Option<(IpNet, BTreeSet<&'a Arc<str>>)> {
-        let (election, no_labels) = (&self.speaker.election, Labels::new());
+        let (election, no_labels) = (self.speaker.election(), Labels::new());
         let origins = self.origins.get_or_init(|| self.collect_origins());
         let mut routes: BTreeMap<IpNet, BTreeSet<&Arc<str>>> = BTreeMap::new();
         for advertisement in state.pool.bgp.iter() {

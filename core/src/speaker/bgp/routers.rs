@@ -13,14 +13,14 @@ use super::routes::Advertisement;
 use crate::config::{Config, Peer, Selector};
 use crate::ip::IpFamily;
 use crate::reason::{self, NodeReason, PeerReason, Reason};
-use crate::speaker::Speaker;
+use crate::speaker::Announcer;
 use crate::speaker::service_state::{Pool, ServiceState};
 use crate::text::MAX_NAMES;
 use crate::view::{Labels, ObjectKey};
 
 /// What decides which routers get the routes of a Service.
 pub(crate) struct Routers<'a> {
-    speaker: &'a Speaker,
+    speaker: &'a Announcer,
     config: &'a Config,
     state: ServiceState<'a>,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Conditions<'a> {
     endpoints: Option<&'a [Arc<str>]>,
 }
 
-impl Speaker {
+impl Announcer {
     /// `None`: the Service does not use BGP, or has no endpoint for it.
     pub(in crate::speaker) fn routers<'a>(&'a self, it: ServiceState<'a>) -> Option<Routers<'a>> {
         let routers = Routers {
@@ -84,7 +84,7 @@ impl Speaker {
         if *node == self.params.node_name {
             self.bgp.sessions.as_ref()
         } else {
-            self.speakers.get(node)?.sessions.as_ref()
+            self.nodes.speakers().get(node)?.sessions.as_ref()
         }
     }
 
@@ -112,7 +112,7 @@ impl<'a> Routers<'a> {
         if *node == self.speaker.params.node_name {
             Some(&self.speaker.bgp.node_labels)
         } else {
-            self.speaker.election.labels(node)
+            self.speaker.election().labels(node)
         }
     }
 
@@ -125,7 +125,7 @@ impl<'a> Routers<'a> {
             advertisement.selects(labels, &service.labels)
                 && peer.is_none_or(|peer| advertisement.names(&peer.name))
         };
-        if let Some(reason) = self.speaker.election.exclusion(node) {
+        if let Some(reason) = self.speaker.election().exclusion(node) {
             Err(reason)
         } else if service.is_local && !endpoints.is_on(node) {
             Err(NodeReason::NoEndpoint)
@@ -165,10 +165,10 @@ impl<'a> Routers<'a> {
 
     /// Whether a router has a route from another node that is not drained.
     pub(crate) fn has_other(&self) -> bool {
-        let Speaker { election, .. } = self.speaker;
+        let election = self.speaker.election();
         let others = election.health.live().into_iter().flatten();
         let mut others = others.filter(|node| {
-            **node != election.this_node && !election.health.drained.contains(*node)
+            **node != self.speaker.params.node_name && !election.health.drained.contains(*node)
         });
         let addresses = &self.state.service.addresses;
         others.any(|node| addresses.iter().any(|ip| self.has_route(node, *ip)))
@@ -194,7 +194,7 @@ impl<'a> Routers<'a> {
                 self.speaker.sessions_of(node).is_some()
                     && addresses.any(|ip| carried.contains(*ip))
             };
-            let nodes = self.speaker.election.nodes().filter(has_it);
+            let nodes = self.speaker.election().nodes().filter(has_it);
             let nodes: Vec<Arc<str>> = nodes.cloned().collect();
             if !nodes.is_empty() {
                 found.entry(peer.label()).or_default().extend(nodes);
@@ -232,7 +232,7 @@ impl<'a> Routers<'a> {
     }
 
     fn why_no_route(&self, address: IpAddr, has_layer2: bool) -> Option<Reason> {
-        let nodes = || self.speaker.election.nodes();
+        let nodes = || self.speaker.election().nodes();
         if nodes().any(|node| self.has_route(node, address)) {
             return None;
         }
@@ -280,7 +280,7 @@ impl<'a> Routers<'a> {
         {
             return PeerReason::NotNamed;
         }
-        let nodes = self.speaker.election.nodes();
+        let nodes = self.speaker.election().nodes();
         let carried = nodes.filter_map(|node| Some((node, self.carried(node, peer)?)));
         let carried: Vec<(&Arc<str>, Families)> = carried.collect();
         let Some((node, _)) = carried.first() else {

@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use super::*;
+use crate::speaker::tests::start_of_time;
 use crate::speaker::tests::{POOLS, config, endpoints, service, speakers};
 use crate::speaker::{Event, Params};
 use crate::view::{Change, Port};
@@ -21,24 +22,24 @@ fn changed(service: Service) -> Event {
 }
 
 /// The running speaker of node `a` after a reboot. Each Service has pods on `nodes`.
-fn rebooted(services: impl IntoIterator<Item = Service>, nodes: &[&str]) -> Speaker {
+fn rebooted(services: impl IntoIterator<Item = Service>, nodes: &[&str]) -> Announcer {
     let params = Params {
         node_name: "a".into(),
         ..Params::default()
     };
-    let mut speaker = Speaker::new(params).after_reboot();
-    speaker.handle(config(POOLS));
-    speaker.handle(speakers(&["a", "b"]));
+    let mut speaker = Announcer::new(params).after_reboot();
+    speaker.handle(start_of_time(), config(POOLS));
+    speaker.handle(start_of_time(), speakers(&["a", "b"]));
     for service in services {
-        speaker.handle(endpoints(service.key.name(), nodes));
-        speaker.handle(changed(service));
+        speaker.handle(start_of_time(), endpoints(service.key.name(), nodes));
+        speaker.handle(start_of_time(), changed(service));
     }
-    speaker.handle(Event::Start);
+    speaker.handle(start_of_time(), Event::Start);
     speaker
 }
 
 /// The port of the check that the speaker has requested.
-fn requested_check(speaker: &mut Speaker) -> Option<u16> {
+fn requested_check(speaker: &mut Announcer) -> Option<u16> {
     std::iter::from_fn(|| speaker.poll_effect()).find_map(|effect| match effect {
         Effect::CheckForwarding(target) => Some(target.port()),
         _ => None,
@@ -47,24 +48,24 @@ fn requested_check(speaker: &mut Speaker) -> Option<u16> {
 
 /// Lets every check fail after half a second, until the hold-down ends. Returns the time and the port of each check.
 #[expect(clippy::disallowed_methods, reason = "the start of virtual time")]
-fn fail_all_checks(speaker: &mut Speaker) -> Vec<(Duration, u16)> {
+fn fail_all_checks(speaker: &mut Announcer) -> Vec<(Duration, u16)> {
     let (start, mut elapsed) = (Instant::now(), Duration::ZERO);
     let mut checks = Vec::new();
     while speaker.is_held_down_after_reboot() {
         assert!(elapsed < Duration::from_secs(125), "{checks:?}");
         if elapsed.subsec_millis() == 0 {
-            speaker.handle(Event::Time(start + elapsed));
+            speaker.handle(start + elapsed, Event::Tick);
         }
         if let Some(port) = requested_check(speaker) {
             checks.push((elapsed, port));
-            speaker.handle(Event::ForwardingChecked(false));
+            speaker.handle(start_of_time(), Event::ForwardingChecked(false));
         }
         elapsed += Duration::from_millis(500);
     }
     checks
 }
 
-fn checked_ports(speaker: &mut Speaker) -> Vec<u16> {
+fn checked_ports(speaker: &mut Announcer) -> Vec<u16> {
     let checks = fail_all_checks(speaker).into_iter();
     let mut ports: Vec<u16> = checks.map(|(_, port)| port).collect();
     ports.sort_unstable();
@@ -87,7 +88,7 @@ fn broken_services_do_not_delay_the_check_of_the_next() {
     for (port, works) in [(1, false), (2, false), (3, true)] {
         assert!(speaker.is_held_down_after_reboot());
         assert_eq!(requested_check(&mut speaker), Some(port));
-        speaker.handle(Event::ForwardingChecked(works));
+        speaker.handle(start_of_time(), Event::ForwardingChecked(works));
     }
     assert!(!speaker.is_held_down_after_reboot());
     assert_eq!(requested_check(&mut speaker), None);
@@ -100,7 +101,7 @@ fn never_checks_a_service_that_declines_probes() {
         ..with_port(port)
     };
     let mut speaker = rebooted([declining(1), with_port(2), with_port(3)], &["b"]);
-    speaker.handle(changed(declining(3)));
+    speaker.handle(start_of_time(), changed(declining(3)));
     assert_eq!(checked_ports(&mut speaker), [2]);
 
     assert!(!rebooted([declining(1)], &["b"]).is_held_down_after_reboot());

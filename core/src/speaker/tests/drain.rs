@@ -13,7 +13,7 @@ fn speakers_with(nodes: &[&str]) -> Event {
         };
         (Arc::from(text.trim_end_matches(['!', '?'])), metadata)
     });
-    Event::Members(Some(members.collect()))
+    member_list(Some(members.collect()))
 }
 
 #[test]

@@ -72,6 +72,7 @@ fn empty_speaker_list_means_unknown() {
 #[test]
 fn endpoint_without_node_counts_for_cluster_policy_only() {
     let nowhere = Event::Change(Change::Endpoints(Endpoints {
+        ips: [].into(),
         port_names: None,
         service: key("web"),
         endpoints: vec![Endpoint {
@@ -219,7 +220,7 @@ fn without_members_ready_pods_count() {
     host.handle(speakers(&["a", "b"]));
     assert_eq!(host.addresses.len(), 1);
     host.clear();
-    host.handle(Event::Members(None));
+    host.handle(member_list(None));
     assert_eq!(host.withdrawals(), ["default/web notOwner"]);
 }
 
@@ -233,7 +234,7 @@ fn without_members_nodes_count_only_with_custom_resources() {
         host.handle(members(&["a", "b"]));
         host.handle(node("b", false));
         assert_eq!(host.addresses.len(), 0);
-        host.handle(Event::Members(None));
+        host.handle(member_list(None));
         assert_eq!(host.addresses.len(), taken_over);
         host.handle(speakers(&["b"]));
         host.handle(node("b", true));

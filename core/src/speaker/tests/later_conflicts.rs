@@ -24,7 +24,7 @@ fn members(nodes: &[&str]) -> Event {
         };
         ((*node).into(), metadata)
     };
-    Event::Members(Some(nodes.iter().map(member).collect()))
+    member_list(Some(nodes.iter().map(member).collect()))
 }
 
 fn conflicts() -> Event {
@@ -80,7 +80,7 @@ fn partition_is_one_problem_that_ends_when_the_speakers_reach_each_other() {
 #[test]
 fn node_that_never_gossiped_is_identified_before_it_is_reported() {
     let mut host = with_services();
-    host.speaker.handle(conflicts());
+    host.speaker.handle(host.now, conflicts());
     let probed = IPS[0].parse().unwrap();
     assert_eq!(host.speaker.poll_effect(), Some(Effect::Probe(probed)));
     assert_eq!(host.speaker.poll_effect(), None);

@@ -188,7 +188,7 @@ impl Step {
             Self::NodeGone(name) => Event::Change(Change::NodeDeleted((*name).into())),
             Self::Speakers(None) => Event::Change(Change::Speakers(None)),
             Self::Speakers(Some(nodes)) => speakers(nodes),
-            Self::Members(None) => Event::Members(None),
+            Self::Members(None) => member_list(None),
             Self::Members(Some(nodes)) => members(nodes),
             Self::Config(number) => config(CONFIGS[*number].0),
             Self::BadConfig => Event::Change(Change::Config(config_map(None).into())),

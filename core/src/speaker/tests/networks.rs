@@ -53,14 +53,14 @@ fn node_that_clients_do_not_reach_comes_last() {
         // MetalLB's speaker would go by the hash.
         (ELSEWHERE, None, true),
     ] {
-        host.handle(Event::Members(Some(metadata(&[("a", a), ("b", b)]))));
+        host.handle(member_list(Some(metadata(&[("a", a), ("b", b)]))));
         let is_announced = host.addresses.contains(&ip(&address));
         assert_eq!(is_announced, is_ours, "{a:?} {b:?}");
     }
     host.handle(local("web", &[&address]));
     host.handle(endpoints("web", &["a"]));
     let members = metadata(&[("a", ELSEWHERE), ("b", CONNECTED)]);
-    host.handle(Event::Members(Some(members)));
+    host.handle(member_list(Some(members)));
     assert!(host.addresses.contains(&ip(&address)), "no other can");
 }
 
@@ -103,7 +103,7 @@ fn each_signal_has_its_own_explanation() {
         members.get_mut("a").unwrap().forwarding = Some(Forwarding::Ready);
         let other = members.get_mut("b").unwrap();
         (other.forwarding, other.has_no_network) = (Some(forwarding), has_no_network);
-        host.handle(Event::Members(Some(members)));
+        host.handle(member_list(Some(members)));
         assert!(host.addresses.contains(&ip(&address)), "{reason}");
         let others = host.speaker.explain(&key("web")).unwrap().others;
         assert_eq!(others, [("b".into(), reason)]);
@@ -117,7 +117,7 @@ fn node_without_network_comes_after_one_without_a_link() {
     host.handle(cluster("web", &[&won_by("a", &["b"])]));
     let mut members = metadata(&[("a", ELSEWHERE), ("b", ELSEWHERE)]);
     members.get_mut("a").unwrap().has_no_network = true;
-    host.handle(Event::Members(Some(members)));
+    host.handle(member_list(Some(members)));
     assert_eq!(host.addresses, [].into());
 }
 
@@ -125,7 +125,7 @@ fn node_without_network_comes_after_one_without_a_link() {
 fn network_that_returns_counts_later() {
     let mut host = Host::running();
     let members = metadata(&[("a", CONNECTED), ("b", CONNECTED)]);
-    host.handle(Event::Members(Some(members)));
+    host.handle(member_list(Some(members)));
     let start = now();
     let lan: BTreeSet<IpNet> = ["10.0.0.0/16", "192.0.2.0/24"]
         .map(|network| network.parse().unwrap())
@@ -154,7 +154,7 @@ fn network_that_returns_counts_later() {
 fn network_that_returns_to_the_first_node_counts_at_once() {
     let mut host = Host::running();
     let members = metadata(&[("a", ELSEWHERE), ("b", ELSEWHERE)]);
-    host.handle(Event::Members(Some(members)));
+    host.handle(member_list(Some(members)));
     let start = now();
     let lan = BTreeSet::from(["10.0.0.0/16".parse().unwrap()]);
     host.speaker.set_networks(start, &BTreeSet::new());
@@ -221,7 +221,7 @@ fn hold_down_needs_the_support_of_all_speakers() {
             ..Metadata::default()
         };
         let members = [("a".into(), own.clone()), ("b".into(), other)];
-        host.handle(Event::Members(Some(members.into())));
+        host.handle(member_list(Some(members.into())));
         let has_no_network = host.speaker.metadata(now()).unwrap().has_no_network;
         assert_eq!(has_no_network, !is_held_down);
     }

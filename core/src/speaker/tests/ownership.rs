@@ -25,7 +25,7 @@ fn holding(members: &[(&str, Addresses<'_>)]) -> Event {
         };
         (Arc::from(*node), metadata)
     });
-    Event::Members(Some(members.collect()))
+    member_list(Some(members.collect()))
 }
 
 const NOTHING: Addresses<'_> = Some(&[]);

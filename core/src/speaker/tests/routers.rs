@@ -222,7 +222,7 @@ fn others(sessions: &[(&str, Option<Families>)]) -> Event {
         };
         (Arc::from(*node), metadata)
     });
-    Event::Members(Some(members.collect()))
+    member_list(Some(members.collect()))
 }
 
 #[test]

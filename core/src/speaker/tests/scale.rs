@@ -22,7 +22,7 @@ fn crowd() -> Host {
             .handle(cluster(&name, &[&address(number).to_string()]));
         let nodes = [0, 1, 2].map(|step| format!("n{}", (number + step) % NODES));
         let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
-        host.speaker.handle(endpoints(&name, &nodes));
+        host.speaker.handle(host.now, endpoints(&name, &nodes));
     }
     host.handle(Event::Start);
     host.clear();

@@ -37,7 +37,7 @@ impl Speakers {
         };
         let mut members = NODES.into_iter().zip(&self.0).map(member).collect();
         edit(&mut members);
-        self.tell_all(&Event::Members(Some(members)));
+        self.tell_all(&member_list(Some(members)));
     }
 
     fn serve(&mut self, address: IpAddr) {
@@ -115,7 +115,7 @@ fn nothing_that_one_speaker_alone_knows_changes_its_election() {
         node("b", false),
         Event::Change(Change::Node(unavailable)),
         Event::Change(Change::NodeDeleted("b".into())),
-        Event::Hosts([(address, "d".into())].into()),
+        Event::NodeMacs(vec![(MacAddr::zero(), "d".into())]),
         Event::MissingInterfaces(["eth1".to_owned()].into()),
         gateway(address),
     ];
@@ -125,7 +125,7 @@ fn nothing_that_one_speaker_alone_knows_changes_its_election() {
             all.tell_all(&speakers(&NODES));
             all.gossip(|_| {});
             if is_isolated {
-                all.tell_all(&Event::Members(None));
+                all.tell_all(&member_list(None));
             }
             all.0[knowing].handle(secret.clone());
             all.serve(address);
@@ -167,16 +167,17 @@ fn gossip_ip_of_a_node_counts_with_any_speakers() {
 }
 
 #[test]
-fn ip_of_a_member_that_has_left_is_withheld_until_the_member_is_forgotten() {
+fn ip_of_a_member_that_has_left_is_withheld_until_its_node_has_been_silent_for_a_while() {
     let mut all = Speakers::new();
     all.gossip(|_| {});
     all.serve(gossip_ip("a"));
     all.0[0].handle(Event::Shutdown);
-    all.tell_all(&Event::Hosts([(gossip_ip("a"), "a".into())].into()));
     all.gossip(|members| drop(members.remove("a")));
     assert_eq!(all.announcers(), [""; 0]);
     assert_eq!(all.problems(), ["no-node"]);
-    all.tell_all(&Event::Hosts([].into()));
+    for host in &mut all.0 {
+        host.pass(30);
+    }
     assert_eq!(all.announcers(), ["b"]);
 }
 

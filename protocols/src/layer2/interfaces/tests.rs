@@ -19,6 +19,7 @@ fn eth0() -> Interface {
         is_bond_port: false,
         vrf: None,
         leads_to_namespace: false,
+        is_bridge: false,
         addresses: Vec::new(),
         has_link_local: true,
         answers_for_host: true,

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use crate::net::memberlist::{self, Hosts};
 
 /// The part of memberlist that [`drive`](super::drive) uses.
-pub trait Membership {
+pub trait Membership: Send + Sync + 'static {
     fn status(&self) -> watch::Receiver<Status>;
 
     /// See [`memberlist::Handle::hosts`].

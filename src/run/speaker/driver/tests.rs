@@ -1,8 +1,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Mutex;
+use std::time::Duration;
 
-use ferrolb_protocols::memberlist::EVERYWHERE;
+use ferrolb_core::speaker::PUBLISH_DELAY;
+use ferrolb_protocols::memberlist::{EVERYWHERE, Hosts, Metadata};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -110,13 +112,13 @@ struct Driven {
     task: tokio::task::JoinHandle<()>,
 }
 
-fn speaker_of(node: &Arc<str>) -> (TaskContext<Arc<metrics::Speaker>>, Speaker) {
+fn speaker_of(node: &Arc<str>) -> (TaskContext<Arc<metrics::Speaker>>, Announcer) {
     let context = TaskContext {
         metrics: Arc::new(metrics::Speaker::new(node.clone())),
         health: Arc::new(Health::new(&REQUIRED)),
         stop: CancellationToken::new(),
     };
-    let speaker = Speaker::new(Params {
+    let speaker = Announcer::new(Params {
         node_name: node.clone(),
         ..Params::default()
     });
@@ -184,7 +186,7 @@ fn driven_with(has_memberlist: bool) -> Driven {
         probe: Arc::new(|_, _| Box::pin(std::future::ready(Default::default()))),
         check_forwarding: Box::new(|_| Box::pin(std::future::ready(true))),
     };
-    let task = tokio::spawn(drive(speaker, node, changed, connections, context.clone()));
+    let task = tokio::spawn(drive(speaker, changed, connections, context.clone()));
     Driven {
         gossip,
         changes,
@@ -239,6 +241,7 @@ impl Driven {
         .await;
         self.send(Change::Service(Box::new(service()))).await;
         self.send(Change::Endpoints(Endpoints {
+            ips: [].into(),
             port_names: None,
             service: service().key,
             endpoints: vec![Endpoint {

@@ -97,7 +97,7 @@ async fn start(number: usize, gossip: Arc<memberlist::Handle>, timeline: &Timeli
         probe: Arc::new(|_, _| Box::pin(std::future::ready(Default::default()))),
         check_forwarding: Box::new(|_| Box::pin(std::future::ready(true))),
     };
-    let task = tokio::spawn(drive(speaker, node, changed, connections, context));
+    let task = tokio::spawn(drive(speaker, changed, connections, context));
     let mut objects = vec![large_pool()];
     for number in 0..ADDRESSES {
         let key = ObjectKey::new("default", &format!("s{number}"));
@@ -107,6 +107,7 @@ async fn start(number: usize, gossip: Arc<memberlist::Handle>, timeline: &Timeli
             ..service()
         })));
         objects.push(Change::Endpoints(Endpoints {
+            ips: [].into(),
             port_names: None,
             service: key,
             endpoints: vec![Endpoint {

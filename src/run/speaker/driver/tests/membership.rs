@@ -1,6 +1,6 @@
 //! Joining and leaving memberlist, and failures of other speakers.
 
-use super::super::leaving::{LEAVE_TIMEOUT, LINGER_TIME};
+use ferrolb_core::speaker::{LEAVE_TIMEOUT, LINGER_TIME, MOVE_EVENT};
 use std::fmt::Display;
 
 use super::*;
@@ -319,7 +319,7 @@ async fn announces_all_addresses_before_recording_events() {
         check_forwarding: Box::new(|_| Box::pin(std::future::ready(true))),
     };
     let metrics = context.metrics.clone();
-    let task = tokio::spawn(drive(speaker, node, changed, connections, context));
+    let task = tokio::spawn(drive(speaker, changed, connections, context));
     let ip = |number: u32| IpAddr::from((0x0a01_0000 + number).to_be_bytes());
     changes.send(large_pool()).await.unwrap();
     for number in 0..SERVICES {
@@ -330,6 +330,7 @@ async fn announces_all_addresses_before_recording_events() {
             ..service()
         };
         let endpoints = Endpoints {
+            ips: [].into(),
             port_names: None,
             service: key,
             endpoints: vec![Endpoint {
@@ -374,15 +375,19 @@ async fn announces_all_addresses_before_recording_events() {
         std::mem::take(&mut *recorder.0.lock().unwrap())
     };
     let before = owned(&all);
-    // An announcement and an Event for each.
-    assert_eq!(until(2 * before.len()).await.len(), 2 * before.len());
+    // An announcement and an Event for each, and one Event about all the moves.
+    assert_eq!(
+        until(2 * before.len() + 1).await.len(),
+        2 * before.len() + 1
+    );
     let updates = updates(&metrics);
 
     let survivors = ["node-1", "node-3"];
     gossip.status.send_replace(members(&survivors));
     let gained: BTreeSet<IpAddr> = owned(&survivors).difference(&before).copied().collect();
     assert!(gained.len() > 100, "{}", gained.len());
-    let actions = until(2 * gained.len()).await;
+    let mut actions = until(2 * gained.len() + 1).await;
+    assert_eq!(actions.pop(), Some(Action::Event(MOVE_EVENT)));
     let (commands, rest) = actions.split_at(gained.len());
     let announced: BTreeSet<IpAddr> = commands
         .iter()

@@ -2,7 +2,7 @@
 //!
 //! Speakers do not tell each other whom they have elected. If one of them reads something that another one does not know, two nodes
 //! announce an IP, or none. The types here therefore take everything that a speaker has received, and give out only what all speakers
-//! have. Their fields are private to keep it that way. What only this speaker knows stays in [`Speaker`](super::Speaker), which the
+//! have. Their fields are private to keep it that way. What only this speaker knows stays in the [rows](super::row), which the
 //! election cannot see.
 //!
 //! To add an input, gossip it as an `Option` in [`Metadata`], and read it in [`Gossip::new`] by [`sent_by_all`].
@@ -15,7 +15,7 @@ use ferrolb_protocols::memberlist::{Forwarding, Metadata, Networks, PodNetwork};
 
 use crate::view::Node;
 
-pub(super) type Nodes = BTreeSet<Arc<str>>;
+pub(crate) type Nodes = BTreeSet<Arc<str>>;
 
 type ByNode<T> = BTreeMap<Arc<str>, T>;
 
@@ -24,7 +24,7 @@ type IpOwners = BTreeMap<IpAddr, Nodes>;
 
 /// The signals that all live speakers gossip.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Gossip {
+pub(crate) struct Gossip {
     networks: ByNode<Networks>,
     has_no_network: ByNode<bool>,
     pod_network: ByNode<PodNetwork>,
@@ -75,38 +75,38 @@ impl Gossip {
     }
 
     /// The subnets in which clients reach each node.
-    pub(super) fn networks(&self) -> &ByNode<Networks> {
+    pub(crate) fn networks(&self) -> &ByNode<Networks> {
         &self.networks
     }
 
-    pub(super) fn has_no_network(&self, node: &str) -> bool {
+    pub(crate) fn has_no_network(&self, node: &str) -> bool {
         self.has_no_network.get(node) == Some(&true)
     }
 
-    pub(super) fn pod_network(&self, node: &str) -> Option<PodNetwork> {
+    pub(crate) fn pod_network(&self, node: &str) -> Option<PodNetwork> {
         self.pod_network.get(node).copied()
     }
 
-    pub(super) fn forwarding(&self, node: &str) -> Option<Forwarding> {
+    pub(crate) fn forwarding(&self, node: &str) -> Option<Forwarding> {
         self.forwarding.get(node).copied()
     }
 
-    pub(super) fn lacks_interface(&self, node: &str, interface: &str) -> bool {
+    pub(crate) fn lacks_interface(&self, node: &str, interface: &str) -> bool {
         let missing = self.missing_interfaces.get(node);
         missing.is_some_and(|missing| missing.contains(interface))
     }
 
     /// The nodes with a live speaker that have an IP.
-    pub(super) fn owners_of(&self, ip: IpAddr) -> Option<&Nodes> {
+    pub(crate) fn owners_of(&self, ip: IpAddr) -> Option<&Nodes> {
         self.ip_owners.get(&ip)
     }
 
-    pub(super) fn gateways(&self) -> impl Iterator<Item = IpAddr> {
+    pub(crate) fn gateways(&self) -> impl Iterator<Item = IpAddr> {
         self.gateways.values().flatten().copied()
     }
 
     /// A node whose default gateway is this IP.
-    pub(super) fn node_behind_gateway(&self, ip: IpAddr) -> Option<&Arc<str>> {
+    pub(crate) fn node_behind_gateway(&self, ip: IpAddr) -> Option<&Arc<str>> {
         self.gateways
             .iter()
             .find_map(|(node, gateways)| gateways.contains(&ip).then_some(node))
@@ -115,19 +115,20 @@ impl Gossip {
 
 /// The Node objects, while all speakers watch all of them.
 ///
-/// With memberlist and the ConfigMap, a speaker watches only its own Node, unless it has seen custom resources before. No Node counts then.
+/// With memberlist and the ConfigMap, a speaker watches only its own Node, unless it has seen custom resources before. The election then
+/// ignores all Nodes, because the speakers know different ones.
 #[derive(Debug, Default)]
-pub(super) struct NodeObjects {
+pub(crate) struct NodeObjects {
     /// `None`: the Node was deleted.
     received: ByNode<Option<Node>>,
     ip_owners: IpOwners,
-    pub(super) has_memberlist: bool,
+    pub(crate) has_memberlist: bool,
     /// See [`Format::select_nodes`](ferrolb_compat::Format::select_nodes).
-    pub(super) selects_nodes: bool,
+    pub(crate) selects_nodes: bool,
 }
 
 impl NodeObjects {
-    pub(super) fn are_shared(&self) -> bool {
+    pub(crate) fn are_shared(&self) -> bool {
         self.selects_nodes || !self.has_memberlist
     }
 
@@ -148,22 +149,22 @@ impl NodeObjects {
         self.received.insert(name.clone(), node);
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<&Node> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Node> {
         self.entry(name)?.as_ref()
     }
 
     /// Whether a Node is Ready. A deleted one is not. `None`: the Node is unknown.
-    pub(super) fn is_ready(&self, name: &str) -> Option<bool> {
+    pub(crate) fn is_ready(&self, name: &str) -> Option<bool> {
         Some(self.entry(name)?.as_ref().is_some_and(|node| node.ready))
     }
 
     /// The names of all Nodes, including deleted ones.
-    pub(super) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
         self.received.keys().filter(|_| self.are_shared())
     }
 
     /// The Nodes that have an IP.
-    pub(super) fn owners_of(&self, ip: IpAddr) -> Option<&Nodes> {
+    pub(crate) fn owners_of(&self, ip: IpAddr) -> Option<&Nodes> {
         self.ip_owners.get(&ip).filter(|_| self.are_shared())
     }
 

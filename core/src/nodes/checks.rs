@@ -1,0 +1,169 @@
+//! Schedules what the table needs besides gossip: probes of other nodes' kernels, and reads of their Nodes.
+//!
+//! A few speakers monitor each node. They ping it while it is a member, so that a timeout means something when its speaker fails. Any
+//! speaker checks a node without a speaker while connections or a protected IP depend on that node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use ferrolb_protocols::memberlist::Name;
+use ferrolb_protocols::random::Random;
+
+use super::{NodeTable, Row};
+use crate::dead_nodes::Ring;
+
+/// A live node is pinged after this time, and a random part of the same length.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The first pings of all speakers are spread over this time.
+const FIRST_PING: Duration = Duration::from_secs(1);
+
+/// How often a node without a speaker is probed.
+pub(super) const REPEAT: Duration = Duration::from_millis(500);
+
+/// How often the Node of a departed speaker is read. Most restarts are over before the first read.
+const READ_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KernelProbe {
+    pub ip: IpAddr,
+    /// Several pings and a connection to the kubelet, instead of one ping.
+    pub is_full_set: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Check {
+    Kernel(KernelProbe),
+    /// Whether the Node still exists. With the ConfigMap, a speaker watches only its own.
+    Node(Name),
+}
+
+/// What depends on the checks.
+pub(crate) trait Interest {
+    /// Whether the pods of dead nodes are marked NotReady.
+    fn reports_dead_nodes(&self) -> bool;
+
+    /// Whether this node can pass packets on to an IP.
+    fn can_pass_to(&self, ip: IpAddr) -> bool;
+
+    /// Whether this node passes packets on to a node now.
+    fn passes_to(&self, node: &Name) -> bool;
+
+    /// Whether a Service can have an IP.
+    fn is_in_pool(&self, ip: IpAddr) -> bool;
+}
+
+#[derive(Debug)]
+pub(crate) struct Checks {
+    random: Random,
+    /// The nodes from which `monitored` was calculated, which takes a hash of each.
+    ring_members: BTreeSet<Name>,
+    monitored: BTreeSet<Name>,
+    due_at: BTreeMap<Check, Instant>,
+}
+
+impl Checks {
+    pub(crate) fn new(random: Random) -> Self {
+        Self {
+            random,
+            ring_members: BTreeSet::new(),
+            monitored: BTreeSet::new(),
+            due_at: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the checks to start now. Call this after a change of the members, every second, and at [`Checks::next_deadline`].
+    pub(crate) fn poll(
+        &mut self,
+        now: Instant,
+        table: &NodeTable,
+        interest: &impl Interest,
+    ) -> Vec<Check> {
+        self.update_monitored(now, table, interest.reports_dead_nodes());
+        let wanted = self.wanted(now, table, interest);
+        self.due_at.retain(|check, _| wanted.contains(check));
+        let mut due = Vec::new();
+        for check in wanted {
+            let (first, interval) = match &check {
+                Check::Kernel(probe) if probe.is_full_set => (Duration::ZERO, REPEAT),
+                Check::Kernel(_) => (
+                    self.random.within(FIRST_PING),
+                    PING_INTERVAL + self.random.within(PING_INTERVAL),
+                ),
+                Check::Node(_) => (READ_INTERVAL, READ_INTERVAL),
+            };
+            let due_at = self.due_at.entry(check.clone()).or_insert(now + first);
+            if *due_at <= now {
+                *due_at = now + interval;
+                due.push(check);
+            }
+        }
+        due
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.due_at.values().copied().min()
+    }
+
+    fn update_monitored(&mut self, now: Instant, table: &NodeTable, is_on: bool) {
+        let members = table
+            .rows()
+            .filter(|(_, row)| is_on && row.is_current(now))
+            .map(|(name, _)| name);
+        if members.clone().eq(&self.ring_members) {
+            return;
+        }
+        self.ring_members = members.clone().cloned().collect();
+        let ring: Ring = members.chain([&table.this_node]).cloned().collect();
+        self.monitored = ring.monitored_by(&table.this_node).cloned().collect();
+    }
+
+    fn wanted(&self, now: Instant, table: &NodeTable, interest: &impl Interest) -> BTreeSet<Check> {
+        let probe = |ip, is_full_set| Check::Kernel(KernelProbe { ip, is_full_set });
+        let mut wanted: BTreeSet<Check> = self
+            .monitored_rows(table)
+            .filter_map(|(_, row)| Some(probe(row.gossip_ip()?, row.has_just_failed(now))))
+            .collect();
+        for (name, row) in table.rows().filter(|(_, row)| row.has_departed()) {
+            let has_protected_ip = row.ips().iter().any(|ip| interest.is_in_pool(*ip));
+            let is_holder = row.holdings().is_some_and(|holdings| !holdings.is_empty());
+            let links = row
+                .probed_links()
+                .filter(|ip| is_holder && interest.can_pass_to(*ip));
+            let ips = links.chain(row.gossip_ip().filter(|_| has_protected_ip));
+            wanted.extend(ips.map(|ip| probe(ip, true)));
+            let is_in_ring = row.probed_links().next().is_some() && interest.passes_to(name);
+            let is_watched = table.shared.objects.get(name).is_some();
+            if (has_protected_ip || is_in_ring) && !is_watched {
+                wanted.insert(Check::Node(name.clone()));
+            }
+        }
+        wanted
+    }
+
+    fn monitored_rows<'a>(
+        &'a self,
+        table: &'a NodeTable,
+    ) -> impl Iterator<Item = (&'a Name, &'a Row)> {
+        self.monitored
+            .iter()
+            .filter_map(|name| Some((name, table.row(name)?)))
+    }
+
+    /// The monitored nodes that are dead.
+    pub(crate) fn dead_nodes(&self, now: Instant, table: &NodeTable) -> BTreeSet<Name> {
+        self.monitored_rows(table)
+            .filter(|(_, row)| row.is_dead(now))
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    /// The monitored nodes that are alive, but do not reply to ping.
+    pub(crate) fn nodes_without_ping(&self, now: Instant, table: &NodeTable) -> BTreeSet<Name> {
+        self.monitored_rows(table)
+            .filter(|(_, row)| row.ignores_pings(now))
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+}

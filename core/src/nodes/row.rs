@@ -1,0 +1,407 @@
+//! What this speaker knows about one other node, and how each fact changes. ARCHITECTURE.md has a diagram.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ferrolb_protocols::layer2::MacAddr;
+use ferrolb_protocols::layer2::conflict::CONFLICT_TIMEOUT;
+use ferrolb_protocols::memberlist::{HandoverReport, Held, Host, Metadata, State};
+use ipnet::IpNet;
+
+use super::checks::{KernelProbe, REPEAT};
+
+/// After a speaker has rejoined, the conflicts with its node need this long to end: the speakers elect again, and the last claims expire.
+const REJOINING: Duration = CONFLICT_TIMEOUT.saturating_add(Duration::from_secs(5));
+
+/// How long a new node counts as joining. Speakers that start together see different members for a while, and announce the same IPs.
+pub(super) const JOINING: Duration = Duration::from_secs(30);
+
+/// How long a departure is news. By then a speaker has restarted, or Kubernetes has noticed that its node has failed.
+const RECENT_DEPARTURE: Duration = Duration::from_secs(60);
+
+/// How recently a kernel must have replied for a timeout to count. Otherwise a firewall may be dropping the probes.
+const RECENT_REPLY: Duration = Duration::from_secs(60);
+
+/// How long a node without a speaker keeps its IPs after its last sign of life.
+const IP_LIFETIME: Duration = Duration::from_secs(30);
+
+/// How long MAC addresses are remembered that no member gossips. They are needed most when a partitioned node returns.
+const MAC_LIFETIME: Duration = Duration::from_secs(3600);
+
+/// By then, switches with spanning tree forward packets (IEEE 802.1D: after two forward delays of 15 s).
+const SPANNING_TREE: Duration = Duration::from_secs(35);
+
+/// How much longer a link counts if no probe has failed, because none was sent or because this process has stalled.
+const WITHOUT_PROBE: Duration = Duration::from_secs(3);
+
+/// What memberlist says about the node's speaker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SpeakerState {
+    /// The speaker has never been a member. An ARP or NDP probe has found the node.
+    Unknown,
+    Member,
+    /// A member that was missing, or known only from a probe, a moment ago.
+    Rejoined,
+    /// The speaker has announced its exit.
+    Left,
+    /// The speaker has stopped replying. It may have crashed, alone or with its node, or be partitioned.
+    Failed,
+}
+
+/// What the probes of the node's gossip IP say.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kernel {
+    Unknown,
+    Replied(Instant),
+    /// The pings since this time have had no reply, and the last reply before them.
+    IgnoresPings(Instant, Option<Instant>),
+    /// The kernel replied at this time, and has not replied to a full set of probes since its speaker failed.
+    Silent(Instant),
+}
+
+impl Kernel {
+    fn last_reply(self) -> Option<Instant> {
+        match self {
+            Self::Unknown => None,
+            Self::IgnoresPings(_, last_reply) => last_reply,
+            Self::Replied(at) | Self::Silent(at) => Some(at),
+        }
+    }
+}
+
+/// Whether packets can be passed to one IP of the node. Each time is the end of the state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Link {
+    /// The node's speaker gossips the IP.
+    Up,
+    /// The same, but the carrier has only just come up, so the switch port may not forward yet.
+    New(Instant),
+    /// A new link on which passed packets have not arrived.
+    Blocked(Instant),
+    /// The speaker has stopped gossiping the IP, as it does without a carrier.
+    Down(Instant),
+    /// The speaker has departed. Each reply of the kernel extends the time.
+    Probed(Instant),
+}
+
+#[derive(Debug)]
+pub(crate) struct Row {
+    speaker: SpeakerState,
+    /// When `speaker` has changed.
+    since: Instant,
+    joining_until: Option<Instant>,
+    kernel: Kernel,
+    gossip_ip: Option<IpAddr>,
+    /// The node's own IPs, as its speaker has gossiped them last.
+    ips: BTreeSet<IpAddr>,
+    macs: BTreeSet<MacAddr>,
+    /// When `macs` expire. `None`: a member gossips them.
+    macs_until: Option<Instant>,
+    /// The load balancer IPs for which the node may have connections. `None`: its speaker has no connection handover.
+    holdings: Option<Arc<Held>>,
+    links: BTreeMap<IpNet, Link>,
+}
+
+/// The transitions.
+impl Row {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            speaker: SpeakerState::Unknown,
+            since: now,
+            joining_until: Some(now + JOINING),
+            kernel: Kernel::Unknown,
+            gossip_ip: None,
+            ips: BTreeSet::new(),
+            macs: BTreeSet::new(),
+            macs_until: None,
+            holdings: None,
+            links: BTreeMap::new(),
+        }
+    }
+
+    /// Takes the gossip of a member. Packets are passed to a link without a carrier for the time of `outage`.
+    pub(super) fn hear(&mut self, now: Instant, metadata: &Metadata, outage: Duration) {
+        match &metadata.handover {
+            Some(report) => self.hear_links(now, report, outage),
+            None => (self.holdings, self.links) = Default::default(),
+        }
+        if !self.is_member() {
+            self.since = now;
+            self.speaker = match self.speaker {
+                SpeakerState::Unknown if self.macs.is_empty() => SpeakerState::Member,
+                _ => SpeakerState::Rejoined,
+            };
+            self.kernel = self
+                .kernel
+                .last_reply()
+                .map_or(Kernel::Unknown, Kernel::Replied);
+        }
+        if self.gossip_ip != metadata.gossip_ip {
+            (self.gossip_ip, self.kernel) = (metadata.gossip_ip, Kernel::Unknown);
+        }
+        let node_ips = metadata.node_ips.iter().flatten().copied();
+        self.ips = node_ips.chain(metadata.gossip_ip).collect();
+        // A node without a link may gossip no MAC address, and still has those that it had before.
+        if !metadata.macs.is_empty() {
+            self.macs.clone_from(&metadata.macs);
+            self.macs_until = None;
+        }
+    }
+
+    fn hear_links(&mut self, now: Instant, report: &HandoverReport, outage: Duration) {
+        let new = Link::New(now + SPANNING_TREE);
+        for (address, link) in &mut self.links {
+            *link = match (*link, report.addresses.contains(address)) {
+                (Link::Down(_), true) => new,
+                (Link::Probed(_), true) => Link::Up,
+                (Link::Up | Link::New(_) | Link::Probed(_), false) => Link::Down(now + outage),
+                (Link::Blocked(_), false) => Link::Down(now),
+                (unchanged, _) => unchanged,
+            };
+        }
+        let was_reporting = self.is_member() && self.holdings.is_some();
+        for address in &report.addresses {
+            let link = if was_reporting { new } else { Link::Up };
+            self.links.entry(*address).or_insert(link);
+        }
+        let holdings = self.holdings.get_or_insert_default();
+        // The holdings of a restarted speaker arrive a moment after the speaker itself.
+        if let Some(reported) = &report.holdings {
+            *holdings = reported.clone();
+        }
+    }
+
+    /// The speaker is no member any more. Packets are passed to its node until that has been silent for the time of `outage`.
+    pub(super) fn depart(&mut self, now: Instant, host: Option<&Host>, outage: Duration) {
+        self.since = now;
+        self.speaker = match host.map(|host| host.state) {
+            Some(State::Left) => SpeakerState::Left,
+            _ => SpeakerState::Failed,
+        };
+        self.macs_until = Some(now + MAC_LIFETIME);
+        // Memberlist's own timeout has used up that time. Two failed probes are then enough.
+        let silence = host.map(|host| host.suspected_for).unwrap_or_default();
+        let until = now + outage.saturating_sub(silence).max(REPEAT);
+        for link in self.links.values_mut() {
+            if !matches!(link, Link::Down(_)) {
+                *link = Link::Probed(until);
+            }
+        }
+    }
+
+    /// The Node is deleted. The machine may stop forwarding at any time, although its kernel still replies. A member reports that itself.
+    pub(super) fn remove_from_cluster(&mut self) {
+        if !self.is_member() {
+            self.links.clear();
+            self.ips.clear();
+        }
+    }
+
+    pub(super) fn add_probed_mac(&mut self, now: Instant, mac: MacAddr) {
+        self.macs.insert(mac);
+        self.macs_until = Some(now + MAC_LIFETIME);
+    }
+
+    /// Returns whether the node has lost a link.
+    pub(super) fn kernel_probed(
+        &mut self,
+        now: Instant,
+        probe: KernelProbe,
+        has_replied: bool,
+        outage: Duration,
+    ) -> bool {
+        if self.gossip_ip == Some(probe.ip) {
+            let last_reply = self.kernel.last_reply();
+            self.kernel = match (self.kernel, last_reply) {
+                _ if has_replied => Kernel::Replied(now),
+                (_, Some(at))
+                    if probe.is_full_set && self.has_departed() && now < at + RECENT_REPLY =>
+                {
+                    Kernel::Silent(at)
+                }
+                (Kernel::Unknown | Kernel::Replied(_), _) => Kernel::IgnoresPings(now, last_reply),
+                (unchanged, _) => unchanged,
+            };
+        }
+        let before = self.links.len();
+        self.links.retain(|address, link| match link {
+            Link::Probed(until) if address.addr() == probe.ip => {
+                if has_replied {
+                    *until = now + outage;
+                }
+                now < *until
+            }
+            _ => true,
+        });
+        self.links.len() != before
+    }
+
+    pub(super) fn block_new_link(&mut self, ip: IpAddr) -> bool {
+        let mut is_new = false;
+        for (_, link) in self.links.iter_mut().filter(|(net, _)| net.contains(&ip)) {
+            if let Link::New(until) | Link::Blocked(until) = *link {
+                *link = Link::Blocked(until);
+                is_new = true;
+            }
+        }
+        is_new
+    }
+
+    /// Returns whether a link has changed.
+    pub(super) fn expire(&mut self, now: Instant, longest_absence: Duration) -> bool {
+        let age = self.age(now);
+        self.joining_until.take_if(|until| *until <= now);
+        if self.speaker == SpeakerState::Rejoined && age >= REJOINING {
+            self.speaker = SpeakerState::Member;
+        }
+        if self.macs_until.take_if(|until| *until <= now).is_some() {
+            self.macs.clear();
+        }
+        // The IPs stay released even if they reply again, because the node that announces them replies to ping.
+        let last_sign = self
+            .kernel
+            .last_reply()
+            .map_or(self.since, |at| at.max(self.since));
+        if self.has_departed() && now >= last_sign + IP_LIFETIME {
+            self.ips.clear();
+        }
+        let mut has_changed = false;
+        self.links.retain(|_, link| {
+            let next = match *link {
+                Link::New(until) | Link::Blocked(until) if until <= now => Some(Link::Up),
+                Link::Down(until) if until <= now => None,
+                Link::Probed(until) if until + WITHOUT_PROBE <= now || age >= longest_absence => {
+                    None
+                }
+                unchanged => Some(unchanged),
+            };
+            has_changed |= next != Some(*link);
+            *link = next.unwrap_or(*link);
+            next.is_some()
+        });
+        if self.has_departed() && self.links.is_empty() {
+            // Thousands of holdings need not stay in memory for as long as the MAC addresses.
+            self.holdings = self.holdings.take().map(|_| Arc::default());
+        }
+        has_changed
+    }
+
+    pub(super) fn is_obsolete(&self, now: Instant) -> bool {
+        !self.is_current(now)
+            && self.macs.is_empty()
+            && self.ips.is_empty()
+            && self.links.is_empty()
+    }
+}
+
+/// The queries.
+impl Row {
+    pub(crate) fn speaker(&self) -> SpeakerState {
+        self.speaker
+    }
+
+    /// The time since the speaker has joined or departed.
+    pub(crate) fn age(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.since)
+    }
+
+    pub(crate) fn is_member(&self) -> bool {
+        matches!(self.speaker, SpeakerState::Member | SpeakerState::Rejoined)
+    }
+
+    pub(super) fn is_joining(&self) -> bool {
+        self.joining_until.is_some()
+    }
+
+    pub(crate) fn has_departed(&self) -> bool {
+        matches!(self.speaker, SpeakerState::Left | SpeakerState::Failed)
+    }
+
+    pub(crate) fn departed_at(&self) -> Option<Instant> {
+        self.has_departed().then_some(self.since)
+    }
+
+    /// Whether the speaker is a member, or may be about to return.
+    pub(crate) fn is_current(&self, now: Instant) -> bool {
+        self.is_member() || self.has_departed() && self.age(now) < RECENT_DEPARTURE
+    }
+
+    pub(crate) fn has_just_failed(&self, now: Instant) -> bool {
+        self.speaker == SpeakerState::Failed && self.is_current(now)
+    }
+
+    /// Whether the speaker has just failed, and the kernel has stopped replying too.
+    pub(super) fn is_dead(&self, now: Instant) -> bool {
+        self.has_just_failed(now) && matches!(self.kernel, Kernel::Silent(_))
+    }
+
+    /// Whether a failure of this live node would go unreported, because its kernel has not replied for too long.
+    pub(super) fn ignores_pings(&self, now: Instant) -> bool {
+        self.is_member()
+            && matches!(self.kernel, Kernel::IgnoresPings(since, _) if now > since + RECENT_REPLY)
+    }
+
+    pub(crate) fn gossip_ip(&self) -> Option<IpAddr> {
+        self.gossip_ip
+    }
+
+    pub(crate) fn ips(&self) -> &BTreeSet<IpAddr> {
+        &self.ips
+    }
+
+    pub(super) fn macs(&self) -> &BTreeSet<MacAddr> {
+        &self.macs
+    }
+
+    pub(crate) fn holdings(&self) -> Option<&Held> {
+        self.holdings.as_deref()
+    }
+
+    /// The node's IPs on the links of the pools, with their prefix length.
+    pub(crate) fn links(&self) -> impl Iterator<Item = &IpNet> {
+        self.links.keys()
+    }
+
+    /// The links that count only while the kernel replies there.
+    pub(super) fn probed_links(&self) -> impl Iterator<Item = IpAddr> {
+        self.links
+            .iter()
+            .filter(|(_, link)| matches!(link, Link::Probed(_)))
+            .map(|(net, _)| net.addr())
+    }
+
+    fn links_to(&self, ip: IpAddr) -> impl Iterator<Item = Link> {
+        self.links
+            .iter()
+            .filter(move |(net, _)| net.contains(&ip))
+            .map(|(_, link)| *link)
+    }
+
+    /// Whether the node forwards in the subnet of an IP, or may do so again in a moment.
+    pub(crate) fn may_forward(&self, ip: IpAddr) -> bool {
+        self.links_to(ip)
+            .any(|link| !matches!(link, Link::Blocked(_)))
+    }
+
+    /// Whether the node has a live speaker, and a carrier in the subnet of an IP.
+    pub(crate) fn is_present_for(&self, ip: IpAddr) -> bool {
+        self.links_to(ip)
+            .any(|link| matches!(link, Link::Up | Link::New(_)))
+    }
+
+    /// Whether the switch port in the subnet of an IP may not forward yet.
+    pub(crate) fn has_new_link(&self, ip: IpAddr) -> bool {
+        self.links_to(ip).any(|link| matches!(link, Link::New(_)))
+    }
+
+    /// The node's IP in a subnet, preferably one that works.
+    pub(crate) fn address_in(&self, subnet: &IpNet) -> Option<IpAddr> {
+        self.links
+            .iter()
+            .filter(|(net, _)| subnet.contains(&net.addr()))
+            .max_by_key(|(_, link)| !matches!(link, Link::Down(_) | Link::Blocked(_)))
+            .map(|(net, _)| net.addr())
+    }
+}

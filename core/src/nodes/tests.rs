@@ -1,0 +1,195 @@
+use ferrolb_protocols::memberlist::{Host, State};
+use ferrolb_protocols::random::Random;
+
+use super::*;
+
+const GOSSIP_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
+const EXTERNAL_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(198, 51, 100, 1));
+
+#[derive(Clone, Copy)]
+struct Settings {
+    reports_dead_nodes: bool,
+    has_pool: bool,
+}
+
+impl Interest for Settings {
+    fn reports_dead_nodes(&self) -> bool {
+        self.reports_dead_nodes
+    }
+
+    fn can_pass_to(&self, _: IpAddr) -> bool {
+        false
+    }
+
+    fn passes_to(&self, _: &Name) -> bool {
+        false
+    }
+
+    fn is_in_pool(&self, ip: IpAddr) -> bool {
+        self.has_pool && ip == EXTERNAL_IP
+    }
+}
+
+/// The table of node `a`, and how node `b` behaves.
+struct Test {
+    now: Instant,
+    table: NodeTable,
+    checks: Checks,
+    settings: Settings,
+    replies_to_ping: bool,
+    has_open_kubelet: bool,
+    has_node: bool,
+    started_checks: usize,
+}
+
+impl Test {
+    /// Node `b` has been a member for a while.
+    #[expect(clippy::disallowed_methods, reason = "the start of virtual time")]
+    fn new(replies_to_ping: bool) -> Self {
+        let mut test = Self {
+            now: Instant::now(),
+            table: NodeTable::new("a".into()),
+            checks: Checks::new(Random::seeded(1)),
+            settings: Settings {
+                reports_dead_nodes: true,
+                has_pool: false,
+            },
+            replies_to_ping,
+            has_open_kubelet: false,
+            has_node: true,
+            started_checks: 0,
+        };
+        test.set_state(State::Alive);
+        test.pass(30_000);
+        test
+    }
+
+    fn set_state(&mut self, state: State) {
+        let metadata = Metadata {
+            gossip_ip: Some(GOSSIP_IP),
+            node_ips: Some([EXTERNAL_IP].into()),
+            ..Metadata::default()
+        };
+        let members = (state == State::Alive).then(|| ("b".into(), metadata));
+        let host = Host {
+            ip: GOSSIP_IP,
+            state,
+            suspected_for: Duration::ZERO,
+        };
+        let hosts = [("b".into(), host)].into();
+        self.table
+            .set_members(self.now, Some(members.into_iter().collect()), &hosts);
+    }
+
+    fn pass(&mut self, milliseconds: u64) {
+        for _ in 0..milliseconds / 100 {
+            for check in self.checks.poll(self.now, &self.table, &self.settings) {
+                self.started_checks += 1;
+                match check {
+                    Check::Kernel(probe) => {
+                        let has_replied =
+                            self.replies_to_ping || probe.is_full_set && self.has_open_kubelet;
+                        self.table.kernel_probed(self.now, probe, has_replied);
+                    }
+                    Check::Node(name) if !self.has_node => self.table.node_is_gone(&name),
+                    Check::Node(_) => {}
+                }
+            }
+            self.now += Duration::from_millis(100);
+            self.table.expire(self.now, Duration::ZERO);
+        }
+    }
+
+    fn is_dead_after(&mut self, milliseconds: u64) -> bool {
+        self.pass(milliseconds);
+        !self.checks.dead_nodes(self.now, &self.table).is_empty()
+    }
+
+    fn lacks_ping_after(&mut self, milliseconds: u64) -> bool {
+        self.pass(milliseconds);
+        !self
+            .checks
+            .nodes_without_ping(self.now, &self.table)
+            .is_empty()
+    }
+
+    fn is_protected_after(&mut self, milliseconds: u64) -> bool {
+        self.pass(milliseconds);
+        self.table.ips_without_speaker().any(|ip| ip == EXTERNAL_IP)
+    }
+}
+
+#[test]
+fn node_is_dead_while_its_speaker_has_failed_and_its_kernel_is_silent() {
+    let mut test = Test::new(true);
+    test.replies_to_ping = false;
+    assert!(!test.is_dead_after(60_000), "its speaker is alive");
+    test.replies_to_ping = true;
+    test.pass(20_000);
+
+    test.replies_to_ping = false;
+    test.set_state(State::Dead);
+    assert!(!test.is_dead_after(0), "no probe has failed yet");
+    assert!(test.is_dead_after(100) && test.is_dead_after(20_000));
+    test.replies_to_ping = true;
+    assert!(!test.is_dead_after(600));
+    test.replies_to_ping = false;
+    assert!(test.is_dead_after(600));
+    test.set_state(State::Alive);
+    assert!(!test.is_dead_after(0));
+    test.set_state(State::Dead);
+    assert!(!test.is_dead_after(0), "the earlier probe does not count");
+}
+
+#[test]
+fn silence_counts_only_after_a_reply_and_if_the_kubelet_is_silent_too() {
+    let mut test = Test::new(false);
+    test.set_state(State::Dead);
+    assert!(!test.is_dead_after(10_000));
+
+    let mut test = Test::new(true);
+    (test.replies_to_ping, test.has_open_kubelet) = (false, true);
+    test.set_state(State::Dead);
+    assert!(!test.is_dead_after(10_000));
+}
+
+#[test]
+fn node_whose_speaker_has_left_is_neither_dead_nor_a_problem() {
+    let mut test = Test::new(true);
+    test.replies_to_ping = false;
+    test.set_state(State::Left);
+    assert!(!test.is_dead_after(10_000) && !test.lacks_ping_after(120_000));
+    assert_eq!(test.table.rows().count(), 0);
+}
+
+#[test]
+fn nothing_is_checked_that_nothing_depends_on() {
+    let mut test = Test::new(true);
+    assert!(std::mem::take(&mut test.started_checks) > 0);
+    (test.settings.reports_dead_nodes, test.replies_to_ping) = (false, false);
+    test.set_state(State::Dead);
+    assert!(!test.is_dead_after(30_000));
+    assert_eq!(test.started_checks, 0);
+}
+
+#[test]
+fn live_node_is_named_while_it_does_not_reply_to_ping() {
+    let mut test = Test::new(true);
+    for replies in [false, true] {
+        test.replies_to_ping = replies;
+        assert_eq!(test.lacks_ping_after(90_000), !replies);
+    }
+}
+
+#[test]
+fn node_without_a_speaker_keeps_all_its_ips_until_it_is_silent_or_deleted() {
+    for is_deleted in [false, true] {
+        let mut test = Test::new(true);
+        test.settings.has_pool = true;
+        test.set_state(State::Left);
+        assert!(test.is_protected_after(600_000));
+        (test.has_node, test.replies_to_ping) = (!is_deleted, is_deleted);
+        assert_eq!(test.is_protected_after(6_000), !is_deleted);
+        assert!(!test.is_protected_after(30_000));
+    }
+}

@@ -1,0 +1,97 @@
+//! The inputs and outputs of a [`Speaker`](super::Speaker).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use ferrolb_protocols::layer2::client::{Outcome, Test};
+use ferrolb_protocols::layer2::interfaces::LocalNetwork;
+use ferrolb_protocols::memberlist::{Hosts, Metadata, Name, Status};
+use ferrolb_protocols::{bfd, bgp, layer2};
+use ipnet::IpNet;
+
+use crate::handover;
+use crate::ip_conflicts::Update;
+use crate::nodes::{Check, KernelProbe};
+use crate::prober::{Batch, Replies};
+use crate::speaker::Announcement;
+use crate::view::{Change, Kind, KubernetesEvent};
+
+#[derive(Debug)]
+pub enum Input {
+    /// The deadline has passed. The time of day is in seconds since 1970.
+    Tick {
+        unix_time: u64,
+    },
+    Changes(Vec<Change>),
+    Members(Status, Hosts),
+    /// Other members had declared this node dead.
+    Revived,
+    /// The subnets in which clients reach this node.
+    Networks(BTreeSet<IpNet>),
+    LocalNetwork(LocalNetwork),
+    /// The problems that layer 2 sees now.
+    Layer2(Vec<layer2::Problem>),
+    Bgp(bgp::Report),
+    Bfd(bfd::Report),
+    /// The process has to exit.
+    Stop,
+
+    // The results of outputs.
+    Netfilter(handover::Reply),
+    /// Whether the kernel has replied.
+    KernelProbed(KernelProbe, bool),
+    NodeIsGone(Name),
+    ForwardingChecked(bool),
+    ReachabilityProbed(IpAddr, Outcome),
+    ConflictsProbed(Batch, BTreeMap<IpAddr, Replies>),
+    NodesListed(IpNet, BTreeMap<IpAddr, Name>),
+    MissingInterfaces(BTreeSet<String>),
+    Unrequested(BTreeSet<IpAddr>),
+    /// Whether this speaker's pod exists, and is not being deleted.
+    OwnPodStays(bool),
+    Left,
+}
+
+#[derive(Debug)]
+pub enum Output {
+    Layer2(layer2::Command),
+    Bgp(bgp::Command),
+    Bfd(bfd::Command),
+    Record(KubernetesEvent),
+    /// Join the speakers with these addresses. `None`: they are unknown.
+    Join(Option<BTreeSet<IpAddr>>),
+    /// What this speaker reports about itself.
+    Gossip(Box<Metadata>),
+    /// The nodes that this speaker finds dead.
+    ReportDead(BTreeSet<Name>),
+    /// What the ConfigMap of IP conflicts does not contain yet.
+    UpdateConflicts(Update),
+    /// The readiness of the process no longer depends on this kind.
+    Known(Kind),
+    /// Why the speaker cannot do its work, if it cannot.
+    Fault(Option<String>),
+    /// Update the metrics and status resources that follow from these announcements.
+    Publish(Vec<Announcement>),
+    /// Update the problems and the state of handover in the metrics.
+    PublishProblems,
+    /// When each probed IP of another node last replied.
+    PublishProbeReplies(Vec<(IpAddr, u64)>),
+    Exit,
+
+    // These have a result.
+    Netfilter(handover::Request),
+    CheckNode(Check),
+    /// Open some TCP connections to this cluster IP.
+    CheckForwarding(SocketAddr),
+    ProbeReachability(Test),
+    ProbeConflicts(Batch),
+    /// List the IPs of all nodes, for the survey of a subnet.
+    ListNodes(IpNet),
+    /// Which of these interfaces does this node lack?
+    FindMissingInterfaces(BTreeSet<String>),
+    /// For which of these IPs has no ARP request or neighbour solicitation arrived?
+    FindUnrequested(BTreeSet<IpAddr>),
+    ReadOwnPod,
+    /// Leave memberlist.
+    Leave,
+}

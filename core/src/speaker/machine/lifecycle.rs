@@ -1,0 +1,203 @@
+//! The phases of a speaker's start and exit.
+//!
+//! The speaker joins memberlist only after its initial sync, because the other speakers withdraw the IPs that it wins as soon as it joins.
+//!
+//! On SIGTERM it closes the BGP sessions at once, but withdraws its layer 2 addresses only when the other speakers have had time to announce
+//! them. MetalLB's manifest gives the pod 2 s.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use ferrolb_protocols::layer2::Command;
+
+use super::{Output, Speaker};
+use crate::config::Protocol;
+use crate::speaker::Event;
+use crate::view::Kind;
+
+/// How long the API server may take to show the speaker's own pod. Without a reply, the exit counts as a restart.
+const POD_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long the other speakers get to learn that this node has left the rings. That is enough to repeat lost datagrams.
+const RING_EXIT_TIME: Duration = Duration::from_millis(700);
+
+/// How long this node keeps replying to ARP and NDP after it has left memberlist. The other speakers announce within milliseconds, or after
+/// 200 ms if the first packet is lost.
+pub const LINGER_TIME: Duration = Duration::from_millis(250);
+
+/// The longest time from SIGTERM to the exit.
+pub const LEAVE_TIMEOUT: Duration = Duration::from_millis(1500);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    /// Waiting for the initial sync, then for a configuration with which the speaker may start.
+    Reading,
+    /// Finding out whether connection handover works, so that the other speakers never see it change in a restart.
+    Checking,
+    /// The speaker has joined memberlist, and is waiting for the list of live speakers.
+    Joining,
+    Running,
+    /// After SIGTERM: finding out whether only the speaker stops, or the whole node.
+    ReadingOwnPod,
+    /// The node shuts down. A client that only reads would never learn that, so its connection has to be reset while packets still flow.
+    LeavingRings,
+    /// The speaker has left memberlist, and still announces.
+    Lingering,
+    /// Waiting until memberlist has told the other speakers.
+    Withdrawn,
+    Exited,
+}
+
+#[derive(Debug)]
+pub(super) struct Lifecycle {
+    pub(super) phase: Phase,
+    /// When the phase ends at the latest.
+    pub(super) phase_until: Option<Instant>,
+    exit_at: Option<Instant>,
+    /// The kinds whose initial sync is not complete.
+    pub(super) missing: BTreeSet<Kind>,
+    pub(super) has_memberlist: bool,
+    pub(super) knows_speakers: bool,
+    /// The last [`Change::SpeakerAddresses`](crate::view::Change::SpeakerAddresses).
+    pub(super) speaker_addresses: Option<Option<BTreeSet<IpAddr>>>,
+    /// Whether memberlist has told the other speakers of the exit.
+    has_left: bool,
+}
+
+impl Lifecycle {
+    pub(super) fn new(has_memberlist: bool) -> Self {
+        Self {
+            phase: Phase::Reading,
+            phase_until: None,
+            exit_at: None,
+            missing: [Kind::Services, Kind::Endpoints, Kind::Nodes].into(),
+            has_memberlist,
+            knows_speakers: false,
+            speaker_addresses: None,
+            has_left: !has_memberlist,
+        }
+    }
+
+    fn enter(&mut self, phase: Phase, until: Option<Instant>) {
+        (self.phase, self.phase_until) = (phase, until);
+    }
+}
+
+impl Speaker {
+    pub(super) fn continue_start(&mut self, now: Instant) {
+        if self.lifecycle.phase == Phase::Reading
+            && self.lifecycle.missing.is_empty()
+            && self.announcer.config_state().may_start()
+        {
+            if self.announcer.can_announce_nothing() {
+                // Only an exit stops a rollout with MetalLB's probes.
+                return self.lifecycle.enter(Phase::Exited, None);
+            }
+            self.outputs.push_back(Output::Known(Kind::Config));
+            self.lifecycle.phase = Phase::Checking;
+            self.update_settings(now);
+        }
+        if self.lifecycle.phase == Phase::Checking && !self.handover.is_activating() {
+            self.lifecycle.phase = Phase::Joining;
+            self.update_settings(now);
+            self.join();
+        }
+        if self.lifecycle.phase == Phase::Joining && self.lifecycle.knows_speakers {
+            self.outputs.push_back(Output::Known(Kind::Speakers));
+            self.lifecycle.phase = Phase::Running;
+            self.announce(now, Event::Start);
+        }
+    }
+
+    /// Joins memberlist, but not before the speaker can announce.
+    pub(super) fn join(&mut self) {
+        if matches!(self.lifecycle.phase, Phase::Joining | Phase::Running) {
+            (self.due.gossip, self.due.join) = (true, true);
+        }
+    }
+
+    fn has_other_members(&self) -> bool {
+        self.announcer.nodes.rows().any(|(_, row)| row.is_member())
+    }
+
+    /// Whether other speakers are about to announce this node's layer 2 IPs.
+    fn must_linger(&self) -> bool {
+        let mut announcements = self.announcer.announcements();
+        self.has_other_members() && announcements.any(|one| one.protocol == Protocol::Layer2)
+    }
+
+    pub(super) fn stop(&mut self, now: Instant) {
+        if self.lifecycle.phase > Phase::Running {
+            return;
+        }
+        self.lifecycle.exit_at = Some(now + LEAVE_TIMEOUT);
+        // Routers use the other nodes' routes at once.
+        self.announce(now, Event::CloseBgp);
+        if !self.lifecycle.has_memberlist {
+            self.withdraw(now);
+        } else if self.handover.is_holder() && self.has_other_members() {
+            self.lifecycle
+                .enter(Phase::ReadingOwnPod, Some(now + POD_TIMEOUT));
+            self.outputs.push_back(Output::ReadOwnPod);
+        } else {
+            self.leave(now);
+        }
+    }
+
+    /// An update deletes the pod. A shutdown of the node stops its containers without that.
+    pub(super) fn own_pod_read(&mut self, now: Instant, pod_stays: bool) {
+        if self.lifecycle.phase != Phase::ReadingOwnPod {
+            return;
+        }
+        if !pod_stays {
+            return self.leave(now);
+        }
+        tracing::info!(
+            event = "nodeShutdown",
+            "the speaker is stopped although its pod is not being deleted, resetting this node's connections before a shutdown"
+        );
+        self.handover.set_leaving(true);
+        self.due.gossip = true;
+        self.lifecycle
+            .enter(Phase::LeavingRings, Some(now + RING_EXIT_TIME));
+    }
+
+    fn leave(&mut self, now: Instant) {
+        if self.must_linger() {
+            // Ignore the announcements of the other speakers, which may be thousands.
+            self.outputs.push_back(Output::Layer2(Command::Leave));
+        }
+        self.outputs.push_back(Output::Leave);
+        self.lifecycle
+            .enter(Phase::Lingering, Some(now + LINGER_TIME));
+    }
+
+    pub(super) fn left(&mut self, now: Instant) {
+        self.lifecycle.has_left = true;
+        if !self.must_linger() {
+            self.end_phase(now);
+        }
+    }
+
+    /// Continues with the next phase of the exit.
+    pub(super) fn end_phase(&mut self, now: Instant) {
+        match self.lifecycle.phase {
+            Phase::ReadingOwnPod | Phase::LeavingRings => self.leave(now),
+            Phase::Lingering => self.withdraw(now),
+            Phase::Withdrawn => self.lifecycle.enter(Phase::Exited, None),
+            _ => {}
+        }
+    }
+
+    fn withdraw(&mut self, now: Instant) {
+        self.announce(now, Event::Shutdown);
+        self.publish(now);
+        match self.lifecycle.has_left {
+            true => self.lifecycle.enter(Phase::Exited, None),
+            false => self
+                .lifecycle
+                .enter(Phase::Withdrawn, self.lifecycle.exit_at),
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! What the speaker tells users: problems, metrics, and the results of reachability probes. Nothing here changes an announcement.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Instant;
+
+use ferrolb_protocols::layer2::Command;
+
+use super::{Output, Speaker};
+use crate::config::Protocol;
+use crate::handover::{Inactive, MovedIp};
+use crate::reason::causes::remove_symptoms;
+use crate::reason::report::Reporter;
+use crate::reason::{self, Problem, Reason};
+use crate::speaker::Announcement;
+use crate::view::{ObjectKey, ObjectReference};
+
+#[derive(Debug, Default)]
+pub(super) struct Reporting {
+    reporter: Reporter,
+    /// The IPs outside the node's subnets for which no device has sent ARP or NDP requests. One that does has an on-link route to the IP.
+    pub(super) unrequested: BTreeSet<IpAddr>,
+    /// The addresses of the last [`Command::Routed`].
+    routed: BTreeSet<IpAddr>,
+    /// The addresses of the last [`Command::Elsewhere`].
+    elsewhere: BTreeSet<IpAddr>,
+    /// Whether the targets of the reachability probes may have changed.
+    has_new_targets: bool,
+    pub(super) has_new_replies: bool,
+}
+
+impl Speaker {
+    pub fn reporter(&self) -> &Reporter {
+        &self.reporting.reporter
+    }
+
+    pub fn why_no_handover(&self) -> Option<&Inactive> {
+        self.handover.why_inactive()
+    }
+
+    /// Why the speaker does without fast detection, although no setting turns that off.
+    pub fn why_slow(&self) -> Option<String> {
+        let gap = self.handover.gap(self.now, &self.announcer.nodes);
+        gap.filter(|_| self.announcer.is_slow_by_default())
+    }
+
+    pub fn moved_ips(&self) -> impl Iterator<Item = MovedIp> {
+        self.handover.moved_ips()
+    }
+
+    pub(super) fn publish(&mut self, now: Instant) {
+        self.announcer.report_moves();
+        self.flush(now);
+        self.due.publish_at = None;
+        self.reporting.has_new_targets = true;
+        self.update_settings(now);
+        let announcements: Vec<Announcement> = self.announcer.announcements().collect();
+        // Layer 2 replies to ping for the addresses that BGP announces, too.
+        let routed: BTreeSet<IpAddr> = announcements
+            .iter()
+            .filter(|announcement| announcement.protocol == Protocol::Bgp)
+            .map(|announcement| announcement.ip)
+            .collect();
+        if routed != self.reporting.routed {
+            self.reporting.routed.clone_from(&routed);
+            self.outputs
+                .push_back(Output::Layer2(Command::Routed(routed)));
+        }
+        self.outputs.push_back(Output::Publish(announcements));
+    }
+
+    /// Updates the targets of the reachability probes and publishes their results, at most once a second because there may be thousands.
+    pub(super) fn update_reachability(&mut self, now: Instant) {
+        let reporting = &mut self.reporting;
+        if std::mem::take(&mut reporting.has_new_targets) {
+            let speakers = self.announcer.nodes.speakers();
+            self.reachability
+                .set_targets(now, self.announcer.targets(), speakers);
+            // An IP may now belong to a different Service.
+            reporting.has_new_replies = true;
+            let elsewhere = self.reachability.elsewhere();
+            if elsewhere != reporting.elsewhere {
+                reporting.elsewhere.clone_from(&elsewhere);
+                self.outputs
+                    .push_back(Output::Layer2(Command::Elsewhere(elsewhere)));
+            }
+        }
+        if std::mem::take(&mut reporting.has_new_replies) {
+            let replies = self.reachability.answers().collect();
+            self.outputs.push_back(Output::PublishProbeReplies(replies));
+        }
+    }
+
+    /// Call this only once a second, because thousands of Services can have a problem.
+    pub(super) fn report_problems(&mut self, now: Instant) {
+        let mut outside = BTreeSet::new();
+        let mut problems: Vec<Problem> = self
+            .announcer
+            .problems()
+            .chain(self.reachability.problems())
+            .collect();
+        problems.retain(|problem| {
+            let found = problem.reason.get::<reason::OutsideNetworks>();
+            outside.extend(found.map(|found| found.address));
+            found.is_none_or(|found| self.reporting.unrequested.contains(&found.address))
+        });
+        self.outputs.push_back(Output::FindUnrequested(outside));
+
+        let about_node = |node: &str, reason| Problem {
+            about: ObjectReference::new("Node", &ObjectKey::new("", node), &node.into()),
+            reason,
+        };
+        if let Some(Inactive::Dropped(to)) = self.handover.why_inactive() {
+            let reason = Reason::new(reason::HandoverDropped(to.clone()));
+            problems.push(about_node(self.announcer.node_name(), reason));
+        }
+        // Without fast detection, failover is slow anyway.
+        if self.announcer.detects_fast() {
+            let nodes = self.checks.nodes_without_ping(now, &self.announcer.nodes);
+            problems.extend(
+                nodes
+                    .iter()
+                    .map(|node| about_node(node, Reason::new(reason::NoPing))),
+            );
+        }
+        remove_symptoms(&mut problems, |problem| {
+            (
+                problem.reason.code(),
+                &problem.about,
+                problem.reason.severity(),
+            )
+        });
+        let events = self.reporting.reporter.update(problems, now);
+        self.outputs.extend(events.into_iter().map(Output::Record));
+        self.outputs.push_back(Output::PublishProblems);
+    }
+}
