@@ -3,6 +3,7 @@
 //! The controller and the speaker receive events and return effects. Nothing here does I/O, reads a clock or starts a task.
 
 pub mod allocator;
+mod announcer;
 pub mod classes;
 pub mod config;
 pub mod controller;

@@ -19,8 +19,8 @@ use ipnet::IpNet;
 pub(crate) use self::rate_limit::PACKETS_PER_SECOND;
 use self::rate_limit::RateLimit;
 use self::survey::{Surveys, subnet_of};
+use crate::announcer::Event;
 use crate::ip_conflicts::{DEVICE_MEMORY, ProbeResult, Reply};
-use crate::speaker::Event;
 
 mod rate_limit;
 mod samples;

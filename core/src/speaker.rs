@@ -1,495 +1,460 @@
-//! Decides which Services this node announces by layer 2 and BGP.
+//! The speaker: one state machine, with one clock and one [table of nodes](crate::nodes).
 //!
-//! Pass each [`Event`] to [`Announcer::handle`], and apply the effects from [`Announcer::poll_effect`]. Protocol commands come before
-//! Kubernetes Events.
+//! Pass each [`Input`] to [`Speaker::handle`], carry out what [`Speaker::poll_output`] returns in that order, and send [`Input::Tick`] at
+//! [`Speaker::next_deadline`].
 //!
-//! The announcements depend on the latest state of the cluster and the configuration, not on the order of events. The exceptions are
-//! sticky ownership, the probe of new IPs, the hold-downs, and IPs whose pool was just removed. Nothing is
-//! announced before [`Event::Start`], so that a restart does not move addresses.
+//! The speaker routes the inputs to its parts. The [`Announcer`] does what MetalLB's speaker does. The other parts are additions with a state
+//! of their own: [`Handover`], the [`Prober`] of IP conflicts, [`Reachability`] probes, the [`Checks`] of other nodes, and [`DrainSteps`].
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
-use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use ferrolb_compat::go::ip::parse_ip;
-use ferrolb_protocols::layer2::Command;
-use ferrolb_protocols::layer2::interfaces::LocalNetwork;
-use ferrolb_protocols::memberlist::Held;
+use ferrolb_protocols::memberlist::{Hosts, Metadata, Name, Status};
+use ferrolb_protocols::random::Random;
 
-use self::bgp::Bgp;
-use self::claims::AnnouncedAddresses;
-use self::election::{Election, ElectionRules};
-pub use self::event::{Announcement, Drain, Effect, Event, Params, Stats};
-use self::ip_conflicts::NewIps;
-use self::later_conflicts::Unidentified;
-pub use self::machine::{Input, LEAVE_TIMEOUT, LINGER_TIME, Output, PUBLISH_DELAY, Speaker};
-use self::moves::Moves;
-pub use self::moves::{MOVE_EVENT, Move, MoveCause};
-use self::network_condition::HoldDown;
-use self::networks::OwnNetworks;
-use self::probe_requests::ProbeRequests;
-pub use self::problems::Explanation;
-use self::reboot::RebootHoldDown;
-use self::service::{Announced, Endpoints, Entry, LoadBalancer};
-use self::service_state::Pools;
-use crate::config::live::LiveConfig;
-pub use crate::ip_conflicts::ProbeResult;
-use crate::nodes::{CandidateChange, NodeTable};
-use crate::view::{self, Change, KubernetesEvent, Node, ObjectKey, Service};
+pub use self::contract::{Input, Output};
+use self::drain::DrainSteps;
+pub use self::lifecycle::{LEAVE_TIMEOUT, LINGER_TIME};
+use self::lifecycle::{Lifecycle, Phase};
+use self::reporting::Reporting;
+pub use crate::announcer::{
+    Announcement, Announcer, Drain, Effect, Event, Explanation, MOVE_EVENT, Move, MoveCause,
+    Params, ProbeResult, Stats,
+};
+use crate::handover::{self, Handover};
+use crate::nodes::{Checks, Interest};
+use crate::prober::{self, Prober};
+use crate::reachability::Reachability;
+use crate::view::Change;
 
-mod announcements;
-mod bgp;
-mod claims;
-mod configuration;
-mod election;
-mod event;
-mod ip_conflicts;
-mod later_conflicts;
-mod layer2_outage;
-mod machine;
-mod members;
-mod moves;
-mod network_condition;
-mod networks;
-mod ownership;
-mod probe_requests;
-mod problems;
-mod protected_ips;
-mod queries;
-mod reboot;
-mod service;
-mod service_state;
-#[cfg(test)]
-mod tests;
-mod weights;
+mod contract;
+mod drain;
+mod lifecycle;
+mod reporting;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum Phase {
-    #[default]
-    Starting,
-    Running,
-    Stopped,
+/// The maximum age of the metrics, and of the gossip that is not urgent.
+pub const PUBLISH_DELAY: Duration = Duration::from_millis(100);
+
+/// The interval of the work that needs no exact time: expiry, hold-downs, renewals and problem reports.
+const HOUSEKEEPING: Duration = Duration::from_secs(1);
+
+/// Seconds from 1970 to 2026, the beginning of [`Announcer::set_time`].
+const EPOCH: u64 = 1_767_225_600;
+
+/// The work that the speaker has put off.
+#[derive(Debug)]
+struct Due {
+    housekeeping_at: Instant,
+    publish_at: Option<Instant>,
+    /// These two come after all other outputs, whose results they include.
+    gossip: bool,
+    join: bool,
 }
 
-#[derive(Debug, Default)]
-pub struct Announcer {
-    params: Params,
-    phase: Phase,
-    config: LiveConfig,
-    pools: Pools,
-    services: BTreeMap<ObjectKey, Entry>,
-    election: ElectionRules,
-    pub(crate) nodes: NodeTable,
-    /// This speaker's Node. The election must not read it, because the other speakers may not watch it.
-    own_node: Option<Node>,
-    /// The last answer of [`NodeTable::ips_without_speaker`], to find the Services that a change affects.
-    protected_ips: BTreeSet<IpAddr>,
-    layer2: AnnouncedAddresses,
-    local: LocalNetwork,
-    new_ips: NewIps,
-    probe_requests: ProbeRequests,
-    moves: Moves,
-    unidentified: Unidentified,
-    bgp: Bgp,
-    /// The problems that layer 2 has found.
-    detected: Vec<ferrolb_protocols::layer2::Problem>,
-    drain: Drain,
-    missing_interfaces: BTreeSet<String>,
-    own_networks: OwnNetworks,
-    /// See [`Announcer::set_handover_gap`].
-    has_handover_gap: bool,
-    hold_down: HoldDown,
-    reboot: Option<RebootHoldDown>,
-    /// Effects for the protocols.
-    commands: VecDeque<Effect>,
-    /// Kubernetes Events.
-    reports: VecDeque<Effect>,
-    updates: u64,
+#[derive(Debug)]
+pub struct Speaker {
+    /// The time of the last input.
+    now: Instant,
+    unix_time: u64,
+    lifecycle: Lifecycle,
+    announcer: Announcer,
+    handover: Handover,
+    prober: Prober,
+    reachability: Reachability,
+    checks: Checks,
+    drain: DrainSteps,
+    reporting: Reporting,
+    due: Due,
+    outputs: VecDeque<Output>,
 }
 
-impl Announcer {
-    pub fn new(params: Params) -> Self {
+impl Speaker {
+    pub fn new(
+        now: Instant,
+        announcer: Announcer,
+        has_memberlist: bool,
+        mut random: Random,
+    ) -> Self {
+        let node = announcer.node_name().clone();
         Self {
-            election: ElectionRules::new(params.node_name.clone(), params.ignore_exclude_label),
-            nodes: NodeTable::new(params.node_name.clone()),
-            params,
-            ..Self::default()
+            now,
+            unix_time: 0,
+            lifecycle: Lifecycle::new(has_memberlist),
+            announcer,
+            handover: Handover::new(node.clone()),
+            prober: Prober::new(Random::seeded(random.next_u64())),
+            reachability: Reachability::new(node, now),
+            checks: Checks::new(random),
+            drain: DrainSteps::default(),
+            reporting: Reporting::default(),
+            due: Due {
+                housekeeping_at: now,
+                publish_at: None,
+                gossip: false,
+                join: false,
+            },
+            outputs: VecDeque::new(),
         }
     }
 
-    fn election(&self) -> Election<'_> {
-        self.election.among(self.nodes.shared())
+    pub fn announcer(&self) -> &Announcer {
+        &self.announcer
     }
 
-    pub fn handle(&mut self, now: Instant, event: Event) {
-        if self.phase == Phase::Stopped {
-            return;
+    /// Takes one input. `now` never goes back.
+    pub fn handle(&mut self, now: Instant, input: Input) {
+        self.now = now;
+        if self.lifecycle.phase_until.is_some_and(|until| until <= now) {
+            self.end_phase(now);
         }
-        let (cause, was_away) = (
-            MoveCause::of_event(&event),
-            matches!(event, Event::Start | Event::Revived),
-        );
-        match event {
-            Event::Change(change) => {
-                self.updates += 1;
-                self.handle_change(now, change);
-            }
-            Event::Tick => {
-                self.config.pass_time(now);
-                self.update_config();
-                let settings = self.config().map(|config| &config.settings);
-                if let Some(length) = settings.and_then(|settings| settings.network_hold_down) {
-                    self.hold_down.tick(now, length);
-                }
-                self.tick_reboot_hold_down(now);
-                self.own_networks.expire(now);
-                let protected = self.update_protected_ips();
-                self.elect_addresses(&protected);
-                self.update_weights(now);
-                self.expire_probe_state(now);
-                self.update_registrations(now);
-            }
-            Event::Members(members, hosts) => self.set_members(now, members, &hosts),
-            Event::Revived => {
-                self.announce_again();
-                self.note_revival(now);
-            }
-            Event::Networks(networks) => self.set_networks(now, &networks),
-            Event::LocalNetwork(local) => self.set_local_network(local),
-            Event::Probed(results) => {
-                self.new_ips_probed(&results);
-                self.probe_requests.probed(&results);
-                self.unidentified.probed(&results);
-            }
-            Event::NodeMacs(macs) => {
-                for (mac, node) in macs {
-                    self.nodes.add_probed_mac(now, node, mac);
+        match input {
+            Input::Left => self.left(now),
+            // The other speakers no longer count on this one, so it must not take any IP.
+            _ if self.lifecycle.phase >= Phase::Lingering => return,
+            Input::Stop => self.stop(now),
+            Input::OwnPodStays(stays) => self.own_pod_read(now, stays),
+            Input::Tick { unix_time } => self.tick(now, unix_time),
+            Input::Changes(changes) => {
+                for change in changes {
+                    self.apply(now, change);
                 }
             }
-            Event::ProxyArp(subnet, mac) => self.report_proxy_arp(subnet, mac),
-            Event::ForwardingChecked(works) => self.forwarding_checked(works),
-            Event::Start => self.start(),
-            Event::Observed(speakers) => self.set_observed(speakers),
-            Event::Bgp(report) => self.bgp_report(report),
-            Event::Bfd(report) => self.bfd_report(&report),
-            Event::Layer2(problems) => self.set_detected(problems),
-            Event::Drain(drain) => {
-                self.drain = drain;
-                self.update_drained();
-                self.elect_all(&CandidateChange::All);
+            Input::Members(status, hosts) => self.set_members(now, status, hosts),
+            Input::Revived => self.announce(now, Event::Revived),
+            Input::Networks(networks) => {
+                self.announce(now, Event::Networks(networks));
+                // The other speakers take over at once.
+                self.due.gossip = true;
             }
-            Event::MissingInterfaces(names) => self.missing_interfaces = names,
-            Event::CloseBgp => self.close_bgp(),
-            Event::Shutdown => self.shut_down(),
+            Input::LocalNetwork(local) => {
+                self.handover.set_links(local.links.clone());
+                self.announce(now, Event::LocalNetwork(local));
+            }
+            Input::Layer2(problems) => self.announce(now, Event::Layer2(problems)),
+            Input::Bgp(report) => self.announce(now, Event::Bgp(report)),
+            Input::Bfd(report) => self.announce(now, Event::Bfd(report)),
+            Input::ForwardingChecked(works) => self.announce(now, Event::ForwardingChecked(works)),
+            Input::MissingInterfaces(names) => {
+                self.announcer.handle(now, Event::MissingInterfaces(names))
+            }
+            Input::Unrequested(ips) => self.reporting.unrequested = ips,
+            Input::Netfilter(handover::Reply::Traffic(traffic)) => {
+                self.handover
+                    .observe(now, traffic, &mut self.announcer.nodes);
+            }
+            Input::Netfilter(reply) => {
+                if self.handover.is_activating() {
+                    self.publish_soon(now);
+                }
+                self.handover.handle(now, reply, &self.announcer);
+            }
+            Input::KernelProbed(probe, has_replied) => {
+                if self.announcer.nodes.kernel_probed(now, probe, has_replied) {
+                    self.handover.invalidate();
+                }
+                self.check_nodes(now);
+            }
+            Input::NodeIsGone(name) => {
+                self.announcer.nodes.node_is_gone(&name);
+                self.handover.invalidate();
+            }
+            Input::ReachabilityProbed(ip, outcome) => {
+                self.reachability.tested(now, self.unix_time, ip, outcome);
+                self.reporting.has_new_replies = true;
+            }
+            Input::ConflictsProbed(batch, replies) => self.prober.finish_batch(batch, replies),
+            Input::NodesListed(subnet, mut nodes) => {
+                // The members are known even if the API server is unreachable.
+                let rows = self
+                    .announcer
+                    .nodes
+                    .rows()
+                    .filter(|(_, row)| row.is_member());
+                nodes.extend(rows.filter_map(|(name, row)| Some((row.gossip_ip()?, name.clone()))));
+                self.prober.set_nodes(subnet, nodes);
+            }
         }
-        self.update_control_plane();
-        self.commands
-            .extend(self.layer2.take_commands().map(Effect::Layer2));
-        self.update_bgp();
-        self.note_moves(now, cause, was_away);
+        self.continue_start(now);
+        self.flush(now);
+        self.continue_conflict_detection(now);
     }
 
-    /// Has layer 2 repeat its gratuitous packets.
-    pub(crate) fn announce_again(&mut self) {
-        self.commands
-            .push_back(Effect::Layer2(Command::AnnounceAgain));
+    /// The next thing to do. After [`Output::Exit`], the speaker is done.
+    pub fn poll_output(&mut self) -> Option<Output> {
+        if let Some(output) = self.outputs.pop_front() {
+            return Some(output);
+        }
+        // A node failure may have grown the queue to thousands of entries.
+        self.outputs = VecDeque::new();
+        if self.lifecycle.phase >= Phase::Lingering {
+            return (self.lifecycle.phase == Phase::Exited).then_some(Output::Exit);
+        }
+        if std::mem::take(&mut self.due.gossip)
+            && let Some(metadata) = self.announcer.metadata(self.now)
+        {
+            return Some(Output::Gossip(Box::new(Metadata {
+                silent: self.reachability.listed(self.now),
+                handover: self.handover.report(),
+                ..metadata
+            })));
+        }
+        let addresses =
+            std::mem::take(&mut self.due.join).then(|| self.lifecycle.speaker_addresses.clone());
+        addresses.flatten().map(Output::Join)
     }
 
-    /// The layer 2 commands that [`Announcer::poll_effect`] is going to return.
-    pub(crate) fn layer2_commands(&self) -> impl Iterator<Item = &Command> {
-        self.commands.iter().filter_map(|effect| match effect {
-            Effect::Layer2(command) => Some(command),
-            _ => None,
-        })
+    /// When to send [`Input::Tick`]. It may be early, late or repeated.
+    pub fn next_deadline(&self) -> Option<Instant> {
+        if self.lifecycle.phase >= Phase::Lingering {
+            return self.lifecycle.phase_until;
+        }
+        [
+            Some(self.due.housekeeping_at),
+            self.due.publish_at,
+            self.lifecycle.phase_until,
+            self.handover.next_deadline(),
+            self.prober.next_deadline(self.now),
+            self.reachability.next_deadline(),
+            self.checks.next_deadline(),
+            self.drain.next_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
-    fn handle_change(&mut self, now: Instant, change: Change) {
-        match change {
-            Change::Config(source) => {
-                self.config.update(&source);
-                self.update_config();
+    fn tick(&mut self, now: Instant, unix_time: u64) {
+        self.unix_time = unix_time;
+        let seconds = unix_time.saturating_sub(EPOCH).try_into();
+        self.announcer.set_time(seconds.unwrap_or_default());
+        let is_due = |deadline: Option<Instant>| deadline.is_some_and(|at| at <= now);
+        if let Some(step) = self.drain.poll(now) {
+            self.announce(now, Event::Drain(step));
+        }
+        if is_due(self.handover.next_deadline()) {
+            self.handover.stop_waiting_for_count(&self.announcer);
+        }
+        if is_due(self.due.publish_at) {
+            self.publish(now);
+        }
+        if self.due.housekeeping_at <= now {
+            self.due.housekeeping_at = now + HOUSEKEEPING;
+            self.keep_house(now);
+        }
+        if is_due(self.reachability.next_deadline()) {
+            while let Some(test) = self.reachability.poll(now, self.announcer.nodes.speakers()) {
+                self.outputs.push_back(Output::ProbeReachability(test));
             }
-            Change::Service(service) => self.set_service(*service),
-            Change::ServiceDeleted(key) => self.remove_service(&key, "serviceDeleted"),
-            Change::Endpoints(all) => self.set_endpoints(all),
-            Change::EndpointsDeleted(service) => self.set_endpoints(view::Endpoints {
-                service,
-                ..view::Endpoints::default()
-            }),
+        }
+        self.check_nodes(now);
+    }
+
+    fn keep_house(&mut self, now: Instant) {
+        let config = self.announcer.config();
+        let timeout = config.and_then(|config| config.settings.layer2.handover_timeout);
+        if self
+            .announcer
+            .nodes
+            .expire(now, timeout.unwrap_or_default())
+        {
+            self.handover.invalidate();
+        }
+        let stats = self.announcer.stats();
+        self.announcer.handle(now, Event::Tick);
+        if self.announcer.stats() != stats {
+            self.publish_soon(now);
+        }
+        self.flush(now);
+        self.update_reachability(now);
+        if self.announcer.has_started() {
+            self.handover
+                .tick(now, &self.announcer.nodes, &self.announcer);
+        }
+        self.update_settings(now);
+        self.report_problems(now);
+    }
+
+    fn apply(&mut self, now: Instant, change: Change) {
+        let this_node = self.announcer.node_name().clone();
+        match &change {
+            Change::Synced(kind) => {
+                if self.lifecycle.missing.remove(kind) {
+                    self.outputs.push_back(Output::Known(*kind));
+                }
+                return self.continue_start(now);
+            }
+            Change::SpeakerAddresses(addresses) => {
+                if let Some(ips) = addresses {
+                    self.announcer.nodes.set_pod_ips(ips);
+                }
+                self.lifecycle.speaker_addresses = Some(addresses.clone());
+                return self.join();
+            }
             Change::Node(node) => {
-                if node.name == self.params.node_name {
-                    let is_starting = self.phase == Phase::Starting;
-                    self.hold_down.set_condition(now, node.network, is_starting);
-                    if self.set_node_labels(&node.labels) {
-                        self.update_config();
-                    }
+                if node.name == this_node && self.lifecycle.phase <= Phase::Running {
+                    self.handover.set_leaving(false);
+                    self.set_drained(now, node.is_drained);
                 }
-                self.set_node(&node.name.clone(), Some(node));
+                // As in MetalLB, a changed Node may be one that has recovered.
+                self.join();
             }
-            Change::NodeDeleted(name) => self.set_node(&name, None),
-            Change::Speakers(speakers) => {
-                let change = self.nodes.set_ready_pods(speakers);
-                self.election
-                    .ownership
-                    .set_partitioned(self.nodes.shared().is_in_minority());
-                self.log_speakers(&change);
-                self.elect_all(&change);
-            }
-            Change::IpConflicts(records) => self.set_conflict_records(now, records),
-            // Only the controller needs these.
-            Change::ProbesForbidden
-            | Change::ApiServers(_)
-            | Change::ControlPlaneEndpoint(_)
-            | Change::Namespace { .. }
-            | Change::NamespaceDeleted(_)
-            | Change::SpeakerAddresses(_)
-            | Change::Synced(_) => {}
+            Change::NodeDeleted(name) if *name == this_node => self.handover.set_leaving(true),
+            Change::NodeDeleted(_) => self.handover.invalidate(),
+            // With memberlist, the live speakers are known only from its first status on.
+            Change::Speakers(_) => self.lifecycle.knows_speakers |= !self.lifecycle.has_memberlist,
+            _ => {}
         }
+        self.announce(now, Event::Change(change));
+        self.continue_start(now);
     }
 
-    /// Returns the next effect to apply.
-    pub fn poll_effect(&mut self) -> Option<Effect> {
-        let effect = self
-            .commands
-            .pop_front()
-            .or_else(|| self.reports.pop_front());
-        if effect.is_none() {
-            // A node failure may have grown the queues to thousands of entries.
-            (self.commands, self.reports) = Default::default();
-        }
-        effect
-    }
-
-    fn set_service(&mut self, service: Service) {
-        if let Some(reboot) = &mut self.reboot {
-            reboot.add_target(&service);
-        }
-        let requests_ip = service.requests_ip();
-        let has_our_class = self.params.classes.contains(&service);
-        let (open_port, key) = (service.open_port(), service.key);
-        if service.is_load_balancer && (has_our_class || self.params.classes.class.is_none()) {
-            let ingress = service.ingress.iter();
-            let addresses = ingress.map(|text| parse_ip(text).ok_or(text.as_str()));
-            let addresses: Result<Arc<[IpAddr]>, &str> = addresses.collect();
-            let entry = self.services.entry(key.clone()).or_default();
-            let known = entry.service.get_or_insert_default();
-            known.uid = service.uid;
-            known.has_other_class = !has_our_class;
-            known.needs_no_endpoint = service.needs_no_endpoint;
-            known.port_names = service.port_names;
-            known.has_selector = !service.selector.is_empty();
-            known.is_local = service.local_traffic_policy && !service.needs_no_endpoint;
-            known.invalid_address = addresses.as_ref().err().map(|text| (*text).into());
-            let addresses = addresses.unwrap_or_default();
-            let before = std::mem::replace(&mut known.addresses, addresses.clone());
-            if before.first() != addresses.first() {
-                // The new IP has no former node.
-                (known.owner, known.former_owner, known.moves) = Default::default();
-            }
-            known.open_port = open_port;
-            known.requests_ip = requests_ip;
-            known.labels = service.labels;
-            let is_moved = service.move_to.as_ref() == Some(&self.params.node_name);
-            let was_moved = std::mem::replace(&mut known.is_moved, is_moved);
-            let ownership = &mut self.election.ownership;
-            let changed = ownership.set_request((&before, was_moved), (&addresses, is_moved));
-            self.track_new_ips(&before, &addresses);
-            self.elect(&key);
-            self.elect_addresses(&changed);
-        } else {
-            self.remove_service(&key, "notLoadBalancer");
-        }
-    }
-
-    /// Withdraws and removes a Service, but keeps its endpoints in case its type changes back to LoadBalancer.
-    fn remove_service(&mut self, key: &ObjectKey, reason: &'static str) {
-        self.withdraw(key, reason);
-        let Some(entry) = self.services.get_mut(key) else {
+    fn set_drained(&mut self, now: Instant, is_drained: bool) {
+        let Some(step) = self
+            .drain
+            .set(now, is_drained, self.announcer.has_started())
+        else {
             return;
         };
-        let service = entry.service.take();
-        if entry.endpoints == Endpoints::default() {
-            self.services.remove(key);
+        if step == Drain::No {
+            // If the drain had only just begun, other nodes have announced IPs that this one never withdrew.
+            self.announcer.announce_again();
         }
-        if let Some(mut service) = service {
-            service.set_owner(None, &mut self.election);
-            let before = (&*service.addresses, service.is_moved);
-            let changed = self.election.ownership.set_request(before, (&[], false));
-            self.track_new_ips(&service.addresses, &[]);
-            self.elect_addresses(&changed);
-        }
+        self.announce(now, Event::Drain(step));
+        self.due.gossip = true;
     }
 
-    fn set_endpoints(&mut self, all: view::Endpoints) {
-        let key = &all.service;
-        let entry = self.services.entry(key.clone()).or_default();
-        (entry.port_names, entry.endpoint_ips) = (all.port_names, all.ips);
-        entry.endpoints = Endpoints::new(&all.endpoints, &self.params.node_name);
-        if entry.service.is_some() {
-            self.elect(key);
-        } else if entry.endpoints == Endpoints::default() {
-            self.services.remove(key);
-        }
+    fn set_members(&mut self, now: Instant, status: Status, hosts: Hosts) {
+        let members = match status {
+            Status::Joining => return,
+            Status::Isolated => None,
+            Status::Members(members) => Some(members),
+        };
+        self.announce(now, Event::Members(members, hosts));
+        self.lifecycle.knows_speakers = true;
+        self.handover.invalidate();
+        self.check_nodes(now);
     }
 
-    /// `None`: the Node was deleted.
-    fn set_node(&mut self, name: &Arc<str>, node: Option<Node>) {
-        if *name == self.params.node_name {
-            self.own_node.clone_from(&node);
-        }
-        let change = self.nodes.set_node(name, node);
-        self.elect_all(&change);
+    /// Passes an event to the announcer. Its effects wait for [`Speaker::flush`].
+    fn announce(&mut self, now: Instant, event: Event) {
+        self.announcer.handle(now, event);
+        self.publish_soon(now);
     }
 
-    /// Decides again whether nodes of the control plane must announce.
-    fn update_control_plane(&mut self) {
-        if self.phase != Phase::Running || !self.election.update_control_plane(self.nodes.shared())
-        {
-            return;
-        }
-        self.elect_all(&CandidateChange::All);
-        if self.election().is_needed_although_excluded() {
-            let message = "no other node has a speaker, announcing from this node of the control plane although it has the label \
-                           node.kubernetes.io/exclude-from-external-load-balancers";
-            tracing::warn!(event = "excludeLabelIgnored", "{message}");
-            self.reports.push_back(Effect::Record(KubernetesEvent {
-                about: self.this_node(),
-                warning: true,
-                reason: "ExcludeLabelIgnored",
-                message: message.to_owned(),
-            }));
-        }
+    fn publish_soon(&mut self, now: Instant) {
+        self.due.publish_at.get_or_insert(now + PUBLISH_DELAY);
     }
 
-    fn start(&mut self) {
-        if self.phase != Phase::Starting {
-            return;
+    /// Turns the announcer's effects into outputs. The kernel must pass unknown packets on before gratuitous packets draw them here.
+    fn flush(&mut self, now: Instant) {
+        for command in self.announcer.layer2_commands() {
+            self.handover.follow(now, command, &self.announcer.nodes);
         }
-        self.phase = Phase::Running;
-        self.bgp.must_update_peers = true;
-        self.update_config();
-        tracing::info!(
-            event = "stateSynced",
-            "speaker synced, can announce IPs now"
-        );
-        if self.nodes.shared().live().is_none() {
-            self.log_speakers(&CandidateChange::All);
+        if self.announcer.has_started() {
+            self.handover.update_next_hops(now, &self.announcer.nodes);
         }
-        self.probe_withheld_ips();
-        self.check_forwarding();
-        self.elect_all(&CandidateChange::All);
-    }
-
-    fn shut_down(&mut self) {
-        // The BFD sessions stay until the process exits, so that they outlast the BGP sessions.
-        self.close_bgp();
-        self.phase = Phase::Stopped;
-        let services = self
-            .services
-            .values_mut()
-            .flat_map(|entry| &mut entry.service);
-        let announced = services.flat_map(|service| std::mem::take(&mut service.announced));
-        let withdrawn: Vec<Announced> = announced.flatten().collect();
-        for announced in &withdrawn {
-            self.count(announced, -1);
-        }
-        tracing::info!(
-            event = "shutdown",
-            announcements = withdrawn.len(),
-            "withdrawing all announcements"
-        );
-    }
-
-    /// Elects the owner of a Service, and announces or withdraws it.
-    fn elect(&mut self, key: &ObjectKey) {
-        if self.phase == Phase::Running
-            && let Some(entry) = self.services.get_mut(key)
-        {
-            let state = self.pools.state_of(entry).ok();
-            let owner =
-                state.and_then(|state| self.election.among(self.nodes.shared()).owner(state));
-            if let Some(service) = &mut entry.service {
-                service.set_owner(owner, &mut self.election);
-            }
-            self.process(key);
-        }
-    }
-
-    /// Elects the owners of Services with these addresses.
-    fn elect_addresses(&mut self, addresses: &[IpAddr]) {
-        for key in self.services_with(addresses) {
-            self.elect(&key);
-        }
-    }
-
-    /// The Services that have one of these addresses.
-    fn services_with(&self, addresses: &[IpAddr]) -> Vec<ObjectKey> {
-        if addresses.is_empty() {
-            return Vec::new();
-        }
-        let addresses: BTreeSet<&IpAddr> = addresses.iter().collect();
-        let has_one =
-            |service: &LoadBalancer| service.addresses.iter().any(|ip| addresses.contains(ip));
-        let services = self
-            .load_balancers()
-            .filter(|(_, service)| has_one(service));
-        services.map(|(key, _)| key.clone()).collect()
-    }
-
-    /// Whether sticky ownership is configured.
-    fn keeps_addresses(&self) -> bool {
-        self.config()
-            .is_some_and(|config| config.settings.layer2.is_sticky)
-    }
-
-    /// Sets the time in seconds, from any epoch that is the same for all speakers.
-    pub fn set_time(&mut self, seconds: u32) {
-        self.election.ownership.set_time(seconds);
-    }
-
-    /// The addresses that this node holds, if sticky ownership is configured.
-    pub fn held(&self) -> Option<Held> {
-        self.keeps_addresses()
-            .then(|| self.election.ownership.held())
-    }
-
-    /// Elects the owners of all Services after a change of the candidates, and processes those that this node gained or lost, or all.
-    fn elect_all(&mut self, change: &CandidateChange) {
-        if *change == CandidateChange::None || self.phase != Phase::Running {
-            return;
-        }
-        let this_node = &self.params.node_name;
-        let mut affected = Vec::new();
-        for (key, entry) in &mut self.services {
-            let state = self.pools.state_of(entry).ok();
-            let owner = state.and_then(|state| {
-                let before = state.service.owner.clone();
-                self.election
-                    .among(self.nodes.shared())
-                    .next_owner(state, before, change)
+        let requests = self.handover.take_requests();
+        self.outputs
+            .extend(requests.into_iter().map(Output::Netfilter));
+        while let Some(effect) = self.announcer.poll_effect() {
+            self.publish_soon(now);
+            self.outputs.push_back(match effect {
+                Effect::Layer2(command) => Output::Layer2(command),
+                Effect::Bgp(command) => Output::Bgp(command),
+                Effect::Bfd(command) => Output::Bfd(command),
+                Effect::Record(event) => Output::Record(event),
+                Effect::CheckForwarding(target) => Output::CheckForwarding(target),
+                Effect::Probe(ip) => {
+                    self.prober.start(now, ip);
+                    continue;
+                }
             });
-            let Some(service) = &mut entry.service else {
-                continue;
-            };
-            let was_ours = service.owner.as_ref() == Some(this_node);
-            service.set_owner(owner, &mut self.election);
-            let is_ours = service.owner.as_ref() == Some(this_node);
-            if was_ours != is_ours || *change == CandidateChange::All {
-                affected.push(key.clone());
+        }
+    }
+
+    /// Starts the queued IP conflict probes, and publishes the results of earlier ones.
+    fn continue_conflict_detection(&mut self, now: Instant) {
+        while let Some(output) = self.prober.poll(now, &self.announcer) {
+            match output {
+                prober::Output::Send(batch) => {
+                    self.outputs.push_back(Output::ProbeConflicts(batch))
+                }
+                prober::Output::ListNodes(subnet) => {
+                    self.outputs.push_back(Output::ListNodes(subnet))
+                }
+                prober::Output::Event(event) => {
+                    self.announce(now, event);
+                    self.flush(now);
+                }
             }
         }
-        for key in affected {
-            self.process(&key);
+        self.outputs
+            .push_back(Output::UpdateConflicts(self.announcer.conflict_update()));
+    }
+
+    fn check_nodes(&mut self, now: Instant) {
+        let nodes = &self.announcer.nodes;
+        let checks = self
+            .checks
+            .poll(now, nodes, &(&self.announcer, &self.handover));
+        self.outputs
+            .extend(checks.into_iter().map(Output::CheckNode));
+        self.outputs
+            .push_back(Output::ReportDead(self.checks.dead_nodes(now, nodes)));
+    }
+
+    /// Passes the settings on to the parts, and has the result gossiped.
+    fn update_settings(&mut self, now: Instant) {
+        self.due.gossip = true;
+        if self.lifecycle.phase != Phase::Reading {
+            let fault = self.announcer.layer2_outage().map(str::to_owned);
+            self.outputs.push_back(Output::Fault(fault));
         }
+        let Some(config) = self.announcer.config() else {
+            return;
+        };
+        if self.lifecycle.phase != Phase::Reading {
+            self.handover
+                .configure(now, config, self.lifecycle.has_memberlist);
+        }
+        let (settings, nodes) = (&config.settings.layer2, &self.announcer.nodes);
+        self.reachability
+            .set_enabled(now, settings.tests_addresses, nodes.speakers());
+        let interfaces: BTreeSet<String> = config
+            .l2_advertisements
+            .iter()
+            .flat_map(|advertisement| &advertisement.interfaces)
+            .chain(&settings.interfaces)
+            .cloned()
+            .collect();
+        self.outputs
+            .push_back(Output::FindMissingInterfaces(interfaces));
+        let has_gap = self.handover.gap(now, nodes).is_some();
+        self.announcer.set_handover_gap(has_gap);
+    }
+}
+
+impl Interest for (&Announcer, &Handover) {
+    fn reports_dead_nodes(&self) -> bool {
+        self.0
+            .config()
+            .is_some_and(|config| config.settings.dead_nodes)
     }
 
-    fn load_balancers(&self) -> impl Iterator<Item = (&ObjectKey, &LoadBalancer)> {
-        let entries = self.services.iter();
-        entries.filter_map(|(key, entry)| Some((key, entry.service.as_deref()?)))
+    fn can_pass_to(&self, ip: IpAddr) -> bool {
+        self.1.can_pass_to(ip)
     }
 
-    fn service_mut(&mut self, key: &ObjectKey) -> Option<&mut LoadBalancer> {
-        self.services.get_mut(key)?.service.as_deref_mut()
+    fn passes_to(&self, node: &Name) -> bool {
+        self.1.passes_to(node)
+    }
+
+    fn is_in_pool(&self, ip: IpAddr) -> bool {
+        let config = self
+            .0
+            .config()
+            .filter(|config| config.settings.detects_conflicts);
+        config.is_some_and(|config| config.pools.iter().any(|pool| pool.contains(ip)))
     }
 }

@@ -259,18 +259,17 @@ fn reused_ports_work_after_a_false_alarm_if_the_substitute_was_a_holder() {
 /// A node without a pod would drop the packet instead.
 #[test]
 fn unknown_packets_are_reset_by_the_announcing_node_in_rings_of_any_size() {
-    simulate(Manifest::ConfigMap, 6, async |cluster, _, _| {
-        for node in 0..6 {
+    simulate(Manifest::ConfigMap, 7, async |cluster, _, _| {
+        for node in 0..7 {
             // The former nodes stay in the ring.
-            let delay = Duration::from_secs(if node == 0 { 0 } else { 600 });
-            cluster.programs.lan.slow_down_counts(node, delay);
-        }
-        for node in [1, 2, 3, 4, 0, 5] {
+            cluster
+                .programs
+                .lan
+                .slow_down_counts(node, Duration::from_secs(600));
             cluster.roll_out(node).await;
             cluster.wait(2).await;
+            assert_eq!(cluster.programs.lan.reset_by(LOCAL_IP), Some(node));
         }
-        cluster.wait(20).await;
-        assert_eq!(cluster.programs.lan.reset_by(LOCAL_IP), Some(5));
     });
 }
 

@@ -16,8 +16,8 @@ use ipnet::IpNet;
 use super::rate_limit::PACKETS_PER_SECOND;
 use super::samples::Samples;
 use super::{Batch, Replies, Surroundings, Timing};
+use crate::announcer::Event;
 use crate::ip_conflicts::{ProbeResult, Reply};
-use crate::speaker::Event;
 
 /// Linux delays the replies of proxy ARP by up to 800 ms (`proxy_delay`).
 const SAMPLE_TIMING: Timing = Timing {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::speaker::Drain;
+use crate::announcer::Drain;
 
 /// When a drained node stops replying to ARP and NDP. The other speakers learn of the drain within 200 ms.
 const LAYER2_DELAY: Duration = Duration::from_millis(500);

@@ -7,12 +7,12 @@ use std::time::Instant;
 use ferrolb_protocols::layer2::Command;
 
 use super::{Output, Speaker};
+use crate::announcer::Announcement;
 use crate::config::Protocol;
 use crate::handover::{Inactive, MovedIp};
 use crate::reason::causes::remove_symptoms;
 use crate::reason::report::Reporter;
 use crate::reason::{self, Problem, Reason};
-use crate::speaker::Announcement;
 use crate::view::{ObjectKey, ObjectReference};
 
 #[derive(Debug, Default)]

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use ferrolb_protocols::bgp::{Families, PeerKey, Sessions};
 
 use super::routes::Advertisement;
+use crate::announcer::Announcer;
+use crate::announcer::service_state::{Pool, ServiceState};
 use crate::config::{Config, Peer, Selector};
 use crate::ip::IpFamily;
 use crate::reason::{self, NodeReason, PeerReason, Reason};
-use crate::speaker::Announcer;
-use crate::speaker::service_state::{Pool, ServiceState};
 use crate::text::MAX_NAMES;
 use crate::view::{Labels, ObjectKey};
 
@@ -42,7 +42,7 @@ pub(crate) struct Conditions<'a> {
 
 impl Announcer {
     /// `None`: the Service does not use BGP, or has no endpoint for it.
-    pub(in crate::speaker) fn routers<'a>(&'a self, it: ServiceState<'a>) -> Option<Routers<'a>> {
+    pub(in crate::announcer) fn routers<'a>(&'a self, it: ServiceState<'a>) -> Option<Routers<'a>> {
         let routers = Routers {
             speaker: self,
             config: self.config()?,
@@ -61,7 +61,7 @@ impl Announcer {
     }
 
     /// Whether an established session of this node carries the route that these advertisements make for an IP.
-    pub(in crate::speaker) fn is_route_carried(
+    pub(in crate::announcer) fn is_route_carried(
         &self,
         advertisements: &[Arc<Advertisement>],
         ip: IpAddr,

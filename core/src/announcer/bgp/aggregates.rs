@@ -12,11 +12,11 @@ use ipnet::IpNet;
 
 use super::routers::Routers;
 use super::routes::Advertisement;
+use crate::announcer::Announcer;
+use crate::announcer::service::Entry;
+use crate::announcer::service_state::ServiceState;
 use crate::config::Peer;
 use crate::reason::{self, Reason};
-use crate::speaker::Announcer;
-use crate::speaker::service::Entry;
-use crate::speaker::service_state::ServiceState;
 use crate::text::MAX_NAMES;
 use crate::view::Labels;
 
@@ -31,7 +31,7 @@ struct Origins<'a> {
 type OriginsByRoute<'a> = BTreeMap<(*const Advertisement, IpNet), Origins<'a>>;
 
 /// The aggregates of all Services. They are collected on first use, because most configurations have none.
-pub(in crate::speaker) struct Aggregates<'a> {
+pub(in crate::announcer) struct Aggregates<'a> {
     speaker: &'a Announcer,
     origins: OnceCell<OriginsByRoute<'a>>,
 }
@@ -41,7 +41,7 @@ fn is_aggregate(prefix: IpNet) -> bool {
 }
 
 impl<'a> Aggregates<'a> {
-    pub(in crate::speaker) fn new(speaker: &'a Announcer) -> Self {
+    pub(in crate::announcer) fn new(speaker: &'a Announcer) -> Self {
         Self {
             speaker,
             origins: OnceCell::new(),
@@ -49,7 +49,7 @@ impl<'a> Aggregates<'a> {
     }
 
     /// Why routers send connections of a Service to the wrong nodes, if this speaker is to report it.
-    pub(in crate::speaker) fn misrouted(&self, entry: &'a Entry) -> Option<Reason> {
+    pub(in crate::announcer) fn misrouted(&self, entry: &'a Entry) -> Option<Reason> {
         let speaker = self.speaker;
         let state = speaker.pools.state_of(entry).ok()?;
         let addresses = &state.service.addresses;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::routes::NamedPeer;
+use crate::announcer::Effect;
 use crate::config::settings::PeerSettings;
 use crate::config::{BfdProfile, Config, Peer};
-use crate::speaker::Effect;
 use crate::view::Labels;
 use ferrolb_protocols::bgp::{Families, Params, Password, PeerId, PeerKey, SessionError};
 use ferrolb_protocols::{bfd, bgp};

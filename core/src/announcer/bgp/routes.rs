@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 
+use crate::announcer::claims::Claims;
 use crate::config::{BgpAdvertisement, BgpType, Selector};
-use crate::speaker::claims::Claims;
 use crate::view::Labels;
 use ferrolb_protocols::bgp::{Attributes, Command, Origin, PeerId};
 

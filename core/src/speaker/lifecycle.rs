@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use ferrolb_protocols::layer2::Command;
 
 use super::{Output, Speaker};
+use crate::announcer::Event;
 use crate::config::Protocol;
-use crate::speaker::Event;
 use crate::view::Kind;
 
 /// How long the API server may take to show the speaker's own pod. Without a reply, the exit counts as a restart.

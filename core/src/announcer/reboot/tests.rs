@@ -1,9 +1,9 @@
 use std::time::Duration;
 
 use super::*;
-use crate::speaker::tests::start_of_time;
-use crate::speaker::tests::{POOLS, config, endpoints, service, speakers};
-use crate::speaker::{Event, Params};
+use crate::announcer::tests::start_of_time;
+use crate::announcer::tests::{POOLS, config, endpoints, service, speakers};
+use crate::announcer::{Event, Params};
 use crate::view::{Change, Port};
 
 /// A Service whose port identifies it in the checks.

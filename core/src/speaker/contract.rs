@@ -9,11 +9,11 @@ use ferrolb_protocols::memberlist::{Hosts, Metadata, Name, Status};
 use ferrolb_protocols::{bfd, bgp, layer2};
 use ipnet::IpNet;
 
+use crate::announcer::Announcement;
 use crate::handover;
 use crate::ip_conflicts::Update;
 use crate::nodes::{Check, KernelProbe};
 use crate::prober::{Batch, Replies};
-use crate::speaker::Announcement;
 use crate::view::{Change, Kind, KubernetesEvent};
 
 #[derive(Debug)]

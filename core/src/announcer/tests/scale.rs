@@ -19,7 +19,7 @@ fn crowd() -> Host {
     for number in 0..SERVICES {
         let name = format!("s{number}");
         host.speaker
-            .handle(cluster(&name, &[&address(number).to_string()]));
+            .handle(host.now, cluster(&name, &[&address(number).to_string()]));
         let nodes = [0, 1, 2].map(|step| format!("n{}", (number + step) % NODES));
         let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
         host.speaker.handle(host.now, endpoints(&name, &nodes));
