@@ -205,6 +205,7 @@ impl Announcer {
     fn handle_change(&mut self, now: Instant, change: Change) {
         match change {
             Change::Config(source) => {
+                self.moves.configured_at = Some(now).filter(|_| self.has_started());
                 self.config.update(&source);
                 self.update_config();
             }

@@ -19,7 +19,11 @@ use super::routine::LOCAL_IP;
 const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 1, 0, 0));
 
 /// The test gets the node that announces [`IP`].
-fn simulate(manifest: Manifest, nodes: usize, test: impl AsyncFnOnce(&mut Cluster, &Api, usize)) {
+pub(super) fn simulate(
+    manifest: Manifest,
+    nodes: usize,
+    test: impl AsyncFnOnce(&mut Cluster, &Api, usize),
+) {
     let history = History {
         seed: 1,
         manifest,
@@ -35,7 +39,7 @@ fn simulate(manifest: Manifest, nodes: usize, test: impl AsyncFnOnce(&mut Cluste
     });
 }
 
-fn neighbour(cluster: &Cluster) -> usize {
+pub(super) fn neighbour(cluster: &Cluster) -> usize {
     cluster.programs.lan.neighbour(IP).unwrap()
 }
 
@@ -44,7 +48,7 @@ fn assert_nothing_lost(cluster: &Cluster) {
     assert_eq!(cluster.programs.lan.take_lost_connections(), [""; 0]);
 }
 
-async fn configure(cluster: &mut Cluster, api: &Api, settings: &str) {
+pub(super) async fn configure(cluster: &mut Cluster, api: &Api, settings: &str) {
     api.change("configmaps", NAMESPACE, "config", |map| {
         map["data"]["ferrolb"] = json!(settings)
     });
@@ -52,7 +56,7 @@ async fn configure(cluster: &mut Cluster, api: &Api, settings: &str) {
 }
 
 /// Drops the frames of a node for a time, and returns whether the clients have changed to another node meanwhile.
-async fn interrupt(cluster: &mut Cluster, node: usize, milliseconds: u64) -> bool {
+pub(super) async fn interrupt(cluster: &mut Cluster, node: usize, milliseconds: u64) -> bool {
     cluster.programs.lan.cut(node, true);
     cluster
         .programs

@@ -29,6 +29,7 @@ mod ip_conflicts;
 mod lan;
 mod memory;
 mod mistakes;
+mod moves;
 mod networks;
 mod nodes;
 mod objects;

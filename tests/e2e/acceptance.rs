@@ -14,6 +14,8 @@ mod handover;
 mod ip_conflicts;
 #[path = "acceptance/long_lived.rs"]
 mod long_lived;
+#[path = "acceptance/moves.rs"]
+mod moves;
 #[path = "acceptance/node_failure.rs"]
 mod node_failure;
 #[path = "acceptance/restarts.rs"]

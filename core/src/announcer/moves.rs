@@ -24,8 +24,8 @@ const MAX_EVENTS: usize = 100;
 /// How many moves to this node are remembered for each Service.
 const HISTORY: usize = 4;
 
-/// Memberlist also reports a revival this soon after a restart, whose moves are recorded already.
-const SAME_RETURN: Duration = Duration::from_secs(2);
+/// How long the consequences of one cause take, such as the revival that memberlist reports after a restart.
+const SAME_CAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum MoveCause {
@@ -114,6 +114,8 @@ pub(super) struct Moves {
     pub(super) gained: Vec<(ObjectKey, Option<Arc<str>>)>,
     /// The flag is set if this speaker was away, and so has not seen the former node being elected.
     unreported: Vec<(ObjectKey, Move, bool)>,
+    /// When the configuration has last changed. Some settings only move IPs a moment later, by gossip.
+    pub(super) configured_at: Option<Instant>,
     /// By [`MoveCause`].
     pub(super) counts: [u64; MoveCause::ALL.len()],
 }
@@ -121,6 +123,10 @@ pub(super) struct Moves {
 impl Announcer {
     /// Finds the causes of the moves that an event has led to.
     pub(super) fn note_moves(&mut self, now: Instant, default: MoveCause, was_away: bool) {
+        let default = match self.moves.configured_at {
+            Some(at) if now < at + SAME_CAUSE => MoveCause::ConfigurationChanged,
+            _ => default,
+        };
         // A partitioned node takes all IPs, but no client follows it.
         let shared = self.nodes.shared();
         let is_partitioned = shared.has_members() && shared.is_in_minority();
@@ -164,7 +170,7 @@ impl Announcer {
         let rows = self.nodes.rows().filter(|(_, row)| row.is_current(now));
         let lost = rows
             .clone()
-            .filter(|(_, row)| !row.is_member() || row.age(now) < SAME_RETURN);
+            .filter(|(_, row)| !row.is_member() || row.age(now) < SAME_CAUSE);
         if (1..rows.count().div_ceil(2) + 1).contains(&lost.count()) {
             return;
         }
@@ -175,7 +181,7 @@ impl Announcer {
                 service
                     .moves
                     .last()
-                    .is_some_and(|last| now > last.at + SAME_RETURN)
+                    .is_some_and(|last| now > last.at + SAME_CAUSE)
             })
             .map(|(key, _)| (key.clone(), None))
             .collect();

@@ -198,6 +198,7 @@ fn drain_counts_connections_and_waits_for_them() {
         assert!(metrics.contains(&series), "{metrics}");
     });
     judge("drain --wait", outcome.all_survive());
+    super::moves::wait_until_reported(&ip, &format!("from node-{node}"), "drained");
     // The clients' FIN packets have reached the drained node, too.
     println!("{}", drain(&["--wait=2m"]).unwrap());
     for node in stack::nodes() {
@@ -227,6 +228,7 @@ fn connections_survive_an_update_and_a_killed_speaker() {
         wait_until_sent_to(&ip, node);
     });
     judge("rolling update", outcome.all_survive());
+    super::moves::wait_until_reported(&ip, &format!("to node-{node}"), "node-returned");
 
     let outcome = long_lived::during(&[&ip], |client| {
         // The kubelet restarts the speaker at once the first time, and later after a backoff in which the IP moves.

@@ -133,6 +133,7 @@ fn ip_fails_over_and_returns_after_a_reboot() {
             thread::sleep(Duration::from_secs(2));
         })
     });
+    super::moves::wait_until_reported(&echo_ip, &format!("from node-{node}"), "node-failed");
     judge(
         "a crash resets the node's connections",
         crash.are_reset_until(crashed_at),

@@ -1,0 +1,30 @@
+//! What the operator is told about an IP that has moved. Other acceptance tests call this after their moves.
+
+#![expect(clippy::print_stdout, reason = "the commands' output is of interest")]
+
+use crate::{LATER, lab, wait_for};
+
+/// Waits until `kubectl describe` and `ferrolb explain` show a move of an echo Service. `direction` is like `from node-1` or `to node-2`.
+pub(super) fn wait_until_reported(ip: &str, direction: &str, cause: &str) {
+    let service = format!("echo-{}", ip.replace('.', "-"));
+    let event = wait_for("an Event names the node and the cause", LATER, || {
+        let description = lab::try_run("kubectl", &["describe", "service", &service]).ok()?;
+        description
+            .lines()
+            .find(|line| line.contains(direction) && line.contains(cause))
+            .map(str::to_owned)
+    });
+    // During an outage, the command exits with 1.
+    let (Ok(explanation) | Err(explanation)) =
+        lab::try_run(env!("CARGO_BIN_EXE_ferrolb"), &["explain", &service]);
+    println!("{event}\n{explanation}");
+    let arrow = match direction.split_once(' ').unwrap() {
+        ("from", node) => format!("{node} ->"),
+        (_, node) => format!("-> {node}"),
+    };
+    assert!(
+        explanation
+            .lines()
+            .any(|line| line.contains(&arrow) && line.ends_with(cause))
+    );
+}
