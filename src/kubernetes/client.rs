@@ -29,6 +29,7 @@ use tower::{BoxError, ServiceExt as _};
 use super::retry::{Backoff, Limits};
 
 mod connection;
+mod throttling;
 mod transport;
 
 pub(super) use connection::Credentials;
@@ -76,12 +77,13 @@ struct Link {
 }
 
 impl Server {
-    /// Connects, or fails if the API server does not respond.
+    /// Connects for a command, or fails if the API server does not respond.
     pub(super) async fn connect(
         credentials: Credentials<'_>,
         namespace: Option<&str>,
     ) -> anyhow::Result<Self> {
-        let (server, endpoint) = Self::new(credentials, namespace).await?;
+        let (server, endpoint) =
+            Self::with_layer(credentials, namespace, throttling::with_retries).await?;
         let answer = server.read_version(&endpoint.address).await;
         answer.map_err(|error| endpoint.cannot_connect(&error))?;
         Ok(server)
@@ -130,9 +132,19 @@ impl Server {
         credentials: Credentials<'_>,
         namespace: Option<&str>,
     ) -> anyhow::Result<(Self, Endpoint)> {
+        Self::with_layer(credentials, namespace, std::convert::identity).await
+    }
+
+    /// `layer` wraps the main connection.
+    async fn with_layer(
+        credentials: Credentials<'_>,
+        namespace: Option<&str>,
+        layer: fn(Http) -> Http,
+    ) -> anyhow::Result<(Self, Endpoint)> {
         let link = Arc::<Link>::default();
         let ([client, failover_client], endpoint) =
-            connection::prepare(credentials, namespace, |http| observed(http, &link)).await?;
+            connection::prepare(credentials, namespace, |http| layer(observed(http, &link)))
+                .await?;
         let server = Self {
             client,
             failover_client,
@@ -169,6 +181,10 @@ impl Server {
             "connected to the API server"
         );
         Ok(())
+    }
+
+    pub(super) fn is_reachable(&self) -> bool {
+        *self.link.state.borrow() != State::Unreachable
     }
 
     /// Whether the error means that RBAC denies the request, as opposed to a 403 from an API server that is still loading its RBAC rules.

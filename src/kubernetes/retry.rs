@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use crate::process::system;
 
 /// A longer `Retry-After` is shortened to this, so that one wrong response cannot stop a task.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
+pub(super) const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// After this many doublings, every backoff has reached its maximum.
 const MAX_DOUBLINGS: usize = 32;

@@ -56,6 +56,14 @@ pub(super) async fn prepare(
     if let Some(namespace) = namespace {
         config.default_namespace = namespace.to_owned();
     }
+    if !endpoint.uses_tls() {
+        // As in client-go, credentials are never sent in clear text.
+        config.auth_info = kube::config::AuthInfo {
+            impersonate: config.auth_info.impersonate.take(),
+            impersonate_groups: config.auth_info.impersonate_groups.take(),
+            ..Default::default()
+        };
+    }
     let agent = HeaderValue::from_static(concat!("ferrolb/", env!("CARGO_PKG_VERSION")));
     config.headers.push((USER_AGENT, agent));
     let timeouts = match credentials {
@@ -129,6 +137,10 @@ fn without_password(url: &Uri) -> String {
 }
 
 impl Endpoint {
+    fn uses_tls(&self) -> bool {
+        self.address.starts_with("https://")
+    }
+
     /// Explains in one line why the first request has failed, and what to do.
     pub(super) fn cannot_connect(&self, error: &kube::Error) -> anyhow::Error {
         let route = match &self.proxy {
@@ -145,6 +157,11 @@ impl Endpoint {
             return cause.to_string();
         }
         match (error, cause.downcast_ref::<rustls::Error>()) {
+            (kube::Error::Api(status), _) if status.code == 401 && !self.uses_tls() => {
+                format!(
+                    "the server requires credentials (HTTP 401), which are only sent over TLS; use an https:// URL in {origin}"
+                )
+            }
             (kube::Error::Api(status), _) if status.code == 401 => {
                 format!("the credentials were rejected (HTTP 401); renew them in {origin}")
             }
@@ -164,6 +181,12 @@ impl Endpoint {
                 CertificateError::UnknownIssuer | CertificateError::BadSignature => format!(
                     "the server's certificate is signed by an unknown CA; check certificate-authority in {origin}"
                 ),
+                // rustls has no variant of its own for this error of webpki.
+                CertificateError::Other(other) if other.to_string() == "CaUsedAsEndEntity" => {
+                    format!(
+                        "the server's certificate is its own CA (CA:TRUE), which FerroLB's TLS library rejects; give the server a separate certificate that the certificate-authority in {origin} signs, or connect through `kubectl proxy`"
+                    )
+                }
                 _ => format!("{cause}; check this machine's clock and the server's certificate"),
             },
             _ => format!("{cause}; check that the API server runs, and its URL in {origin}"),

@@ -1,40 +1,76 @@
+use std::sync::Arc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpListener;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio_rustls::TlsAcceptor;
 
 use super::*;
 use crate::kubernetes::client::Server;
 use crate::test_log::Log;
 
-/// An API server that knows only its version. Returns its address, and the header `Authorization` of each request.
-async fn api_server() -> (String, tokio::sync::mpsc::UnboundedReceiver<String>) {
+/// An API server that knows only its version. Returns its entry for a kubeconfig, and the header `Authorization` of each request.
+async fn api_server() -> (Value, UnboundedReceiver<String>) {
+    api_server_with("https", IsCa::NoCa).await
+}
+
+async fn api_server_with(scheme: &'static str, is_ca: IsCa) -> (Value, UnboundedReceiver<String>) {
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    params.is_ca = is_ca;
+    let certificate = params.self_signed(&key).unwrap();
+    let pem = format!(
+        "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
+        BASE64_STANDARD.encode(certificate.der())
+    );
+    let tls = rustls::ServerConfig::builder()
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate.into()], key.into())
+        .unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = format!("http://{}", listener.local_addr().unwrap());
-    let (sender, headers) = tokio::sync::mpsc::unbounded_channel();
+    let cluster = json!({
+        "server": format!("{scheme}://{}", listener.local_addr().unwrap()),
+        "certificate-authority-data": BASE64_STANDARD.encode(pem),
+    });
+    let (sender, headers) = unbounded_channel();
     tokio::spawn(async move {
-        let (mut stream, _) = listener.accept().await.unwrap();
-        let mut request = Vec::new();
-        while stream.read_buf(&mut request).await.unwrap() > 0 {
-            if !request.ends_with(b"\r\n\r\n") {
-                continue;
-            }
-            let text = String::from_utf8(std::mem::take(&mut request)).unwrap();
-            let header = text
-                .lines()
-                .find_map(|line| line.strip_prefix("authorization: "));
-            sender.send(header.unwrap_or_default().to_owned()).unwrap();
-            let body = r#"{"major":"1","minor":"33","gitVersion":"v1.33.0"}"#;
-            let answer = format!(
-                "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}",
-                body.len()
-            );
-            stream.write_all(answer.as_bytes()).await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        if scheme == "http" {
+            serve(stream, sender).await;
+        } else if let Ok(stream) = TlsAcceptor::from(Arc::new(tls)).accept(stream).await {
+            serve(stream, sender).await;
         }
     });
-    (address, headers)
+    (cluster, headers)
+}
+
+async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, sender: UnboundedSender<String>) {
+    let mut request = Vec::new();
+    while stream
+        .read_buf(&mut request)
+        .await
+        .is_ok_and(|read| read > 0)
+    {
+        if !request.ends_with(b"\r\n\r\n") {
+            continue;
+        }
+        let text = String::from_utf8(std::mem::take(&mut request)).unwrap();
+        let header = text
+            .lines()
+            .find_map(|line| line.strip_prefix("authorization: "));
+        sender.send(header.unwrap_or_default().to_owned()).unwrap();
+        let body = r#"{"major":"1","minor":"33","gitVersion":"v1.33.0"}"#;
+        let answer = format!(
+            "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        stream.write_all(answer.as_bytes()).await.unwrap();
+    }
 }
 
 fn file(text: &str) -> NamedTempFile {
@@ -67,8 +103,8 @@ async fn sends_tokens_without_line_breaks() {
         json!({"token": "abc\n"}),
         json!({"tokenFile": token_file.path()}),
     ] {
-        let (address, mut headers) = api_server().await;
-        let kubeconfig = kubeconfig(&json!({"server": address}), &user);
+        let (cluster, mut headers) = api_server().await;
+        let kubeconfig = kubeconfig(&cluster, &user);
         let server = Server::connect(credentials(&kubeconfig), None)
             .await
             .unwrap();
@@ -94,9 +130,9 @@ async fn renews_the_token_of_a_plugin_when_it_expires() {
             json!({"token": token, "expirationTimestamp": format!("{year}-01-01T00:00:00Z")});
         std::fs::write(&output, json!({"status": status}).to_string()).unwrap();
     };
-    let (address, mut headers) = api_server().await;
+    let (cluster, mut headers) = api_server().await;
     let user = json!({"exec": {"command": "cat", "args": [output.path()]}});
-    let kubeconfig = kubeconfig(&json!({"server": address}), &user);
+    let kubeconfig = kubeconfig(&cluster, &user);
     print("expired", 2000);
     let (server, _) = Server::new(credentials(&kubeconfig), None).await.unwrap();
     for token in ["renewed", "not requested"] {
@@ -114,8 +150,8 @@ async fn sends_a_password_or_the_token_of_an_auth_provider() {
         (json!({"auth-provider": oidc}), "Bearer abc"),
         (json!({"token": ""}), ""),
     ] {
-        let (address, mut headers) = api_server().await;
-        let kubeconfig = kubeconfig(&json!({"server": address}), &user);
+        let (cluster, mut headers) = api_server().await;
+        let kubeconfig = kubeconfig(&cluster, &user);
         Server::connect(credentials(&kubeconfig), None)
             .await
             .unwrap();
@@ -130,7 +166,10 @@ async fn refuses_invalid_tokens() {
         json!({"token": "a\nb"}),
         json!({"tokenFile": token_file.path()}),
     ] {
-        let kubeconfig = kubeconfig(&json!({"server": "http://127.0.0.1"}), &user);
+        let kubeconfig = kubeconfig(
+            &json!({"server": "https://127.0.0.1", "insecure-skip-tls-verify": true}),
+            &user,
+        );
         assert!(Server::new(credentials(&kubeconfig), None).await.is_err());
     }
 }
@@ -145,7 +184,7 @@ async fn logs_why_it_waits() {
         "command": "/bin/sh", "args": ["-c", r#"test -s "$0" && cat "$0" && : >"$0""#, credential.path()],
     });
     let kubeconfig = kubeconfig(
-        &json!({"server": "http://127.0.0.1"}),
+        &json!({"server": "https://127.0.0.1", "insecure-skip-tls-verify": true}),
         &json!({"exec": exec}),
     );
     let log = Log::default();
@@ -167,7 +206,7 @@ async fn shows_no_secrets_of_a_kubeconfig() {
         let env = json!([{"name": "PASSWORD", "value": "S3CRET"}]);
         let exec = json!({"command": "/bin/sh", "args": ["-c", script], "env": env});
         kubeconfig(
-            &json!({"server": "http://127.0.0.1"}),
+            &json!({"server": "https://127.0.0.1", "insecure-skip-tls-verify": true}),
             &json!({"exec": exec}),
         )
     };
@@ -188,4 +227,42 @@ async fn shows_no_secrets_of_a_kubeconfig() {
     let kubeconfig = kubeconfig(&json!({"server": url}), &user);
     let (_, endpoint) = Server::new(credentials(&kubeconfig), None).await.unwrap();
     assert_eq!(endpoint.address, "http://127.0.0.1/");
+}
+
+#[tokio::test]
+async fn prefers_the_token_file_and_sends_nothing_in_clear_text() {
+    let token_file = file("current");
+    for (scheme, user, expected) in [
+        (
+            "https",
+            json!({"token": "old", "tokenFile": token_file.path()}),
+            "Bearer current",
+        ),
+        (
+            "https",
+            json!({"token": "old", "tokenFile": "/nonexistent"}),
+            "Bearer old",
+        ),
+        ("http", json!({"token": "old"}), ""),
+        ("http", json!({"username": "a", "password": "b"}), ""),
+        ("http", json!({"exec": {"command": "false"}}), ""),
+    ] {
+        let (cluster, mut headers) = api_server_with(scheme, IsCa::NoCa).await;
+        Server::connect(credentials(&kubeconfig(&cluster, &user)), None)
+            .await
+            .unwrap();
+        assert_eq!(headers.recv().await.unwrap(), expected);
+    }
+}
+
+#[tokio::test]
+async fn names_a_server_certificate_that_is_its_own_ca() {
+    let (cluster, _headers) =
+        api_server_with("https", IsCa::Ca(BasicConstraints::Unconstrained)).await;
+    let kubeconfig = kubeconfig(&cluster, &json!({}));
+    let error = Server::connect(credentials(&kubeconfig), None)
+        .await
+        .err()
+        .unwrap();
+    assert!(error.to_string().contains("its own CA"), "{error}");
 }

@@ -129,10 +129,14 @@ fn configured_authorization(user: &AuthInfo) -> anyhow::Result<Option<Authorizat
             );
         };
         Authorization::bearer(token, Renewal::Never)
+    } else if let Some(path) = non_empty(user.token_file.clone()) {
+        // As in client-go, the file has precedence, and `token` applies until the file can be read.
+        Authorization::from_file(&path).or_else(|error| match exposed(user.token.as_ref()) {
+            Some(token) => Authorization::bearer(&token, Renewal::File(path)),
+            None => Err(error),
+        })
     } else if let Some(token) = exposed(user.token.as_ref()) {
         Authorization::bearer(&token, Renewal::Never)
-    } else if let Some(path) = non_empty(user.token_file.clone()) {
-        Authorization::from_file(&path)
     } else if let Some(name) = non_empty(user.username.clone()) {
         let password = exposed(user.password.as_ref()).unwrap_or_default();
         let encoded = BASE64_STANDARD.encode(format!("{name}:{password}"));
