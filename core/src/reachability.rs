@@ -39,6 +39,12 @@ const RETRY: Duration = Duration::from_secs(2);
 /// The retry interval before an address's first reply. Pods without a readiness probe are ready before they listen.
 const FIRST_RETRY: Duration = Duration::from_secs(15);
 
+/// The interval between probes of an unreachable address, so that its problem ends soon after the repair.
+const RECHECK: Duration = Duration::from_secs(5);
+
+/// While this many probes are scheduled, further unreachable addresses wait for their round. That limits the load in a large outage.
+const MAX_RECHECKS: usize = 100;
+
 /// When another node has taken over an address, clients and routers need a moment to learn it.
 const SETTLE: Duration = Duration::from_secs(10);
 
@@ -305,6 +311,10 @@ impl Reachability {
                     let has_answered = address.has_answered();
                     let pause = if has_answered { RETRY } else { FIRST_RETRY };
                     self.extra.insert((now + pause, ip));
+                } else if self.extra.len() < MAX_RECHECKS
+                    && self.extra.iter().all(|(_, scheduled)| *scheduled != ip)
+                {
+                    self.extra.insert((now + RECHECK, ip));
                 }
             }
         }

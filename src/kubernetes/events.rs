@@ -86,8 +86,14 @@ async fn send_all(server: Server, source: EventSource, mut waiting: mpsc::Receiv
         };
         let operation = "record events";
         let sent = server.ask(operation, || send(&server, &source, &occurrence));
+        let mut sent = std::pin::pin!(sent);
+        let mut result = timeout(RETRY_FOR, &mut sent).await;
+        // No other Event could be sent either, and the first Event of an outage often names its cause.
+        while result.is_err() && !server.is_reachable() {
+            result = timeout(RETRY_FOR, &mut sent).await;
+        }
         // No permission, or the namespace is being deleted.
-        if let Ok(Err(error)) = timeout(RETRY_FOR, sent).await {
+        if let Ok(Err(error)) = result {
             server.log_rejection(operation, &error);
         }
     }

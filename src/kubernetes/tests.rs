@@ -1082,6 +1082,26 @@ async fn creates_an_event_again_after_it_has_expired() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn keeps_the_first_event_of_a_long_outage() {
+    let end = tokio::time::Instant::now() + Duration::from_secs(65);
+    let outage = move |_, _: &str| {
+        if tokio::time::Instant::now() < end {
+            Answer::ConnectionRefused
+        } else {
+            Answer::Json(200, json!({"metadata": {}, "involvedObject": {}}))
+        }
+    };
+    let requests = record(outage, &["cause", "later"]).await;
+    let last: Vec<_> = requests
+        .iter()
+        .rev()
+        .take(2)
+        .map(|seen| &seen.body["message"])
+        .collect();
+    assert_eq!(last, ["later", "cause"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn retries_an_event_until_the_server_has_recovered() {
     let restarting = |number, _: &str| match number {
         0 => Answer::ConnectionRefused,

@@ -234,8 +234,16 @@ impl Announcer {
         let is_routed = service.announced[Protocol::Bgp as usize].is_some();
         let networks = self.own_networks.subnets();
         let declared = &self.config()?.settings.layer2.on_link_subnets;
+        // A link that is down says nothing about the pool, and has a problem of its own.
+        let without_carrier = self.detected.iter().filter_map(|found| match found {
+            Found::NoCarrier { networks, .. } => Some(networks),
+            _ => None,
+        });
         let is_outside = |ip: &&IpAddr| {
-            let mut on_link = networks.clone().chain(declared);
+            let mut on_link = networks
+                .clone()
+                .chain(declared)
+                .chain(without_carrier.clone().flatten());
             !is_routed && !on_link.any(|subnet| subnet.contains(*ip))
         };
         let address = *announced.addresses.iter().find(is_outside)?;

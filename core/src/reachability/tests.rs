@@ -346,3 +346,22 @@ fn thousands_of_tests_are_sent_in_groups() {
         .map(|at| cluster.log.iter().filter(|(time, ..)| time == at).count());
     assert!(largest.max().unwrap() <= 110, "evenly spread");
 }
+
+#[test]
+fn problem_ends_soon_after_the_repair() {
+    for (nodes, healthy_for) in [(2, 0), (2, 60), (3, 0), (3, 60)] {
+        for broken_for in [300, 315, 330] {
+            let mut cluster = Cluster::new(nodes);
+            cluster.run(healthy_for);
+            cluster.broken.insert(ip(1), Outcome::NoConnection);
+            cluster.run(broken_for);
+            assert_eq!(cluster.problems().len() + cluster.warnings().len(), 1);
+            // The probe of each round must not start another series of probes.
+            let probes = cluster.log.iter().filter(|(.., probed)| *probed == ip(1));
+            assert!(probes.count() < 160);
+            cluster.broken.clear();
+            cluster.run(6);
+            assert!(cluster.problems().is_empty() && cluster.warnings().is_empty());
+        }
+    }
+}

@@ -245,6 +245,11 @@ pub struct NoAnswer {
 }
 
 impl NoAnswer {
+    /// Whether a message of this reason is about TCP connections that time out.
+    pub fn is_about_timeout(message: &str) -> bool {
+        message.contains("does not answer connections")
+    }
+
     /// Whether a message of this reason is about ARP or NDP instead of TCP. Speakers of every release report only the message.
     pub fn is_about_neighbor_discovery(message: &str) -> bool {
         [Protocol::Arp, Protocol::Ndp].iter().any(|protocol| {

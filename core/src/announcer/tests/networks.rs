@@ -261,3 +261,28 @@ fn names_the_networks_of_the_node_without_those_of_its_pods() {
     });
     assert_eq!(reasons, [expected]);
 }
+
+#[test]
+fn link_without_a_carrier_does_not_blame_the_pool() {
+    let mut host = Host::running();
+    host.speaker.set_networks(now(), &BTreeSet::new());
+    host.handle(endpoints("web", &["a"]));
+    host.handle(local("web", &["10.0.1.1"]));
+    for (subnet, expected) in [
+        ("172.17.0.0/16", "outside-networks"),
+        ("10.0.0.0/8", "no-carrier"),
+    ] {
+        host.handle(Event::Layer2(vec![
+            ferrolb_protocols::layer2::Problem::NoCarrier {
+                interface: "eth0".to_owned(),
+                networks: [subnet.parse().unwrap()].into(),
+            },
+        ]));
+        let codes: Vec<&str> = host
+            .speaker
+            .problems()
+            .map(|problem| problem.reason.code())
+            .collect();
+        assert_eq!(codes, [expected]);
+    }
+}
