@@ -1,5 +1,6 @@
 //! Finds the configuration in files, in every form in which people keep it: the ConfigMap or its text, Helm values, also inside the
 //! objects of GitOps tools, Kubespray's variables, and custom resources.
+//! This list is closed: for any other form, `unchecked` advises to check the rendered output.
 //!
 //! `ferrolb check`, `migrate` and `standalone` read an [`Input`], or the inputs of a [`repository`], and then ask for its [`Contents`].
 
@@ -111,6 +112,12 @@ impl Input {
 
     pub fn files(&self) -> impl Iterator<Item = &File> {
         self.files.iter().map(Arc::as_ref)
+    }
+
+    /// Remarks on how the files were read. They are neither errors nor warnings.
+    pub fn notes(&self) -> impl Iterator<Item = Problem<'_>> {
+        self.files()
+            .flat_map(|file| file.notes.iter().map(|note| (&*file.name, note.clone())))
     }
 
     /// All objects of a kind, and the objects that have no kind.

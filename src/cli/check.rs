@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use ferrolb_compat::yaml::Position;
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::config::{BgpType, Config};
+use ferrolb_core::text::list;
 use ferrolb_core::view::ConfigSource;
 
 use crate::input::repository::{self, Group};
@@ -13,6 +14,7 @@ use crate::input::{Causes, Contents, NOT_CHECKED, Source};
 use crate::terminal::plain::{Plain, write_json};
 
 mod backends;
+mod clashes;
 mod objects;
 mod report;
 mod services;
@@ -34,18 +36,34 @@ pub const USAGE: u8 = 2;
 /// Exit codes: 0 no errors, 1 errors or no configuration, 2 usage error or unreadable file.
 #[derive(Debug, Clone, clap::Args)]
 pub struct CheckArgs {
-    /// A file, or a folder with its subfolders; `-` for standard input
+    /// Files, or folders with their subfolders, which are checked together; `-` for standard input
     #[arg(value_name = "FILE", default_value = "-")]
-    pub file: PathBuf,
+    pub files: Vec<PathBuf>,
     /// What must support the configuration: MetalLB 0.12 with native BGP, MetalLB 0.12 with FRR, or FerroLB
     #[arg(long, value_name = "native|frr|ferrolb", default_value = "ferrolb", value_parser = parse_mode)]
     pub mode: std::option::Option<BgpType>,
-    /// Write the result as JSON
-    #[arg(long)]
+    /// The output format
+    #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t)]
+    pub output: Format,
+    /// The same as -o json
+    #[arg(long, conflicts_with = "output")]
     pub json: bool,
     /// Also fail if there are warnings, or if input was not checked
     #[arg(long)]
     pub strict: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum Format {
+    #[default]
+    Text,
+    Json,
+}
+
+impl CheckArgs {
+    pub fn reads_stdin(&self) -> bool {
+        self.files.iter().any(|path| path.as_os_str() == "-")
+    }
 }
 
 fn parse_mode(mode: &str) -> Result<Option<BgpType>, String> {
@@ -57,7 +75,7 @@ fn parse_mode(mode: &str) -> Result<Option<BgpType>, String> {
     }
 }
 
-/// Checks a file or a folder, and returns the exit code.
+/// Checks files and folders, and returns the exit code.
 ///
 /// # Errors
 /// The result cannot be written.
@@ -68,23 +86,25 @@ pub fn run(
     stderr: &mut dyn Write,
 ) -> io::Result<u8> {
     let (stdout, stderr) = (&mut Plain(stdout), &mut Plain(stderr));
-    let groups = match repository::read(&args.file, stdin) {
+    let groups = match repository::read_all(&args.files, stdin) {
         Ok(groups) => groups,
         Err(error) => {
-            writeln!(
-                stderr,
-                "error: cannot read {}: {error}",
-                args.file.display()
-            )?;
+            writeln!(stderr, "error: cannot read {error}")?;
             return Ok(USAGE);
         }
     };
     let name = match &groups[..] {
-        [only] if !args.file.is_dir() => only.input.name.clone(),
-        _ => args.file.display().to_string(),
+        [only] if !args.files.iter().any(|path| path.is_dir()) => only.input.name.clone(),
+        _ => list(
+            &args
+                .files
+                .iter()
+                .map(|path| path.display())
+                .collect::<Vec<_>>(),
+        ),
     };
     let reports = check_all(&name, &groups, args.mode);
-    if args.json {
+    if args.json || args.output == Format::Json {
         write_json(stdout, &report::to_json(&reports))?;
     } else {
         report::write(&reports, stdout)?;
@@ -102,8 +122,13 @@ pub fn run(
     Ok(VALID)
 }
 
-/// A valid configuration, as controller and speaker read it from a cluster and as they understand it.
-type ValidConfig = (ConfigSource, Config);
+#[derive(Clone)]
+struct ValidConfig {
+    /// The configuration as controller and speaker read it from a cluster.
+    source: ConfigSource,
+    parsed: Config,
+    file_with_pools: Option<String>,
+}
 
 /// A group whose own configurations have been checked.
 struct CheckedGroup<'i> {
@@ -121,10 +146,16 @@ fn check_all<'i>(name: &'i str, groups: &'i [Group], mode: Option<BgpType>) -> V
         .map(|group| check_configurations(group, mode))
         .collect();
     let only = only_configuration(&checked);
-    let (mut reports, others): (Vec<_>, Vec<_>) = checked
+    let reports: Vec<Report<'_>> = checked
         .into_iter()
         .map(|group| check_objects(group, only.as_ref()))
-        .partition(Report::needs_own_verdict);
+        .collect();
+    let clashes = match &only {
+        Some((_, config)) if groups.len() > 1 => clashes::find(groups, config, &reports),
+        _ => Vec::new(),
+    };
+    let (mut reports, others): (Vec<_>, Vec<_>) =
+        reports.into_iter().partition(Report::needs_own_verdict);
     let is_alone = reports.is_empty();
     let mut rest = Report::sum(if is_alone { name } else { "other files" }, others);
     if is_alone && rest.services == 0 && !rest.has_helm_values {
@@ -141,6 +172,7 @@ fn check_all<'i>(name: &'i str, groups: &'i [Group], mode: Option<BgpType>) -> V
             pools => pools,
         };
     }
+    rest.add_notes(clashes);
     reports.push(rest);
     reports
 }
@@ -155,7 +187,8 @@ fn only_configuration<'i>(groups: &[CheckedGroup<'i>]) -> Option<(&'i str, Valid
         configs.map(|config| (group.report.name, config))
     });
     let (name, first) = all.next()?;
-    let is_only = !first.1.pools.is_empty() && all.all(|(_, other)| other.1 == first.1);
+    let is_only =
+        !first.parsed.pools.is_empty() && all.all(|(_, other)| other.parsed == first.parsed);
     is_only.then(|| (name, first.clone()))
 }
 
@@ -168,16 +201,17 @@ fn check_configurations(group: &Group, mode: Option<BgpType>) -> CheckedGroup<'_
         has_helm_values: contents.has_helm_values(),
         ..Report::default()
     };
+    report.add_notes(input.notes());
     let has_resources = contents.sources.iter().any(Source::is_resources);
     let configs: Vec<ValidConfig> = contents
         .sources
         .iter()
         .filter_map(|source| check_source(source, has_resources, mode, &mut report))
         .collect();
-    if configs.iter().any(|(_, config)| !config.pools.is_empty()) {
+    if configs.iter().any(|config| !config.parsed.pools.is_empty()) {
         report.pools = Pools::Own {
-            pools: configs.iter().map(|(_, config)| config.pools.len()).sum(),
-            peers: configs.iter().map(|(_, config)| config.peers.len()).sum(),
+            pools: configs.iter().map(|config| config.parsed.pools.len()).sum(),
+            peers: configs.iter().map(|config| config.parsed.peers.len()).sum(),
         };
     }
     let has_unknown_config = configs.len() < contents.sources.len()
@@ -223,12 +257,16 @@ fn check_source<'i>(
         let help = "remove one; with MetalLB 0.12's manifests, the ConfigMap is used";
         report.add("warning", source.name, warning.help(help));
     }
-    checked.config.map(|config| (source.to_view(), config))
+    checked.config.map(|parsed| ValidConfig {
+        source: source.to_view(),
+        parsed,
+        file_with_pools: source.file_with_pools().map(str::to_owned),
+    })
 }
 
 /// Checks the Services and other objects of a group. `only` is the configuration for a group that has none of its own.
 ///
-/// Each group is compared with it separately: the folders of a repository are often alternatives, whose Services never meet in a cluster.
+/// Each group is compared with it separately. [`clashes`] compares the groups with each other.
 fn check_objects<'i>(
     checked: CheckedGroup<'i>,
     only: Option<&(&'i str, ValidConfig)>,

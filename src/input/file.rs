@@ -28,6 +28,8 @@ pub struct File {
     pub(super) is_incidental: bool,
     /// Whether the folder of the file is a Helm chart.
     pub(super) is_beside_chart: bool,
+    /// Where the values of replaced variables come from.
+    pub(super) notes: Vec<Diagnostic>,
     /// See [`File::publisher`].
     pub(super) publisher: OnceLock<Option<Publisher>>,
     line_starts: OnceLock<Vec<usize>>,
@@ -118,6 +120,11 @@ impl File {
         self.name == STDIN
             || is_manifest(self.name.as_ref())
             || lines.next().is_some_and(|line| FIRST_LINE.is_match(line))
+    }
+
+    /// Whether this is a manifest in which Flux may replace variables.
+    pub fn has_variables(&self) -> bool {
+        is_manifest(self.name.as_ref()) && !self.is_embedded && self.text.contains("${")
     }
 
     pub(super) fn is_kustomization(&self) -> bool {

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ferrolb_core::config::error::Diagnostic;
+use ferrolb_core::text::list;
 
 use self::kustomization::Kustomization;
 use self::sets::FileSet;
@@ -22,6 +23,7 @@ use super::files::{
 };
 use super::{File, Input, config_map, formats, kubespray};
 
+mod flux;
 mod kustomization;
 mod sets;
 
@@ -63,6 +65,69 @@ pub fn read(path: &Path, stdin: &mut dyn Read) -> io::Result<Vec<Group>> {
             is_patched: false,
         }]);
     }
+    let (sets, selected) = read_sets(path)?;
+    Ok(into_groups(sets, selected))
+}
+
+/// Reads several paths as parts of one repository. The files among them belong together, like those of one folder.
+///
+/// # Errors
+/// As for [`read`]. The message begins with the path.
+pub fn read_all(paths: &[PathBuf], stdin: &mut dyn Read) -> io::Result<Vec<Group>> {
+    if let [path] = paths {
+        return read(path, stdin).map_err(named(path));
+    }
+    let (mut sets, mut selected) = (Vec::<FileSet>::new(), BTreeSet::new());
+    let (repositories, files): (Vec<_>, Vec<_>) =
+        paths.iter().partition(|path| is_repository(path));
+    for path in repositories {
+        let (mut found, names) = read_sets(path).map_err(named(path))?;
+        // One of the folders may contain another.
+        found.retain(|new| {
+            !sets
+                .iter()
+                .any(|set| set.folder == new.folder && set.files.keys().eq(new.files.keys()))
+        });
+        sets.extend(found);
+        selected.extend(names);
+    }
+    let mut explicit = FileSet {
+        is_explicit: true,
+        ..FileSet::default()
+    };
+    let mut names = Vec::new();
+    for path in files {
+        // Standard input and pipes have no canonical path.
+        let key = path.canonicalize().unwrap_or_else(|_| path.clone());
+        if sets
+            .iter()
+            .chain([&explicit])
+            .any(|set| set.files.contains_key(&key))
+        {
+            continue;
+        }
+        let input = Input::read(path, stdin).map_err(named(path))?;
+        selected.extend(input.selected.iter().cloned());
+        names.push(input.name);
+        explicit
+            .files
+            .extend(input.files.into_iter().map(|file| (key.clone(), file)));
+    }
+    explicit.name = list(&names);
+    sets.push(explicit);
+    sets::attach_parts(&mut sets);
+    Ok(into_groups(sets, selected))
+}
+
+fn into_groups(sets: Vec<FileSet>, selected: BTreeSet<String>) -> Vec<Group> {
+    let selected = Arc::new(selected);
+    sets.into_iter()
+        .flat_map(|set| set.into_groups(&selected))
+        .collect()
+}
+
+/// The files of a folder or a kustomization, and the names for [`Input::selected`].
+fn read_sets(path: &Path) -> io::Result<(Vec<FileSet>, BTreeSet<String>)> {
     let folder = if path.is_dir() { path } else { folder_of(path) };
     let root = folder.canonicalize()?;
     let mut reader = Reader {
@@ -76,6 +141,7 @@ pub fn read(path: &Path, stdin: &mut dyn Read) -> io::Result<Vec<Group>> {
     };
     let sets = if path.is_dir() {
         reader.walk()?;
+        reader.resolve_variables();
         let mut sets = reader.kustomized()?;
         sets.extend(reader.others(&sets));
         sets::attach_parts(&mut sets);
@@ -83,9 +149,7 @@ pub fn read(path: &Path, stdin: &mut dyn Read) -> io::Result<Vec<Group>> {
     } else {
         vec![reader.follow(root)?]
     };
-    let selected = Arc::new(reader.selected);
-    let groups = sets.into_iter().flat_map(|set| set.into_groups(&selected));
-    Ok(groups.collect())
+    Ok((sets, reader.selected))
 }
 
 struct Reader<'a> {
@@ -139,6 +203,33 @@ impl Reader<'_> {
             }
         }
         Ok(())
+    }
+
+    fn resolve_variables(&mut self) {
+        if !self
+            .files
+            .values()
+            .flatten()
+            .any(|file| file.has_variables())
+        {
+            return;
+        }
+        let manifests = self
+            .files
+            .keys()
+            .filter(|path| is_manifest(path))
+            .filter_map(|path| Some((self.display(path), small_text(path)?)));
+        let variables = flux::Variables::read(manifests);
+        for file in self
+            .files
+            .values_mut()
+            .flatten()
+            .filter(|file| file.has_variables())
+        {
+            if let Some(resolved) = variables.substitute(file) {
+                *file = Arc::new(resolved);
+            }
+        }
     }
 
     /// Reads a file once.

@@ -12,7 +12,7 @@ use ferrolb_core::view::{ConfigSource, ObjectKey, SETTINGS_KEY};
 use serde_json::Value;
 
 use super::tree::{Assembled, Tree};
-use super::{File, Problem, config_map, to_value};
+use super::{File, Problem, STDIN, config_map, to_value};
 
 /// A configuration in one of the formats.
 #[derive(Debug)]
@@ -84,6 +84,20 @@ impl<'i> Source<'i> {
 
     pub fn is_resources(&self) -> bool {
         matches!(self.form, Form::Resources(..) | Form::AssembledResources(_))
+    }
+
+    /// The name of the first file with a pool, unless that is standard input.
+    pub fn file_with_pools(&self) -> Option<&'i str> {
+        let name = match &self.form {
+            Form::Resources(objects, _) => {
+                let (file, _) = objects
+                    .iter()
+                    .find(|(_, object)| object.text(&["kind"]).ends_with("AddressPool"))?;
+                &file.name
+            }
+            _ => self.name,
+        };
+        (name != STDIN).then_some(name)
     }
 
     /// Among several configurations of one format, the one that is closest to what the cluster gets has the lowest rank.

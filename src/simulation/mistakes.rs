@@ -203,7 +203,8 @@ fn run_check(objects: &[Value]) -> (u8, String) {
         .map(|object| serde_yaml::to_string(object).unwrap())
         .collect();
     let args = check::CheckArgs {
-        file: "-".into(),
+        files: vec!["-".into()],
+        output: check::Format::Text,
         mode: None,
         json: false,
         strict: false,

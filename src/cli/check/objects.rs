@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use ferrolb_compat::go::ip::parse_ip;
 use ferrolb_compat::yaml::NodeRef;
+use ferrolb_core::config::Pool;
 use ferrolb_core::config::error::Diagnostic;
-use ferrolb_core::config::{Config, Pool};
-use ferrolb_core::view::{Change, ConfigSource, REQUESTS};
+use ferrolb_core::view::{Change, REQUESTS};
 
 use super::backends::Workloads;
 use super::{Report, ValidConfig, services};
@@ -24,9 +24,9 @@ pub(super) fn check<'i>(
 ) -> usize {
     let pools: Vec<&Pool> = configs
         .iter()
-        .flat_map(|(_, config)| &config.pools)
+        .flat_map(|config| &config.parsed.pools)
         .collect();
-    let ignores_new = |(_, config): &(_, Config)| !config.format.new_service_fields();
+    let ignores_new = |config: &ValidConfig| !config.parsed.format.new_service_fields();
     let ignores_new = !configs.is_empty() && configs.iter().all(ignores_new);
     let (mut services, mut namespaces) = (Vec::new(), Vec::new());
     let (mut files, mut load_balancers) = (Vec::new(), 0);
@@ -50,16 +50,7 @@ pub(super) fn check<'i>(
                 services.push(place);
                 files.push(&*file.name);
             }
-            "Namespace" => {
-                let labels = object.get(&["metadata", "labels"]);
-                let labels = labels.into_iter().flat_map(NodeRef::pairs);
-                namespaces.push(Change::Namespace {
-                    name: name.into(),
-                    labels: labels
-                        .map(|(key, value)| (key.to_owned(), value.text(&[]).to_owned()))
-                        .collect(),
-                });
-            }
+            "Namespace" => namespaces.push(namespace(object)),
             "Node" => {
                 for (severity, problem) in place.check_node(&pools) {
                     report.add(severity, &file.name, problem);
@@ -78,8 +69,7 @@ pub(super) fn check<'i>(
             _ => {}
         }
     }
-    let sources: Vec<ConfigSource> = configs.iter().map(|(source, _)| source.clone()).collect();
-    for (index, (severity, problem)) in services::check(&services, &sources, &namespaces) {
+    for (index, (severity, problem)) in services::check(&services, configs, &namespaces) {
         report.add(severity, files[index], problem);
     }
     for (place, file) in services.iter().zip(files) {
@@ -88,6 +78,18 @@ pub(super) fn check<'i>(
         }
     }
     load_balancers
+}
+
+pub(super) fn namespace(object: NodeRef<'_>) -> Change {
+    Change::Namespace {
+        name: object.text(&["metadata", "name"]).into(),
+        labels: object
+            .get(&["metadata", "labels"])
+            .into_iter()
+            .flat_map(NodeRef::pairs)
+            .map(|(key, value)| (key.to_owned(), value.text(&[]).to_owned()))
+            .collect(),
+    }
 }
 
 /// Whether an object is in MetalLB's namespace. In a folder, an object without a namespace belongs to some application.

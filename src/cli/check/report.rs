@@ -15,6 +15,8 @@ pub(super) struct Report<'i> {
     /// The file or folder.
     pub(super) name: &'i str,
     pub(super) problems: Vec<ReportLine<'i>>,
+    /// Remarks that change neither the verdict nor the exit code.
+    pub(super) notes: Vec<ReportLine<'i>>,
     /// Errors beyond the number that a parser lists.
     pub(super) omitted: usize,
     /// Whether the files have a configuration, even an invalid one.
@@ -58,6 +60,15 @@ impl<'i> Report<'i> {
         });
     }
 
+    pub(super) fn add_notes(&mut self, notes: impl IntoIterator<Item = (&'i str, Diagnostic)>) {
+        self.notes
+            .extend(notes.into_iter().map(|(file, diagnostic)| ReportLine {
+                severity: "note",
+                file,
+                diagnostic,
+            }));
+    }
+
     pub(super) fn errors(&self) -> usize {
         let errors = self
             .problems
@@ -87,6 +98,7 @@ impl<'i> Report<'i> {
         };
         for report in reports {
             sum.problems.extend(report.problems);
+            sum.notes.extend(report.notes);
             sum.has_helm_values |= report.has_helm_values;
             sum.pools = report.pools;
             sum.services += report.services;
@@ -149,19 +161,19 @@ impl<'i> Report<'i> {
 
 /// Several overlays can include one file. Its problems are listed with the first overlay only.
 fn distinct<'r>(
-    problems: &'r [ReportLine<'r>],
+    problems: impl Iterator<Item = &'r ReportLine<'r>>,
     seen: &mut HashSet<String>,
 ) -> Vec<&'r ReportLine<'r>> {
     let is_new =
         |problem: &&ReportLine<'_>| seen.insert(format!("{} {}", problem.file, problem.diagnostic));
-    problems.iter().filter(is_new).collect()
+    problems.filter(is_new).collect()
 }
 
 /// Writes one line for each problem, like a compiler, and one verdict for each report.
 pub(super) fn write(reports: &[Report<'_>], out: &mut dyn Write) -> io::Result<()> {
     let mut seen = HashSet::new();
     for report in reports {
-        for problem in distinct(&report.problems, &mut seen) {
+        for problem in distinct(report.problems.iter().chain(&report.notes), &mut seen) {
             let (file, severity) = (problem.file, problem.severity);
             let Position { line, column } = problem.diagnostic.position;
             let diagnostic = Diagnostic {
@@ -196,28 +208,31 @@ pub(super) fn write(reports: &[Report<'_>], out: &mut dyn Write) -> io::Result<(
     Ok(())
 }
 
-pub(super) fn to_json(reports: &[Report<'_>]) -> Value {
-    let mut seen = HashSet::new();
-    let problems = reports
-        .iter()
-        .flat_map(|report| distinct(&report.problems, &mut seen));
-    let diagnostics = problems.map(|problem| {
-        let diagnostic = &problem.diagnostic;
-        json!({
-            "severity": problem.severity,
-            "file": problem.file,
-            "code": diagnostic.code,
-            "line": diagnostic.position.line,
-            "column": diagnostic.position.column,
-            "path": diagnostic.path,
-            "field": diagnostic.field,
-            "message": diagnostic.message,
-            "help": diagnostic.help,
+fn lines_to_json<'r>(lines: impl Iterator<Item = &'r ReportLine<'r>>) -> Vec<Value> {
+    distinct(lines, &mut HashSet::new())
+        .into_iter()
+        .map(|problem| {
+            let diagnostic = &problem.diagnostic;
+            json!({
+                "severity": problem.severity,
+                "file": problem.file,
+                "code": diagnostic.code,
+                "line": diagnostic.position.line,
+                "column": diagnostic.position.column,
+                "path": diagnostic.path,
+                "field": diagnostic.field,
+                "message": diagnostic.message,
+                "help": diagnostic.help,
+            })
         })
-    });
+        .collect()
+}
+
+pub(super) fn to_json(reports: &[Report<'_>]) -> Value {
     json!({
         "valid": reports.iter().all(|report| report.errors() == 0),
         "complete": reports.iter().all(|report| report.skipped() == 0),
-        "diagnostics": diagnostics.collect::<Vec<_>>(),
+        "diagnostics": lines_to_json(reports.iter().flat_map(|report| &report.problems)),
+        "notes": lines_to_json(reports.iter().flat_map(|report| &report.notes)),
     })
 }

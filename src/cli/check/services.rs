@@ -9,12 +9,13 @@ use ferrolb_compat::names::{
 };
 use ferrolb_compat::yaml::NodeRef;
 use ferrolb_core::controller::Controller;
-use ferrolb_core::reason::{self, Problem, Reason, closest_annotations};
+use ferrolb_core::reason::{self, ConfigLocation, Problem, Reason, closest_annotations};
 use ferrolb_core::view::{
     Change, ConfigSource, FOREIGN_ANNOTATIONS, Kind, ObjectKey, Service, is_for_us,
 };
 use serde_json::json;
 
+use super::ValidConfig;
 use super::objects::{Found, Manifest};
 use crate::input::to_value;
 use crate::kubernetes::objects;
@@ -50,12 +51,10 @@ fn any_address() -> ConfigSource {
     }
 }
 
-/// Finds the problems that the Services would have in a new cluster with each of these configurations.
-pub(super) fn check<'i>(
-    services: &[Manifest<'i>],
-    sources: &[ConfigSource],
-    namespaces: &[Change],
-) -> Vec<(usize, Found)> {
+/// The Services as the controller sees them, each with the index of its manifest.
+type Views = BTreeMap<ObjectKey, (usize, Service)>;
+
+pub(super) fn views(services: &[Manifest<'_>]) -> Views {
     let views = services
         .iter()
         .map(|place| serde_json::from_value(to_value(place.object)));
@@ -78,29 +77,50 @@ pub(super) fn check<'i>(
         }
         Some((view.key.clone(), (index, view)))
     });
-    let views: BTreeMap<ObjectKey, (usize, Service)> = views.collect();
-    let any = [any_address()];
-    let has_config = !sources.is_empty();
-    let sources = if has_config { sources } else { &any };
-    let decide = |source: &ConfigSource| {
-        let mut controller = Controller::default();
-        let mut services: Vec<&(usize, Service)> = views.values().collect();
-        // kubectl creates the Services in this order.
-        services.sort_by_key(|(index, _)| *index);
-        let services = services.into_iter();
-        let services = services.map(|(_, view)| Change::Service(Box::new(view.clone())));
-        let changes = std::iter::once(Change::Config(source.clone().into()));
-        for change in changes
-            .chain(namespaces.iter().cloned())
-            .chain([Change::Synced(Kind::Services)])
-            .chain(services)
-        {
-            controller.apply(change);
-        }
-        while controller.reconcile() {}
-        controller.problems().collect::<Vec<Problem>>()
-    };
-    let mut problems = sources.iter().map(decide);
+    views.collect()
+}
+
+/// Runs the controller of a new cluster that has these Services.
+pub(super) fn decide(views: &Views, source: &ConfigSource, namespaces: &[Change]) -> Controller {
+    let mut controller = Controller::default();
+    let mut services: Vec<&(usize, Service)> = views.values().collect();
+    // kubectl creates the Services in this order.
+    services.sort_by_key(|(index, _)| *index);
+    let services = services
+        .into_iter()
+        .map(|(_, view)| Change::Service(Box::new(view.clone())));
+    for change in std::iter::once(Change::Config(source.clone().into()))
+        .chain(namespaces.iter().cloned())
+        .chain([Change::Synced(Kind::Services)])
+        .chain(services)
+    {
+        controller.apply(change);
+    }
+    while controller.reconcile() {}
+    controller
+}
+
+/// Finds the problems that the Services would have in a new cluster with each of these configurations.
+pub(super) fn check(
+    services: &[Manifest<'_>],
+    configs: &[ValidConfig],
+    namespaces: &[Change],
+) -> Vec<(usize, Found)> {
+    let views = views(services);
+    let has_config = !configs.is_empty();
+    let fallback = (!has_config).then(any_address);
+    let file_with_pools = configs
+        .first()
+        .and_then(|config| config.file_with_pools.as_deref());
+    let mut problems = configs
+        .iter()
+        .map(|config| &config.source)
+        .chain(&fallback)
+        .map(|source| {
+            decide(&views, source, namespaces)
+                .problems()
+                .collect::<Vec<Problem>>()
+        });
     let mut common = problems.next().unwrap_or_default();
     for other in problems {
         common.retain(|one| {
@@ -119,14 +139,17 @@ pub(super) fn check<'i>(
                 .is_some_and(|missing| !missing.selects_pool);
         let is_known = !is_elsewhere && (has_config || reason.is::<reason::InvalidRequest>());
         let (index, _) = views.get(&about.key).filter(|_| is_known)?;
-        Some((*index, services.get(*index)?.of_reason(reason)))
+        Some((
+            *index,
+            services.get(*index)?.of_reason(reason, file_with_pools),
+        ))
     });
     found.collect()
 }
 
 impl Manifest<'_> {
     /// Converts a reason to a problem that is located at the Service's request.
-    fn of_reason(&self, reason: &Reason) -> Found {
+    pub(super) fn of_reason(&self, reason: &Reason, file_with_pools: Option<&str>) -> Found {
         let code = reason.code();
         let annotation = |name: &str| {
             let annotations = self.object.get(&["metadata", "annotations"])?;
@@ -148,7 +171,16 @@ impl Manifest<'_> {
         } else {
             "warning"
         };
-        (severity, problem.help(reason.fix()))
+        let fix = reason.fix();
+        let help = match (reason.location(), file_with_pools) {
+            // With Helm values, the files have no such ConfigMap.
+            (Some(ConfigLocation::ConfigMap(map)), Some(file)) => {
+                fix.replace(&map.to_string(), file)
+            }
+            (Some(_), Some(file)) => format!("{fix}; see the pools in {file}"),
+            _ => fix,
+        };
+        (severity, problem.help(help))
     }
 
     /// Finds mistakes in a Service's annotations. `ignores_new`: the configuration is the ConfigMap, with which FerroLB ignores annotations

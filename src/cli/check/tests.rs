@@ -1,6 +1,7 @@
 use clap::Parser as _;
 use serde_json::{Value, json};
 
+mod across_folders;
 mod folder;
 mod forms;
 mod repositories;

@@ -21,6 +21,8 @@ pub(super) struct FileSet {
     /// Patches are fragments of objects, and cannot be checked by themselves.
     pub(super) patches: BTreeSet<PathBuf>,
     pub(super) is_patched: bool,
+    /// Whether the user has named each file, so that none of them is skipped as unrelated.
+    pub(super) is_explicit: bool,
 }
 
 /// The kind and name of each object of a configuration in a file.
@@ -116,7 +118,7 @@ impl FileSet {
             input: Input {
                 name: name.to_owned(),
                 files,
-                is_folder: true,
+                is_folder: !self.is_explicit,
                 selected: selected.clone(),
             },
             doubt: self.is_patched.then(unchecked::patches).or(doubt),

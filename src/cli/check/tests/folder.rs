@@ -27,16 +27,21 @@ impl Folder {
         }
     }
 
+    /// The absolute path of `start`, which is empty or begins with a slash.
+    pub(super) fn path(&self, start: &str) -> String {
+        format!("{}{start}", self.root)
+    }
+
     /// Checks the folder, or the path `start` in it. Paths in the output start with `.`.
     pub(super) fn check(&self, start: &str, flags: &[&str]) -> (u8, String) {
-        let path = format!("{}{start}", self.root);
+        let path = self.path(start);
         let (code, output) = super::check("", &[&[&*path], flags].concat());
         (code, output.replace(&self.root, "."))
     }
 
     /// The exit status, and standard error followed by standard output.
     pub(super) fn convert(&self, start: &str) -> (u8, String) {
-        let (code, stdout, stderr) = migrate(&["convert", &format!("{}{start}", self.root)], "");
+        let (code, stdout, stderr) = migrate(&["convert", &self.path(start)], "");
         (code, (stderr + &stdout).replace(&self.root, "."))
     }
 }

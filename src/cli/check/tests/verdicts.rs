@@ -246,7 +246,14 @@ fn a_folder_has_one_verdict_wherever_the_check_starts() {
         "{alone}"
     );
     let rest = "other files: valid (Services: 2, with the pools of ./lb)\n2 groups of files: 1 with errors, 0 not fully checked\n";
-    assert_eq!(folder.check("", &[]), (INVALID, alone + rest));
+    let (code, output) = folder.check("", &[]);
+    let (notes, others): (Vec<&str>, Vec<&str>) = output
+        .split_inclusive('\n')
+        .partition(|line| line.contains("[service-clash]"));
+    assert_eq!(
+        (code, notes.len(), others.concat()),
+        (INVALID, 1, alone + rest)
+    );
 
     let folder = Folder::new(&[
         ("kustomization.yaml", "resources: [config.yaml]"),
