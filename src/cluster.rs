@@ -39,6 +39,11 @@ pub trait Cluster: Clone + Send + Sync + 'static {
         write: view::StatusWrite,
     ) -> impl Future<Output = Result<(), WriteError>> + Send;
 
+    /// Whether the API server has responded to the last request.
+    fn is_reachable(&self) -> bool {
+        true
+    }
+
     /// Queues a Kubernetes Event, or drops it if the queue is full. Never blocks.
     fn record(&self, event: view::KubernetesEvent);
 

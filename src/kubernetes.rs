@@ -243,6 +243,10 @@ impl Cluster for Kubernetes {
         self.write(&write).await
     }
 
+    fn is_reachable(&self) -> bool {
+        self.0.server.is_reachable()
+    }
+
     fn record(&self, event: KubernetesEvent) {
         self.0.events.record(event);
     }

@@ -38,6 +38,73 @@ fn alerts(documents: &str) -> Value {
     rules.unwrap()["spec"].clone()
 }
 
+fn annotations(summary: &str, description: &str) -> Value {
+    json!({"summary": summary, "description": description, "message": description})
+}
+
+/// The chart's rules with these further options of Helm.
+fn rules_of_chart(options: &[&str]) -> Vec<Value> {
+    let values = "--set=prometheus.prometheusRule.enabled=true,prometheus.rbacPrometheus=false";
+    let arguments = [&["template", "metallb", "charts/ferrolb", values], options].concat();
+    rules(&run(
+        "helm",
+        &arguments,
+        Path::new(env!("CARGO_MANIFEST_DIR")),
+    ))
+}
+
+fn rules(documents: &str) -> Vec<Value> {
+    alerts(documents)["groups"][0]["rules"]
+        .as_array()
+        .unwrap()
+        .clone()
+}
+
+#[test]
+#[ignore = "needs helm: run by tests/run release"]
+fn chart_and_manifest_differ_only_in_their_selectors() {
+    let selector = regex::Regex::new(r"\{.*?\}").unwrap();
+    let without_selectors = |mut rules: Vec<Value>| {
+        for rule in &mut rules {
+            rule["expr"] = json!(selector.replace_all(rule["expr"].as_str().unwrap(), ""));
+        }
+        rules
+    };
+    assert_eq!(
+        without_selectors(rules_of_chart(&[
+            "--set=prometheus.podMonitor.enabled=true"
+        ])),
+        without_selectors(rules(&file("prometheus-operator.yaml")))
+    );
+}
+
+#[test]
+#[ignore = "needs helm: run by tests/run release"]
+fn chart_does_not_miss_pods_that_it_does_not_monitor() {
+    for values in [
+        "prometheus.scrapeAnnotations=true",
+        "prometheus.podMonitor.enabled=true,speaker.enabled=false,controller.enabled=false",
+    ] {
+        let rules = json!(rules_of_chart(&["--set", values])).to_string();
+        assert!(!rules.contains("absent("), "{rules}");
+    }
+}
+
+#[test]
+#[ignore = "needs helm: run by tests/run release"]
+fn documented_values_restore_the_severities_of_later_charts() {
+    let page = include_str!("../docs/replace-later-metallb.md");
+    let (_, values) = page.split_once("# severities.yaml\n").unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, values.split_once("```").unwrap().0).unwrap();
+    let defaults = json!(rules_of_chart(&[])).to_string();
+    assert_eq!(defaults.matches(r#""severity":"alert""#).count(), 3);
+    assert_eq!(
+        json!(rules_of_chart(&["-f", file.path().to_str().unwrap()])).to_string(),
+        defaults.replace(r#""severity":"alert""#, r#""severity":"critical""#)
+    );
+}
+
 #[test]
 #[ignore = "needs promtool: run by tests/run release"]
 fn alert_names_the_problem_when_it_lasts() {
@@ -45,7 +112,7 @@ fn alert_names_the_problem_when_it_lasts() {
         r#"ferrolb_problem{code="no-endpoint",object="Service default/web",pod="speaker-1"}"#;
     let expected = json!([{
         "exp_labels": {"severity": "warning", "code": "no-endpoint", "object": "Service default/web"},
-        "exp_annotations": {"message": "Service default/web: no-endpoint, see ferrolb status"},
+        "exp_annotations": annotations("The load balancer reports no-endpoint", "Service default/web: no-endpoint, see ferrolb status"),
     }]);
     let test = json!({
         "rule_files": ["alerts.yaml"],
@@ -80,17 +147,20 @@ fn reports_only_the_full_pool(alerts: &Value, excluded: Option<&str>) {
         (
             "MetalLBAddressPoolExhausted",
             "alert",
-            "address pool full is exhausted",
+            annotations("Address pool exhausted", "address pool full is exhausted"),
         ),
         (
             "MetalLBAddressPoolUsage85Percent",
             "warning",
-            "100 percent of address pool full are in use",
+            annotations(
+                "Address pool nearly exhausted",
+                "100 percent of address pool full are in use",
+            ),
         ),
     ];
-    let expected = expected.map(|(name, severity, message)| {
+    let expected = expected.map(|(name, severity, annotations)| {
         let labels = json!({"namespace": "lb", "pool": "full", "severity": severity});
-        let alert = json!({"exp_labels": labels, "exp_annotations": {"message": message}});
+        let alert = json!({"exp_labels": labels, "exp_annotations": annotations});
         json!({"eval_time": "2m", "alertname": name, "exp_alerts": [alert]})
     });
     let test = json!({

@@ -64,6 +64,10 @@ prometheus:
     enabled: false
     additionalLabels: {}
     annotations: {}
+    # These three need podMonitor or serviceMonitor.
+    speakerDown: {enabled: true, labels: {severity: warning}}
+    noSpeaker: {enabled: true, labels: {severity: critical}}
+    noController: {enabled: true, labels: {severity: critical}}
     # What ferrolb_problem shows: docs/problems.md explains each.
     problem: {enabled: true, labels: {severity: warning}}
     staleConfig: {enabled: true, labels: {severity: warning}}

@@ -128,6 +128,8 @@ pub async fn drive<C: Cluster>(
         }
         driver.poll_probes();
         driver.context.metrics.publish(driver.controller.stats());
+        let is_leader = driver.role.may_write() && driver.cluster.is_reachable();
+        driver.context.metrics.set_leader(is_leader);
         driver.publish_configuration();
     }
 }

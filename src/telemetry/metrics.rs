@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ferrolb_compat::names::metric;
@@ -217,6 +217,7 @@ pub struct Controller {
     pub stats: ArcSwap<controller::Stats>,
     /// The number of status writes by outcome: conflict, rejected, API server unavailable, and success.
     writes: [AtomicU64; 4],
+    is_leader: AtomicBool,
 }
 
 impl Controller {
@@ -230,6 +231,7 @@ impl Controller {
         let stats = self.stats.load();
         (state.has_config, state.is_config_stale) = (stats.config_loaded, stats.config_stale);
         self.problems.fill(state);
+        state.is_leader = Some(self.is_leader.load(Ordering::Relaxed));
         for pool in &stats.pools {
             let usage = pool.total();
             let (used, total) = (usage.in_use, usage.capacity);
@@ -241,6 +243,10 @@ impl Controller {
 
     pub fn publish(&self, stats: controller::Stats) {
         self.stats.store(Arc::new(stats));
+    }
+
+    pub fn set_leader(&self, is_leader: bool) {
+        self.is_leader.store(is_leader, Ordering::Relaxed);
     }
 
     /// Counts the write of a status.
@@ -269,6 +275,10 @@ impl Controller {
             stats.update_errors + rejected + unavailable,
         );
         self.problems.collect(out);
+        samples! { out, &[],
+            /// 1 if this controller can assign IPs: it is the leader, and reaches the API server.
+            Gauge "ferrolb_controller_leader" => self.is_leader.load(Ordering::Relaxed);
+        }
         for pool in &stats.pools {
             let labels = [("pool", &*pool.name)];
             for (version, usage) in [("", pool.total()), ("ipv4_", pool.v4), ("ipv6_", pool.v6)] {

@@ -25,6 +25,8 @@ pub struct ComponentState {
     /// Whether the newest configuration is rejected or deleted.
     pub is_config_stale: bool,
     pub problems: Vec<ProblemReport>,
+    /// Whether this controller can assign IPs. `None`: the component does not report that.
+    pub is_leader: Option<bool>,
     /// The controller's pools, by name.
     pub pools: BTreeMap<String, PoolUsage>,
     pub announced: Vec<Announced>,

@@ -2,6 +2,13 @@
 {{- define "ferrolb.usedAddresses" -}}
 max by (namespace, pool) (metallb_allocator_addresses_in_use_total{{ with . }}{pool!~{{ quote . }}}{{ end }})
 {{- end }}
+{{- /* Takes a summary and a description. Receivers for MetalLB's chart 0.12 read `message`, those for later charts the other two. */ -}}
+{{- define "ferrolb.alertTexts" -}}
+annotations:
+  summary: {{ first . | quote }}
+  description: {{ last . | quote }}
+  message: {{ last . | quote }}
+{{- end }}
 {{- $allAddresses := "max by (namespace, pool) (metallb_allocator_addresses_total)" }}
 {{- $fullname := include "ferrolb.fullname" . }}
 {{- with .Values.prometheus.podMonitor }}
@@ -154,37 +161,60 @@ spec:
   - name: {{ $fullname }}.rules
     rules:
     {{- $job := printf "{job=%q}" (include "ferrolb.name" $) }}
+    {{- /* Only the monitors guarantee these labels. With another scrape configuration, a healthy release could look absent. */}}
+    {{- $hasMonitor := or $.Values.prometheus.podMonitor.enabled $.Values.prometheus.serviceMonitor.enabled }}
+    {{- /* Kubernetes keeps 58 characters of a workload's name in the names of its pods. */}}
+    {{- $pods := printf `namespace=%q, pod=~"%%.58s.+", container!="frr-metrics"` $.Release.Namespace }}
+    {{- $speakers := printf $pods (print $fullname "-speaker-") }}
+    {{- $controllers := printf $pods (print $fullname "-controller-") }}
+    {{- if and $hasMonitor $.Values.speaker.enabled (.speakerDown).enabled }}
+    - alert: FerroLBSpeakerDown
+      expr: {{ printf "up{%s} == 0" $speakers | quote }}
+      for: 2m
+      labels: {{ toJson .speakerDown.labels }}
+      {{- include "ferrolb.alertTexts" (list "A speaker is down" "the speaker {{ $labels.pod }} is down or cannot be scraped, see ferrolb status") | nindent 6 }}
+    {{- end }}
+    {{- if and $hasMonitor $.Values.speaker.enabled (.noSpeaker).enabled }}
+    - alert: FerroLBNoSpeaker
+      expr: {{ printf "absent(up{%s} == 1)" $speakers | quote }}
+      for: 2m
+      labels: {{ toJson .noSpeaker.labels }}
+      {{- include "ferrolb.alertTexts" (list "No speaker is up" "no speaker can be scraped, so load balancer IPs may be unreachable, see ferrolb status") | nindent 6 }}
+    {{- end }}
+    {{- if and $hasMonitor $.Values.controller.enabled (.noController).enabled }}
+    - alert: FerroLBNoController
+      expr: {{ printf "absent(up{%s} == 1 unless on (namespace, pod) ferrolb_controller_leader == 0)" $controllers | quote }}
+      for: 2m
+      labels: {{ toJson .noController.labels }}
+      {{- include "ferrolb.alertTexts" (list "No controller can assign IPs" "no controller is up and holds the leadership, so new Services get no IP, see ferrolb status") | nindent 6 }}
+    {{- end }}
     {{- if .problem.enabled }}
     - alert: FerroLBProblem
       expr: max by (code, object) (ferrolb_problem) == 1
       for: 5m
       labels: {{ toJson .problem.labels }}
-      annotations:
-        message: {{ "'{{ $labels.object }}: {{ $labels.code }}, see ferrolb status'" }}
+      {{- include "ferrolb.alertTexts" (list "The load balancer reports {{ $labels.code }}" "{{ $labels.object }}: {{ $labels.code }}, see ferrolb status") | nindent 6 }}
     {{- end }}
     {{- if .staleConfig.enabled }}
     - alert: MetalLBStaleConfig
       expr: metallb_k8s_client_config_stale_bool{{ $job }} == 1
       for: 1m
       labels: {{ toJson .staleConfig.labels }}
-      annotations:
-        message: {{ "'{{ $labels.pod }} rejected the current configuration and uses an older one'" }}
+      {{- include "ferrolb.alertTexts" (list "Stale configuration on {{ $labels.pod }}" "{{ $labels.pod }} rejected the current configuration and uses an older one") | nindent 6 }}
     {{- end }}
     {{- if .configNotLoaded.enabled }}
     - alert: MetalLBConfigNotLoaded
       expr: metallb_k8s_client_config_loaded_bool{{ $job }} == 0
       for: 1m
       labels: {{ toJson .configNotLoaded.labels }}
-      annotations:
-        message: {{ "'{{ $labels.pod }} has never loaded a configuration'" }}
+      {{- include "ferrolb.alertTexts" (list "No configuration on {{ $labels.pod }}" "{{ $labels.pod }} has never loaded a configuration") | nindent 6 }}
     {{- end }}
     {{- if .addressPoolExhausted.enabled }}
     - alert: MetalLBAddressPoolExhausted
       expr: {{ printf "%s >= %s" (include "ferrolb.usedAddresses" .addressPoolExhausted.excludePools) $allAddresses | quote }}
       for: 1m
       labels: {{ toJson .addressPoolExhausted.labels }}
-      annotations:
-        message: {{ "'address pool {{ $labels.pool }} is exhausted'" }}
+      {{- include "ferrolb.alertTexts" (list "Address pool exhausted" "address pool {{ $labels.pool }} is exhausted") | nindent 6 }}
     {{- end }}
     {{- if .addressPoolUsage.enabled }}
     {{- $usedAddresses := include "ferrolb.usedAddresses" .addressPoolUsage.excludePools }}
@@ -192,8 +222,7 @@ spec:
     - alert: MetalLBAddressPoolUsage{{ .percent }}Percent
       expr: {{ printf "100 * %s / %s > %v" $usedAddresses $allAddresses .percent | quote }}
       labels: {{ toJson .labels }}
-      annotations:
-        message: {{ "'{{ $value | humanize }} percent of address pool {{ $labels.pool }} are in use'" }}
+      {{- include "ferrolb.alertTexts" (list "Address pool nearly exhausted" "{{ $value | humanize }} percent of address pool {{ $labels.pool }} are in use") | nindent 6 }}
     {{- end }}
     {{- end }}
     {{- if .bgpSessionDown.enabled }}
@@ -201,8 +230,7 @@ spec:
       expr: metallb_bgp_session_up{{ $job }} == 0
       for: 1m
       labels: {{ toJson .bgpSessionDown.labels }}
-      annotations:
-        message: {{ "'BGP session of {{ $labels.pod }} with {{ $labels.peer }} is down'" }}
+      {{- include "ferrolb.alertTexts" (list "BGP session down on {{ $labels.pod }}" "BGP session of {{ $labels.pod }} with {{ $labels.peer }} is down") | nindent 6 }}
     {{- end }}
     {{- with .extraAlerts }}
     {{- toYaml . | nindent 4 }}

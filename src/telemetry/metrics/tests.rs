@@ -47,6 +47,7 @@ fn controller_metrics_match_0_12() {
     assert_eq!(
         samples(move |out| metrics.collect(out)),
         lines([
+            "ferrolb_controller_leader 0",
             r#"ferrolb_status_writes_total{outcome="conflict"} 1"#,
             r#"ferrolb_status_writes_total{outcome="rejected"} 0"#,
             r#"ferrolb_status_writes_total{outcome="unavailable"} 0"#,
