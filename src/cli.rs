@@ -5,14 +5,18 @@
 
 #![expect(clippy::print_stderr, reason = "command line")]
 
+use std::io::{IsTerminal as _, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 use std::{io, iter};
 
-use clap::{CommandFactory as _, Parser};
+use clap::builder::styling::{AnsiColor, Styles};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use ferrolb_compat::go::flag::{Flag, FlagSet, Parsed, Stop, Value};
 
 pub mod check;
+mod cluster_options;
+mod examples;
 #[cfg(target_os = "linux")]
 pub mod flags;
 #[cfg(target_os = "linux")]
@@ -23,6 +27,7 @@ pub mod migrate;
 mod needs_linux;
 #[cfg(target_os = "linux")]
 pub mod standalone;
+mod status;
 #[cfg(target_os = "linux")]
 pub mod vip;
 
@@ -30,8 +35,14 @@ pub mod vip;
 use needs_linux::{flags, frr_metrics, standalone, vip};
 
 use crate::VERSION;
+use crate::terminal::color;
 use crate::terminal::output::{Output, println};
 use crate::terminal::plain::Plain;
+
+const HELP_STYLES: Styles = Styles::styled()
+    .header(AnsiColor::Green.on_default().bold())
+    .usage(AnsiColor::Green.on_default().bold())
+    .literal(AnsiColor::Cyan.on_default().bold());
 
 /// The entry point for each binary in MetalLB's images. It takes the binary's name and its arguments.
 fn program(name: &str) -> Option<fn(&str, &[String]) -> ExitCode> {
@@ -50,7 +61,9 @@ fn program(name: &str) -> Option<fn(&str, &[String]) -> ExitCode> {
 #[command(
     name = "ferrolb",
     disable_version_flag = true,
-    after_help = "Exit codes: 0 success, 1 failure, 2 usage error"
+    styles = HELP_STYLES,
+    max_term_width = 120,
+    after_help = "Commands that read a cluster take -n, --context and --kubeconfig, before or after their name.\n\nExit codes: 0 success, 1 failure, 2 usage error"
 )]
 enum Cli {
     /// Assign addresses to Services (see `ferrolb controller -h` for its flags)
@@ -62,7 +75,7 @@ enum Cli {
     /// Convert between MetalLB 0.12's ConfigMap and the custom resources of 0.13 and later
     #[command(subcommand)]
     Migrate(migrate::MigrateCommand),
-    Status(inspect::StatusArgs),
+    Status(status::StatusArgs),
     Explain(inspect::ExplainArgs),
     /// Show what would change if FerroLB replaced the load balancer of a cluster
     Preflight(inspect::PlaceArgs),
@@ -70,10 +83,6 @@ enum Cli {
     Rebalance(inspect::RebalanceArgs),
     Vip(Box<vip::Args>),
     /// Print the script that completes commands and flags in a shell
-    #[command(after_help = "Examples:
-  echo 'source <(ferrolb completion bash)' >>~/.bashrc
-  echo 'source <(ferrolb completion zsh)' >>~/.zshrc    # after compinit
-  ferrolb completion fish >~/.config/fish/completions/ferrolb.fish")]
     Completion {
         shell: Shell,
     },
@@ -94,16 +103,17 @@ pub fn run(args: &[String]) -> ExitCode {
         return run_ferrolb(args);
     };
     let name = Path::new(path).file_name().unwrap_or_default();
-    let first = args.first().map_or("", String::as_str);
+    let reordered = cluster_options::move_behind_command(args);
+    let first = reordered.first().map_or("", String::as_str);
     // These subcommands must also work in the pods, where the binary has one of MetalLB's names.
     if matches!(first, "status" | "explain" | "preflight" | "vip") {
-        run_ferrolb(args)
+        run_ferrolb(&reordered)
     } else if let Some(main) = program(&name.to_string_lossy()) {
         main(path, args)
     } else if let Some(main) = program(first) {
-        main(&format!("ferrolb {first}"), &args[1..])
+        main(&format!("ferrolb {first}"), &reordered[1..])
     } else {
-        run_ferrolb(args)
+        run_ferrolb(&reordered)
     }
 }
 
@@ -122,23 +132,36 @@ fn copy_file(name: &str, args: &[String]) -> ExitCode {
     }
 }
 
+/// The definition of the command line, with the complete help.
+fn command() -> clap::Command {
+    examples::add(Cli::command(), "ferrolb")
+}
+
 fn run_ferrolb(args: &[String]) -> ExitCode {
     let args = args.iter().map(String::as_str);
     if matches!(args.clone().next(), Some("--version" | "-V")) {
         return version();
     }
-    let (stdin, stderr) = (&mut io::stdin(), &mut io::stderr());
-    let out = &mut Plain(&mut Output);
-    match Cli::parse_from(iter::once("ferrolb").chain(args)) {
+    let stdin = &mut io::stdin();
+    let out = &mut Plain(&mut color::stdout());
+    let stderr = &mut Plain(&mut color::stderr());
+    let matches = command().get_matches_from(iter::once("ferrolb").chain(args));
+    match Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()) {
         Cli::Controller => flags::run_controller("ferrolb controller", &[]),
         Cli::Speaker => flags::run_speaker("ferrolb speaker", &[]),
         Cli::Standalone(args) => standalone::run(args),
         Cli::Check(args) => {
+            if args.reads_stdin() && stdin.is_terminal() {
+                let _ = writeln!(
+                    stderr,
+                    "note: reading from the terminal until Ctrl-D. To check files, name them: ferrolb check FILE..."
+                );
+            }
             let code = check::run(&args, stdin, out, stderr);
             code.unwrap_or(check::USAGE).into()
         }
-        Cli::Migrate(args) => migrate::run(&args, stdin, out, stderr).into(),
-        Cli::Status(args) => inspected(inspect::status(&args, out)),
+        Cli::Migrate(args) => migrate::run(&args, stdin, &mut Output, stderr).into(),
+        Cli::Status(args) => inspected(status::run(&args, out, stderr)),
         Cli::Explain(args) => inspected(inspect::explain(&args, out)),
         Cli::Preflight(args) => inspected(inspect::preflight(&args, out)),
         Cli::Drain(args) => inspected(inspect::drain(&args, out)),
@@ -155,7 +178,7 @@ fn inspected(result: anyhow::Result<bool>) -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            eprintln!("error: {error:#}");
+            let _ = writeln!(Plain(&mut color::stderr()), "error: {error:#}");
             ExitCode::from(2)
         }
     }

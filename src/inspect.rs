@@ -16,7 +16,7 @@ use ferrolb_core::view::{Change, Kind, ObjectKey, ObjectReference, Service, Stat
 use futures::future::OptionFuture;
 use futures::{StreamExt as _, stream};
 
-use crate::kubernetes::{DaemonSet, Observer};
+use crate::kubernetes::{DaemonSet, Observer, Pod};
 use crate::telemetry::state::ServiceDecision;
 
 pub(crate) mod backends;
@@ -38,6 +38,7 @@ mod problems;
 mod reachability;
 pub mod rebalance;
 mod report;
+mod stalled;
 pub mod status;
 pub mod vip;
 
@@ -118,8 +119,7 @@ impl Cluster {
         }
         let program = pods.iter().find(|pod| !pod.is_speaker);
         let flag = |name| program.and_then(|pod| pod.flag(name));
-        let config_map = flag("config").filter(|name| !name.is_empty());
-        let config_map = config_map.unwrap_or("config").to_owned();
+        let config_map = Pod::config_map_of(&pods).to_owned();
         let classes = Classes {
             class: flag("lb-class").map(str::to_owned),
             includes_services_without_class: flag("watch-services-without-class")

@@ -7,20 +7,28 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Output};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ferrolb_core::reason::{self, Reason};
 use ferrolb_protocols::bgp::{Cause, SessionError};
 use ferrolb_protocols::layer2::client::Outcome;
 use serde_json::{Value, json};
 
+#[path = "inspect/command_line.rs"]
+mod command_line;
 #[path = "inspect/k3s.rs"]
 mod k3s;
 #[path = "inspect/metallb.rs"]
 mod metallb;
+#[path = "inspect/stalled.rs"]
+mod stalled;
 #[path = "inspect/verdicts.rs"]
 mod verdicts;
 
 const NAMESPACE: &str = "metallb-system";
+
+/// The time by the API server's clock.
+const DATE: &str = "Mon, 01 Jan 2001 12:00:00 GMT";
 
 const CONFIG: &str =
     "address-pools:\n- {name: default, protocol: layer2, addresses: [192.0.2.1-192.0.2.9]}\n";
@@ -37,6 +45,9 @@ struct Cluster {
     routes: BTreeMap<String, Value>,
     /// Parts of paths that answer 403.
     forbidden: Vec<&'static str>,
+    /// Parts of paths that answer 429.
+    throttled: Vec<&'static str>,
+    successor: Option<Arc<Successor>>,
     /// The verb and resource for which the load balancer lacks the permission.
     not_permitted: &'static str,
     /// Whether the field selector `spec.type` works, which Kubernetes 1.22 lacks.
@@ -45,6 +56,13 @@ struct Cluster {
     version: &'static str,
     /// The API groups that add-ons have installed.
     api_groups: Vec<&'static str>,
+}
+
+/// See [`Cluster::change_after`].
+struct Successor {
+    trigger: &'static str,
+    is_active: AtomicBool,
+    cluster: Cluster,
 }
 
 impl Cluster {
@@ -59,6 +77,8 @@ impl Cluster {
             problems: BTreeMap::new(),
             routes: BTreeMap::new(),
             forbidden: Vec::new(),
+            throttled: Vec::new(),
+            successor: None,
             not_permitted: "",
             selects_types: true,
             version: "v1.30.0",
@@ -127,6 +147,15 @@ impl Cluster {
         service
     }
 
+    /// Turns into `cluster` after replying to a request whose path contains `trigger`.
+    fn change_after(&mut self, trigger: &'static str, cluster: Self) {
+        self.successor = Some(Arc::new(Successor {
+            trigger,
+            is_active: AtomicBool::new(false),
+            cluster,
+        }));
+    }
+
     fn start(&self) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -162,7 +191,7 @@ impl Cluster {
             let sent: Value = serde_json::from_slice(&sent).unwrap_or_default();
             let target = request.split(' ').nth(1)?;
             let (path, query) = target.split_once('?').unwrap_or((target, ""));
-            let head = "Content-Type: application/json\r\n";
+            let head = format!("Content-Type: application/json\r\nDate: {DATE}\r\n");
             if query.contains("watch=") {
                 write!(
                     stream,
@@ -174,6 +203,11 @@ impl Cluster {
             }
             let (code, body) = self.answer(path, query, &sent);
             let length = body.len();
+            let head = if code == 429 {
+                head + "Retry-After: 0\r\n"
+            } else {
+                head
+            };
             write!(
                 stream,
                 "HTTP/1.1 {code} X\r\n{head}Content-Length: {length}\r\n\r\n{body}"
@@ -188,6 +222,16 @@ impl Cluster {
                 json!({"kind": "Status", "status": "Failure", "message": "refused", "code": code});
             (code, status.to_string())
         };
+        if let Some(successor) = &self.successor
+            && successor
+                .is_active
+                .fetch_or(path.contains(successor.trigger), Ordering::Relaxed)
+        {
+            return successor.cluster.answer(path, query, body);
+        }
+        if self.throttled.iter().any(|part| path.contains(part)) {
+            return refuse(429);
+        }
         if self.forbidden.iter().any(|part| path.contains(part)) {
             return refuse(403);
         }
@@ -250,6 +294,7 @@ impl Cluster {
             Some("deployments") => "Deployment",
             Some("secrets") => "Secret",
             Some("namespaces") => "Namespace",
+            Some("leases") => "Lease",
             Some("events") => "Event",
             Some("ingresses") => "Ingress",
             Some("networkpolicies") => "NetworkPolicy",
@@ -528,7 +573,7 @@ fn ends_quietly_when_the_output_is_closed() {
         &["explain", "web"],
         &["preflight"],
         &["check", file],
-        &["migrate", "convert", file],
+        &["migrate", "convert", "-n", NAMESPACE, file],
         &["version"],
     ] {
         let (mut command, _folder) = cluster.command("default", args);

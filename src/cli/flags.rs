@@ -51,9 +51,9 @@ fn flag_set<const N: usize>(program: &str, env: Environment<'_>, own: [Flag; N])
         port_flag("port", names::DEFAULT_METRICS_PORT)
             .usage("port for /metrics, /healthz and /readyz, by HTTP and HTTPS; 0: none"),
         port_flag("https-port", 0)
-            .usage("the same on a second port, for MetalLB's ServiceMonitors; 0: none"),
+            .usage("additional port for /metrics, for MetalLB's ServiceMonitors; 0: none"),
         port_flag("health-probe-port", names::DEFAULT_HEALTH_PORT)
-            .usage("the same on another port, for the probes of MetalLB 0.16's manifests; 0: none"),
+            .usage("additional port for /healthz and /readyz, for the probes of MetalLB 0.16's manifests; 0: none"),
         text("config", names::DEFAULT_CONFIG_MAP)
             .usage("name of the ConfigMap with the configuration"),
         text("namespace", from("METALLB_NAMESPACE"))
@@ -85,7 +85,7 @@ pub fn controller_flags(program: &str, env: Environment<'_>) -> FlagSet {
         text("ml-secret-name", from("METALLB_ML_SECRET_NAME"))
             .usage("name of the memberlist Secret to create"),
         text("deployment", from("METALLB_DEPLOYMENT"))
-            .usage("name of the controller's Deployment, which owns that Secret"),
+            .usage("name of the controller's Deployment, which owns the memberlist Secret"),
         text("webhook-mode", "disabled").usage("enabled or disabled, without effect"),
     ];
     flag_set(program, env, own)

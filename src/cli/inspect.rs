@@ -1,4 +1,4 @@
-//! The commands that read a cluster: `status`, `explain`, `preflight`, `drain` and `rebalance`.
+//! The commands that read a cluster: `explain`, `preflight`, `drain` and `rebalance`, and what they share with `status`.
 
 use std::io::Write;
 use std::net::IpAddr;
@@ -8,13 +8,16 @@ use std::time::Duration;
 use ferrolb_core::view::ObjectKey;
 
 use crate::inspect::preflight::{FirstInstallation, Preflight};
-use crate::inspect::vip::Vips;
 use crate::inspect::{Cluster, drain, rebalance};
 use crate::kubernetes::Observer;
 use crate::terminal::plain::write_json;
 
+/// kubectl's names for the kinds in `KIND/NAME`.
+const SERVICE_KINDS: [&str; 3] = ["svc", "service", "services"];
+const NODE_KINDS: [&str; 3] = ["no", "node", "nodes"];
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
-enum Format {
+pub(super) enum Format {
     #[default]
     Text,
     /// Text with all Services and BGP sessions
@@ -24,7 +27,7 @@ enum Format {
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct PlaceArgs {
-    /// The namespace of the load balancer [default: where it is found]. `explain` also accepts that of the Service
+    /// The namespace of the load balancer [default: where it is found]
     #[arg(short, long, value_name = "NAMESPACE")]
     namespace: Option<String>,
     /// The kubeconfig file to use
@@ -35,24 +38,17 @@ pub struct PlaceArgs {
     context: Option<String>,
 }
 
-/// Show whether the load balancer works, and what is wrong
-#[derive(Debug, Clone, clap::Args)]
-pub struct StatusArgs {
-    #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t)]
-    output: Format,
-    #[command(flatten)]
-    place: PlaceArgs,
-}
-
 /// Explain why a Service has its address, or none, and which node answers
 #[derive(Debug, Clone, clap::Args)]
+#[command(mut_arg("namespace", |option| option.help("The namespace of the Service, or of the load balancer")))]
 pub struct ExplainArgs {
-    /// `NAMESPACE/NAME`, or `NAME` in the namespace that -n or the context selects
+    /// `NAMESPACE/NAME`, or `NAME` or `svc/NAME` in the namespace that -n or the context selects
     #[arg(value_name = "SERVICE", value_parser = service_key)]
     service: ObjectKey,
     /// Also check the way back to this client. Works in the pod of the speaker that announces the Service
     #[arg(long, value_name = "ADDRESS")]
     client: Option<IpAddr>,
+    /// The output format
     #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t)]
     output: Format,
     #[command(flatten)]
@@ -62,7 +58,8 @@ pub struct ExplainArgs {
 /// Move the addresses of a node to others, before maintenance
 #[derive(Debug, Clone, clap::Args)]
 pub struct DrainArgs {
-    #[arg(value_name = "NODE")]
+    /// `NAME` or `node/NAME`
+    #[arg(value_name = "NODE", value_parser = node_name)]
     node: String,
     /// Let the node announce addresses again
     #[arg(long)]
@@ -97,8 +94,16 @@ pub(super) fn service_key(text: &str) -> Result<ObjectKey, &'static str> {
     }
 }
 
+fn node_name(text: &str) -> Result<String, &'static str> {
+    let (kind, name) = text.split_once('/').unwrap_or(("node", text));
+    if !NODE_KINDS.contains(&kind) || name.is_empty() || name.contains('/') {
+        return Err("must be NAME or node/NAME");
+    }
+    Ok(name.to_owned())
+}
+
 impl PlaceArgs {
-    async fn connect(&self) -> anyhow::Result<Observer> {
+    pub(super) async fn connect(&self) -> anyhow::Result<Observer> {
         let (kubeconfig, context) = (self.kubeconfig.as_deref(), self.context.as_deref());
         Observer::connect(kubeconfig, context, self.namespace.as_deref()).await
     }
@@ -113,7 +118,7 @@ impl PlaceArgs {
     }
 
     /// Finds the load balancer unless its namespace is given. Returns whether the cluster is known to have none.
-    async fn finds_nothing(&self, observer: &mut Observer) -> anyhow::Result<bool> {
+    pub(super) async fn finds_nothing(&self, observer: &mut Observer) -> anyhow::Result<bool> {
         Ok(self.namespace.is_none()
             && !observer.find_load_balancer().await?
             && observer.pods().await?.is_empty())
@@ -125,7 +130,16 @@ impl PlaceArgs {
         let mut observer = self.connect().await?;
         let given = observer.namespace.clone();
         observer.find_load_balancer().await?;
-        let namespace = match service.namespace() {
+        let mut prefix = service.namespace();
+        if SERVICE_KINDS.contains(&prefix) {
+            // A namespace can have such a name too. Its Service has precedence, unless -n selects another namespace.
+            let path = format!("/api/v1/namespaces/{prefix}/services/{}", service.name());
+            let is_selected = self.namespace.is_some() && given != observer.namespace;
+            if is_selected || observer.get(&path).await.is_err() {
+                prefix = "";
+            }
+        }
+        let namespace = match prefix {
             "" if given == observer.namespace => "default",
             "" => &given,
             namespace => namespace,
@@ -140,35 +154,8 @@ impl PlaceArgs {
     }
 }
 
-fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+pub(super) fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     tokio::runtime::Runtime::new()?.block_on(work)
-}
-
-/// # Errors
-/// There is no connection, or the output is closed.
-pub fn status(args: &StatusArgs, out: &mut dyn Write) -> anyhow::Result<bool> {
-    block_on(async {
-        let mut observer = args.place.connect().await?;
-        if args.place.finds_nothing(&mut observer).await?
-            && let vips = Vips::read(&observer).await
-            && !vips.is_empty()
-        {
-            match args.output {
-                Format::Json => write_json(out, &vips.status_json())?,
-                _ => vips.write_status(out)?,
-            }
-            return Ok(true);
-        }
-        let cluster = Cluster::read(&observer, None).await?;
-        match args.output {
-            Format::Json => {
-                let status = cluster.status_json();
-                write_json(out, &status)?;
-                Ok(status["healthy"] == true)
-            }
-            format => Ok(cluster.write_status(out, format == Format::Wide)?),
-        }
-    })
 }
 
 /// # Errors

@@ -18,9 +18,10 @@ use ferrolb_core::view::SETTINGS_KEY;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use self::cluster::{Cluster, ClusterArgs};
+use self::cluster::{Cluster, ClusterArgs, Installation};
 use super::{parse_flags, switch, text};
 use crate::input::{Input, NO_CONFIG};
+use crate::kubernetes::DEFAULT_NAMESPACE;
 use crate::terminal::plain::Plain;
 
 mod cluster;
@@ -116,7 +117,7 @@ pub(super) fn run(
         MigrateCommand::Verify(args) => (args.run(stdin, stderr), None),
         MigrateCommand::Reverse(args) => (args.run(stdin, stderr), args.output.as_deref()),
     };
-    let written = result.and_then(|text| Ok(write_output(output, &text, stdout)?));
+    let written = result.and_then(|text| Ok(write_output(output, &text, stdout, stderr)?));
     let Err(Errors(errors)) = written else {
         return SUCCESS;
     };
@@ -174,7 +175,7 @@ impl Source {
     /// Reads the ConfigMap from a file or the cluster. An empty one is an error: it is what remains after a migration.
     fn config_map(
         input: Option<&Path>,
-        args: &ClusterArgs,
+        installation: &Installation<'_>,
         stdin: &mut dyn Read,
         stderr: &mut dyn Write,
     ) -> Result<Self, Errors> {
@@ -184,8 +185,13 @@ impl Source {
                 (source, "the configuration".to_owned())
             }
             None => {
-                let name = format!("ConfigMap {}/{}", args.namespace(), args.config_name());
-                (Self::from_cluster(args, &name)?, name)
+                let cluster = installation.cluster()?;
+                let name = format!(
+                    "ConfigMap {}/{}",
+                    cluster.namespace(),
+                    installation.config_name()
+                );
+                (Self::from_cluster(cluster, &name)?, name)
             }
         };
         let config = &source.config;
@@ -198,31 +204,32 @@ impl Source {
     }
 
     /// `name` is the ConfigMap's name in messages.
-    fn from_cluster(args: &ClusterArgs, name: &str) -> Result<Self, Errors> {
+    fn from_cluster(cluster: &Cluster, name: &str) -> Result<Self, Errors> {
         let help = "if the cluster does not use custom resources yet, name MetalLB's ConfigMap with --namespace and --config-name";
         let missing = |what: &str| nothing_to_convert(&format!("{name} {what} ({help})"));
-        let object = Cluster::connect(args)?.config_map()?;
+        let object = cluster.config_map()?;
         let object = object.ok_or_else(|| missing("does not exist"))?;
         let text = |key: &str| object["data"][key].as_str();
         let config = text(CONFIG_KEY).ok_or_else(|| missing("has no key `config`"))?;
         let config = parse::parse_with_settings(config, text(SETTINGS_KEY));
         Ok(Self {
             config: config.map_err(anyhow::Error::from)?,
-            namespace: args.namespace().to_owned(),
+            namespace: cluster.namespace().to_owned(),
         })
     }
 
     /// Reads custom resources from a file or the cluster.
     fn resources(
         input: Option<&Path>,
-        args: &ClusterArgs,
+        installation: &Installation<'_>,
         stdin: &mut dyn Read,
         stderr: &mut dyn Write,
     ) -> Result<Self, Errors> {
         if let Some(path) = input {
             return files::read(path, true, stdin, stderr);
         }
-        let resources = Cluster::connect(args)?.resources()?;
+        let cluster = installation.cluster()?;
+        let resources = cluster.resources()?;
         let config = parse::parse_resources(&resources, None).map_err(anyhow::Error::from)?;
         if !config.invalid_peers.is_empty() {
             let errors = config
@@ -231,15 +238,22 @@ impl Source {
                 .map(|peer| peer.error.to_string());
             return Err(Errors(errors.collect()));
         }
-        let namespace = args.namespace().to_owned();
+        let namespace = cluster.namespace().to_owned();
         Ok(Self { config, namespace })
     }
 
     /// The namespace for the result.
-    fn target<'a>(&'a self, args: &'a ClusterArgs) -> &'a str {
-        match &*self.namespace {
-            namespace if args.namespace.is_none() && !namespace.is_empty() => namespace,
-            _ => args.namespace(),
+    fn target<'a>(&'a self, args: &'a ClusterArgs, stderr: &mut dyn Write) -> &'a str {
+        match (&args.namespace, &*self.namespace) {
+            (Some(namespace), _) => namespace,
+            (None, "") => {
+                let _ = writeln!(
+                    stderr,
+                    "warning: assuming the namespace {DEFAULT_NAMESPACE}: if the load balancer runs in another one, name it with --namespace [namespace-assumed]"
+                );
+                DEFAULT_NAMESPACE
+            }
+            (None, namespace) => namespace,
         }
     }
 }
@@ -250,10 +264,11 @@ fn read_input(path: &Path, stdin: &mut dyn Read) -> anyhow::Result<Input> {
 
 impl ConvertArgs {
     fn run(&self, stdin: &mut dyn Read, stderr: &mut dyn Write) -> Result<String, Errors> {
-        let source = Source::config_map(self.input.as_deref(), &self.cluster, stdin, stderr)?;
+        let installation = Installation::new(&self.cluster);
+        let source = Source::config_map(self.input.as_deref(), &installation, stdin, stderr)?;
         let (mut services, mut nodes) = (Vec::new(), Vec::new());
         if self.input.is_none() {
-            let cluster = Cluster::connect(&self.cluster)?;
+            let cluster = installation.cluster()?;
             services = cluster.list("/api/v1/services")?;
             nodes = cluster.nodes()?;
         }
@@ -281,7 +296,7 @@ impl ConvertArgs {
         if !errors.is_empty() {
             return Err(Errors(errors.iter().map(ToString::to_string).collect()));
         }
-        let namespace = source.target(&self.cluster);
+        let namespace = source.target(&self.cluster, stderr);
         Ok(to_yaml(&conversion.resources, namespace))
     }
 }
@@ -295,18 +310,19 @@ fn warn(stderr: &mut dyn Write, warnings: &[MigrationProblem]) {
 
 impl VerifyArgs {
     fn run(&self, stdin: &mut dyn Read, stderr: &mut dyn Write) -> Result<String, Errors> {
-        let source = Source::config_map(self.input.as_deref(), &self.cluster, stdin, stderr)?;
+        let installation = Installation::new(&self.cluster);
+        let source = Source::config_map(self.input.as_deref(), &installation, stdin, stderr)?;
         let parsed = self.resources.as_deref();
-        let parsed = Source::resources(parsed, &self.cluster, stdin, stderr)?.config;
+        let parsed = Source::resources(parsed, &installation, stdin, stderr)?.config;
         let (config, _) = names::rename(&source.config);
         warn(stderr, &check_peers(&parsed, &config.settings));
         if self.resources.is_none() {
-            let change = compare::check_origin(&parsed, self.cluster.namespace());
+            let change = compare::check_origin(&parsed, installation.cluster()?.namespace());
             warn(stderr, change.as_slice());
         }
         let mut differences = compare::differences(&config, &parsed, BgpType::of(&config));
-        let (errors, warnings): (Vec<_>, Vec<_>) = (self.check_nodes(&config).into_iter())
-            .partition(|problem| {
+        let (errors, warnings): (Vec<_>, Vec<_>) =
+            (self.check_nodes(&installation, &config).into_iter()).partition(|problem| {
                 problem.is_error && !self.allow.iter().any(|code| code == problem.code)
             });
         warn(stderr, &warnings);
@@ -324,11 +340,15 @@ impl VerifyArgs {
     }
 
     /// Finds the nodes that announce with the ConfigMap, and would stop with custom resources.
-    fn check_nodes(&self, config: &Config) -> Vec<MigrationProblem> {
+    fn check_nodes(
+        &self,
+        installation: &Installation<'_>,
+        config: &Config,
+    ) -> Vec<MigrationProblem> {
         if self.input.is_some() && self.resources.is_some() {
             return vec![nodes::not_compared()];
         }
-        match Cluster::connect(&self.cluster).and_then(|cluster| cluster.speakers()) {
+        match installation.cluster().and_then(Cluster::speakers) {
             Ok(speakers) => nodes::check_speakers(&speakers, config),
             Err(error) => vec![nodes::unreadable(&format!("{error:#}"))],
         }
@@ -337,7 +357,8 @@ impl VerifyArgs {
 
 impl ReverseArgs {
     fn run(&self, stdin: &mut dyn Read, stderr: &mut dyn Write) -> Result<String, Errors> {
-        let source = Source::resources(self.input.as_deref(), &self.cluster, stdin, stderr)?;
+        let installation = Installation::new(&self.cluster);
+        let source = Source::resources(self.input.as_deref(), &installation, stdin, stderr)?;
         let parsed = &source.config;
         warn(stderr, &check_peers(parsed, &parsed.settings));
         let config = reverse(parsed).map_err(Errors)?;
@@ -345,8 +366,8 @@ impl ReverseArgs {
             "apiVersion": "v1",
             "kind": "ConfigMap",
             "metadata": {
-                "name": self.cluster.config_name(),
-                "namespace": source.target(&self.cluster),
+                "name": installation.config_name(),
+                "namespace": source.target(&self.cluster, stderr),
             },
             "data": {"config": config},
         });
@@ -355,10 +376,24 @@ impl ReverseArgs {
 }
 
 /// Writes a file that only its owner can read, or standard output.
-fn write_output(path: Option<&Path>, text: &str, stdout: &mut dyn Write) -> anyhow::Result<()> {
+fn write_output(
+    path: Option<&Path>,
+    text: &str,
+    stdout: &mut dyn Write,
+    stderr: &mut dyn Write,
+) -> anyhow::Result<()> {
     match path.filter(|path| *path != Path::new("-")) {
         Some(path) => {
-            write_file(path, text).with_context(|| format!("cannot write {}", path.display()))
+            write_file(path, text).with_context(|| format!("cannot write {}", path.display()))?;
+            let _ = writeln!(stderr, "wrote the file {}", path.display());
+            // For kubectl, these are output formats.
+            if matches!(path.to_str(), Some("yaml" | "json")) {
+                let _ = writeln!(
+                    stderr,
+                    "note: -o names a file here, not a format. To print YAML, leave -o out"
+                );
+            }
+            Ok(())
         }
         None => stdout
             .write_all(text.as_bytes())

@@ -1,13 +1,16 @@
-//! Why the pods of the load balancer do not run.
+//! What is wrong with the installation: why its pods do not run, and settings that they do not read.
 
 use ferrolb_core::reason::Description;
 use ferrolb_core::text::MAX_NAMES;
 use ferrolb_core::text::suffix;
+use ferrolb_core::view::SETTINGS_KEY;
 
 use super::{Cluster, Finding, object};
 use crate::kubernetes::{Observer, Pod};
 
 const SEE_POD: &str = "see the Events and the log of the pod";
+
+pub(super) const CHECK_API_ACCESS: &str = "check the way to the Service default/kubernetes: NetworkPolicies in the pod's namespace (egress to the API server's port), and kube-proxy, the pod network and the firewall of its node";
 
 /// The message with which Kubernetes rejects the creation of a component's pods, or an empty string.
 pub(super) async fn refusal(observer: &Observer, program: &str) -> String {
@@ -36,7 +39,7 @@ async fn why_not_ready(observer: &Observer, pod: &Pod, reads_log: bool) -> (Stri
         return (state, SEE_POD);
     };
     let advice = if error.is_about_api_server {
-        "it connects to the Service default/kubernetes: check NetworkPolicies in its namespace (egress to the API server's port), and kube-proxy, the pod network and the firewall of its node"
+        CHECK_API_ACCESS
     } else {
         SEE_POD
     };
@@ -115,6 +118,38 @@ impl Cluster {
             problems.extend(refusal);
         }
         problems
+    }
+
+    /// The ConfigMaps of the namespace with settings that no pod reads. `active` is the name of the one that this installation reads.
+    pub(super) async fn unread_settings(&self, observer: &Observer, active: &str) -> Vec<Finding> {
+        let description = Description::warning(
+            "not-read",
+            format!(
+                "the settings in its key `{SETTINGS_KEY}` have no effect, because FerroLB reads the ConfigMap {active}"
+            ),
+            format!(
+                "move them to the ConfigMap {active}, or to the value `settings` if Helm manages that ConfigMap"
+            ),
+        );
+        let path = format!("/api/v1/namespaces/{}/configmaps", self.namespace);
+        // RBAC may permit only single ConfigMaps.
+        let config_maps = observer.list(&path).await.unwrap_or_default();
+        config_maps
+            .iter()
+            .filter(|config_map| config_map["data"][SETTINGS_KEY].is_string())
+            .filter_map(|config_map| config_map["metadata"]["name"].as_str())
+            .filter(|name| {
+                self.components
+                    .iter()
+                    .all(|component| component.pod.config_map() != *name)
+            })
+            .map(|name| {
+                Finding::new(
+                    object("ConfigMap", &self.namespace, name),
+                    description.clone(),
+                )
+            })
+            .collect()
     }
 
     /// The name of a component's Deployment or DaemonSet. Charts give both the same prefix, which the names of the pods show.

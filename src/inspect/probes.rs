@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferrolb_core::reason::causes::FAILED_PROBES;
 use ferrolb_core::reason::{NoAnswer, Severity};
-use ferrolb_core::view::ObjectKey;
+use ferrolb_core::view::{ObjectKey, Service};
 use futures::future::join_all;
 
 use super::backends::Backends;
@@ -36,6 +36,15 @@ pub(super) fn is_failed_probe(finding: &Finding) -> bool {
 
 fn is_failed_connection(finding: &Finding) -> bool {
     is_failed_probe(finding) && !NoAnswer::is_about_neighbor_discovery(&finding.text)
+}
+
+/// What remains to be checked if connections time out, and no policy can be the cause.
+fn advice_without_policies(service: Option<&Service>) -> &'static str {
+    if service.is_some_and(|service| service.local_traffic_policy) {
+        "with externalTrafficPolicy Local, kube-proxy drops connections if it sees no pod on its node: if the Service's healthCheckNodePort on that node returns `localEndpoints: 0`, set kube-proxy's --hostname-override to the Node's name. Otherwise check the firewall and IP forwarding of that node"
+    } else {
+        "check the pod network, and kube-proxy, the firewall and IP forwarding of that node"
+    }
 }
 
 /// Whether the cluster may have policies other than NetworkPolicies.
@@ -78,11 +87,6 @@ impl Cluster {
             .findings
             .iter()
             .filter(|finding| is_failed_connection(finding))
-            .filter(|finding| {
-                // Only with externalTrafficPolicy Local can a policy tell clients from probes, which would refute an error.
-                let service = self.services.get(&finding.about.key);
-                !finding.is_error() || service.is_some_and(|service| service.local_traffic_policy)
-            })
             .map(|finding| &finding.about.key)
             .collect();
         if failed.is_empty() {
@@ -101,11 +105,15 @@ impl Cluster {
             let Some(backends) = backends.filter(|_| is_failed_connection(finding)) else {
                 return true;
             };
-            if !finding.is_error() && !has_other_policies && backends.admit_everyone() {
+            if !has_other_policies && backends.admit_everyone() {
                 finding.severity = Severity::Error;
                 finding
                     .text
                     .push_str("; no NetworkPolicy restricts its ports");
+                if NoAnswer::is_about_timeout(&finding.text) {
+                    finding.fix =
+                        advice_without_policies(self.services.get(&finding.about.key)).to_owned();
+                }
             }
             !backends.block_only_probes(&nodes)
         });

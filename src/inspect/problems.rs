@@ -22,7 +22,7 @@ impl Cluster {
         config_map: ObjectReference,
         is_preflight: bool,
     ) {
-        let mut findings = self.derived_findings(config_map);
+        let mut findings = self.derived_findings(config_map.clone());
         findings.extend(self.degradations());
         findings.extend(self.services_of_other_classes());
         findings.extend(self.services_with_node_ips());
@@ -32,11 +32,16 @@ impl Cluster {
         findings.extend(self.config_warnings());
         if self.only.is_none() {
             findings.append(&mut self.vips.findings);
+            findings.extend(self.unread_settings(observer, config_map.key.name()).await);
         }
         self.findings = findings;
         self.findings
             .extend(self.missing_programs(observer, !is_preflight).await);
         self.findings.extend(self.problems_of_backends());
+        if !is_preflight {
+            self.findings.extend(self.expired_lease(observer).await);
+            self.findings.extend(self.stalled_services(observer).await);
+        }
         if self.has_errors() && !is_preflight {
             let message = format!(
                 "has no effect, because the load balancer reads only the namespace {}",

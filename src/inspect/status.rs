@@ -233,9 +233,26 @@ impl Cluster {
         let report = self.report();
         report.write(out)?;
         if !self.has_errors() {
-            write_verdict(out, report.count(Severity::Warning))?;
+            match self.reason_to_wait() {
+                Some(reason) => writeln!(out, "No errors so far, but {reason}")?,
+                None => write_verdict(out, report.count(Severity::Warning))?,
+            }
         }
         Ok(!self.has_errors())
+    }
+
+    /// What keeps `status --wait` waiting: the first error, or a Service that is too new to count as one.
+    pub fn reason_to_wait(&self) -> Option<String> {
+        if let Some(error) = self.findings.iter().find(|finding| finding.is_error()) {
+            return Some(format!("{}: {}", error.about, error.text));
+        }
+        let service = *self.waiting_services().first()?;
+        let state = if service.ingress.is_empty() {
+            "has no IP"
+        } else {
+            "is not announced"
+        };
+        Some(format!("Service {} {state} yet", service.key))
     }
 
     fn write_services(&self, out: &mut dyn Write) -> io::Result<()> {

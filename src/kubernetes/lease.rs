@@ -220,7 +220,7 @@ pub(super) fn pod_of_holder(lease: &Lease) -> Option<&str> {
 
 /// The names of the Lease for this class and of the common Lease for controllers without a class. A controller with a class falls back to
 /// the common Lease if RBAC forbids its own, as with our manifests.
-fn names(class: Option<&str>) -> impl Iterator<Item = String> {
+pub(super) fn names(class: Option<&str>) -> impl Iterator<Item = String> {
     let class = class.map(|class| name_for_class(NAME, class));
     class.into_iter().chain([NAME.to_owned()])
 }

@@ -14,7 +14,11 @@ use ferrolb_compat::names::{
 use ferrolb_core::classes::Classes;
 use ferrolb_core::view::{ObjectKey, ObjectReference};
 use http::Request;
+use http::header::DATE;
+use jiff::Timestamp;
+use jiff::fmt::rfc2822::DateTimeParser;
 use kube::api::ListParams;
+use kube::client::Body;
 use kube::{Api, Resource};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -25,7 +29,7 @@ use tokio::time::timeout;
 use super::client::{Credentials, Server, cannot, describe, status_code};
 use super::configuration::{self, AllNodes, ConfigOrigin, RESOURCES, namespace};
 use super::permissions::is_allowed;
-use super::{CHANGES, Tasks, endpoints, ip_conflicts, node_changed, service_changed};
+use super::{CHANGES, Tasks, endpoints, ip_conflicts, lease, node_changed, service_changed};
 use crate::cluster::Change;
 use crate::http::client as http_client;
 
@@ -142,6 +146,31 @@ impl Observer {
 
     pub(crate) async fn get(&self, path: &str) -> anyhow::Result<Value> {
         Ok(serde_json::from_str(&self.text(path).await?)?)
+    }
+
+    /// An object, if it can be read, and the current time by the API server's clock.
+    pub(crate) async fn get_with_time(&self, path: &str) -> Option<(Value, Timestamp)> {
+        let request = Request::get(path).body(Body::empty()).ok()?;
+        let (head, body) = self.server.client.send(request).await.ok()?.into_parts();
+        let date = head
+            .headers
+            .get(DATE)
+            .filter(|_| head.status.is_success())?;
+        let now = DateTimeParser::new().parse_timestamp(date).ok()?;
+        let object = serde_json::from_slice(&body.collect_bytes().await.ok()?).ok()?;
+        Some((object, now))
+    }
+
+    /// The Lease of the controllers with this class, as [`Observer::get_with_time`] returns it.
+    pub(crate) async fn lease(&self, class: Option<&str>) -> Option<(Value, Timestamp)> {
+        let namespace = &self.namespace;
+        for name in lease::names(class) {
+            let path = format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/{name}");
+            if let Some(found) = self.get_with_time(&path).await {
+                return Some(found);
+            }
+        }
+        None
     }
 
     pub(crate) async fn list(&self, path: &str) -> anyhow::Result<Vec<Value>> {

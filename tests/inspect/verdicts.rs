@@ -304,3 +304,24 @@ fn one_of_a_kind_is_singular() {
         ["Pod web"]
     );
 }
+
+#[test]
+fn advice_leaves_out_policies_that_are_ruled_out() {
+    let fix = |cluster: &Cluster| cluster.read(&["status"])["problems"][0]["fix"].to_string();
+    let mut cluster = never_answered(Outcome::NoConnection);
+    for policy in ["Cluster", "Local"] {
+        let service = cluster
+            .objects
+            .iter_mut()
+            .find(|object| object["kind"] == "Service");
+        service.unwrap()["spec"]["externalTrafficPolicy"] = json!(policy);
+        let fix = fix(&cluster);
+        assert!(
+            fix.contains("kube-proxy") && !fix.contains("policies"),
+            "{fix}"
+        );
+        assert_eq!(fix.contains("--hostname-override"), policy == "Local");
+    }
+    cluster.api_groups = vec!["cilium.io"];
+    assert!(fix(&cluster).contains("policies"));
+}

@@ -1,9 +1,11 @@
 //! Reads the configuration of a cluster.
 
+use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use ferrolb_compat::names::DEFAULT_CONFIG_MAP;
 use ferrolb_core::migrate::nodes::Speaker;
 use ferrolb_core::view::Node;
 use serde_json::Value;
@@ -13,10 +15,10 @@ use crate::kubernetes::{DEFAULT_NAMESPACE, Observer, Pod, RESOURCES, objects};
 
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct ClusterArgs {
-    /// MetalLB's namespace [default: that of the input, or metallb-system]
-    #[arg(long, value_name = "NAMESPACE")]
+    /// MetalLB's namespace [default: that of the input or of the installation, or metallb-system]
+    #[arg(short, long, value_name = "NAMESPACE")]
     pub(super) namespace: Option<String>,
-    /// The name of the ConfigMap [default: config]
+    /// The name of the ConfigMap [default: the one that the installation reads, or config]
     #[arg(long, value_name = "NAME")]
     config_name: Option<String>,
     /// The kubeconfig file to use
@@ -27,32 +29,73 @@ pub(super) struct ClusterArgs {
     context: Option<String>,
 }
 
-impl ClusterArgs {
-    pub(super) fn namespace(&self) -> &str {
-        self.namespace.as_deref().unwrap_or(DEFAULT_NAMESPACE)
+/// Where the load balancer is installed. The cluster is contacted only when a command needs an object from it.
+pub(super) struct Installation<'a> {
+    args: &'a ClusterArgs,
+    cluster: OnceCell<Cluster>,
+}
+
+impl<'a> Installation<'a> {
+    pub(super) fn new(args: &'a ClusterArgs) -> Self {
+        Self {
+            args,
+            cluster: OnceCell::new(),
+        }
+    }
+
+    pub(super) fn cluster(&self) -> anyhow::Result<&Cluster> {
+        if let Some(cluster) = self.cluster.get() {
+            return Ok(cluster);
+        }
+        let cluster = Cluster::connect(self.args)?;
+        Ok(self.cluster.get_or_init(|| cluster))
     }
 
     pub(super) fn config_name(&self) -> &str {
-        self.config_name.as_deref().unwrap_or("config")
+        match self.cluster.get() {
+            Some(cluster) => &cluster.config_name,
+            None => self
+                .args
+                .config_name
+                .as_deref()
+                .unwrap_or(DEFAULT_CONFIG_MAP),
+        }
     }
 }
 
-pub(super) struct Cluster<'a> {
-    args: &'a ClusterArgs,
+pub(super) struct Cluster {
+    config_name: String,
     observer: Observer,
     runtime: Runtime,
 }
 
-impl<'a> Cluster<'a> {
-    pub(super) fn connect(args: &'a ClusterArgs) -> anyhow::Result<Self> {
+impl Cluster {
+    /// Finds what the options leave open as `ferrolb status` does. MetalLB's defaults apply if that fails: the load balancer may be
+    /// uninstalled, or RBAC may permit only the configuration.
+    fn connect(args: &ClusterArgs) -> anyhow::Result<Self> {
         let runtime = Runtime::new()?;
         let (kubeconfig, context) = (args.kubeconfig.as_deref(), args.context.as_deref());
-        let observer = Observer::connect(kubeconfig, context, Some(args.namespace()));
+        let mut observer = runtime.block_on(Observer::connect(
+            kubeconfig,
+            context,
+            args.namespace.as_deref(),
+        ))?;
+        if args.namespace.is_none() && runtime.block_on(observer.find_load_balancer()).is_err() {
+            DEFAULT_NAMESPACE.clone_into(&mut observer.namespace);
+        }
+        let config_name = args.config_name.clone().unwrap_or_else(|| {
+            let pods = runtime.block_on(observer.pods()).unwrap_or_default();
+            Pod::config_map_of(&pods).to_owned()
+        });
         Ok(Self {
-            args,
-            observer: runtime.block_on(observer)?,
+            config_name,
+            observer,
             runtime,
         })
+    }
+
+    pub(super) fn namespace(&self) -> &str {
+        &self.observer.namespace
     }
 
     fn get(&self, path: &str) -> anyhow::Result<Value> {
@@ -67,7 +110,7 @@ impl<'a> Cluster<'a> {
 
     /// MetalLB's ConfigMap, if it exists.
     pub(super) fn config_map(&self) -> anyhow::Result<Option<Value>> {
-        let (namespace, name) = (self.args.namespace(), self.args.config_name());
+        let (namespace, name) = (self.namespace(), &self.config_name);
         match self.get(&format!("/api/v1/namespaces/{namespace}/configmaps/{name}")) {
             Err(error) if error.root_cause().to_string().ends_with("(HTTP 404)") => Ok(None),
             result => result.map(Some),
@@ -102,7 +145,7 @@ impl<'a> Cluster<'a> {
 
     /// MetalLB's custom resources and the Secrets that they refer to.
     pub(super) fn resources(&self) -> anyhow::Result<Vec<Value>> {
-        let namespace = self.args.namespace();
+        let namespace = self.namespace();
         let mut resources = Vec::new();
         // New releases no longer have the kind AddressPool.
         let kinds = RESOURCES

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 
 use super::{Errors, Source, nothing_to_convert, read_input};
 use crate::input::repository::{self, Group};
-use crate::input::{self, Contents, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK};
+use crate::input::{self, Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK};
 
 /// `is_resources` is whether custom resources are expected.
 pub(super) fn read(
@@ -24,7 +24,7 @@ pub(super) fn read(
     let pipe = format!("| ferrolb migrate {command} -");
     let adapt = |message: &String| message.replace(PIPE_TO_CHECK, &pipe);
     for warning in &warnings {
-        let _ = writeln!(stderr, "warning: {}", adapt(warning));
+        let _ = writeln!(stderr, "{}", adapt(warning));
     }
     result.map_err(|Errors(errors)| Errors(errors.iter().map(adapt).collect()))
 }
@@ -36,8 +36,13 @@ fn choose(
     warnings: &mut Vec<String>,
 ) -> Result<Source, Errors> {
     let input = read_input(path, stdin);
-    // A configuration directly in a folder has precedence over those in its subfolders.
-    let has_own = |input: &Input| matches!(input.source(is_resources), Ok(Some(_)));
+    // A configuration directly in a folder has precedence over those in its subfolders, unless it needs the variables of the repository.
+    let has_own = |input: &Input| match input.source(is_resources) {
+        Ok(Some(source)) => {
+            !input.files().any(File::has_variables) || source.check(None).config.is_some()
+        }
+        _ => false,
+    };
     if repository::is_repository(path) && !input.as_ref().is_ok_and(has_own) {
         let groups = repository::read(path, &mut io::empty())
             .with_context(|| format!("cannot read {}", path.display()))?;
@@ -46,7 +51,8 @@ fn choose(
     let input = input?;
     let source = input.source(is_resources).map_err(Errors)?;
     let contents = input.contents();
-    warnings.extend(input.messages(contents.skipped.iter().cloned()));
+    let skipped = input.messages(contents.skipped.iter().cloned());
+    warnings.extend(skipped.iter().map(|message| format!("warning: {message}")));
     match source {
         Some(source) => validate(&input, &source, warnings),
         None if contents.sources.is_empty() && !contents.has_helm_values() => {
@@ -126,7 +132,12 @@ fn validate(
 ) -> Result<Source, Errors> {
     let checked = source.check(None);
     let found = checked.warnings.iter();
-    warnings.extend(found.map(|(file, warning)| format!("{file}: {warning}")));
+    warnings.extend(found.map(|(file, warning)| format!("warning: {file}: {warning}")));
+    warnings.extend(
+        input
+            .notes()
+            .map(|(file, note)| format!("note: {file}: {note}")),
+    );
     let Some(config) = checked.config else {
         return Err(Errors(input.messages(checked.errors)));
     };

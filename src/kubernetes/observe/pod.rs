@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ferrolb_compat::names::DEFAULT_CONFIG_MAP;
 use serde_json::Value;
 
 /// A pod of the controller or of a speaker, of any release.
@@ -58,10 +59,31 @@ impl Pod {
 
     /// The value of a flag. Empty if it has none.
     pub fn flag(&self, name: &str) -> Option<&str> {
-        self.args.iter().find_map(|argument| {
-            let (flag, value) = argument.split_once('=').unwrap_or((argument, ""));
-            (flag.trim_start_matches('-') == name).then_some(value)
+        self.args.iter().enumerate().find_map(|(index, argument)| {
+            // Controller and speaker have no positional arguments, so a word after a flag is its value.
+            let next = self
+                .args
+                .get(index + 1)
+                .filter(|next| !next.starts_with('-'));
+            let (flag, value) = argument
+                .split_once('=')
+                .unwrap_or((argument, next.map_or("", String::as_str)));
+            (flag.starts_with('-') && flag.trim_start_matches('-') == name).then_some(value)
         })
+    }
+
+    /// The name of the ConfigMap that this pod reads.
+    pub fn config_map(&self) -> &str {
+        self.flag("config")
+            .filter(|name| !name.is_empty())
+            .unwrap_or(DEFAULT_CONFIG_MAP)
+    }
+
+    /// The name of the ConfigMap of an installation: that of its controller, or without one that of a speaker.
+    pub fn config_map_of(pods: &[Self]) -> &str {
+        pods.iter()
+            .min_by_key(|pod| pod.is_speaker)
+            .map_or(DEFAULT_CONFIG_MAP, Self::config_map)
     }
 }
 
