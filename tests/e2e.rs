@@ -7,6 +7,8 @@
 
 #[path = "e2e/acceptance.rs"]
 mod acceptance;
+#[path = "e2e/alerts.rs"]
+mod alerts;
 #[path = "e2e/chaos.rs"]
 mod chaos;
 #[path = "e2e/failover.rs"]
@@ -27,6 +29,8 @@ mod metallb;
 #[expect(dead_code, reason = "shared with other tests")]
 #[path = "support/namespace.rs"]
 mod namespace;
+#[path = "support/old_chart.rs"]
+mod old_chart;
 #[path = "e2e/outages.rs"]
 mod outages;
 #[path = "e2e/ownership.rs"]

@@ -7,9 +7,10 @@
 #[expect(dead_code, reason = "shared with other tests")]
 #[path = "support/lab.rs"]
 mod lab;
+#[path = "support/old_chart.rs"]
+mod old_chart;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::Duration;
 
 use serde::Deserialize as _;
@@ -479,25 +480,6 @@ images:
     assert_eq!(containers[1]["name"], "frr-metrics");
 }
 
-/// A chart with the objects of MetalLB's chart, whose images are FerroLB's in the lab.
-fn old_chart(folder: &Path) {
-    let golden = root().join("tests/golden/helm/default.yaml");
-    let objects = std::fs::read_to_string(golden).unwrap();
-    let objects = objects.split("\n---\n");
-    // MetalLB's chart creates them with `psp.create`, which Kubernetes 1.25 and later does not support.
-    let objects = objects.filter(|object| !object.contains("kind: PodSecurityPolicy"));
-    let objects = objects.collect::<Vec<_>>().join("\n---\n");
-    let config_map = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: metallb}\ndata:\n  config: |\n    {{- toYaml .Values.configInline | nindent 4 }}\n";
-    let write = |name: &str, text: &str| std::fs::write(folder.join(name), text).unwrap();
-    std::fs::create_dir(folder.join("templates")).unwrap();
-    write(
-        "Chart.yaml",
-        "{apiVersion: v2, name: metallb, version: 0.12.1}",
-    );
-    write("templates/objects.yaml", &objects);
-    write("templates/config.yaml", config_map);
-}
-
 #[test]
 #[ignore = "needs the lab and helm: tests/run cluster"]
 fn upgrade_from_metallbs_chart_and_rollback_keep_addresses() {
@@ -515,7 +497,8 @@ fn upgrade_from_metallbs_chart_and_rollback_keep_addresses() {
     kubectl(&["delete", "namespace", namespace, "--ignore-not-found"]);
     kubectl(&["delete", "service", "-l", "!component"]);
     let folder = tempfile::tempdir().unwrap();
-    old_chart(folder.path());
+    // The lab has FerroLB's images under MetalLB's names.
+    old_chart::write(folder.path(), "quay.io/metallb/");
     let old = folder.path().to_str().unwrap();
     let config = r#"configInline={"address-pools": [{"name": "lan", "protocol": "layer2", "addresses": ["172.30.0.128/26"]}]}"#;
     release(&[
@@ -523,6 +506,7 @@ fn upgrade_from_metallbs_chart_and_rollback_keep_addresses() {
         "metallb",
         old,
         "--create-namespace",
+        "--set=psp.create=false",
         "--set-json",
         config,
     ]);

@@ -41,9 +41,16 @@ guide() {
     return
   fi
   local -x KUBERNETES=1.24.3 UPGRADE_TO=1.25.3 PATH=$PATH
-  KUBERNETES=$UPGRADE_TO step "Kubernetes $UPGRADE_TO" lab/build && prepare_lab && STACK=flannel in_lab "" with_guide
+  KUBERNETES=$UPGRADE_TO step "Kubernetes $UPGRADE_TO" lab/build && prepare_lab || return
+  step "Helm" build_helm || return
+  PATH=$(build_helm):$PATH
+  local methods
+  read -ra methods <<<"${GUIDE:-manifests helm}"
+  together "${methods[@]/#/follow_guide }"
 }
-with_guide() { test_with_root "from MetalLB 0.12 to custom resources" e2e --nocapture guide::; }
+follow_guide() { STACK=flannel in_lab "" "guide_$1"; } # manifests|helm
+guide_manifests() { test_with_root "the guide with manifests" e2e --nocapture guide::works_with_manifests; }
+guide_helm() { test_with_root "the guide with Helm" e2e --nocapture guide::works_with_helm; }
 
 guest() {
   if [[ $(id -u) != 0 ]] || ! install arping ndisc6 ethtool iproute2 iputils-ping nftables bird2 || ! lab/guest build; then

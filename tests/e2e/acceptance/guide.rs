@@ -15,21 +15,43 @@ use super::{echo, ips_announced_by, long_lived, require_none, status_problems};
 use crate::metallb::load_programs;
 use crate::routers::{NODES, ROUTER, Router};
 use crate::{
-    LATER, addresses, apply, apply_file, config_map, ingress, kubectl, lab, lab_command, problems,
-    service, stack, wait_for, wait_for_rollout,
+    LATER, addresses, apply, apply_file, config_map, ingress, kubectl, lab, lab_command, old_chart,
+    problems, service, stack, wait_for, wait_for_rollout,
 };
 
 const GUIDE: &str = include_str!("../../../docs/replace-metallb.md");
 
+const BACK: Option<&str> = Some("Going back");
+
+/// `bash -e` goes on after a failure in the middle of a chain of `&&`.
+const CHECK_EXIT_CODE: &str = "test $? = 0\n";
+
 const BGP_IP: &str = "198.51.100.1";
 
-/// The `sh` blocks of a numbered step: its commands, and those for going back.
-fn commands_of(step: usize) -> Vec<&'static str> {
-    let mut sections = GUIDE.split("\n## ");
-    let section = sections.find(|text| text.starts_with(&format!("{step}. ")));
-    let blocks = section.unwrap().split("```sh\n").skip(1);
-    blocks
+/// How MetalLB was installed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Method {
+    Manifests,
+    Helm,
+}
+
+/// The commands of a numbered step: those below a heading, or with `None` those before the first heading.
+///
+/// A block that begins with a comment is only for the method that the comment names.
+fn commands_of(step: usize, heading: Option<&str>, method: Method) -> String {
+    let section = GUIDE
+        .split("\n## ")
+        .find(|text| text.starts_with(&format!("{step}. ")))
+        .unwrap();
+    let part = section
+        .split("\n### ")
+        .find(|text| heading.is_none_or(|heading| text.starts_with(heading)))
+        .unwrap();
+    part.split("```sh\n")
+        .skip(1)
         .map(|text| text.split_once("```").unwrap().0)
+        .filter(|block| !block.starts_with('#') || block.starts_with(&format!("# {method:?}\n")))
+        .flat_map(|block| [block, CHECK_EXIT_CODE])
         .collect()
 }
 
@@ -100,7 +122,7 @@ fn as_in_metallb(mut object: Value) -> Option<Value> {
 }
 
 /// Installs the programs in the folder that METALLB names, or else FerroLB's, with MetalLB's RBAC and capabilities.
-fn install_metallb() {
+fn install_metallb(method: Method, folder: &Path) {
     let registry = match std::env::var("METALLB") {
         Ok(folder) => {
             load_programs(&folder, "docker.io/metallb", "v0.12.1");
@@ -109,6 +131,53 @@ fn install_metallb() {
         // The lab has FerroLB's images under these names, too.
         Err(_) => "quay.io/metallb/",
     };
+    let config = json!({
+        "peers": [{"my-asn": 64512, "peer-asn": 64513, "peer-address": ROUTER}],
+        "address-pools": [
+            {"name": "lan", "protocol": "layer2", "addresses": ["172.30.0.128/26"]},
+            {"name": "routed", "protocol": "bgp", "addresses": [format!("{BGP_IP}/32")], "auto-assign": false},
+        ],
+    });
+    match method {
+        Method::Manifests => install_manifest(registry, &config),
+        Method::Helm => install_chart(registry, &config, folder),
+    }
+}
+
+/// Also puts both charts where the guide expects them.
+fn install_chart(registry: &str, config: &Value, folder: &Path) {
+    // Helm takes `metallb/metallb` for a folder if there is one.
+    let (theirs, ours) = (
+        folder.join("metallb/metallb"),
+        lab::root().join("charts/ferrolb"),
+    );
+    old_chart::write(&theirs, registry);
+    lab::run(
+        "helm",
+        &[
+            "package",
+            ours.to_str().unwrap(),
+            "--destination",
+            folder.to_str().unwrap(),
+        ],
+    );
+    lab::run(
+        "helm",
+        &[
+            "install",
+            "metallb",
+            theirs.to_str().unwrap(),
+            "--namespace=metallb-system",
+            "--create-namespace",
+            "--wait",
+            // Releases of this chart date from Helm 3.
+            "--server-side=false",
+            &format!("--set-json=configInline={config}"),
+        ],
+    );
+}
+
+fn install_manifest(registry: &str, config: &Value) {
     let manifest = include_str!("../../../manifests/metallb.yaml")
         .replace("ghcr.io/ferrolb/", registry)
         .replace(":v0.1.0", ":v0.12.1");
@@ -117,30 +186,24 @@ fn install_metallb() {
         .collect();
     apply_file("manifests/namespace.yaml");
     apply(&json!({"apiVersion": "v1", "kind": "List", "items": objects}).to_string());
-    apply(&config_map(&format!(
-        "peers:
-- {{my-asn: 64512, peer-asn: 64513, peer-address: {ROUTER}}}
-address-pools:
-- {{name: lan, protocol: layer2, addresses: [172.30.0.128/26]}}
-- {{name: routed, protocol: bgp, addresses: [{BGP_IP}/32], auto-assign: false}}
-"
-    )));
+    apply(&config_map(&serde_yaml::to_string(config).unwrap()));
     wait_for_rollout();
 }
 
 /// A cluster with Services, and the operator's working folder.
 struct Journey {
+    method: Method,
     folder: TempDir,
     layer2_ips: Vec<String>,
     addresses: Vec<Vec<String>>,
 }
 
 impl Journey {
-    fn start() -> Self {
+    fn start(method: Method) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let manifests = lab::root().join("manifests");
         std::os::unix::fs::symlink(manifests, folder.path().join("manifests")).unwrap();
-        install_metallb();
+        install_metallb(method, folder.path());
         echo::start_servers();
         // A controller that assigned the IP of `automatic` again would choose the lower one, which `deleted` has left.
         for name in ["deleted", "automatic"] {
@@ -157,6 +220,7 @@ impl Journey {
             echo::serve(ip, "Cluster");
         }
         Self {
+            method,
             folder,
             layer2_ips,
             addresses: addresses(),
@@ -198,38 +262,86 @@ impl Journey {
         }
     }
 
-    /// Takes a step, goes back, and takes it again.
-    fn take(&self, step: usize) {
-        let [forward, back] = commands_of(step)[..] else {
-            panic!("step {step} needs two blocks of commands");
-        };
-        self.during(step, "forward", || self.run(forward));
-        self.during(step, "back", || self.run(back));
-        self.during(step, "forward again", || self.run(forward));
+    fn take(&self, step: usize, heading: Option<&str>) {
+        let commands = commands_of(step, heading, self.method);
+        assert!(
+            !commands.is_empty(),
+            "step {step} has no commands: {heading:?}"
+        );
+        self.during(step, heading.unwrap_or("forward"), || self.run(&commands));
+    }
+
+    /// Later upgrades must not bring the ConfigMap back, wherever they take the values from.
+    fn upgrade_release_again(&self) {
+        for values in [
+            "--reuse-values",
+            "--reset-then-reuse-values",
+            "-f values.yaml",
+        ] {
+            self.run(&format!(
+                "helm upgrade -n metallb-system metallb ferrolb-*.tgz {values}"
+            ));
+            assert_eq!(
+                kubectl(&[
+                    "get",
+                    "configmap/metallb",
+                    "-n",
+                    "metallb-system",
+                    "--ignore-not-found"
+                ]),
+                ""
+            );
+            self.run("ferrolb status | grep '^configuration *custom resources'");
+        }
     }
 }
 
 #[test]
 #[ignore = "needs the lab with Kubernetes 1.24, FRR and UPGRADE_TO: tests/run guide"]
-fn guide_leads_from_metallb_to_custom_resources() {
+fn works_with_manifests() {
+    follow_guide(Method::Manifests);
+}
+
+#[test]
+#[ignore = "needs the lab with Kubernetes 1.24, FRR, helm and UPGRADE_TO: tests/run guide"]
+fn works_with_helm() {
+    follow_guide(Method::Helm);
+}
+
+fn follow_guide(method: Method) {
     let later = std::env::var("UPGRADE_TO").expect("UPGRADE_TO: a release of Kubernetes 1.25");
     assert_eq!(stack::minor_version(), 24);
     let router = Router::start();
-    let journey = Journey::start();
+    let journey = Journey::start(method);
 
-    journey.during(1, "check", || journey.run(commands_of(1)[0]));
-    journey.take(2);
-    journey.take(3);
+    journey.take(1, None);
+    // Each of these steps can start from MetalLB.
+    for step in [2, 3] {
+        journey.take(step, None);
+        journey.take(step, BACK);
+    }
+    journey.take(2, None);
+    journey.take(3, None);
     echo::wait_for_handover(true);
 
+    journey.take(4, Some("Before"));
     journey.during(4, "kubeadm upgrade", || {
         lab_command("kubeadm", &["upgrade", &later]);
     });
-    journey.take(4);
+    journey.take(4, Some("After"));
+    if method == Method::Manifests {
+        journey.take(4, BACK);
+        journey.take(4, Some("After"));
+    }
 
     router.wait_for_next_hops(BGP_IP, LATER, &NODES);
     let (sessions, origins) = (router.sessions_opened(), router.origins(BGP_IP));
-    journey.take(5);
+    for heading in [None, BACK, None] {
+        journey.take(5, heading);
+    }
+    if method == Method::Helm {
+        journey.during(5, "later upgrades", || journey.upgrade_release_again());
+    }
     assert_eq!(router.sessions_opened(), sessions);
     // Whether a change of ORIGIN resets the connections depends on the order in which the speakers make it.
     assert_eq!(router.origins(BGP_IP), origins);
