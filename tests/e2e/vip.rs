@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::failover::{AFTER, Attempt, BEFORE, INTERVAL, repeat};
-use super::latency::measured;
+use super::latency::{self, measured};
 use super::namespace::{Namespace, ip};
 use super::{LATER, arp, lab, lab_command};
 use client::{Connection, etcd, writes_and_reads};
@@ -221,19 +221,18 @@ fn observe(fault: &str, alive: &BTreeSet<usize>, limit: Duration, cause: impl Fn
         );
     }
     for (name, attempts) in namespaces.iter().zip(&attempts) {
-        let limit = elected_at + limit;
-        if measured().is_some() {
-            assert!(
-                last_failure(attempts).unwrap_or_default() <= limit,
-                "{name}"
-            );
-        }
-        // Other tests may run beside this one, and delay some.
-        let late = attempts
-            .iter()
-            .filter(|attempt| attempt.began > limit + 5 * SECOND);
+        let last = last_failure(attempts).unwrap_or_default();
+        latency::check(
+            &format!("{name}: last failure after etcd had a leader"),
+            last.saturating_sub(elected_at),
+            limit,
+        );
+        // Other tests may run beside this one, and delay some. After a slow election, the last second still counts.
+        let late_from = (elected_at + limit + 5 * SECOND).min(length - SECOND);
+        let late = attempts.iter().filter(|attempt| attempt.began > late_from);
         let late: Vec<bool> = late.map(|attempt| attempt.is_served).collect();
         let failed = late.iter().filter(|works| !**works).count();
+        assert!(!late.is_empty(), "{name}: no attempt after the failover");
         assert!(10 * failed <= late.len(), "{name}: {failed} late ones");
     }
     for (name, connection) in namespaces.iter().zip(&mut old) {
@@ -394,8 +393,11 @@ fn address_works_a_second_after_the_first_api_server_starts() {
         (server.join().unwrap(), address.join().unwrap())
     });
     let delay = address.saturating_duration_since(server);
-    println!("all nodes start: the address works {delay:.2?} after the first API server");
-    assert!(measured().is_none() || delay <= SECOND, "{delay:?}");
+    latency::check(
+        "all nodes start: from the first API server until the VIP works",
+        delay,
+        SECOND,
+    );
     settle();
 }
 

@@ -69,7 +69,7 @@ fn pause_speaker(node: usize, time: Duration) {
     signal_speaker(node, "-CONT");
 }
 
-fn drop_frames(node: usize, time: Duration) {
+pub(crate) fn drop_frames(node: usize, time: Duration) {
     let _filter =
         SwitchFilter::new(&["iifname", "oifname"].map(|side| format!("{side} lan-n{node}")));
     thread::sleep(time);
@@ -298,7 +298,10 @@ fn survive_short_faults(time: Duration) -> Vec<&'static str> {
             // Only the owner's gratuitous ARP brings the client back.
             wait_until_sent_to(&ip, node);
         });
-        judge(&format!("{case} for {time:?}"), outcome.all_survive());
+        judge(
+            &format!("{case} for {time:?}"),
+            outcome.survive_a_false_alarm(),
+        );
         println!("{case} for {time:?}: the IP has moved: {has_moved}");
         moves.extend(has_moved.then_some(case));
     }

@@ -28,8 +28,9 @@ const LARGE_WRITE: usize = 64 * 1024;
 const HANG: Duration = Duration::from_secs(40);
 
 struct Connection {
-    /// When the first echo arrived.
+    /// When the first echo arrived, or without an echo, when the handshake began.
     opened_at: Instant,
+    has_echo: bool,
     /// The client's port, by which the nodes' conntrack entries can be found.
     port: u16,
     /// The bytes of each write.
@@ -37,6 +38,13 @@ struct Connection {
     /// When the last echo arrived or failed, to compare with the speakers' logs.
     ended_at: jiff::Timestamp,
     error: Option<io::Error>,
+}
+
+fn is_reset(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
+    )
 }
 
 /// The client while it runs.
@@ -72,7 +80,21 @@ impl Client {
         size: usize,
         is_over: &AtomicBool,
     ) -> Option<Connection> {
-        let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(5)).ok()?;
+        let began = Instant::now();
+        let without_echo = |port, error| Connection {
+            opened_at: began,
+            has_echo: false,
+            port,
+            size,
+            ended_at: jiff::Timestamp::now(),
+            error: Some(error),
+        };
+        let mut stream = match TcpStream::connect_timeout(&address, Duration::from_secs(5)) {
+            Ok(stream) => stream,
+            // The reset has followed the handshake before this thread woke up.
+            Err(error) if is_reset(&error) => return Some(without_echo(0, error)),
+            Err(_) => return None,
+        };
         stream.set_read_timeout(Some(proxy_timeout(HANG))).unwrap();
         let port = stream.local_addr().unwrap().port();
         let mut round = 0_u8;
@@ -84,7 +106,9 @@ impl Client {
             assert!(sent == received, "the echo differs");
             io::Result::Ok(())
         };
-        echo().ok()?;
+        if let Err(error) = echo() {
+            return Some(without_echo(port, error));
+        }
         let opened_at = Instant::now();
         self.opened.fetch_add(1, Ordering::Relaxed);
         let error = loop {
@@ -99,6 +123,7 @@ impl Client {
             .fetch_add(usize::from(error.is_some()), Ordering::Relaxed);
         Some(Connection {
             opened_at,
+            has_echo: true,
             port,
             size,
             ended_at: jiff::Timestamp::now(),
@@ -113,6 +138,13 @@ pub(super) struct Outcome(Vec<Connection>);
 impl Outcome {
     pub(super) fn all_survive(&self) -> Result<(), String> {
         self.survive(|_| true)
+    }
+
+    /// A handshake may be reset, but must not hang: see `FALSE_ALARM_HANDSHAKE` in `docs/comparison.md`.
+    pub(super) fn survive_a_false_alarm(&self) -> Result<(), String> {
+        self.survive(|connection| {
+            connection.has_echo || !connection.error.as_ref().is_some_and(is_reset)
+        })
     }
 
     pub(super) fn survive_from(&self, time: Instant) -> Result<(), String> {
@@ -145,12 +177,6 @@ impl Outcome {
 
     /// It is an error if a connection from before `time` hangs, or still works.
     pub(super) fn are_reset_until(&self, time: Instant) -> Result<(), String> {
-        let is_reset = |error: &io::Error| {
-            matches!(
-                error.kind(),
-                ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
-            )
-        };
         let others: Vec<&Option<io::Error>> = self
             .0
             .iter()
