@@ -11,6 +11,8 @@ mod acceptance;
 mod alerts;
 #[path = "e2e/chaos.rs"]
 mod chaos;
+#[path = "e2e/compare.rs"]
+mod compare;
 #[path = "e2e/failover.rs"]
 mod failover;
 #[path = "e2e/hosts.rs"]

@@ -67,8 +67,19 @@ guest_layer2() {
 
 guest_bgp() { RUNNER="lab/guest run $IMAGES.guest.bgp" test_with_root "BGP and BFD in VRFs" interop_bgp --color=never needs_vrf; }
 
+# "Never worse than MetalLB", for the events in EVENTS or for all. It needs no browser, which `cluster` would install.
+compare() { QUICK=yes cluster comparison; }
+comparison() { in_lab 3 with_comparison; }
+with_comparison() {
+  local events
+  read -ra events <<<"${EVENTS:-}"
+  ((${#events[@]})) || events=("")
+  test_with_root "comparison with MetalLB's behaviour" e2e --test-threads=1 --nocapture "${events[@]/#/compare::events::}"
+}
+
 # The cluster tests of .ci/run. On two cores, the emulated node fails its liveness probes if kubeadm's control planes run beside it.
 gate() {
   cluster "on_stack kubeadm" hosts
   cluster "on_stack ipvs" api_server
+  EVENTS=reboot compare
 }

@@ -27,6 +27,7 @@ jobs:
           "tests/run guest stacks kubeadm ipvs",
           "tests/run stacks flannel",
           "tests/run guide",
+          "tests/run compare",
           "tests/run stacks basic",
           "tests/run stacks cilium",
           "tests/run --kubernetes 1.37.2 cluster stacks kubeadm",

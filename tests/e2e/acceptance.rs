@@ -3,13 +3,13 @@
 //! `tests/run stacks` runs them.
 
 #[path = "acceptance/connections.rs"]
-mod connections;
+pub(crate) mod connections;
 #[path = "acceptance/echo.rs"]
-mod echo;
+pub(crate) mod echo;
 #[path = "acceptance/guide.rs"]
 mod guide;
 #[path = "acceptance/handover.rs"]
-mod handover;
+pub(crate) mod handover;
 #[path = "acceptance/ip_conflicts.rs"]
 mod ip_conflicts;
 #[path = "acceptance/long_lived.rs"]
@@ -61,7 +61,7 @@ fn proxy_timeout(usual: Duration) -> Duration {
 }
 
 /// Runs a command on a node, and returns its output.
-fn on_node(node: usize, command: &[&str]) -> Result<String, String> {
+pub(crate) fn on_node(node: usize, command: &[&str]) -> Result<String, String> {
     let script = lab::root().join("lab/node");
     let node = node.to_string();
     lab::try_run(
@@ -77,11 +77,17 @@ fn worker() -> usize {
 
 /// As in MetalLB, the node with the lowest hash of its name and the IP wins the election.
 fn lowest_hash(ip: &str) -> usize {
+    election_order(ip)[0]
+}
+
+pub(crate) fn election_order(ip: &str) -> Vec<usize> {
     let hash = |node: &usize| {
         let hash = digest(&SHA256, format!("node-{node}#{ip}").as_bytes());
         hash.as_ref().to_vec()
     };
-    stack::nodes().min_by_key(hash).unwrap()
+    let mut nodes: Vec<usize> = stack::nodes().collect();
+    nodes.sort_by_key(hash);
+    nodes
 }
 
 fn ips_announced_by(node: usize) -> impl Iterator<Item = String> {
@@ -112,7 +118,7 @@ fn configure(settings: &str) {
 }
 
 /// Installs what a new user of this version of Kubernetes would install.
-fn install() {
+pub(crate) fn install() {
     let manifests: &[&str] = match stack::minor_version() {
         ..25 => &["namespace.yaml", "metallb.yaml"],
         25..30 => &["metallb-native.yaml"],

@@ -31,8 +31,16 @@ pub(crate) fn load_programs(folder: &str, registry: &str, version: &str) {
     }
 }
 
+pub(crate) fn set_images(registry: &str, version: &str) {
+    for (object, name) in [("deployment", "controller"), ("daemonset", "speaker")] {
+        let object = format!("{object}/{name}");
+        let image = format!("{name}={registry}/{name}:{version}");
+        kubectl(&["set", "image", "-n", "metallb-system", &object, &image]);
+    }
+}
+
 /// Several controllers of MetalLB would assign the same addresses.
-fn run_one_controller() {
+pub(crate) fn run_one_controller() {
     let scale = ["scale", "deployment/controller", "--replicas=1"];
     kubectl(&[&scale[..], &["-n", "metallb-system"]].concat());
     wait_for_rollout();
@@ -76,13 +84,6 @@ fn assert_served(before: &[Vec<String>]) {
 fn upgrade_from_metallb_and_back_keeps_addresses() {
     let folder = std::env::var("METALLB").expect("METALLB: a folder with controller and speaker");
     load_programs(&folder, "docker.io/metallb", "v0.12.1");
-    let set_images = |registry: &str, version: &str| {
-        for (object, name) in [("deployment", "controller"), ("daemonset", "speaker")] {
-            let object = format!("{object}/{name}");
-            let image = format!("{name}={registry}/{name}:{version}");
-            kubectl(&["set", "image", "-n", "metallb-system", &object, &image]);
-        }
-    };
     fresh();
     run_one_controller();
     set_images("docker.io/metallb", "v0.12.1");

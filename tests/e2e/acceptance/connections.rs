@@ -30,7 +30,7 @@ impl Request {
 }
 
 /// Runs `work` beside `action`, and tells it when the action is over, also by a panic.
-pub(super) fn beside<T: Send>(
+pub(crate) fn beside<T: Send>(
     action: impl FnOnce(),
     work: impl FnOnce(&AtomicBool) -> T + Send,
 ) -> T {

@@ -77,7 +77,7 @@ pub(super) fn cached_node(ip: &str) -> Option<usize> {
     entry.split_whitespace().find_map(stack::node_of)
 }
 
-pub(super) fn wait_until_sent_to(ip: &str, node: usize) {
+pub(crate) fn wait_until_sent_to(ip: &str, node: usize) {
     wait_for(&format!("the client sends to node {node}"), LATER, || {
         cached_node(ip).filter(|cached| *cached == node)
     });
@@ -91,7 +91,7 @@ pub(super) fn wait_until_moved_from(ip: &str, nodes: &[usize]) -> usize {
 }
 
 /// Waits until `ferrolb status` shows that all speakers have the same state of handover, and have drawn their conclusion.
-pub(super) fn wait_for_handover(is_active: bool) {
+pub(crate) fn wait_for_handover(is_active: bool) {
     wait_for("status shows the state of handover", 2 * LATER, || {
         let status = problems::ferrolb(&["status", "-o", "json"]);
         let (handover, speakers) = (&status["handover"], &status["speakers"]);

@@ -1,0 +1,145 @@
+//! The events of the comparison. `tests/run compare NAME` runs one of them.
+
+use std::thread;
+use std::time::Duration;
+
+use super::rule::{Chance, FALSE_ALARM_HANDSHAKE, FALSE_ALARM_UDP, HOLDER_CRASHES};
+use super::workload::{OWNER, POD_NODE, SUBSTITUTE, run_servers_on};
+use super::{Comparison, Start, nodes};
+use crate::acceptance::echo::wait_until_sent_to;
+use crate::acceptance::handover::drop_frames;
+use crate::{kubectl, wait_for_rollout};
+
+/// How long a crashed node stays off. Its return would reset the connections that still wait for TCP's retransmission after 13 s.
+const DOWNTIME: Duration = Duration::from_secs(15);
+
+const FALSE_ALARM: Comparison = Comparison {
+    policy: "Cluster",
+    start: Start::OnOwner,
+    chance: Chance::None,
+    exceptions: &[FALSE_ALARM_HANDSHAKE, FALSE_ALARM_UDP],
+};
+
+fn reboot_node(node: usize, ip: &str) {
+    nodes::drain_and_shut_down(node);
+    nodes::power_on(node);
+    wait_until_sent_to(ip, OWNER);
+}
+
+fn crash_node(node: usize, ip: &str) {
+    nodes::power_off(node);
+    thread::sleep(DOWNTIME);
+    nodes::power_on(node);
+    wait_until_sent_to(ip, OWNER);
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run compare"]
+fn speaker_update() {
+    Comparison::default().run(|ip| {
+        kubectl(&[
+            "rollout",
+            "restart",
+            "-n",
+            "metallb-system",
+            "daemonset/speaker",
+        ]);
+        wait_for_rollout();
+        wait_until_sent_to(ip, OWNER);
+    });
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run compare"]
+fn cluster_rollout() {
+    let comparison = Comparison {
+        chance: Chance::PodExits,
+        ..Comparison::default()
+    };
+    comparison.run(|_| run_servers_on(SUBSTITUTE));
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run compare"]
+fn local_rollout() {
+    let comparison = Comparison {
+        policy: "Local",
+        ..Comparison::default()
+    };
+    comparison.run(|ip| {
+        run_servers_on(SUBSTITUTE);
+        wait_until_sent_to(ip, SUBSTITUTE);
+    });
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run compare"]
+fn reboot() {
+    Comparison::default().run(|ip| reboot_node(OWNER, ip));
+}
+
+/// When its turn comes, the substitute announces nothing, but has the connections from the owner's reboot.
+#[test]
+#[ignore = "needs the lab: tests/run compare"]
+fn rolling_reboot() {
+    let comparison = Comparison {
+        chance: Chance::PodExits,
+        ..Comparison::default()
+    };
+    comparison.run(|ip| {
+        reboot_node(OWNER, ip);
+        reboot_node(SUBSTITUTE, ip);
+        run_servers_on(SUBSTITUTE);
+        reboot_node(POD_NODE, ip);
+    });
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run compare"]
+fn crash() {
+    let comparison = Comparison {
+        chance: Chance::NodeCrashes,
+        ..Comparison::default()
+    };
+    comparison.run(|ip| crash_node(OWNER, ip));
+}
+
+/// A node crashes that announces nothing, but has handed-over connections.
+#[test]
+#[ignore = "needs the lab: tests/run compare"]
+fn holder_crash() {
+    let comparison = Comparison {
+        start: Start::OnSubstitute,
+        exceptions: &[HOLDER_CRASHES],
+        ..Comparison::default()
+    };
+    comparison.run(|ip| {
+        nodes::admit_pods(OWNER);
+        wait_until_sent_to(ip, OWNER);
+        wait_for_rollout();
+        crash_node(SUBSTITUTE, ip);
+    });
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run compare"]
+fn paused_vm() {
+    FALSE_ALARM.run(|ip| {
+        nodes::pause(OWNER);
+        wait_until_sent_to(ip, OWNER);
+    });
+}
+
+/// The owner's frames are dropped. The ring does not change, because the substitute is a holder already.
+#[test]
+#[ignore = "needs the lab: tests/run compare"]
+fn false_alarm() {
+    let comparison = Comparison {
+        start: Start::AfterFailback,
+        ..FALSE_ALARM
+    };
+    comparison.run(|ip| {
+        drop_frames(OWNER, nodes::FALSE_ALARM);
+        wait_until_sent_to(ip, OWNER);
+    });
+}

@@ -1,0 +1,87 @@
+//! What operators and faults do to nodes.
+
+use std::thread;
+use std::time::Duration;
+
+use crate::acceptance::on_node;
+use crate::{LATER, get, is_ready, kubectl, lab, lab_command, wait_for};
+
+/// How long a node that shuts down still forwards packets after its speaker has exited.
+const SHUTDOWN_TIME: Duration = Duration::from_secs(3);
+
+/// Longer than the timeout of heartbeats, and shorter than memberlist's.
+pub(super) const FALSE_ALARM: Duration = Duration::from_secs(2);
+
+const NO_SPEAKER: &str = "compare/no-speaker:NoExecute";
+
+/// The speaker's process ID in the node's PID namespace.
+fn speaker_process(node: usize) -> Option<String> {
+    let id = on_node(node, &["pgrep", "-x", "speaker"]).ok()?;
+    Some(id.trim().to_owned())
+}
+
+/// Drains a node and shuts it down as systemd does: the kubelet stops, and the remaining processes get SIGTERM.
+pub(super) fn drain_and_shut_down(node: usize) {
+    let name = format!("node-{node}");
+    kubectl(&[
+        "drain",
+        &name,
+        "--ignore-daemonsets",
+        "--delete-emptydir-data",
+        "--timeout=180s",
+    ]);
+    on_node(node, &["systemctl", "stop", "kubelet"]).unwrap();
+    on_node(node, &["kill", "-TERM", &speaker_process(node).unwrap()]).unwrap();
+    wait_for("the speaker exits", LATER, || {
+        speaker_process(node).is_none().then_some(())
+    });
+    thread::sleep(SHUTDOWN_TIME);
+    power_off(node);
+}
+
+pub(super) fn power_off(node: usize) {
+    lab_command("node", &["off", &node.to_string()]);
+}
+
+/// Starts and uncordons a node, and waits until its speaker runs.
+pub(super) fn power_on(node: usize) {
+    let name = format!("node-{node}");
+    lab_command("node", &["start", &node.to_string()]);
+    lab_command("node", &["wait", &node.to_string()]);
+    wait_for("the speaker starts", LATER, || speaker_process(node));
+    wait_for("the node is Ready", LATER, || {
+        is_ready(&get(&["node", &name])).then_some(())
+    });
+    kubectl(&["uncordon", &name]);
+}
+
+/// Pauses a node like a VM: its speaker stops, and its frames wait in a queue, as in a tap device.
+pub(super) fn pause(node: usize) {
+    let queue = |verb: &str, options: &str| {
+        let command = format!("qdisc {verb} dev lan-n{node} root {options}");
+        lab::run("tc", &command.split_whitespace().collect::<Vec<_>>());
+    };
+    let speaker = speaker_process(node).unwrap();
+    on_node(node, &["kill", "-STOP", &speaker]).unwrap();
+    queue("add", "tbf rate 80bit burst 1600 limit 1m");
+    thread::sleep(FALSE_ALARM);
+    queue("change", "tbf rate 10gbit burst 1m limit 1m");
+    on_node(node, &["kill", "-CONT", &speaker]).unwrap();
+    // Deleting the queue would drop the frames that it still has.
+    thread::sleep(Duration::from_secs(1));
+    queue("delete", "");
+}
+
+/// Evicts a node's speaker. Unlike `ferrolb drain`, that also moves the IPs of MetalLB.
+pub(super) fn evict_speaker(node: usize) {
+    kubectl(&["taint", "node", &format!("node-{node}"), NO_SPEAKER]);
+    wait_for("the speaker exits", LATER, || {
+        speaker_process(node).is_none().then_some(())
+    });
+}
+
+/// Removes the cordon and the taint of [`evict_speaker`].
+pub(super) fn admit_pods(node: usize) {
+    let patch = r#"{"spec": {"taints": null, "unschedulable": null}}"#;
+    kubectl(&["patch", "node", &format!("node-{node}"), "-p", patch]);
+}

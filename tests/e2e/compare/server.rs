@@ -1,0 +1,54 @@
+//! The server in the pods of the comparison. The test compiles this file alone with `rustc`, so it uses only the standard library.
+//!
+//! As process 1, the server ignores SIGTERM, and serves its clients until the pod's grace period is over.
+
+use std::io::{self, Write as _};
+use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
+use std::thread;
+use std::time::Duration;
+
+/// Over TCP, the server returns what it receives. Over UDP, it replies with the name of its pod.
+pub(crate) const ECHO_PORT: u16 = 7;
+/// The server only writes.
+pub(crate) const FEED_PORT: u16 = 8;
+/// The server only reads.
+pub(crate) const DISCARD_PORT: u16 = 9;
+
+fn listen(port: u16, serve: fn(&TcpStream) -> io::Result<u64>) -> io::Result<()> {
+    let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?;
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            thread::spawn(move || serve(&stream));
+        }
+    });
+    Ok(())
+}
+
+fn echo(stream: &TcpStream) -> io::Result<u64> {
+    let (mut reader, mut writer) = (stream, stream);
+    io::copy(&mut reader, &mut writer)
+}
+
+fn feed(mut stream: &TcpStream) -> io::Result<u64> {
+    loop {
+        stream.write_all(b"x")?;
+        thread::sleep(Duration::from_millis(200));
+    }
+}
+
+fn discard(mut stream: &TcpStream) -> io::Result<u64> {
+    io::copy(&mut stream, &mut io::sink())
+}
+
+fn main() -> io::Result<()> {
+    let pod = std::env::var("HOSTNAME").map_err(io::Error::other)?;
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, ECHO_PORT))?;
+    listen(FEED_PORT, feed)?;
+    listen(DISCARD_PORT, discard)?;
+    listen(ECHO_PORT, echo)?;
+    loop {
+        let (_, client) = socket.recv_from(&mut [0])?;
+        // The client repeats its datagram.
+        let _ = socket.send_to(pod.as_bytes(), client);
+    }
+}
