@@ -1,4 +1,4 @@
-//! Updates from the last release and goes back, while clients connect.
+//! Updates from the last release and goes back, while clients connect and keep layer 2 connections open.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -6,6 +6,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::acceptance::echo::wait_for_handover;
+use crate::compare::clients::{self, Kind};
+use crate::compare::workload;
 use crate::failover::{Attempt, INTERVAL, is_served, repeat, spread_pods};
 use crate::lab::{apply, get, ingress, try_run, wait_for};
 use crate::metallb::load_programs;
@@ -16,6 +19,9 @@ const POOLS: &str = "\
 - {name: lan, protocol: layer2, addresses: [172.30.0.128/26]}
 - {name: routed, protocol: bgp, addresses: [198.51.100.0/24]}
 ";
+
+/// The layer 2 IP of the open connections. Each speaker is replaced, so the IP moves whichever node announces it.
+const ECHO_IP: &str = "172.30.0.150";
 
 /// For how long a client could not connect, not counting the times when the machine was too busy to serve other clients.
 fn longest_outage(attempts: &[Attempt], reference: &[Attempt]) -> Duration {
@@ -87,10 +93,13 @@ fn clients_connect_during_update_and_way_back() {
         let curl = ["netns", "exec", client, "curl", "-s", "-f", "-m", "2", &url];
         wait_for("the client is served", SOON, || try_run("ip", &curl).ok());
     }
+    workload::run_servers_on(workload::POD_NODE);
+    workload::create_service(ECHO_IP, "Cluster");
+    wait_for_handover(true);
     let before = addresses();
 
     let start = Instant::now();
-    let attempts = thread::scope(|scope| {
+    let (attempts, outcome) = thread::scope(|scope| {
         // The clients end with it, also if something fails.
         let update = Arc::new(());
         let clients = clients.map(|(client, address)| {
@@ -100,16 +109,27 @@ fn clients_connect_during_update_and_way_back() {
                 repeat(client, start, INTERVAL, is_over, || is_served(address))
             })
         });
-        for manifest in [NATIVE, &released] {
-            let replaced = speakers();
-            install_manifest(manifest);
-            assert!(replaced.is_disjoint(&speakers()));
-            router.wait_for_next_hops(&routed, SOON, &NODES);
-            assert_eq!(addresses(), before);
-        }
+        let outcome = clients::during(ECHO_IP, || {
+            for manifest in [NATIVE, &released] {
+                let replaced = speakers();
+                install_manifest(manifest);
+                assert!(replaced.is_disjoint(&speakers()));
+                router.wait_for_next_hops(&routed, SOON, &NODES);
+                assert_eq!(addresses(), before);
+            }
+        });
         drop(update);
-        clients.map(|thread| thread.join().unwrap())
+        (clients.map(|thread| thread.join().unwrap()), outcome)
     });
+    // UDP flows are not handed over.
+    for (kind, experience) in outcome
+        .by_kind
+        .iter()
+        .filter(|(kind, _)| **kind != Kind::Udp)
+    {
+        eprintln!("{kind:?}: {experience:?}");
+        assert_eq!((experience.lost, experience.hung), (0, 0), "{kind:?}");
+    }
     let [reference, clients @ ..] = &attempts;
     let outages = clients
         .each_ref()
