@@ -279,19 +279,27 @@ impl Gossiper {
                 () = sleep_until(deadline) => {}
             }
             // Receive before running the timers, because the reply that a deadline waits for may have arrived.
-            self.receive(&mut buffer);
+            let deferred = self.receive(&mut buffer);
             let now = Instant::now();
             if self.list.next_deadline().is_some_and(|at| at <= now) {
                 self.list.handle(now, Input::Tick);
             }
+            if self.send_outputs() {
+                return;
+            }
+            for input in deferred {
+                self.list.handle(Instant::now(), input);
+            }
         }
     }
 
-    fn receive(&mut self, buffer: &mut [u8]) {
+    /// Handles a batch of datagrams, and returns those messages that can wait until pings are sent and answered.
+    fn receive(&mut self, buffer: &mut [u8]) -> Vec<Input> {
+        let mut deferred = Vec::new();
         for _ in 0..BATCH {
             // An error reports that a sent packet was undeliverable. Pings detect unreachable members.
             let Ok((length, from)) = self.socket.try_recv_from(buffer) else {
-                return;
+                break;
             };
             let mut messages = Vec::new();
             let mut key = self.key_for(from);
@@ -309,9 +317,15 @@ impl Gossiper {
                     Err(error) => self.drop_invalid(from, error),
                 }
             }
+            let is_held = matches!(messages[..], [Message::Held(_)]);
             let input = Input::Datagram { from, messages };
-            self.list.handle(Instant::now(), input);
+            if is_held {
+                deferred.push(input);
+            } else {
+                self.list.handle(Instant::now(), input);
+            }
         }
+        deferred
     }
 
     /// Returns whether this node has left.

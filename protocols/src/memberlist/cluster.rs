@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use super::broadcast::Gossip;
 use super::event::{Config, Counters, Input, Output, Status};
 use super::heartbeat::{self, Heartbeats};
-use super::held::Sharing;
+use super::held::{Sharing, Update};
 use super::members::{Member, Members};
-use super::message::{Message, Node, State, Topic};
+use super::message::{HeldMessage, Message, Node, State, Topic};
 use super::metadata::Metadata;
 use super::probe::Prober;
 use super::push_pull::PushPull;
@@ -22,6 +22,10 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// If an input is this late after a deadline, the process was stalled. Heartbeats have a lower limit.
 const STALL: Duration = Duration::from_millis(500);
+
+/// For each member, how long a status may wait that only reports the unrelated addresses of other speakers. The cost of a status and the
+/// number of such changes both grow with the cluster.
+const STATUS_DELAY_PER_MEMBER: Duration = Duration::from_millis(5);
 
 #[derive(Debug)]
 pub struct Memberlist {
@@ -41,6 +45,8 @@ pub struct Memberlist {
     status_at: Option<Instant>,
     pub(super) counters: Counters,
     warnings: Warnings,
+    /// The parts of this node's metadata that do not fit. Each change is logged.
+    omitted_metadata: Vec<&'static str>,
 }
 
 impl Memberlist {
@@ -67,6 +73,7 @@ impl Memberlist {
             status_at: None,
             counters: Counters::default(),
             warnings: Warnings::default(),
+            omitted_metadata: Vec::new(),
             members: Members {
                 now,
                 random,
@@ -150,20 +157,30 @@ impl Memberlist {
             Message::Suspect(claim) => self.suspect(&claim),
             Message::Dead(claim) => self.dead(&claim),
             Message::Alive(node) => self.alive(node),
-            Message::Held(message) => {
-                let own = &self.members.own.name;
-                let sharing = &mut self.sharing[message.topic as usize];
-                let (is_new, answer) = sharing.receive(self.members.now, own, message);
-                self.members_changed |= is_new;
-                if let Some((to, answer)) = answer {
-                    self.members.send(to, &[Message::Held(answer)]);
-                }
-            }
+            Message::Held(message) => self.receive_held(message),
             Message::Ping { .. }
             | Message::PushPull { .. }
             | Message::User(_)
             | Message::Error(_) => {}
         }
+    }
+
+    fn receive_held(&mut self, message: HeldMessage) {
+        let now = self.members.now;
+        let sharing = &mut self.sharing[message.topic as usize];
+        let (update, answer) = sharing.receive(now, &self.members.own.name, message);
+        if let Some((to, answer)) = answer {
+            self.members.send(to, &[Message::Held(answer)]);
+        }
+        let due = match (update, &self.status) {
+            (Update::None, _) => return,
+            (Update::Unrelated, Status::Members(members)) => {
+                now + STATUS_DELAY_PER_MEMBER * u32::try_from(members.len()).unwrap_or_default()
+            }
+            // The first status waits for the addresses of all members.
+            _ => now,
+        };
+        self.status_at = Some(self.status_at.map_or(due, |at| at.min(due)));
     }
 
     /// Detects that this process was stalled. Missing responses are then not the fault of other nodes.
@@ -327,6 +344,15 @@ impl Memberlist {
             self.sharing[topic as usize].set_own(self.members.now, metadata.shared(topic));
         }
         let meta = metadata.encode(self.sharing.each_ref().map(|sharing| sharing.process));
+        let omitted = metadata.omitted_from(&meta);
+        if omitted != self.omitted_metadata && !omitted.is_empty() {
+            tracing::warn!(
+                event = "memberMetadataFull",
+                omitted = omitted.join(", "),
+                "this node's gossip metadata exceeds 512 bytes, the speakers work without the omitted parts"
+            );
+        }
+        self.omitted_metadata = omitted;
         let own = &mut self.members.own;
         if meta != own.meta && !self.members.is_leaving {
             own.meta = meta;

@@ -1,6 +1,7 @@
 //! Replicates which addresses each speaker holds, for sticky ownership and for connection handover. Each has its own [`Sharing`].
 //!
 //! A speaker sends its addresses to each of the others, one datagram at a time, until they are confirmed. Without changes it sends nothing.
+//! Repetitions back off, and all peers share one [`Budget`].
 //! The metadata of a member contains a random number for each process, so that data of a former process is ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,10 +9,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use self::budget::{Budget, Priority};
 use super::members::{Member, Members};
 use super::message::{Content, Held, HeldMessage, Name, Topic};
 use super::metadata::Metadata;
 
+mod budget;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +27,9 @@ const MAX_WAIT: Duration = Duration::from_secs(3);
 /// For handover the wait is shorter, because the other speakers withdraw this one's addresses meanwhile.
 const MAX_HANDOVER_WAIT: Duration = Duration::from_secs(1);
 
-const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// The range of the backoff while a peer does not reply.
+const FIRST_RETRY: Duration = Duration::from_millis(200);
+const LAST_RETRY: Duration = Duration::from_millis(3200);
 
 /// The number of changes that fit into a datagram together with the longest node name.
 const MAX_CHANGES: usize = 20;
@@ -37,12 +42,24 @@ pub(super) struct Peer {
     pub(super) is_live: bool,
 }
 
+/// What a message has changed about the addresses of its sender.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Update {
+    None,
+    /// The sender has no address in common with this speaker, and had none.
+    Unrelated,
+    Related,
+}
+
 #[derive(Debug)]
 struct State {
     peer: Peer,
     /// The version of our addresses that the peer has confirmed.
     confirmed: Option<u64>,
     send_at: Instant,
+    /// The time between the last datagram and its repetition. Zero: the peer has replied since.
+    backoff: Duration,
+    priority: Priority,
     received: u64,
     /// The content of version `received`.
     arriving: Held,
@@ -51,6 +68,16 @@ struct State {
 }
 
 impl State {
+    fn reset_backoff(&mut self, send_at: Instant) {
+        (self.send_at, self.backoff) = (send_at, Duration::ZERO);
+    }
+
+    fn holds_any<'a>(&self, mut ips: impl Iterator<Item = &'a IpAddr>) -> bool {
+        self.held
+            .as_ref()
+            .is_some_and(|held| ips.any(|ip| held.contains_key(ip)))
+    }
+
     fn confirm(&self, own_name: &Name, topic: Topic) -> HeldMessage {
         HeldMessage {
             node: own_name.to_string(),
@@ -72,6 +99,7 @@ pub(super) struct Sharing {
     changes: BTreeMap<u64, IpAddr>,
     others: BTreeMap<Name, State>,
     wait_until: Option<Instant>,
+    budget: Budget,
 }
 
 impl Sharing {
@@ -87,6 +115,7 @@ impl Sharing {
             changes,
             others: BTreeMap::new(),
             wait_until: None,
+            budget: Budget::default(),
         }
     }
 
@@ -113,13 +142,16 @@ impl Sharing {
         let changed: BTreeSet<IpAddr> = changed.collect();
         self.changes.retain(|_, ip| !changed.contains(ip));
         let version = self.version;
-        for ip in changed {
+        for &ip in &changed {
             self.version += 1;
             self.changes.insert(self.version, ip);
         }
         for other in self.others.values_mut() {
             if other.confirmed == Some(version) {
-                other.send_at = now;
+                other.reset_backoff(now);
+            }
+            if other.holds_any(changed.iter()) {
+                other.priority = Priority::SharesAddress;
             }
         }
     }
@@ -147,11 +179,20 @@ impl Sharing {
                 .remove(&name)
                 .filter(|state| state.peer.process == peer.process);
             let state = match known {
+                Some(known) if peer.is_live && !known.peer.is_live => State {
+                    peer,
+                    send_at: now,
+                    backoff: Duration::ZERO,
+                    priority: known.priority.min(Priority::Joined),
+                    ..known
+                },
                 Some(known) => State { peer, ..known },
                 None => State {
                     peer,
                     confirmed: None,
                     send_at: now,
+                    backoff: Duration::ZERO,
+                    priority: Priority::Joined,
                     received: 0,
                     arriving: Held::new(),
                     held: None,
@@ -181,24 +222,30 @@ impl Sharing {
         self.others.get(name)?.held.clone()
     }
 
-    /// Returns whether the addresses of a speaker have changed, and the response.
+    /// Returns what has changed, and the response.
     pub(super) fn receive(
         &mut self,
         now: Instant,
         own_name: &Name,
         message: HeldMessage,
-    ) -> (bool, Option<(SocketAddr, HeldMessage)>) {
+    ) -> (Update, Option<(SocketAddr, HeldMessage)>) {
         let Some(other) = self.others.get_mut(&*message.node) else {
-            return (false, None);
+            return (Update::None, None);
         };
         match message.content {
             Content::Confirmed(version) => {
-                if message.process == self.process && version <= self.version {
+                // A reply to a duplicate would be confirmed too, so that duplicates would multiply (RFC 1123 §4.2.3.1).
+                let is_duplicate = other.confirmed == Some(version);
+                if message.process == self.process && version <= self.version && !is_duplicate {
                     other.confirmed = Some(version);
-                    other.send_at = now;
+                    if version == self.version {
+                        other.priority = Priority::Background;
+                    } else {
+                        other.reset_backoff(now);
+                    }
                     self.forget();
                 }
-                (false, None)
+                (Update::None, None)
             }
             Content::Changes {
                 after,
@@ -208,7 +255,7 @@ impl Sharing {
             } => {
                 // A late packet, or one that an attacker has replayed, must not move addresses back.
                 if message.process != other.peer.process || latest < other.received {
-                    return (false, None);
+                    return (Update::None, None);
                 }
                 if after == 0 {
                     other.arriving.clear();
@@ -225,11 +272,26 @@ impl Sharing {
                     other.received = version;
                 }
                 let is_complete = is_next && version == latest;
-                if is_complete {
-                    other.held = Some(Arc::new(other.arriving.clone()));
+                let answer = Some((other.peer.address, other.confirm(own_name, self.topic)));
+                if !is_complete || other.held.as_deref() == Some(&other.arriving) {
+                    return (Update::None, answer);
                 }
-                let answer = other.confirm(own_name, self.topic);
-                (is_complete, Some((other.peer.address, answer)))
+                let own = self.own.clone().unwrap_or_default();
+                let was_related = other.holds_any(own.keys());
+                other.held = Some(Arc::new(other.arriving.clone()));
+                let unconfirmed = self.changes.range(other.confirmed.unwrap_or(0) + 1..);
+                if other.holds_any(unconfirmed.map(|(_, ip)| ip)) {
+                    other.priority = Priority::SharesAddress;
+                }
+                if other.backoff > FIRST_RETRY {
+                    // The peer is reachable again.
+                    other.reset_backoff(now);
+                }
+                if was_related || other.holds_any(own.keys()) {
+                    (Update::Related, answer)
+                } else {
+                    (Update::Unrelated, answer)
+                }
             }
         }
     }
@@ -250,36 +312,51 @@ impl Sharing {
         }
     }
 
-    fn waiting(&self) -> impl Iterator<Item = &State> {
-        let others = self.others.values();
-        let is_waiting =
-            |state: &&State| state.confirmed != Some(self.version) || state.held.is_none();
-        others.filter(|state| state.peer.is_live).filter(is_waiting)
+    /// The live peers that lack this speaker's addresses, or whose addresses this speaker lacks.
+    fn waiting(&self) -> impl Iterator<Item = (&Name, &State)> {
+        self.others.iter().filter(|(_, state)| {
+            state.peer.is_live && (state.confirmed != Some(self.version) || state.held.is_none())
+        })
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.waiting().map(|state| state.send_at).min()
+        self.waiting()
+            .map(|(_, state)| self.budget.allows_at(state.send_at, state.priority))
+            .min()
+    }
+
+    /// The peer to serve now: of the most urgent ones, the one that has waited longest.
+    fn next_peer(&self, now: Instant) -> Option<(&Name, &State)> {
+        self.waiting()
+            .filter(|(_, state)| state.send_at <= now)
+            .min_by_key(|(_, state)| (state.priority, state.send_at))
+            .filter(|(_, state)| self.budget.allows_at(now, state.priority) <= now)
     }
 
     pub(super) fn tick(&mut self, now: Instant, own_name: &Name) -> Vec<(SocketAddr, HeldMessage)> {
         let mut messages = Vec::new();
-        for other in self.waiting().filter(|state| state.send_at <= now) {
-            if other.confirmed != Some(self.version) {
-                let changes = self.changes_after(own_name, other.confirmed);
-                messages.push((other.peer.address, changes));
+        while let Some((name, other)) = self.next_peer(now) {
+            let (name, address) = (name.clone(), other.peer.address);
+            let is_repetition = !other.backoff.is_zero();
+            let changes = (other.confirmed != Some(self.version))
+                .then(|| self.changes_after(own_name, other.confirmed));
+            // The peer may have sent its addresses before this speaker knew the peer, or before this speaker forgot it.
+            let needs_request =
+                other.held.is_none() && (is_repetition || other.confirmed.is_none());
+            let request = needs_request.then(|| other.confirm(own_name, self.topic));
+            for message in changes.into_iter().chain(request) {
+                let cost = match message.content {
+                    Content::Changes {
+                        version, latest, ..
+                    } if version < latest && !is_repetition => budget::PART,
+                    _ => budget::DATAGRAM,
+                };
+                self.budget.spend(now, cost);
+                messages.push((address, message));
             }
-            if other.held.is_none() {
-                // The peer may have sent its addresses before this speaker forgot the peer.
-                messages.push((other.peer.address, other.confirm(own_name, self.topic)));
-            }
-        }
-        if messages.is_empty() {
-            return messages;
-        }
-        for other in self.others.values_mut() {
-            if other.send_at <= now {
-                other.send_at = now + RETRY_INTERVAL;
-            }
+            let other = self.others.get_mut(&name).expect("a waiting peer is known");
+            other.backoff = (2 * other.backoff).clamp(FIRST_RETRY, LAST_RETRY);
+            other.send_at = now + other.backoff;
         }
         messages
     }

@@ -11,6 +11,8 @@ use super::message::{Held, MAX_META, Topic};
 use super::reach::{Networks, Reach};
 use crate::bgp::{Families, Sessions};
 
+mod overflow;
+
 /// Identifies FerroLB.
 const PREFIX: &str = "ferrolb/1";
 
@@ -162,6 +164,13 @@ impl Metadata {
             }
             if text.len() + word.len() <= MAX_META {
                 text.push_str(&word);
+            } else if self.silent.as_ref().is_some_and(|ips| !ips.is_empty()) {
+                // Failed reachability probes only cause a report, and open connections depend on handover.
+                let shorter = Self {
+                    silent: Some(BTreeSet::new()),
+                    ..self.clone()
+                };
+                return shorter.encode([process, handover_process]);
             }
         }
         // These words come last, so that they never displace a word that `1cc7f43e` reads. If a word does not fit, all speakers

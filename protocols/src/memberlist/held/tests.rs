@@ -166,3 +166,122 @@ fn messages_grow_with_the_changes_and_not_with_the_addresses() {
         9_999
     );
 }
+
+/// A speaker with many peers, whose messages the test writes.
+struct Crowd {
+    now: Instant,
+    speaker: Sharing,
+}
+
+impl Crowd {
+    const PROCESS: u32 = 1;
+
+    fn new(topic: Topic, peers: usize) -> Self {
+        #[expect(clippy::disallowed_methods, reason = "only the start of virtual time")]
+        let now = Instant::now();
+        let mut speaker = Sharing::new(topic, Self::PROCESS, Some(Arc::default()));
+        let peer = |index| Peer {
+            address: address(index),
+            process: Self::PROCESS,
+            is_live: true,
+        };
+        speaker.set_peers(
+            now,
+            (1..=peers)
+                .map(|index| (name(index), peer(index)))
+                .collect(),
+        );
+        Self { now, speaker }
+    }
+
+    fn receive(&mut self, from: usize, content: Content) {
+        let message = HeldMessage {
+            node: name(from).to_string(),
+            process: Self::PROCESS,
+            topic: self.speaker.topic,
+            content,
+        };
+        self.speaker.receive(self.now, &name(0), message);
+    }
+
+    /// The receiver of each datagram, while no peer replies.
+    fn sent_within(&mut self, time: Duration) -> Vec<SocketAddr> {
+        let end = self.now + time;
+        let mut receivers = Vec::new();
+        while let Some(at) = self.speaker.deadline().filter(|at| *at <= end) {
+            self.now = self.now.max(at);
+            let messages = self.speaker.tick(self.now, &name(0));
+            receivers.extend(messages.into_iter().map(|(to, _)| to));
+        }
+        receivers
+    }
+}
+
+#[test]
+fn datagrams_do_not_grow_with_the_cluster_and_reach_every_peer() {
+    for topic in Topic::ALL {
+        for peers in [50, 250] {
+            let sent = Crowd::new(topic, peers).sent_within(Duration::from_secs(30));
+            assert!(sent.len() <= 700, "{} to {peers} peers", sent.len());
+            assert_eq!(BTreeSet::from_iter(sent).len(), peers);
+        }
+    }
+}
+
+#[test]
+fn repetitions_back_off() {
+    let sent = Crowd::new(Topic::Handover, 1).sent_within(Duration::from_secs(30));
+    assert!((20..=30).contains(&sent.len()), "{}", sent.len());
+}
+
+#[test]
+fn duplicate_confirmation_causes_no_datagram() {
+    let mut crowd = Crowd::new(Topic::Handover, 1);
+    crowd.receive(1, Content::Confirmed(0));
+    assert!(!crowd.sent_within(Duration::ZERO).is_empty());
+    crowd.receive(1, Content::Confirmed(0));
+    assert_eq!(crowd.sent_within(Duration::ZERO), []);
+}
+
+#[test]
+fn peer_that_shares_an_address_is_served_at_once_while_others_wait() {
+    let ip = IpAddr::from([192, 0, 2, 1]);
+    for topic in Topic::ALL {
+        for peer_is_first in [true, false] {
+            let mut crowd = Crowd::new(topic, 99);
+            assert!(!crowd.sent_within(Duration::ZERO).contains(&address(99)));
+            for is_peer in [peer_is_first, !peer_is_first] {
+                if is_peer {
+                    let addresses = [(ip, Some(1))].into();
+                    crowd.receive(
+                        99,
+                        Content::Changes {
+                            after: 0,
+                            version: 2,
+                            latest: 2,
+                            addresses,
+                        },
+                    );
+                } else {
+                    crowd
+                        .speaker
+                        .set_own(crowd.now, Some(Arc::new([(ip, 2)].into())));
+                }
+            }
+            assert_eq!(crowd.sent_within(Duration::ZERO), [address(99)]);
+        }
+    }
+}
+
+#[test]
+fn budget_does_not_delay_thousands_of_addresses() {
+    let mut pair = Pair::new(1);
+    let began = pair.now;
+    let held: Held = (0..10_000_u32)
+        .map(|number| (number.to_be_bytes().into(), 1))
+        .collect();
+    pair.hold(0, &held);
+    pair.hold(1, &held);
+    pair.exchange(0);
+    assert_eq!(pair.now, began);
+}
