@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_protocols::layer2::Command;
 use ferrolb_protocols::layer2::interfaces::Link;
-use ferrolb_protocols::memberlist::{HandoverReport, Name};
+use ferrolb_protocols::memberlist::{HandoverReport, Metadata, Name};
 use ipnet::IpNet;
 
 use self::holdings::{Holdings, RECEIVED};
@@ -143,7 +143,9 @@ impl Handover {
     }
 
     /// Follows the configuration, and begins an attempt to activate handover if one is due. The speaker must know all Services.
-    pub(crate) fn configure(&mut self, now: Instant, config: &Config, has_memberlist: bool) {
+    ///
+    /// `gossip` is the rest of the speaker's metadata, or `None` if memberlist is disabled.
+    pub(crate) fn configure(&mut self, now: Instant, config: &Config, gossip: Option<Metadata>) {
         self.timeout = config.settings.layer2.handover_timeout;
         self.pools = config
             .pools
@@ -151,10 +153,17 @@ impl Handover {
             .filter(|pool| config.l2_advertisements_of(pool).next().is_some())
             .flat_map(|pool| pool.addresses.iter().copied())
             .collect();
+        let addresses = self
+            .links
+            .keys()
+            .copied()
+            .filter(|own| self.pools.iter().any(|pool| overlaps(own, pool)));
+        let has_room = gossip.map(|gossip| gossip.has_room_for_handover(addresses.collect()));
         let obstacles = [
             (self.pools.is_empty(), Inactive::NoLayer2),
             (self.timeout.is_none(), Inactive::TurnedOff),
-            (!has_memberlist, Inactive::NoMemberlist),
+            (has_room.is_none(), Inactive::NoMemberlist),
+            (has_room == Some(false), Inactive::MetadataFull),
         ];
         if let Some((_, why)) = obstacles.into_iter().find(|(applies, _)| *applies) {
             return self.deactivate(Phase::Unwanted(why));

@@ -415,8 +415,11 @@ impl Speaker {
             return;
         };
         if self.lifecycle.phase != Phase::Reading {
-            self.handover
-                .configure(now, config, self.lifecycle.has_memberlist);
+            let gossip = self
+                .announcer
+                .metadata(now)
+                .filter(|_| self.lifecycle.has_memberlist);
+            self.handover.configure(now, config, gossip);
         }
         let (settings, nodes) = (&config.settings.layer2, &self.announcer.nodes);
         self.reachability

@@ -14,9 +14,10 @@ mod log;
 mod network;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_protocols::memberlist::{Input, Metadata};
+use ferrolb_protocols::memberlist::{HandoverReport, Held, Input, Metadata};
 
 use network::{Network, millis, name, secs};
 
@@ -431,4 +432,40 @@ fn nodes_agree_after_long_churn() {
             churn(nodes, seed, rounds);
         }
     }
+}
+
+#[test]
+fn last_holdings_of_a_leaving_speaker_arrive_although_its_budget_is_spent() {
+    let holdings = |flags| Some(Arc::new(Held::from([([192, 0, 2, 1].into(), flags)])));
+    let report = |holdings| {
+        Input::Metadata(Metadata {
+            handover: Some(HandoverReport {
+                holdings,
+                addresses: BTreeSet::new(),
+            }),
+            ..Metadata::default()
+        })
+    };
+    let mut network = Network::new(10, 1, false).settled();
+    for node in 0..10 {
+        network.input(node, report(None));
+    }
+    network.run_for(secs(5));
+    for flags in 0..=20 {
+        network.input(0, report(holdings(flags)));
+        network.run_for(millis(5));
+    }
+    let informed = |network: &Network| {
+        (1..10)
+            .map(|node| network.list(node))
+            .filter(|list| {
+                list.members()
+                    .any(|member| list.host(member).holdings == holdings(20))
+            })
+            .count()
+    };
+    assert!(informed(&network) < 9);
+    network.leave(0);
+    network.run_for(millis(5));
+    assert_eq!(informed(&network), 9);
 }

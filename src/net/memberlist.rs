@@ -57,7 +57,7 @@ pub struct Counters {
 
 /// The IP and state of each member.
 pub fn hosts(list: &Memberlist) -> Hosts {
-    let host = |member: &memberlist::Member| (member.node.name.clone(), member.host());
+    let host = |member: &memberlist::Member| (member.node.name.clone(), list.host(member));
     list.members().map(host).collect()
 }
 
@@ -280,20 +280,20 @@ impl Gossiper {
             }
             // Receive before running the timers, because the reply that a deadline waits for may have arrived.
             let deferred = self.receive(&mut buffer);
-            let now = Instant::now();
-            if self.list.next_deadline().is_some_and(|at| at <= now) {
-                self.list.handle(now, Input::Tick);
-            }
             if self.send_outputs() {
                 return;
             }
             for input in deferred {
                 self.list.handle(Instant::now(), input);
             }
+            let now = Instant::now();
+            if self.list.next_deadline().is_some_and(|at| at <= now) {
+                self.list.handle(now, Input::Tick);
+            }
         }
     }
 
-    /// Handles a batch of datagrams, and returns those messages that can wait until pings are sent and answered.
+    /// Reads a batch of datagrams, and handles the pings and their replies. Returns the others in their order, because they can wait.
     fn receive(&mut self, buffer: &mut [u8]) -> Vec<Input> {
         let mut deferred = Vec::new();
         for _ in 0..BATCH {
@@ -317,12 +317,20 @@ impl Gossiper {
                     Err(error) => self.drop_invalid(from, error),
                 }
             }
-            let is_held = matches!(messages[..], [Message::Held(_)]);
+            let is_probe = matches!(
+                messages.first(),
+                Some(
+                    Message::Ping { .. }
+                        | Message::IndirectPing { .. }
+                        | Message::Ack { .. }
+                        | Message::Nack { .. }
+                )
+            );
             let input = Input::Datagram { from, messages };
-            if is_held {
-                deferred.push(input);
-            } else {
+            if is_probe {
                 self.list.handle(Instant::now(), input);
+            } else {
+                deferred.push(input);
             }
         }
         deferred

@@ -19,6 +19,7 @@ pub enum Inactive {
     Kernel(String),
     NoTranslation,
     StrictConntrack,
+    MetadataFull,
     /// The packets for this node did not arrive.
     Dropped(Name),
 }
@@ -45,6 +46,10 @@ impl fmt::Display for Inactive {
                 "netfilter does not translate the cluster IP of default/kubernetes, as with Cilium or Calico's eBPF data plane"
             ),
             Self::StrictConntrack => write!(f, "the sysctl nf_conntrack_tcp_loose is 0"),
+            Self::MetadataFull => write!(
+                f,
+                "the node's IPs in the subnets of layer 2 pools do not fit into memberlist's 512 bytes of metadata"
+            ),
             Self::Dropped(node) => write!(
                 f,
                 "the network drops the packets that are passed on to {node}"

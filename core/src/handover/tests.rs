@@ -163,3 +163,27 @@ fn announcing_node_counts_only_for_a_while_after_another_holder_has_appeared() {
     assert_eq!(count([holder(2, HAS_RULE)].into()), Some([IP].into()));
     assert_eq!(count([holder(2, HAS_RULE)].into()), None);
 }
+
+#[test]
+fn handover_is_inactive_if_its_addresses_do_not_fit_into_the_metadata() {
+    let pools = "address-pools: [{name: all, protocol: layer2, addresses: [10.0.0.0/16]}]";
+    let config = crate::config::parse::parse(pools).unwrap();
+    let Speaker {
+        mut handover, now, ..
+    } = Speaker::new(1);
+    for (vlans, expected) in [(20, None), (40, Some(&Inactive::MetadataFull))] {
+        let link = |vlan: u8| {
+            let address = IpNet::new([10, 0, vlan, 1].into(), 24).unwrap();
+            (
+                address,
+                Link {
+                    index: vlan.into(),
+                    has_carrier: true,
+                },
+            )
+        };
+        handover.set_links((1..=vlans).map(link).collect());
+        handover.configure(now, &config, Some(Metadata::default()));
+        assert_eq!(handover.why_inactive(), expected);
+    }
+}

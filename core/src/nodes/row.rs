@@ -181,6 +181,9 @@ impl Row {
             _ => SpeakerState::Failed,
         };
         self.macs_until = Some(now + MAC_LIFETIME);
+        if let Some(last) = host.and_then(|host| host.holdings.clone()) {
+            self.holdings = Some(last);
+        }
         // Memberlist's own timeout has used up that time. Two failed probes are then enough.
         let silence = host.map(|host| host.suspected_for).unwrap_or_default();
         let until = now + outage.saturating_sub(silence).max(REPEAT);

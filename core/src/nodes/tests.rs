@@ -75,6 +75,7 @@ impl Test {
             ip: GOSSIP_IP,
             state,
             suspected_for: Duration::ZERO,
+            holdings: None,
         };
         let hosts = [("b".into(), host)].into();
         self.table

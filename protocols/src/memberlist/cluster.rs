@@ -8,7 +8,7 @@ use super::broadcast::Gossip;
 use super::event::{Config, Counters, Input, Output, Status};
 use super::heartbeat::{self, Heartbeats};
 use super::held::{Sharing, Update};
-use super::members::{Member, Members};
+use super::members::{Host, Member, Members};
 use super::message::{HeldMessage, Message, Node, State, Topic};
 use super::metadata::Metadata;
 use super::probe::Prober;
@@ -88,6 +88,15 @@ impl Memberlist {
     /// All other nodes, including dead ones.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.members.others.values()
+    }
+
+    pub fn host(&self, member: &Member) -> Host {
+        Host {
+            ip: member.node.ip,
+            state: member.state,
+            suspected_for: member.suspected_for,
+            holdings: self.sharing[Topic::Handover as usize].held_by(&member.node.name),
+        }
     }
 
     pub fn counters(&self) -> Counters {
@@ -372,6 +381,11 @@ impl Memberlist {
         self.leaving_until = Some(self.members.now + LEAVE_TIMEOUT);
         self.members_changed = true;
         self.prober.probe = None;
+        // The rings keep the last holdings of a node while its speaker is away.
+        let name = self.members.own.name.clone();
+        for (to, message) in self.sharing[Topic::Handover as usize].last_messages(&name) {
+            self.members.send(to, &[Message::Held(message)]);
+        }
         let own = &self.members.own;
         let message = Message::Dead(self.members.claim_about(own));
         self.gossip.push(&own.name, &message, true);

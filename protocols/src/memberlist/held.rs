@@ -361,6 +361,19 @@ impl Sharing {
         messages
     }
 
+    /// The next changes for each peer that lacks some, whatever the budget. A leaving speaker has no later turn.
+    pub(super) fn last_messages(
+        &self,
+        own_name: &Name,
+    ) -> impl Iterator<Item = (SocketAddr, HeldMessage)> {
+        self.waiting().map(move |(_, state)| {
+            (
+                state.peer.address,
+                self.changes_after(own_name, state.confirmed),
+            )
+        })
+    }
+
     fn changes_after(&self, own_name: &Name, confirmed: Option<u64>) -> HeldMessage {
         let after = confirmed.unwrap_or(0);
         let mut changes = self.changes.range(after + 1..);

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::codec::encode_datagram;
 use super::event::Output;
-use super::message::{Claim, Message, Name, Node, State};
+use super::message::{Claim, Held, Message, Name, Node, State};
 use super::suspicion::Suspicion;
 use crate::random::Random;
 
@@ -33,26 +34,20 @@ pub struct Member {
 }
 
 /// What the users of memberlist know about another node besides its metadata.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
     pub ip: IpAddr,
     pub state: State,
     /// For how long a dead node had not replied to memberlist's pings before the verdict. Heartbeats decide sooner.
     pub suspected_for: Duration,
+    /// The node's holdings for connection handover. The last ones of a departed node may not have been in any status.
+    pub holdings: Option<Arc<Held>>,
 }
 
 /// The other nodes, including those that have recently failed or left.
 pub type Hosts = BTreeMap<Name, Host>;
 
 impl Member {
-    pub fn host(&self) -> Host {
-        Host {
-            ip: self.node.ip,
-            state: self.state,
-            suspected_for: self.suspected_for,
-        }
-    }
-
     pub fn is_live(&self) -> bool {
         matches!(self.state, State::Alive | State::Suspect)
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 
-use super::{Forwarding, HandoverReport, Metadata, PodNetwork};
+use super::{Forwarding, HandoverReport, Metadata, PodNetwork, Reach};
 use crate::bgp::Families;
 
 impl Metadata {
@@ -38,7 +38,11 @@ impl Metadata {
     }
 
     fn has_subnets_of(&self, received: &Self) -> bool {
-        let count = |metadata: &Self| Some(metadata.networks.as_ref()?.0.len());
+        // The encoding has no entry for a subnet in which clients do not reach the node yet.
+        let count = |metadata: &Self| {
+            let reaches = metadata.networks.as_ref()?.0.values();
+            Some(reaches.filter(|reach| **reach != Reach::No).count())
+        };
         self.has_no_network || count(self) <= count(received)
     }
 
