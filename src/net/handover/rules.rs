@@ -69,8 +69,6 @@ const LAST_TTL: u8 = FIRST_TTL - MAX_PASSES;
 const PASSED_TIMEOUT: Duration = Duration::from_secs(5);
 /// Each change of the set `received` is gossiped, so it should change rarely.
 const RECEIVED_TIMEOUT: Duration = Duration::from_secs(30);
-/// The kernel requires a size for sets that rules fill.
-const MAX_RECORDED: u32 = 65_535;
 
 /// The elements of one transaction. A netlink attribute holds 64 KiB, and the socket's buffer 208 KiB.
 const CHUNK: usize = 400;
@@ -367,6 +365,7 @@ fn declare(table: &Table, header: &Nfgenmsg, batch: &mut Chained<'static>, like:
             set.push_flags(expiring);
         }
     }
+    // These sets only get IPs of `moved`, and need no size. With a size, the kernel would allocate all buckets, and walk them every second.
     for (id, name, timeout) in [(3, PASSED, PASSED_TIMEOUT), (4, RECEIVED, RECEIVED_TIMEOUT)] {
         let mut request = batch.request().set_create().op_newset_do(header);
         let mut set = request
@@ -382,7 +381,6 @@ fn declare(table: &Table, header: &Nfgenmsg, batch: &mut Chained<'static>, like:
             SET_TIMEOUT,
             &netfilter::milliseconds(timeout),
         );
-        set.nested_desc().push_size(MAX_RECORDED);
     }
 
     for name in [PASS, PREROUTING] {
