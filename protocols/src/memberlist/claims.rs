@@ -5,11 +5,13 @@
 //!
 //! In HashiCorp's memberlist: `aliveNode`, `suspectNode`, `deadNode` and `refute`.
 
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use super::cluster::Memberlist;
 use super::members::{MAX_MEMBERS, Member};
-use super::message::{Claim, Message, Name, Node, State};
+use super::message::{Claim, Message, Name, Node, State, Topic};
+use super::metadata::Metadata;
 use super::suspicion::Suspicion;
 
 /// Do not refute forged claims with higher numbers: the number would wrap around to 0, and all later messages would be ignored.
@@ -23,6 +25,11 @@ const TRUST_AFTER_FLAP: Duration = Duration::from_secs(60);
 
 /// A new member becomes visible after this delay. By then it announces the addresses that it takes over.
 const TAKEOVER: Duration = Duration::from_millis(200);
+
+/// Each member beyond this number adds [`JOIN_INTERVAL_PER_MEMBER`] to the interval at which new members become visible.
+const SMALL_CLUSTER: usize = 16;
+const JOIN_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(25);
+const MAX_JOIN_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long after a claim that it is dead a node announces its addresses again: the other nodes withdraw them after [`TAKEOVER`].
 const REVIVAL: Duration = TAKEOVER.saturating_mul(2);
@@ -82,6 +89,11 @@ impl Memberlist {
             let claim = self.members.claim_about(&dead.node);
             self.members.send(node.address(), &[Message::Dead(claim)]);
         }
+        let visible_at = match &known {
+            Some(member) if member.is_live() => member.visible_at,
+            Some(_) => now + TAKEOVER,
+            None => self.next_group_of_joins(),
+        };
         let live = known.filter(Member::is_live);
         if live.is_some() {
             self.heartbeats.reset(&node.name, now);
@@ -97,9 +109,11 @@ impl Memberlist {
             .push(&node.name, &Message::Alive(node.clone()), live.is_none());
         let member = Member {
             state: State::Alive,
+            metadata: Arc::new(Metadata::decode(&node.meta)),
+            processes: Topic::ALL.map(|topic| Metadata::process(&node.meta, topic)),
             changed: now,
             suspicion: None,
-            visible_at: live.map_or(now + TAKEOVER, |member| member.visible_at),
+            visible_at,
             trusted_until,
             was_silent: false,
             suspected_for: Duration::ZERO,
@@ -107,6 +121,18 @@ impl Memberlist {
         };
         self.members.others.insert(member.node.name.clone(), member);
         self.members_changed = true;
+    }
+
+    /// When an unknown node becomes visible. Many that start together do so in groups, because each status repeats all elections.
+    fn next_group_of_joins(&self) -> Instant {
+        let earliest = self.members.now + TAKEOVER;
+        let excess = self.members.size().saturating_sub(SMALL_CLUSTER);
+        let interval = JOIN_INTERVAL_PER_MEMBER * u32::try_from(excess).unwrap_or(u32::MAX);
+        match self.members.live().map(|member| member.visible_at).max() {
+            Some(last) if last >= earliest => last,
+            Some(last) => earliest.max(last + interval.min(MAX_JOIN_INTERVAL)),
+            None => earliest,
+        }
     }
 
     fn log_name_conflict(&mut self, node: &Node, known: &Node) {

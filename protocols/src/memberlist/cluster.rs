@@ -320,14 +320,17 @@ impl Memberlist {
         let (visible, hidden): (Vec<_>, Vec<_>) = self.members.live().partition(is_visible);
         self.status_at = hidden.iter().map(|member| member.visible_at).min();
         let status = if known.is_some() || !visible.is_empty() || self.push_pull.has_no_peers() {
-            let others = visible.into_iter().map(|member| &member.node);
-            let own = Some(&self.members.own).filter(|_| !self.members.is_leaving);
-            let metadata = |node: &Node| {
+            let others = visible
+                .into_iter()
+                .map(|member| (&member.node, Metadata::clone(&member.metadata)));
+            let own = Some(&self.members.own)
+                .filter(|_| !self.members.is_leaving)
+                .map(|own| (own, Metadata::decode(&own.meta)));
+            let metadata = |(node, mut metadata): (&Node, Metadata)| {
                 let [held, holdings] = self
                     .sharing
                     .each_ref()
                     .map(|sharing| sharing.held_by(&node.name));
-                let mut metadata = Metadata::decode(&node.meta);
                 metadata.gossip_ip = Some(node.ip);
                 metadata.held = metadata.held.map(|_| held.unwrap_or_default());
                 if let Some(handover) = &mut metadata.handover {

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use super::event::Output;
 use super::members::{Member, Members};
-use super::message::{Message, Name, Node};
+use super::message::{Message, Name};
 use super::metadata::Metadata;
 use crate::random::Random;
 
@@ -230,21 +230,25 @@ impl Heartbeats {
     /// Follows a change of the members. Monitors the next three speakers in the order of their name hashes, so that each is monitored by
     /// three others.
     pub(super) fn update(&mut self, members: &mut Members) {
-        let has_heartbeats = |node: &Node| Metadata::decode(&node.meta).fast_detection;
-        let enabled = has_heartbeats(&members.own) && !members.is_leaving;
-        let is_peer = |member: &&Member| enabled && has_heartbeats(&member.node);
+        let enabled = Metadata::decode(&members.own.meta).fast_detection && !members.is_leaving;
+        let is_peer = |member: &&Member| enabled && member.metadata.fast_detection;
         self.peers = members.live().filter(is_peer).cloned().collect();
         self.is_pair = members.live().count() == 1;
         let own = self.own;
-        self.peers
-            .sort_by_key(|peer| crc32fast::hash(peer.node.name.as_bytes()).wrapping_sub(own));
+        self.peers.sort_by_cached_key(|peer| {
+            crc32fast::hash(peer.node.name.as_bytes()).wrapping_sub(own)
+        });
         let mut old = std::mem::take(&mut self.watched);
+        // If all pings leave together, the thread wakes up less often.
+        let mut next_ping = old.first().map(|watch| watch.next_ping);
         for peer in self.peers.iter().take(WATCHED) {
             let id = |peer: &Member| (peer.node.name.clone(), peer.node.address());
             let same = |watch: &mut Watch| id(&watch.peer) == id(peer);
             let known = old.extract_if(.., same).next();
             let now = members.now;
-            let new = || Watch::new(peer.clone(), now + members.random.within(INTERVAL));
+            let first_ping =
+                *next_ping.get_or_insert_with(|| now + members.random.within(INTERVAL));
+            let new = || Watch::new(peer.clone(), first_ping);
             self.watched.push(known.unwrap_or_else(new));
         }
     }

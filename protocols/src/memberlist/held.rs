@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use self::budget::{Budget, Priority};
 use super::members::{Member, Members};
 use super::message::{Content, Held, HeldMessage, Name, Topic};
-use super::metadata::Metadata;
 
 mod budget;
 #[cfg(test)]
@@ -162,7 +161,7 @@ impl Sharing {
         let peer = |member: &Member| {
             let peer = Peer {
                 address: member.node.address(),
-                process: Metadata::process(&member.node.meta, self.topic)?,
+                process: member.processes[self.topic as usize]?,
                 is_live: member.is_live(),
             };
             Some((member.node.name.clone(), peer))

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use super::codec::encode_datagram;
 use super::event::Output;
 use super::message::{Claim, Held, Message, Name, Node, State};
+use super::metadata::Metadata;
 use super::suspicion::Suspicion;
 use crate::random::Random;
 
@@ -21,6 +22,10 @@ const REMEMBER_DEAD: Duration = Duration::from_secs(30);
 pub struct Member {
     pub node: Node,
     pub state: State,
+    /// Decoded from `node` once, because each change of one member reads the metadata of all.
+    pub(super) metadata: Arc<Metadata>,
+    /// See [`Metadata::process`], by topic.
+    pub(super) processes: [Option<u32>; 2],
     pub(super) changed: Instant,
     pub(super) suspicion: Option<Suspicion>,
     /// When the node starts to count as a member.
