@@ -1,6 +1,10 @@
 //! Decides which pods to mark NotReady because other nodes report their node as dead. Kubernetes itself needs 40 to 50 s.
 //!
 //! A wrong decision interrupts Services, so nothing changes when in doubt.
+//!
+//! A node counts as dead if more than half of the speakers that monitor it report so. Several dead nodes at once are more likely a network
+//! failure, and are left to Kubernetes. kube-controller-manager may have run on the dead node, so the controller also updates the
+//! EndpointSlices of the marked pods if they do not follow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -5,6 +5,10 @@
 //!
 //! The speaker calls [`Handover::follow`] for each layer 2 command, and carries out [`Handover::take_requests`] before it sends the command
 //! on.
+//!
+//! The kernel's entries outlast a restart of the speaker, but a node without a speaker cannot update them: if the IP moves twice meanwhile,
+//! or another speaker restarts, some connections can be reset. An unreachable holder delays the connections of the holders behind it, until
+//! it returns or leaves the ring.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

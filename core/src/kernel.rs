@@ -1,4 +1,4 @@
-//! The Linux versions that FerroLB and its additions need. `docs/kernels.md` lists the kernel interfaces behind them.
+//! The Linux versions that FerroLB and its additions need. `tests/old-kernel/README.md` lists the kernel interfaces behind them.
 
 use std::fmt;
 

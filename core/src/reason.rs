@@ -5,6 +5,7 @@
 //! [`report`] decides when to show a reason, and [`causes`] which reasons explain others.
 //!
 //! A problem that only a command can find needs no Event, so the command builds a [`Description`] where it finds the problem.
+//! Each code also needs an explanation in `docs/tools/problems.toml`.
 
 use std::any::Any;
 use std::fmt::{self, Write as _};

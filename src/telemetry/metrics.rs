@@ -30,7 +30,7 @@ mod text;
 pub use protocols::{bfd, bgp, bgp_state, layer2, layer2_problems, layer2_state, memberlist};
 pub use text::{Exposition, Type};
 
-/// Adds a sample to each of some metrics. The documentation of a metric is its help text.
+/// Adds a sample to each of some metrics. The documentation of a metric is its help text, and its entry in `docs/metrics.md`.
 macro_rules! samples {
     ($out:expr, $labels:expr, $(#[doc = $help:literal] $kind:ident $name:expr => $value:expr;)*) => {$(
         $out.family($name, $crate::telemetry::metrics::Type::$kind, $help.trim_start())
@@ -205,7 +205,7 @@ fn client(out: &mut Exposition, loaded: bool, stale: bool, updates: u64, update_
         Counter metric::CLIENT_UPDATE_ERRORS_TOTAL => update_errors;
         /// 1 if a configuration was successfully loaded at least once.
         Gauge metric::CLIENT_CONFIG_LOADED => loaded;
-        /// 1 if the newest configuration was rejected and an older one is in force.
+        /// 1 if the newest configuration was rejected and an older one is active.
         Gauge metric::CLIENT_CONFIG_STALE => stale;
     }
 }
@@ -281,16 +281,19 @@ impl Controller {
         }
         for pool in &stats.pools {
             let labels = [("pool", &*pool.name)];
-            for (version, usage) in [("", pool.total()), ("ipv4_", pool.v4), ("ipv6_", pool.v6)] {
-                let name = |what| format!("metallb_allocator_{version}addresses_{what}");
-                samples! { out, &labels,
-                    /// Number of addresses in the pool.
-                    Gauge &name("total") => usage.capacity.unsigned_abs();
-                    /// Number of addresses of the pool that are assigned to Services.
-                    Gauge &name("in_use_total") => usage.in_use.unsigned_abs();
-                }
-            }
             samples! { out, &labels,
+                /// Number of addresses in the pool.
+                Gauge "metallb_allocator_addresses_total" => pool.total().capacity.unsigned_abs();
+                /// Number of addresses of the pool that are assigned to Services.
+                Gauge "metallb_allocator_addresses_in_use_total" => pool.total().in_use.unsigned_abs();
+                /// Number of IPv4 addresses in the pool.
+                Gauge "metallb_allocator_ipv4_addresses_total" => pool.v4.capacity.unsigned_abs();
+                /// Number of IPv4 addresses of the pool that are assigned to Services.
+                Gauge "metallb_allocator_ipv4_addresses_in_use_total" => pool.v4.in_use.unsigned_abs();
+                /// Number of IPv6 addresses in the pool.
+                Gauge "metallb_allocator_ipv6_addresses_total" => pool.v6.capacity.unsigned_abs();
+                /// Number of IPv6 addresses of the pool that are assigned to Services.
+                Gauge "metallb_allocator_ipv6_addresses_in_use_total" => pool.v6.in_use.unsigned_abs();
                 /// Number of Services with addresses of the pool.
                 Gauge "metallb_allocator_services_allocated_total" => pool.services.unsigned_abs();
             }
@@ -298,7 +301,7 @@ impl Controller {
         let outcomes = ["conflict", "rejected", "unavailable", "written"];
         for (outcome, count) in outcomes.into_iter().zip(writes) {
             samples! { out, &[("outcome", outcome)],
-                /// Writes of a Service's status, by outcome.
+                /// Writes of a Service's status, by outcome: written, conflict, rejected or unavailable.
                 Counter "ferrolb_status_writes_total" => count;
             }
         }
@@ -415,7 +418,7 @@ impl Speaker {
         for (network, reach) in &networks.0 {
             if matches!(reach, Reach::Yes | Reach::Recently) {
                 samples! { out, &[("network", &*network.to_string())],
-                    /// 1 for each network in which clients reach this node, 0 if only for a short time.
+                    /// 1 for each subnet in which clients can reach this node, or 0 if its link has only just come back up.
                     Gauge "ferrolb_layer2_network" => *reach == Reach::Yes;
                 }
             }
@@ -434,7 +437,7 @@ impl Speaker {
         }
         for (ip, time) in self.answers.load().iter() {
             samples! { out, &[("ip", &*ip.to_string())],
-                /// When an address of another node answered this node last, in seconds since 1970; 0: never.
+                /// When an IP that another node announces last replied to this node's reachability probe, as a Unix timestamp; 0 if never.
                 Gauge metric::LAYER2_LAST_ANSWER => *time;
             }
         }

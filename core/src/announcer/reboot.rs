@@ -5,6 +5,10 @@
 //! which needs both. If that never succeeds, for example because of a NetworkPolicy, the hold-down ends by itself.
 //!
 //! The checks run in rounds through all Services, because some may be broken. The speaker backs off between rounds.
+//!
+//! A probe is a TCP SYN whose handshake is never completed, so applications see no connection. A RST counts as a reply, too. A reply counts
+//! only if this node has translated the cluster IP, because a router with a route to the cluster IPs would otherwise pass the check before
+//! kube-proxy has started. One working Service ends the check, although kube-proxy in IPVS mode may still be adding the others.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

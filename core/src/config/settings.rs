@@ -1,4 +1,4 @@
-//! Settings that the 0.12 format does not have. `docs/configuration.md` describes them.
+//! Settings that the 0.12 format does not have. `docs/settings.md` describes them.
 
 use std::net::IpAddr;
 use std::sync::Arc;

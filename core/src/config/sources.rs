@@ -3,6 +3,10 @@
 //! Tools delete objects and create them again: `kubectl replace --force`, Helm, Argo CD. So a deletion takes effect after
 //! [`DELETION_DELAY`], and until then everything stays as it is. If there are both the ConfigMap of MetalLB 0.12 and the custom resources
 //! of later releases, the format in use applies until all of its objects are deleted.
+//!
+//! At the first start, the custom resources apply if the flag `--config` is absent or a ConfigurationState exists. Otherwise the format
+//! applies whose pools alone contain the IPs of all Services. If that does not decide, the ConfigMap applies, unless a Service's IP is in
+//! the IPAddressPool that its annotation names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

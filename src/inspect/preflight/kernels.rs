@@ -21,7 +21,7 @@ pub(super) fn outlook<'a>(nodes: impl Iterator<Item = &'a Value>) -> String {
         .iter()
         .map(|(limits, nodes)| {
             format!(
-                "kernel          {}: {limits}. See {MANUAL}/kernels.md\n",
+                "kernel          {}: {limits}. See {MANUAL}/requirements.md\n",
                 names(nodes)
             )
         })

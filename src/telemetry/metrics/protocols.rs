@@ -37,7 +37,7 @@ pub fn layer2(addresses: &[(IpAddr, layer2::Counters)], out: &mut Exposition) {
 pub fn layer2_problems(layer2: &net::layer2::Layer2, out: &mut Exposition) {
     for ip in layer2.outside_networks() {
         samples! { out, &[("ip", &*ip.to_string())],
-            /// 1 for each address that this node announces, and for which none of its interfaces has a network.
+            /// 1 for each IP that this node announces although none of its interfaces is in that subnet.
             Gauge metric::LAYER2_OUTSIDE_NETWORKS => true;
         }
     }

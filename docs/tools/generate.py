@@ -1,0 +1,276 @@
+#!/usr/bin/env python3
+"""Writes the reference pages of the manual from the binary's help, the Rust sources and the alert rules.
+
+The sources are read with regular expressions. A definition in a form that they do not cover is an error, so that nothing is left out silently.
+"""
+
+import argparse
+import difflib
+import re
+import subprocess
+import sys
+import tomllib
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from fnmatch import fnmatch
+from pathlib import Path
+from typing import Any, NamedTuple
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+class SourceError(Exception):
+    """A source lacks something that its page needs."""
+
+
+def find(pattern: str, text: str, missing: str) -> re.Match[str]:
+    match = re.search(pattern, text)
+    if not match:
+        raise SourceError(f"cannot find {missing}")
+    return match
+
+
+def rust_sources(*patterns: str) -> Iterator[str]:
+    """The Rust files that match, without their tests."""
+    for path in sorted({path for pattern in patterns for path in ROOT.glob(pattern)}):
+        if not {"tests", "tests.rs", "simulation"} & set(path.relative_to(ROOT).parts):
+            yield path.read_text().partition("#[cfg(test)]\nmod tests {")[0]
+
+
+def string_constants(source: str) -> dict[str, str]:
+    return dict(re.findall(r'const (\w+): &str =\s*"([^"]*)"', source))
+
+
+def code_list(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
+
+
+def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    lines = [header, ["---"] * len(header), *rows]
+    return "\n".join("| " + " | ".join(cell.replace("|", r"\|") for cell in line) + " |" for line in lines)
+
+
+def command_sections(binary: Path, command: list[str]) -> Iterator[str]:
+    """The help of a command, and that of its subcommands."""
+    # The environment would change the width, and the defaults of controller and speaker.
+    result = subprocess.run(
+        ["ferrolb", *command, "--help"],
+        executable=binary,
+        env={"COLUMNS": "120", "NO_COLOR": "1"},
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=True,
+    )
+    text = "\n".join(line.rstrip() for line in result.stdout.expandtabs().strip().splitlines())
+    yield f"## `{' '.join(['ferrolb', *command])}`"
+    yield f"```text\n{text}\n```"
+    listing = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    for name in re.findall(r"(?m)^  (\S+)", listing):
+        if name != "help":
+            yield from command_sections(binary, [*command, name])
+
+
+def commands_page(binary: Path) -> Iterator[str]:
+    yield "# Commands"
+    yield "This is the output of `--help`. The reference describes how the commands [find the cluster](reference.md#connecting-to-the-cluster)."
+    yield from command_sections(binary, [])
+
+
+def setting_sections(records: dict[str, str], record: str, path: str) -> Iterator[str]:
+    """The table of one `record!`, and then those of the records in it."""
+    fields = re.findall(r'((?: *///.*\n)*) *"([\w-]+)" => \w+: (.*),', records[record])
+    if len(fields) != records[record].count(" => "):
+        raise SourceError(f"cannot read all fields of {record}")
+    rows: list[list[str]] = []
+    nested: list[str] = []
+    for comment, key, kind in fields:
+        name = f"{path}.{key}" if path else key
+        element = kind.removeprefix("Vec<").removesuffix(">")
+        if element in records:
+            nested.extend(setting_sections(records, element, name if element == kind else f"{name}[]"))
+            continue
+        text = " ".join(comment.replace("///", "").split())
+        parts = find(r"(.+) Value: (.+)\. Default: (.+)\.$", text, f"'Value: ... Default: ...' in the comment of the setting {name}")
+        meaning, value, default = parts.groups()
+        rows.append([f"`{key}`", value, default, meaning])
+    if path:
+        yield f"## `{path}`"
+    yield table(["setting", "value", "default", "meaning"], rows)
+    yield from nested
+
+
+def settings_page() -> Iterator[str]:
+    source = (ROOT / "core/src/config/parse/settings.rs").read_text()
+    records = dict(re.findall(r"(?s)pub struct (\w+) \{\n(.*?)\n    \}", source))
+    yield "# Settings"
+    yield (
+        "These are the settings that MetalLB does not have. You can [change them](configuration.md#change-a-setting) without a restart.\n"
+        "A heading is the path in the YAML, where `[]` stands for each entry of a list."
+    )
+    yield "Write durations like `500ms`, `1m30s` or `2 minutes`. MetalLB's own fields, such as `hold-time`, do not accept the last form."
+    yield from setting_sections(records, "SettingsFile", "")
+
+
+class Metric(NamedTuple):
+    # A string literal with its quotes, or the path of a constant.
+    expression: str
+    kind: str
+    labels: list[str]
+    meaning: str
+
+
+def label_names(code: str) -> list[str]:
+    return sorted(set(re.findall(r'(?<![\w!])\("(\w+)",', code)))
+
+
+def metrics_of_macros(source: str) -> Iterator[Metric]:
+    """The metrics in `samples!`, whose labels are a literal, the variable `labels`, or the result of a function."""
+    for block in re.finditer(r"samples! \{ out, &(.*),\n((?:\s*///.*\n.*;\n)+)", source):
+        labels = block[1]
+        if labels == "labels":
+            labels = source[: block.start()].rpartition("let labels =")[2].partition(";")[0]
+        elif function := re.match(r"\w+", labels):
+            labels = find(rf"(?s)fn {function[0]}\b.*?\n\}}", source, f"the labels {labels}")[0]
+        for meaning, kind, expression in re.findall(r"/// (.*)\n\s*(\w+) (\S+) =>", block[2]):
+            yield Metric(expression, kind, label_names(labels), meaning)
+
+
+def metrics_of_calls(source: str) -> Iterator[Metric]:
+    """The metrics that a function adds by itself, in the line after `let help`."""
+    for function in re.split(r"\bfn ", source):
+        for meaning, expression, rest in re.findall(r'let help = "(.*)";\n.*?(?:family|add)\(([^,]+),(.*)', function):
+            kind = find(r"Type::(\w+)", rest + function, f"the type of the metric {expression}")[1]
+            yield Metric(expression, kind, label_names(function), meaning)
+
+
+def metrics_page() -> Iterator[str]:
+    constants = string_constants((ROOT / "compat/src/names.rs").read_text())
+    rows: dict[str, list[str]] = {}
+    for source in rust_sources("src/**/*.rs"):
+        if "Exposition" not in source and "samples!" not in source:
+            continue
+        metrics = [*metrics_of_macros(source), *metrics_of_calls(source)]
+        defined = re.findall(r'(?:\bGauge |\bCounter |\.family\(\s*)("\w+"|metric::\w+)', source)
+        if unread := set(defined) - {metric.expression for metric in metrics}:
+            raise SourceError(f"cannot read the metrics {sorted(unread)}: define them with `samples!`")
+        for metric in metrics:
+            name = constants.get(metric.expression.removeprefix("metric::"))
+            name = name or find(r'^"(\w+)"$', metric.expression, f"the name of the metric {metric.expression}")[1]
+            rows[name] = [f"`{name}`", metric.kind.lower(), code_list(metric.labels), metric.meaning]
+    yield "# Metrics"
+    yield (
+        "Controller and speakers serve `/metrics` on port 7472, and `ferrolb vip` on port 7474. [Monitoring](monitoring.md) shows how to scrape them.\n"
+        "Names that begin with `metallb_` are MetalLB's. The label `vrf` exists only for a peer in a VRF."
+    )
+    yield table(["name", "type", "labels", "meaning"], (rows[name] for name in sorted(rows)))
+
+
+def alerts_page() -> Iterator[str]:
+    yield "# Alerts"
+    yield (
+        "These are the rules of `manifests/prometheus-operator.yaml`; the chart has the same alerts. [Monitoring](monitoring.md) shows how to install them.\n"
+        "Each has the annotations `summary`, `description` and `message`. When one fires, start with `ferrolb status`."
+    )
+    for rule in (ROOT / "manifests/prometheus-operator.yaml").read_text().split("- alert: ")[1:]:
+        name = rule.partition("\n")[0]
+        severity = find(r"severity: (\w+)", rule, f"the severity of {name}")[1]
+        expression = find(r"expr: (\w.*)", rule, f"the expression of {name}")[1]
+        description = find(r"description: '(.*)'", rule, f"the description of {name}")[1]
+        delay = re.search(r"\bfor: (\w+)", rule)
+        yield f"## {name}"
+        yield "> " + re.sub(r"\{\{ \$(?:labels\.)?(\w+).*?\}\}", lambda variable: variable[1].upper(), description)
+        yield f"The alert has the severity `{severity}`, and fires {f'after {delay[1]}' if delay else 'at once'}:"
+        yield f"```promql\n{expression}\n```"
+
+
+def problem_classes() -> tuple[dict[str, set[str]], dict[str, set[str]]]:
+    """The severities and the Event reasons of each problem code."""
+    source = "\n".join(rust_sources("core/src/reason.rs", "core/src/reason/**/*.rs", "src/inspect.rs", "src/inspect/**/*.rs"))
+    constants = string_constants(source)
+    severities: dict[str, set[str]] = defaultdict(set)
+    events: dict[str, set[str]] = defaultdict(set)
+    for severity, code in re.findall(r'(?:Class|Description)::(error|warning)\(\s*"([\w-]+)"', source):
+        severities[code].add(severity)
+    for match in re.finditer(r'Class::\w+\(\s*"([\w-]+)",\s*([\w"]+)', source):
+        code, event = match.groups()
+        if event == "event":
+            event = source[: match.start()].rpartition("let event =")[2].partition(";")[0]
+        events[code].update(re.findall(r'"(\w+)"', event))
+        events[code].update(constants[word] for word in re.findall(r"\w+", event) if word in constants)
+        if not events[code]:
+            raise SourceError(f"cannot find the Event of {code}")
+    return severities, events
+
+
+def diagnostics_table(entries: list[dict[str, Any]]) -> str:
+    """The codes of errors in a configuration. An entry's codes are patterns, because each field has its own."""
+    source = "\n".join(rust_sources("compat/src/**/*.rs", "core/src/config/**/*.rs", "src/input/**/*.rs", "src/cli/check/**/*.rs"))
+    codes = set(re.findall(r'(?:Diagnostic::new|\berror|\bwarning)\(\s*"([a-z0-9-]+)",', source)) - set(problem_classes()[0])
+    patterns = [pattern for entry in entries for pattern in entry["codes"]]
+    if missing := sorted(code for code in codes if not any(fnmatch(code, pattern) for pattern in patterns)):
+        raise SourceError(f"docs/tools/problems.toml lacks the diagnostics {missing}")
+    return table(["code", "cause"], ([code_list(entry["codes"]), entry["cause"]] for entry in entries))
+
+
+def problems_page() -> Iterator[str]:
+    texts = tomllib.loads((ROOT / "docs/tools/problems.toml").read_text())
+    severities, events = problem_classes()
+    explained = {code for section in texts["sections"] for code in section["codes"]}
+    if different := explained ^ set(severities):
+        raise SourceError(f"these codes are only in the sources, or only in docs/tools/problems.toml: {sorted(different)}")
+    yield "# Problems"
+    yield (
+        "Each problem has a code, which the commands print in brackets. A problem with an Event is also in the log field `code` and in the metric `ferrolb_problem`.\n"
+        "Events about an IP are on its Service, and those about links and BGP sessions are on the Node.\n"
+        "An Event is repeated when the cause changes, and every 45 minutes, because Kubernetes deletes Events after an hour.\n"
+        "Problems without an Event are found only by the commands, which can also adjust a severity to what they see in the cluster."
+    )
+    for section in texts["sections"]:
+        yield f"## {section['title']}"
+        if "introduction" in section:
+            yield section["introduction"]
+        rows = (
+            [f"`{code}`", " or ".join(sorted(severities[code])), code_list(sorted(events[code])) or "none", text["cause"], text["fix"]]
+            for code, text in section["codes"].items()
+        )
+        yield table(["code", "severity", "Event", "cause", "what to do"], rows)
+    yield "## The configuration is rejected"
+    yield "The Event `ConfigRefused` and [`ferrolb check`](check.md) report these codes, each with the position and the fix."
+    yield diagnostics_table(texts["diagnostics"])
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=Path, help="a build of this commit, such as target/debug/ferrolb")
+    parser.add_argument("--check", action="store_true", help="write nothing, and fail if a page is stale")
+    arguments = parser.parse_args()
+    pages = {
+        "commands.md": commands_page(arguments.binary.absolute()),
+        "settings.md": settings_page(),
+        "metrics.md": metrics_page(),
+        "alerts.md": alerts_page(),
+        "problems.md": problems_page(),
+    }
+    is_stale = False
+    for name, blocks in pages.items():
+        path = ROOT / "docs" / name
+        text = "\n\n".join(["<!-- Generated by docs/tools/generate.py. Do not edit. -->", *blocks]) + "\n"
+        current = path.read_text() if path.exists() else ""
+        if text == current:
+            continue
+        if arguments.check:
+            is_stale = True
+            sys.stderr.writelines(difflib.unified_diff(current.splitlines(True), text.splitlines(True), name, "generated", n=0))
+            print(f"docs/{name} is stale: run docs/tools/generate.py {arguments.binary}", file=sys.stderr)
+        else:
+            path.write_text(text)
+    return int(is_stale)
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except (SourceError, OSError, subprocess.CalledProcessError, tomllib.TOMLDecodeError) as error:
+        sys.exit(f"error: {error}")
