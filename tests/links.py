@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Checks the links between the repository's Markdown files, and those that messages have into the manual, with their anchors.
 
+The messages of earlier releases count too: tests/released-links lists their links.
 A link also fails if its text names another page than the one that it leads to.
 """
 
@@ -35,6 +36,10 @@ def links():
     for source in tracked("*.rs"):
         for link in re.findall(r"\{MANUAL\}/([\w.#-]+)", source.read_text()):
             yield source, Path("docs"), link
+    for pattern in ["*.rs", "charts/*", "manifests/*", "tests/released-links"]:
+        for source in tracked(pattern):
+            for link in re.findall(r"\bdocs/[\w-]+\.md(?:#[\w-]+)?", source.read_text()):
+                yield source, Path(), link
 
 
 def is_broken(source, folder, link):

@@ -35,6 +35,14 @@ lint_dependencies() {
   PATH=$PATH:$folder/bin step "$name" cargo deny --locked check bans licenses sources
 }
 
+lint_manual() {
+  local binary=${CARGO_TARGET_DIR:-target}/debug/ferrolb
+  # This builds the binary with the features that the tests use, so nothing is compiled twice.
+  build_tests || return
+  step "manual: generated pages" docs/tools/generate.py --check "$binary"
+  step "manual: configurations" docs/tools/check_examples.py "$binary"
+}
+
 lint_workflows() {
   local version=1.7.12
   local program=$linters/actionlint-$version/actionlint

@@ -15,11 +15,11 @@ PAGES = {
 }
 
 
-def check(readme: str) -> subprocess.CompletedProcess[str]:
-    """Checks a repository with `PAGES` and this README."""
+def check(content: str, file: str = "README.md") -> subprocess.CompletedProcess[str]:
+    """Checks a repository with `PAGES` and this file."""
     with tempfile.TemporaryDirectory() as folder:
-        Path(folder, "docs").mkdir()
-        for name, text in {**PAGES, "README.md": readme}.items():
+        for name, text in {**PAGES, file: content}.items():
+            Path(folder, name).parent.mkdir(exist_ok=True)
             Path(folder, name).write_text(text)
         subprocess.run(["git", "init", "--quiet"], cwd=folder, check=True, capture_output=True)
         subprocess.run(["git", "add", "."], cwd=folder, check=True)
@@ -32,6 +32,13 @@ class Links(unittest.TestCase):
             result = check(link)
             self.assertEqual(result.returncode, 1)
             self.assertIn(message, result.stderr)
+
+    def test_links_of_programs_charts_and_releases(self) -> None:
+        for file in ["src/main.rs", "charts/NOTES.txt", "manifests/alerts.yaml", "tests/released-links"]:
+            with self.subTest(file):
+                self.assertEqual(check("see docs/failover.md#measurements.", file).returncode, 0)
+                self.assertIn("broken link", check("docs/failover.md#missing", file).stderr)
+                self.assertIn("broken link", check("docs/missing.md", file).stderr)
 
     def test_text_that_names_another_file_is_reported(self) -> None:
         for text in ["failover.md", "docs/failover.md", "`failover.md`", "see failover.md", "nodes.md", "lab/dead-nodes.md"]:

@@ -1,5 +1,5 @@
 # What takes too long for each pull request, and new advisories about dependencies.
-# docs/evidence.md points to the results.
+# docs/evidence.md has a row for each job.
 name: nightly
 on:
   schedule:

@@ -1,5 +1,5 @@
 // The system calls and socket options that the static binary uses, including those of glibc and the crates, each with the Linux version
-// that introduced it. run.c allows those of Linux 3.10, and lets the others fail. docs/kernels.md lists what seccomp cannot see.
+// that introduced it. run.c allows those of Linux 3.10, and lets the others fail. README.md lists what seccomp cannot see.
 //
 // If a test ends with SIGSYS, `strace -f` or the kernel's log shows the call. Add it with its version from syscalls(2).
 
