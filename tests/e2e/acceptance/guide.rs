@@ -11,6 +11,7 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use super::long_lived::Load;
 use super::{echo, ips_announced_by, long_lived, require_none, status_problems};
 use crate::metallb::load_programs;
 use crate::routers::{NODES, ROUTER, Router};
@@ -245,8 +246,10 @@ impl Journey {
         println!("== step {step}: {case}");
         let ips: Vec<&str> = self.layer2_ips.iter().map(String::as_str).collect();
         let mut bgp = None;
-        let layer2 = long_lived::during(&ips, |_| {
-            bgp = Some(long_lived::during(&[BGP_IP], |_| action()));
+        let layer2 = long_lived::during_with(Load::Light, &ips, |_| {
+            bgp = Some(long_lived::during_with(Load::Light, &[BGP_IP], |_| {
+                action()
+            }));
         });
         assert_eq!(addresses(), self.addresses);
         for ip in ips {
@@ -311,6 +314,7 @@ fn works_with_helm() {
 fn follow_guide(method: Method) {
     let later = std::env::var("UPGRADE_TO").expect("UPGRADE_TO: a release of Kubernetes 1.25");
     assert_eq!(stack::minor_version(), 24);
+    lab_command("kubeadm", &["images", &later]);
     let router = Router::start();
     let journey = Journey::start(method);
 

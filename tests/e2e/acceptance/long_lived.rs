@@ -27,6 +27,16 @@ const LARGE_WRITE: usize = 64 * 1024;
 /// A connection without a reply for this long hangs. TCP's fifth retransmission comes after 13 s, and its sixth after 26 s.
 const HANG: Duration = Duration::from_secs(40);
 
+const MAX_LIGHT_CONNECTIONS_PER_IP: usize = 20;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Load {
+    /// New connections throughout the action, some of them with large writes.
+    Growing,
+    /// A limited number of connections with small writes. A growing load would starve an action that takes minutes.
+    Light,
+}
+
 struct Connection {
     /// When the first echo arrived, or without an echo, when the handshake began.
     opened_at: Instant,
@@ -196,11 +206,15 @@ impl Outcome {
 
 /// Keeps connections from the lab's client open during an action.
 pub(super) fn during(ips: &[&str], action: impl FnOnce(&Client)) -> Outcome {
+    during_with(Load::Growing, ips, action)
+}
+
+pub(super) fn during_with(load: Load, ips: &[&str], action: impl FnOnce(&Client)) -> Outcome {
     // The lab deletes the namespace.
     let namespace = ManuallyDrop::new(Namespace {
         name: "labclient".to_owned(),
     });
-    during_from(&namespace, ips, action)
+    run(&namespace, load, ips, action)
 }
 
 pub(super) fn during_from(
@@ -208,7 +222,12 @@ pub(super) fn during_from(
     ips: &[&str],
     action: impl FnOnce(&Client),
 ) -> Outcome {
+    run(namespace, Load::Growing, ips, action)
+}
+
+fn run(namespace: &Namespace, load: Load, ips: &[&str], action: impl FnOnce(&Client)) -> Outcome {
     let client = &Client::default();
+    let is_limited = AtomicBool::new(load == Load::Light);
     let action = || {
         wait_for(
             "the first connections are open",
@@ -216,6 +235,7 @@ pub(super) fn during_from(
             || (client.opened() >= FIRST).then_some(()),
         );
         action(client);
+        is_limited.store(false, Ordering::Relaxed);
         client.open_more();
     };
     let connections = beside(action, |is_over| {
@@ -223,9 +243,22 @@ pub(super) fn during_from(
             thread::scope(|scope| {
                 let mut threads = Vec::new();
                 while !is_over.load(Ordering::Relaxed) {
+                    let open = client
+                        .opened()
+                        .saturating_sub(client.lost.load(Ordering::Relaxed));
+                    if is_limited.load(Ordering::Relaxed)
+                        && open >= MAX_LIGHT_CONNECTIONS_PER_IP * ips.len()
+                    {
+                        thread::sleep(FIRST_INTERVAL);
+                        continue;
+                    }
                     let number = threads.len();
                     let address = SocketAddr::new(ips[number % ips.len()].parse().unwrap(), PORT);
-                    let size = if number % 5 == 4 { LARGE_WRITE } else { 16 };
+                    let size = if load == Load::Growing && number % 5 == 4 {
+                        LARGE_WRITE
+                    } else {
+                        16
+                    };
                     threads.push(scope.spawn(move || client.keep_open(address, size, is_over)));
                     thread::sleep(
                         FIRST_INTERVAL * u32::try_from(1 + client.opened() / 40).unwrap(),
