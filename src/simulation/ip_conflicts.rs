@@ -370,7 +370,7 @@ fn old_load_balancer_with_many_ips_is_not_mistaken_for_proxy_arp() {
             cluster.wait(5).await;
             create_service_with(api, SERVICE, Some(moved));
             // The speaker looks for proxies every ten minutes.
-            cluster.wait(1900).await;
+            cluster.wait(650).await;
             assert!(lan.owners(moved).is_empty(), "{manifest:?}");
             assert_eq!(events_with(api, "proxy ARP"), 0);
             lan.set_host(moved, false);

@@ -159,11 +159,9 @@ impl Announcer {
     }
 
     /// Whether the configuration has an enabled peer that selects this node.
-    pub(super) fn has_bgp_peer(&self) -> bool {
-        self.config().is_some_and(|config| {
-            let peers = config.peers.iter().map(|peer| (peer, config));
-            !peers::desired(peers, &self.bgp.node_labels, &self.params.node_name).is_empty()
-        })
+    pub(super) fn has_bgp_peer(&self, config: &Config) -> bool {
+        let peers = config.peers.iter().map(|peer| (peer, config));
+        !peers::desired(peers, &self.bgp.node_labels, &self.params.node_name).is_empty()
     }
 
     /// Sets the labels of this node. Returns whether they have changed.
