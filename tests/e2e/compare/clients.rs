@@ -36,8 +36,9 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 /// Long enough for a session that begins during a false alarm to see the IP return.
 const SESSION_LENGTH: Duration = Duration::from_secs(6);
 
-/// Below the ephemeral ports. Each port is used again after about four seconds, while its conntrack entry is in `TIME_WAIT`.
-const REUSED_PORTS: Range<u16> = 20_000..20_150;
+/// Below the ephemeral ports and those of `failover::connect`.
+/// Each port is used again after about four seconds, while its conntrack entry is in `TIME_WAIT`.
+const REUSED_PORTS: Range<u16> = 9_000..9_150;
 
 /// A client hangs if it is not served this long after the event. TCP's sixth retransmission comes after 26 s.
 const RECOVERY: Duration = Duration::from_secs(30);

@@ -53,15 +53,23 @@ pub(super) const FALSE_ALARM_UDP: Exception = Exception {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Chance {
     None,
-    /// A short connection is reset if it is open just then.
+    /// A short connection is reset if it is open just then, and a UDP flow may reach another pod.
     IpMoves,
-    /// The same, and a writer hangs unless it writes before the pod's interface is removed. No move of the IP resets it.
+    /// Any connection may still be open, and a writer hangs unless it writes before the pod's interface is removed.
     PodExits,
     /// A short connection hangs if its request is acknowledged, but not answered yet.
     NodeCrashes,
 }
 
 impl Chance {
+    fn may_lose(self, kind: Kind) -> bool {
+        match self {
+            Self::None => false,
+            Self::IpMoves | Self::NodeCrashes => kind.is_short() || kind == Kind::Udp,
+            Self::PodExits => true,
+        }
+    }
+
     fn may_hang(self, kind: Kind) -> bool {
         match self {
             Self::None | Self::IpMoves => false,
@@ -77,7 +85,7 @@ pub(super) fn additional_harm(ours: &Outcome, control: &Outcome, chance: Chance)
     for (&kind, ours) in &ours.by_kind {
         let control = &control.by_kind[&kind];
         let may_hang = control.hung > 0 || chance.may_hang(kind);
-        let may_lose = control.lost + control.hung > 0 || kind.is_short() && chance != Chance::None;
+        let may_lose = control.lost + control.hung > 0 || chance.may_lose(kind);
         if ours.hung > 0 && !may_hang {
             harms.push(Harm::Hang(kind));
         }
