@@ -141,13 +141,15 @@ fn works_on_an_old_kernel(error: &str) {
     }
     let _router = add_bgp();
 
-    let metrics = run("curl", &["-sSfk", "https://172.30.0.11:9120/metrics"]);
     for name in [
         "metallb_bgp_session_up",
         "process_open_fds",
         "process_cpu_seconds_total",
     ] {
-        assert!(metrics.contains(name), "{name}: {metrics}");
+        wait_for(&format!("{name} is exported"), LATER, || {
+            let metrics = run("curl", &["-sSfk", "https://172.30.0.11:9120/metrics"]);
+            metrics.contains(name).then_some(())
+        });
     }
     let status = kernel.ferrolb(error, &["status"]);
     assert!(status.contains("needs Linux 4.18"), "{status}");
