@@ -14,17 +14,16 @@ pub(super) fn wait_until_reported(ip: &str, direction: &str, cause: &str) {
             .find(|line| line.contains(direction) && line.contains(cause))
             .map(str::to_owned)
     });
-    // During an outage, the command exits with 1.
-    let (Ok(explanation) | Err(explanation)) =
-        lab::try_run(env!("CARGO_BIN_EXE_ferrolb"), &["explain", &service]);
-    println!("{event}\n{explanation}");
     let arrow = match direction.split_once(' ').unwrap() {
         ("from", node) => format!("{node} ->"),
         (_, node) => format!("-> {node}"),
     };
-    assert!(
-        explanation
-            .lines()
-            .any(|line| line.contains(&arrow) && line.ends_with(cause))
-    );
+    let explanation = wait_for("explain names the node and the cause", LATER, || {
+        // During an outage, the command exits with 1.
+        let (Ok(text) | Err(text)) =
+            lab::try_run(env!("CARGO_BIN_EXE_ferrolb"), &["explain", &service]);
+        let shows_move = |line: &str| line.contains(&arrow) && line.ends_with(cause);
+        text.lines().any(shows_move).then_some(text)
+    });
+    println!("{event}\n{explanation}");
 }
