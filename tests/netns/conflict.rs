@@ -72,6 +72,11 @@ fn forged_frames_do_not_stop_announcements() {
         serve(&mut lan, address);
     }
     owners(&lan, &addresses);
+    // Speakers report no conflicts while they count as joining, which takes 30 s.
+    let joined = now() + Duration::from_secs(32);
+    while now() < joined {
+        world::pause();
+    }
     lan.die(2);
     let survivors = |nodes: &Vec<String>| !nodes.contains(&"node-3".to_owned());
     eventually("addresses have moved", || {
