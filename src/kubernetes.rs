@@ -36,7 +36,6 @@ mod events;
 #[cfg(test)]
 #[path = "kubernetes/tests/fake.rs"]
 pub(crate) mod fake;
-mod ip_conflicts;
 mod lease;
 pub(crate) mod objects;
 mod observe;
@@ -47,6 +46,7 @@ pub mod schema;
 mod secrets;
 mod speakers;
 mod status;
+mod taken_addresses;
 mod watch;
 
 pub use client::Http;
@@ -189,10 +189,10 @@ impl Kubernetes {
             pod: options.pod_name.clone(),
         };
         tasks.spawn(writer.run(client.statuses.subscribe()));
-        let codec = ip_conflicts::Codec::new(options.classes.class_in_names());
-        let conflicts = ip_conflicts::watch(&tasks, codec.clone());
+        let codec = taken_addresses::Codec::new(options.classes.class_in_names());
+        let conflicts = taken_addresses::watch(&tasks, codec.clone());
         let updates = client.conflicts.subscribe();
-        tasks.spawn(ip_conflicts::write(tasks.clone(), codec, updates));
+        tasks.spawn(taken_addresses::write(tasks.clone(), codec, updates));
         if let Some(SpeakerParams { options, gossip }) = speaker {
             tasks.watch_load_balancers();
             let (node, dead) = (options.node_name.clone(), client.dead_nodes.subscribe());
@@ -268,7 +268,7 @@ impl Cluster for Kubernetes {
     }
 
     async fn node_addresses(&self) -> BTreeMap<IpAddr, Arc<str>> {
-        ip_conflicts::node_addresses(&self.0.server).await
+        taken_addresses::node_addresses(&self.0.server).await
     }
 
     async fn is_node_gone(&self, name: &str) -> bool {

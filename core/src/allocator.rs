@@ -18,7 +18,7 @@ use crate::text::{MAX_NAMES, excerpt};
 use crate::view::{ObjectKey, Port};
 
 mod error;
-mod ip_conflicts;
+mod owned_ips;
 mod pools;
 mod ranges;
 mod remembered;

@@ -21,19 +21,19 @@ use self::bgp::Bgp;
 use self::claims::AnnouncedAddresses;
 use self::election::{Election, ElectionRules};
 pub use self::event::{Announcement, Drain, Effect, Event, Params, Stats};
-use self::ip_conflicts::NewIps;
-use self::later_conflicts::Unidentified;
 use self::moves::Moves;
 pub use self::moves::{MOVE_EVENT, Move, MoveCause};
 use self::network_condition::HoldDown;
 use self::networks::OwnNetworks;
-use self::probe_requests::ProbeRequests;
 pub use self::problems::Explanation;
 use self::reboot::RebootHoldDown;
 use self::service::{Announced, Endpoints, Entry, LoadBalancer};
 use self::service_state::Pools;
 use crate::config::live::LiveConfig;
 pub use crate::ip_conflicts::ProbeResult;
+use crate::ip_conflicts::late::LateConflicts;
+use crate::ip_conflicts::new_ips::NewIps;
+use crate::ip_conflicts::reporter::Reporter;
 use crate::nodes::{CandidateChange, NodeTable};
 use crate::view::{self, Change, KubernetesEvent, Node, ObjectKey, Service};
 
@@ -43,15 +43,13 @@ mod claims;
 mod configuration;
 mod election;
 mod event;
-mod ip_conflicts;
-mod later_conflicts;
 mod layer2_outage;
 mod members;
 mod moves;
 mod network_condition;
 mod networks;
 mod ownership;
-mod probe_requests;
+mod probing;
 mod problems;
 mod protected_ips;
 mod queries;
@@ -86,9 +84,9 @@ pub struct Announcer {
     layer2: AnnouncedAddresses,
     local: LocalNetwork,
     new_ips: NewIps,
-    probe_requests: ProbeRequests,
+    reporter: Reporter,
+    late_conflicts: LateConflicts,
     moves: Moves,
-    unidentified: Unidentified,
     bgp: Bgp,
     /// The problems that layer 2 has found.
     detected: Vec<ferrolb_protocols::layer2::Problem>,
@@ -145,8 +143,7 @@ impl Announcer {
                 let protected = self.update_protected_ips();
                 self.elect_addresses(&protected);
                 self.update_weights(now);
-                self.expire_probe_state(now);
-                self.update_registrations(now);
+                self.tick_conflict_detection(now);
             }
             Event::Members(members, hosts) => self.set_members(now, members, &hosts),
             Event::Revived => {
@@ -155,11 +152,7 @@ impl Announcer {
             }
             Event::Networks(networks) => self.set_networks(now, &networks),
             Event::LocalNetwork(local) => self.set_local_network(local),
-            Event::Probed(results) => {
-                self.new_ips_probed(&results);
-                self.probe_requests.probed(&results);
-                self.unidentified.probed(&results);
-            }
+            Event::Probed(results) => self.probed(&results),
             Event::NodeMacs(macs) => {
                 for (mac, node) in macs {
                     self.nodes.add_probed_mac(now, node, mac);

@@ -20,6 +20,8 @@ use crate::allocator::{Allocator, PoolUsage};
 use crate::classes::Classes;
 use crate::config::Config;
 use crate::config::live::{LiveConfig, State};
+use crate::ip_conflicts::owners::Infrastructure;
+use crate::ip_conflicts::requests::Probes;
 use crate::reason::{self, ConfigLocation, Problem, Reason};
 use crate::status::ResourceStatus;
 use crate::view::{
@@ -29,20 +31,16 @@ use crate::view::{
 
 mod configuration;
 mod decision;
-mod devices;
-mod ip_conflicts;
 mod overwrites;
-mod probes;
 mod process;
 mod request;
+mod reservations;
 mod service;
 #[cfg(test)]
 mod tests;
 mod waiting;
 mod warnings;
 
-use ip_conflicts::Infrastructure;
-use probes::Probes;
 use service::TrackedService;
 use waiting::{Waiting, WaitsFor};
 

@@ -15,7 +15,6 @@ pub mod kernel;
 mod log;
 pub mod migrate;
 pub mod nodes;
-pub mod prober;
 pub mod reachability;
 pub mod reason;
 pub mod rebalance;

@@ -23,8 +23,8 @@ pub use crate::announcer::{
     Params, ProbeResult, Stats,
 };
 use crate::handover::{self, Handover};
+use crate::ip_conflicts::prober::{self, Prober};
 use crate::nodes::{Checks, Interest};
-use crate::prober::{self, Prober};
 use crate::reachability::Reachability;
 use crate::view::Change;
 

@@ -29,7 +29,7 @@ use tokio::time::timeout;
 use super::client::{Credentials, Server, cannot, describe, status_code};
 use super::configuration::{self, AllNodes, ConfigOrigin, RESOURCES, namespace};
 use super::permissions::is_allowed;
-use super::{CHANGES, Tasks, endpoints, ip_conflicts, lease, node_changed, service_changed};
+use super::{CHANGES, Tasks, endpoints, lease, node_changed, service_changed, taken_addresses};
 use crate::cluster::Change;
 use crate::http::client as http_client;
 
@@ -285,8 +285,8 @@ impl Observer {
             changes.map_err(cannot("list endpoints"))
         });
         let config = self.configuration(place);
-        let codec = ip_conflicts::Codec::new(classes.class_in_names());
-        let taken = ip_conflicts::read(&self.server, &self.namespace, &codec);
+        let codec = taken_addresses::Codec::new(classes.class_in_names());
+        let taken = taken_addresses::read(&self.server, &self.namespace, &codec);
         let (config, services, nodes, endpoints, taken) =
             tokio::join!(config, services, nodes, endpoints, taken);
         // This order causes the fewest repeated decisions.

@@ -147,8 +147,8 @@ async fn failed_write_of_ip_conflicts_backs_off() {
         ipvs_node: Some(None),
         ..Update::default()
     });
-    let codec = ip_conflicts::Codec::new(None);
-    tokio::spawn(ip_conflicts::write(
+    let codec = taken_addresses::Codec::new(None);
+    tokio::spawn(taken_addresses::write(
         Tasks { server, sender },
         codec,
         received,

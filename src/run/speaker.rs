@@ -23,7 +23,7 @@ use crate::net::layer2::tester::Tester;
 use crate::net::{self, memberlist};
 use crate::process::options::{Memberlist, Speaker as Options};
 use crate::telemetry::metrics::{self, Exposition, Registry};
-use ferrolb_core::prober::{Replies, Timing};
+use ferrolb_core::ip_conflicts::prober::{Replies, Timing};
 use ferrolb_core::speaker::{Announcer, Params};
 use ferrolb_protocols::layer2::client::Outcome;
 use ferrolb_protocols::memberlist::{Key, valid_name};

@@ -71,7 +71,7 @@ pub enum Effect {
     Bgp(bgp::Command),
     Bfd(bfd::Command),
     Record(KubernetesEvent),
-    /// Pass an IP to [`Prober::start`](crate::prober::Prober::start).
+    /// Pass an IP to [`Prober::start`](crate::ip_conflicts::prober::Prober::start).
     Probe(IpAddr),
     /// Open some TCP connections to this cluster IP.
     CheckForwarding(SocketAddr),

@@ -14,6 +14,7 @@ use super::moves::Move;
 use super::service::{Announced, Entry, How, LoadBalancer};
 use super::{Announcer, Phase};
 use crate::config::{Protocol, Selector};
+use crate::ip_conflicts::late;
 use crate::reason::{self, ConfigLocation, EndpointReason, NodeReason, Problem, Reason};
 use crate::text::MAX_NAMES;
 use crate::view::{ObjectKey, ObjectReference};
@@ -83,7 +84,8 @@ impl Announcer {
                     .map(Reason::new),
             )
             .map(|reason| self.of_this_node(reason));
-        let split = self.why_split().map(|reason| self.of_this_node(reason));
+        let split = late::why_split(&self.detected, &self.params.node_name, &self.nodes)
+            .map(|reason| self.of_this_node(reason));
         services.chain(sessions).chain(self.detected()).chain(split)
     }
 
@@ -283,7 +285,11 @@ impl Announcer {
             Found::Unavailable { .. } => self.layer2_outage().is_some(),
             // In a single-node cluster, Services may use the node's own address.
             Found::AddressOnHost { .. } => !is_alone,
-            Found::AddressConflict { mac, .. } => self.is_conflict_of_services(*mac),
+            Found::AddressConflict { mac, .. } => self.late_conflicts.is_conflict_of_services(
+                *mac,
+                &self.params.node_name,
+                &self.nodes,
+            ),
             // Only the subnets of pools matter to clients.
             Found::NoCarrier { networks, .. } => {
                 networks.iter().any(|subnet| self.announces_in(subnet))

@@ -63,9 +63,7 @@ impl Announcer {
         });
         let targets =
             targets.flat_map(|(all, target)| all.iter().map(move |ip| (*ip, target.clone())));
-        targets.filter(|(ip, _)| {
-            self.new_ips.owner(*ip).is_none() && !self.probe_requests.is_taken(*ip)
-        })
+        targets.filter(|(ip, _)| self.new_ips.owner(*ip).is_none() && !self.reporter.is_taken(*ip))
     }
 
     /// The status of the configuration and of all announced Services. Empty with the ConfigMap, `None` while not running.

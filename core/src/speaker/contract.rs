@@ -12,8 +12,8 @@ use ipnet::IpNet;
 use crate::announcer::Announcement;
 use crate::handover;
 use crate::ip_conflicts::Update;
+use crate::ip_conflicts::prober::{Batch, Replies};
 use crate::nodes::{Check, KernelProbe};
-use crate::prober::{Batch, Replies};
 use crate::view::{Change, Kind, KubernetesEvent};
 
 #[derive(Debug)]

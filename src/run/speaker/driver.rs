@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use ferrolb_core::prober::{Replies, Timing};
+use ferrolb_core::ip_conflicts::prober::{Replies, Timing};
 use ferrolb_core::speaker::{Announcer, Input, Speaker};
 use ferrolb_protocols::layer2::client::{Outcome, Test};
 use ferrolb_protocols::layer2::interfaces::LocalNetwork;

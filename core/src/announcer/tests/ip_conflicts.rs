@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::ip_conflicts::Records;
-use crate::prober::Surroundings as _;
+use crate::ip_conflicts::prober::Surroundings as _;
 use crate::reason::{self};
 
 const ROUTER: MacAddr = MacAddr(2, 0, 0, 0, 0, 1);

@@ -49,11 +49,11 @@ impl Device {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Devices(BTreeMap<IpAddr, Device>);
+pub(crate) struct Devices(BTreeMap<IpAddr, Device>);
 
 impl Devices {
     /// Follows a change of the entries in the ConfigMap. A new entry counts as a fresh reply, because its age is unknown.
-    pub(super) fn follow_entries(
+    pub(crate) fn follow_entries(
         &mut self,
         before: &BTreeMap<IpAddr, Reply>,
         now: &BTreeMap<IpAddr, Reply>,
@@ -67,7 +67,7 @@ impl Devices {
         }
     }
 
-    pub(super) fn probed(&mut self, ip: IpAddr, result: ProbeResult) {
+    pub(crate) fn probed(&mut self, ip: IpAddr, result: ProbeResult) {
         let known = self.0.get_mut(&ip);
         match (result, known) {
             (ProbeResult::NotProbed, _) | (ProbeResult::NoReply, None) => {}
@@ -86,7 +86,7 @@ impl Devices {
     /// Lets replies age, and forgets the silent devices and the nodes whose IP a Service has got.
     ///
     /// Returns whether [`Devices::owners`] has changed.
-    pub(super) fn pass_time(&mut self, now: Instant, is_assigned: impl Fn(IpAddr) -> bool) -> bool {
+    pub(crate) fn pass_time(&mut self, now: Instant, is_assigned: impl Fn(IpAddr) -> bool) -> bool {
         let mut has_changed = false;
         self.0.retain(|ip, device| {
             let before = device.owner();
@@ -102,18 +102,18 @@ impl Devices {
         has_changed
     }
 
-    pub(super) fn owners(&self) -> impl Iterator<Item = (IpAddr, IpOwner)> {
+    pub(crate) fn owners(&self) -> impl Iterator<Item = (IpAddr, IpOwner)> {
         self.0.iter().map(|(ip, device)| (*ip, device.owner()))
     }
 
     /// The entries that the ConfigMap should have.
-    pub(super) fn entries(&self) -> BTreeMap<IpAddr, Reply> {
+    pub(crate) fn entries(&self) -> BTreeMap<IpAddr, Reply> {
         let replies = self.0.iter().map(|(ip, device)| (*ip, device.reply));
         replies.filter(|(_, reply)| reply.is_exclusive()).collect()
     }
 
     /// The IPs that should be probed again, beginning with the one that has waited longest.
-    pub(super) fn due(&self, now: Instant) -> Vec<IpAddr> {
+    pub(crate) fn due(&self, now: Instant) -> Vec<IpAddr> {
         let mut due: Vec<(Instant, IpAddr)> = self
             .0
             .iter()
@@ -125,7 +125,7 @@ impl Devices {
         due.into_iter().map(|(_, ip)| ip).collect()
     }
 
-    pub(super) fn mark_requested(&mut self, ip: IpAddr, now: Instant) {
+    pub(crate) fn mark_requested(&mut self, ip: IpAddr, now: Instant) {
         if let Some(device) = self.0.get_mut(&ip) {
             device.requested_at = Some(now);
         }

@@ -1,26 +1,18 @@
 //! Keeps new Services off IPs that nodes and other devices use. [`crate::ip_conflicts`] has the overview.
 //!
-//! A reserved IP is an ordinary assignment in the allocator whose status write waits for [`super::probes`]. Services therefore get the
+//! A reserved IP is an ordinary assignment in the allocator whose status write waits for a probe. Services therefore get the
 //! same IPs as without probes, in whichever order the reports arrive. An IP that is in a status never changes because of a conflict.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Instant;
 
-use super::probes::Probe;
 use super::{Controller, Effect, decision, request};
+use crate::ip_conflicts::owners::owners;
+use crate::ip_conflicts::requests::Probe;
 use crate::ip_conflicts::{IpOwner, Records, Update};
 use crate::reason::{self, Problem, Reason, Taken};
 use crate::view::{Node, ObjectKey};
-
-/// The IPs that the cluster depends on, according to the API server.
-#[derive(Debug, Default)]
-pub(super) struct Infrastructure {
-    pub(super) nodes: BTreeMap<Arc<str>, Vec<IpAddr>>,
-    pub(super) api_servers: BTreeSet<IpAddr>,
-    pub(super) control_plane_endpoint: BTreeSet<IpAddr>,
-}
 
 impl Controller {
     /// Lets speakers probe IPs before they are assigned. The caller must call [`Controller::poll_probes`], and store its result.
@@ -119,41 +111,6 @@ impl Controller {
             .is_none_or(|config| config.settings.detects_conflicts)
     }
 
-    /// The owners of IPs that are in use outside of Services. Where several owners are known, the later one in this list counts.
-    fn owners(&self) -> BTreeMap<IpAddr, IpOwner> {
-        let Infrastructure {
-            nodes,
-            api_servers,
-            control_plane_endpoint,
-        } = &self.infrastructure;
-        let mut owners = BTreeMap::new();
-        if !self.detects_conflicts() {
-            return owners;
-        }
-        let peers = self.config().into_iter().flat_map(|config| &config.peers);
-        owners.extend(peers.map(|peer| (peer.peer_address, IpOwner::BgpPeer)));
-        owners.extend(self.probes.gateways().map(|ip| (ip, IpOwner::Gateway)));
-        owners.extend(api_servers.iter().map(|ip| (*ip, IpOwner::ApiServer)));
-        for ip in control_plane_endpoint {
-            owners.insert(*ip, IpOwner::ControlPlaneEndpoint);
-        }
-        for (ip, owner) in self.probes.devices.owners() {
-            // A silent device must not make an IP available that the cluster depends on.
-            let is_weaker = match owners.get(&ip) {
-                Some(IpOwner::Gateway) => owner.is_last_resort(),
-                Some(_) => matches!(owner, IpOwner::Silent(_)),
-                None => false,
-            };
-            if !is_weaker {
-                owners.insert(ip, owner);
-            }
-        }
-        for (name, ips) in nodes {
-            owners.extend(ips.iter().map(|ip| (*ip, IpOwner::Node(name.clone()))));
-        }
-        owners
-    }
-
     /// Passes the owners of IPs to the allocator, and moves the affected reservations to other IPs.
     pub(super) fn update_owners(&mut self) {
         let nodes = &self.infrastructure.nodes;
@@ -163,7 +120,8 @@ impl Controller {
         self.must_process_all |= has_ipvs != self.allocator.has_ipvs_on_several_nodes;
         self.allocator.has_ipvs_on_several_nodes = has_ipvs;
 
-        let changed = self.allocator.set_owners(self.owners());
+        let owners = owners(&self.infrastructure, self.config(), &self.probes);
+        let changed = self.allocator.set_owners(owners);
         let holders: BTreeMap<ObjectKey, IpAddr> = changed
             .iter()
             .flat_map(|ip| self.allocator.holders(*ip).map(|key| (key.clone(), *ip)))

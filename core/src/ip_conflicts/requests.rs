@@ -1,6 +1,6 @@
 //! The leader's requests to the speakers that probe: the pending IPs, the last request, and its reports.
 //!
-//! Nothing here knows about Services. [`super::ip_conflicts`] decides which IPs need a probe, and what follows from the results.
+//! Nothing here knows about Services. `controller/reservations.rs` decides which IPs need a probe, and what follows from the results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use ipnet::IpNet;
 
 use super::devices::Devices;
+use crate::ip_conflicts::prober::PACKETS_PER_SECOND;
 use crate::ip_conflicts::{
     Clearances, ProbeRequest, ProbeResult, Records, Registration, Reply, Update,
 };
-use crate::prober::PACKETS_PER_SECOND;
 
 /// How long the leader waits for a report. After that, it assigns the IPs as MetalLB would.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ const MAX_RECHECKS: usize = 6;
 const MAX_WATCHED: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Probe {
+pub(crate) enum Probe {
     /// Every reply counts.
     Full,
     /// The IP is known to have a harmless owner, unless that turns out to be `ferrolb vip`.
@@ -54,22 +54,22 @@ struct SentRequest {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Probes {
+pub(crate) struct Probes {
     /// `None`: the ConfigMap does not exist, so speakers cannot report.
-    pub(super) records: Option<Box<Records>>,
+    pub(crate) records: Option<Box<Records>>,
     /// The deadline for the first speaker of a new installation to appear. IPs wait for a probe until then.
-    pub(super) speaker_deadline: Option<Instant>,
+    pub(crate) speaker_deadline: Option<Instant>,
     /// The reserved IPs without a result.
-    pub(super) pending: BTreeMap<IpAddr, Probe>,
+    pub(crate) pending: BTreeMap<IpAddr, Probe>,
     /// When all pending IPs are assigned. Set while they need several requests.
     burst_deadline: Option<Instant>,
     /// The pending IPs that a speaker has skipped once.
     skipped: BTreeSet<IpAddr>,
     /// The gateways in the last registration for each subnet. They outlast it, because IPs are assigned without a probe just then.
     gateways: BTreeMap<IpNet, BTreeSet<IpAddr>>,
-    pub(super) devices: Devices,
+    pub(crate) devices: Devices,
     /// The IPs that need no probe for a while, or only a [`Probe::VipOnly`].
-    pub(super) cleared: Clearances<Option<Probe>>,
+    pub(crate) cleared: Clearances<Option<Probe>>,
     sent: Option<SentRequest>,
     /// The registrations that are ignored, and still have to be removed from the ConfigMap.
     revoked: BTreeMap<IpNet, Registration>,
@@ -77,7 +77,7 @@ pub(super) struct Probes {
 
 impl Probes {
     /// Discards everything that is not in the ConfigMap, because the leader has changed.
-    pub(super) fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         let records = self.records.take();
         *self = Self {
             speaker_deadline: self.speaker_deadline,
@@ -87,7 +87,7 @@ impl Probes {
     }
 
     /// Takes a new version of the ConfigMap, and returns the IPs that no longer wait.
-    pub(super) fn set_records(&mut self, records: Option<Box<Records>>) -> Vec<IpAddr> {
+    pub(crate) fn set_records(&mut self, records: Option<Box<Records>>) -> Vec<IpAddr> {
         let before = std::mem::replace(&mut self.records, records).unwrap_or_default();
         let Some(records) = &mut self.records else {
             self.devices.follow_entries(&before.taken, &BTreeMap::new());
@@ -154,19 +154,19 @@ impl Probes {
         finished
     }
 
-    pub(super) fn gateways(&self) -> impl Iterator<Item = IpAddr> {
+    pub(crate) fn gateways(&self) -> impl Iterator<Item = IpAddr> {
         self.gateways.values().flatten().copied()
     }
 
     /// Whether a speaker can probe an IP, or a speaker that might be able to is about to start.
-    pub(super) fn can_probe(&self, ip: IpAddr) -> bool {
+    pub(crate) fn can_probe(&self, ip: IpAddr) -> bool {
         self.records.as_ref().is_some_and(|records| {
             self.speaker_deadline.is_some() || records.prober_of(ip).is_some()
         })
     }
 
     /// Queues the probe of a reserved IP. Returns `false` if so many IPs wait already that this one is better assigned without a probe.
-    pub(super) fn queue(&mut self, ip: IpAddr, probe: Probe) -> bool {
+    pub(crate) fn queue(&mut self, ip: IpAddr, probe: Probe) -> bool {
         // Until the first speaker has registered, any IP may be a gateway.
         let has_room = self.pending.len() < MAX_PENDING || self.speaker_deadline.is_some();
         if has_room {
@@ -176,13 +176,13 @@ impl Probes {
     }
 
     /// Records that a Service has released an IP. An IP that this leader did not assign itself may be the control plane VIP.
-    pub(super) fn release(&mut self, ip: IpAddr, was_assigned_here: bool) {
+    pub(crate) fn release(&mut self, ip: IpAddr, was_assigned_here: bool) {
         let remaining = (!was_assigned_here).then_some(Probe::VipOnly);
         self.cleared.insert(ip, remaining);
     }
 
     /// Removes the registrations of a node. A speaker that is still there registers again within a second.
-    pub(super) fn revoke(&mut self, node: &str) {
+    pub(crate) fn revoke(&mut self, node: &str) {
         if let Some(records) = &mut self.records {
             let probers = &mut records.probers;
             self.revoked
@@ -191,7 +191,7 @@ impl Probes {
     }
 
     /// Stops waiting for probes whose deadline has passed, and returns their IPs.
-    pub(super) fn time_out(&mut self, now: Instant) -> Vec<IpAddr> {
+    pub(crate) fn time_out(&mut self, now: Instant) -> Vec<IpAddr> {
         if self.speaker_deadline.take_if(|end| *end <= now).is_some() {
             return self.give_up_without_prober();
         }
@@ -229,7 +229,7 @@ impl Probes {
         unprobed
     }
 
-    pub(super) fn give_up_without_prober(&mut self) -> Vec<IpAddr> {
+    pub(crate) fn give_up_without_prober(&mut self) -> Vec<IpAddr> {
         let open = self.sent.iter().flat_map(|sent| &sent.open);
         let waiting = self.pending.keys().chain(open).copied();
         let unprobed: BTreeSet<IpAddr> = waiting.filter(|ip| !self.can_probe(*ip)).collect();
@@ -237,7 +237,7 @@ impl Probes {
     }
 
     /// Lets pending IPs be assigned without a result, and returns them. A late report about them is ignored.
-    pub(super) fn give_up(&mut self, is_affected: impl Fn(IpAddr) -> bool) -> Vec<IpAddr> {
+    pub(crate) fn give_up(&mut self, is_affected: impl Fn(IpAddr) -> bool) -> Vec<IpAddr> {
         if let Some(sent) = &mut self.sent {
             sent.open.retain(|ip| !is_affected(*ip));
         }
@@ -253,7 +253,7 @@ impl Probes {
     }
 
     /// Starts the next request if one is needed and none is open. `awaited` holds the IPs whose owners keep a Service waiting.
-    pub(super) fn start_request(
+    pub(crate) fn start_request(
         &mut self,
         now: Instant,
         awaited: impl Iterator<Item = IpAddr>,
@@ -313,7 +313,7 @@ impl Probes {
         });
     }
 
-    pub(super) fn next_deadline(&self) -> Option<Instant> {
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let open = self.sent.as_ref().filter(|sent| !sent.open.is_empty());
         let report_deadline = open.map(|sent| sent.sent_at + REPORT_TIMEOUT);
         self.speaker_deadline
@@ -321,7 +321,7 @@ impl Probes {
     }
 
     /// The changes that still have to be written to the ConfigMap.
-    pub(super) fn update(&self) -> Update {
+    pub(crate) fn update(&self) -> Update {
         let Some(records) = &self.records else {
             return Update::default();
         };
