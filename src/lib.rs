@@ -6,9 +6,8 @@
 
 pub mod cli;
 pub mod cluster;
+pub mod commands;
 pub mod http;
-pub mod input;
-pub mod inspect;
 pub mod kubernetes;
 #[cfg(target_os = "linux")]
 pub mod net;

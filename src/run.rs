@@ -22,7 +22,6 @@ use crate::telemetry::metrics::{self, Exposition, Registry, Type};
 pub mod controller;
 pub mod frr_metrics;
 pub mod speaker;
-pub mod standalone;
 
 /// The number of tokio worker threads. The component's main task never blocks for long, and the other tasks are mostly idle.
 const WORKERS: usize = 2;
@@ -166,7 +165,7 @@ fn kubernetes_metrics(out: &mut Exposition) {
 
 /// Serves metrics and probes on the first of these ports that is not 0, and on the others if they are free. An empty host name means all
 /// addresses.
-fn serve_http(
+pub(crate) fn serve_http(
     ports: &[(&str, u16)],
     registry: Registry,
     health: Arc<Health>,

@@ -25,7 +25,13 @@ has_required_crates() {
   return "$status"
 }
 
+# What runs in pods must not depend on the operator's commands.
+components_import_no_commands() {
+  ! git grep --untracked -nE '\b(cli|commands)::' -- src ':!src/cli*' ':!src/commands*' ':!src/main.rs' ':!src/simulation'
+}
+
 lint_dependencies() {
+  step "imports of controller and speaker" components_import_no_commands
   step "required crates" has_required_crates
   local name="licenses and sources of dependencies" folder=$linters/cargo-deny-0.19.0
   if ! command -v cargo-deny >/dev/null && [[ ! -x $folder/bin/cargo-deny ]]; then

@@ -187,7 +187,7 @@ def alerts_page() -> Iterator[str]:
 
 def problem_classes() -> tuple[dict[str, set[str]], dict[str, set[str]]]:
     """The severities and the Event reasons of each problem code."""
-    source = "\n".join(rust_sources("core/src/reason.rs", "core/src/reason/**/*.rs", "src/inspect.rs", "src/inspect/**/*.rs"))
+    source = "\n".join(rust_sources("core/src/reason.rs", "core/src/reason/**/*.rs", "src/commands/inspect.rs", "src/commands/inspect/**/*.rs"))
     constants = string_constants(source)
     severities: dict[str, set[str]] = defaultdict(set)
     events: dict[str, set[str]] = defaultdict(set)
@@ -206,7 +206,7 @@ def problem_classes() -> tuple[dict[str, set[str]], dict[str, set[str]]]:
 
 def diagnostics_table(entries: list[dict[str, Any]]) -> str:
     """The codes of errors in a configuration. An entry's codes are patterns, because each field has its own."""
-    source = "\n".join(rust_sources("compat/src/**/*.rs", "core/src/config/**/*.rs", "src/input/**/*.rs", "src/cli/check/**/*.rs"))
+    source = "\n".join(rust_sources("compat/src/**/*.rs", "core/src/config/**/*.rs", "src/commands/input/**/*.rs", "src/cli/check/**/*.rs"))
     codes = set(re.findall(r'(?:Diagnostic::new|\berror|\bwarning)\(\s*"([a-z0-9-]+)",', source)) - set(problem_classes()[0])
     patterns = [pattern for entry in entries for pattern in entry["codes"]]
     if missing := sorted(code for code in codes if not any(fnmatch(code, pattern) for pattern in patterns)):

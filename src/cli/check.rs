@@ -9,8 +9,8 @@ use ferrolb_core::config::{BgpType, Config};
 use ferrolb_core::text::list;
 use ferrolb_core::view::ConfigSource;
 
-use crate::input::repository::{self, Group};
-use crate::input::{Causes, Contents, NOT_CHECKED, Source};
+use crate::commands::input::repository::{self, Group};
+use crate::commands::input::{Causes, Contents, NOT_CHECKED, Source};
 use crate::terminal::plain::{Plain, write_json};
 
 mod backends;

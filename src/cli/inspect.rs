@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use ferrolb_core::view::ObjectKey;
 
-use crate::inspect::preflight::{FirstInstallation, Preflight};
-use crate::inspect::{Cluster, drain, rebalance};
+use crate::commands::inspect::preflight::{FirstInstallation, Preflight};
+use crate::commands::inspect::{Cluster, drain, rebalance};
 use crate::kubernetes::Observer;
 use crate::terminal::plain::write_json;
 

@@ -20,7 +20,7 @@ use tempfile::NamedTempFile;
 
 use self::cluster::{Cluster, ClusterArgs, Installation};
 use super::{parse_flags, switch, text};
-use crate::input::{Input, NO_CONFIG};
+use crate::commands::input::{Input, NO_CONFIG};
 use crate::kubernetes::DEFAULT_NAMESPACE;
 use crate::terminal::plain::Plain;
 

@@ -8,11 +8,11 @@ use std::process::ExitCode;
 use nix::net::if_::if_nametoindex;
 use tracing_subscriber::filter::LevelFilter;
 
+use crate::commands::standalone::{Network, Options};
 use crate::net::namespace;
-use crate::run;
-use crate::run::standalone::{Network, Options};
 use crate::telemetry::logging::{self, Format, Log};
 use crate::terminal::output::println;
+use crate::{commands, run};
 
 /// For systems where users cannot create namespaces: Ubuntu 24.04, most containers.
 const HELP: &str = "\
@@ -66,8 +66,9 @@ pub(super) fn run(args: Args) -> ExitCode {
         println!("Edit the manifests to see what changes. Press Ctrl-C to stop.");
         let filter = match args.log_level {
             Some(level) => logging::filter(level),
-            None => logging::filter(LevelFilter::WARN)
-                .with_targets(run::standalone::DETAILS.map(|target| (target, LevelFilter::OFF))),
+            None => logging::filter(LevelFilter::WARN).with_targets(
+                commands::standalone::DETAILS.map(|target| (target, LevelFilter::OFF)),
+            ),
         };
         let stderr = std::io::stderr();
         (network, Log::start(Format::text(&stderr), stderr), filter)
@@ -82,7 +83,7 @@ pub(super) fn run(args: Args) -> ExitCode {
         network,
     };
     run::program(log, filter, async |stop| {
-        run::standalone::main(options, stop).await
+        commands::standalone::main(options, stop).await
     })
 }
 

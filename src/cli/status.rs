@@ -7,8 +7,8 @@ use anyhow::Context as _;
 use tokio::time::{sleep, timeout};
 
 use super::inspect::{Format, PlaceArgs, block_on};
-use crate::inspect::Cluster;
-use crate::inspect::vip::Vips;
+use crate::commands::inspect::Cluster;
+use crate::commands::inspect::vip::Vips;
 use crate::kubernetes::Observer;
 use crate::terminal::plain::write_json;
 use crate::terminal::progress::Progress;

@@ -20,7 +20,7 @@ use super::objects::create_nodes;
 use super::programs::Programs;
 use super::variable;
 use ferrolb::cli::check;
-use ferrolb::inspect::Cluster;
+use ferrolb::commands::inspect::Cluster;
 use ferrolb::kubernetes::Observer;
 
 mod aggregates;

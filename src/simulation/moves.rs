@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ferrolb::inspect;
+use ferrolb::commands::inspect;
 use ferrolb::kubernetes::Observer;
 use ferrolb_core::view::ObjectKey;
 

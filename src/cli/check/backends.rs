@@ -7,8 +7,8 @@ use ferrolb_core::config::error::Diagnostic;
 use serde_json::{Value, json};
 
 use super::objects::Manifest;
-use crate::input::to_value;
-use crate::inspect::backends::{self, labels};
+use crate::commands::input::to_value;
+use crate::commands::inspect::backends::{self, labels};
 
 /// Each Service is compared with at most this many workloads, and as many network policies.
 const MAX_COMPARED: usize = 100;

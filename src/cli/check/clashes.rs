@@ -14,7 +14,7 @@ use ferrolb_core::view::{ObjectKey, Service};
 
 use super::objects::{self, Manifest};
 use super::{Report, ValidConfig, services};
-use crate::input::repository::Group;
+use crate::commands::input::repository::Group;
 
 /// The problems that other Services can cause.
 const CLASHES: [&str; 3] = ["no-free-address", "address-in-use", "port-in-use"];

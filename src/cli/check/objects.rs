@@ -10,7 +10,7 @@ use ferrolb_core::view::{Change, REQUESTS};
 
 use super::backends::Workloads;
 use super::{Report, ValidConfig, services};
-use crate::input::{Input, to_value};
+use crate::commands::input::{Input, to_value};
 use crate::kubernetes::schema;
 
 /// A problem with its severity.

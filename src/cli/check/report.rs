@@ -7,7 +7,7 @@ use ferrolb_compat::yaml::Position;
 use ferrolb_core::config::error::Diagnostic;
 use serde_json::{Value, json};
 
-use crate::input::{NO_CONFIG, NOT_CHECKED};
+use crate::commands::input::{NO_CONFIG, NOT_CHECKED};
 
 /// The result for one group of files.
 #[derive(Debug, Default)]

@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::ValidConfig;
 use super::objects::{Found, Manifest};
-use crate::input::to_value;
+use crate::commands::input::to_value;
 use crate::kubernetes::objects;
 
 /// The known annotations.

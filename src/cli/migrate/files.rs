@@ -7,8 +7,8 @@ use std::path::Path;
 use anyhow::Context as _;
 
 use super::{Errors, Source, nothing_to_convert, read_input};
-use crate::input::repository::{self, Group};
-use crate::input::{self, Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK};
+use crate::commands::input::repository::{self, Group};
+use crate::commands::input::{self, Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK};
 
 /// `is_resources` is whether custom resources are expected.
 pub(super) fn read(

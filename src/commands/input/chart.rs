@@ -11,7 +11,7 @@ use super::tree::Tree;
 use super::{File, Input, Problem};
 
 static DEFAULTS: LazyLock<Value> = LazyLock::new(|| {
-    let text = include_str!("../../charts/ferrolb/values.yaml");
+    let text = include_str!("../../../charts/ferrolb/values.yaml");
     serde_yaml::from_str(text).unwrap_or_default()
 });
 

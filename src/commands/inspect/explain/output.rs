@@ -9,8 +9,8 @@ use ferrolb_core::text::counted;
 use ferrolb_core::view::Service;
 use serde_json::{Value, json};
 
-use crate::inspect::report::Report;
-use crate::inspect::{Finding, names};
+use crate::commands::inspect::report::Report;
+use crate::commands::inspect::{Finding, names};
 use crate::telemetry::state::MoveReport;
 
 pub struct Explanation<'a> {

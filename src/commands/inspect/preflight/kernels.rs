@@ -6,7 +6,7 @@ use ferrolb_core::kernel::KernelVersion;
 use ferrolb_core::reason::MANUAL;
 use serde_json::Value;
 
-use crate::inspect::names;
+use crate::commands::inspect::names;
 
 /// The lines of `preflight` about kernels: one for each group of nodes with the same limits.
 pub(super) fn outlook<'a>(nodes: impl Iterator<Item = &'a Value>) -> String {

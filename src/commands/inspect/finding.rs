@@ -109,7 +109,8 @@ mod tests {
     #[test]
     fn manual_explains_each_code() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let sources = sources(&root.join("core/src/reason")) + &sources(&root.join("src/inspect"));
+        let sources =
+            sources(&root.join("core/src/reason")) + &sources(&root.join("src/commands/inspect"));
         let definition =
             Regex::new(r#"(?:Class|Description)::(?:error|warning)\(\s*"([a-z-]+)""#).unwrap();
         let codes: BTreeSet<&str> = definition
@@ -120,7 +121,7 @@ mod tests {
             codes.contains("no-endpoint") && codes.contains("no-speaker"),
             "{codes:?}"
         );
-        let manual = include_str!("../../docs/problems.md");
+        let manual = include_str!("../../../docs/problems.md");
         for code in codes {
             assert!(manual.contains(&format!("| `{code}` |")), "{code}");
         }

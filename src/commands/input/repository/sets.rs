@@ -9,7 +9,7 @@ use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::RESOURCE_KINDS;
 
 use super::Group;
-use crate::input::{File, Input, SECTIONS, unchecked};
+use crate::commands::input::{File, Input, SECTIONS, unchecked};
 
 /// The files of a kustomization or of a folder.
 #[derive(Debug, Clone, Default)]

@@ -6,9 +6,9 @@ use std::io::{self, Write};
 use ferrolb_core::reason::Severity;
 
 use super::{READY, nodes};
-use crate::inspect::Finding;
-use crate::inspect::other_load_balancers::{possible_competitors, servicelb};
-use crate::inspect::report::Report;
+use crate::commands::inspect::Finding;
+use crate::commands::inspect::other_load_balancers::{possible_competitors, servicelb};
+use crate::commands::inspect::report::Report;
 use crate::kubernetes::Observer;
 
 pub struct FirstInstallation {

@@ -10,8 +10,8 @@ use ferrolb_compat::yaml::{Document, NodeRef, Position};
 use ferrolb_core::config::error::Diagnostic;
 use regex::{Captures, Regex};
 
-use crate::input::File;
-use crate::input::formats::{has_configuration, regex};
+use crate::commands::input::File;
+use crate::commands::input::formats::{has_configuration, regex};
 
 const API_GROUP: &str = "kustomize.toolkit.fluxcd.io/";
 

@@ -11,13 +11,13 @@ use tokio::sync::watch as value;
 use tokio_util::sync::CancellationToken;
 
 use self::folder::Folder;
-use super::TaskContext;
-use super::speaker::Protocols;
 use crate::cluster::Kind;
 use crate::http::server::Health;
 use crate::kubernetes::Role;
 use crate::net::layer2::Layer2;
 use crate::net::namespace::Client;
+use crate::run::speaker::Protocols;
+use crate::run::{self, TaskContext};
 use crate::telemetry::metrics::{self, Registry};
 
 mod demo;
@@ -95,7 +95,7 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
             controller_context.metrics.register(&mut registry);
             protocols.register(&mut registry);
             let address = ("127.0.0.1", DEFAULT_METRICS_PORT);
-            super::serve_http(&[address], registry, speaker_context.health.clone())?;
+            run::serve_http(&[address], registry, speaker_context.health.clone())?;
             Some(protocols)
         }
     };
@@ -103,7 +103,7 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
     // The folder task is stopped last, to save the last status writes.
     let stop_folder = CancellationToken::new();
     let following = tokio::spawn(folder.clone().follow(stop_folder.clone()));
-    let controller = tokio::spawn(super::controller::drive(
+    let controller = tokio::spawn(run::controller::drive(
         Controller::default(),
         controller_changes,
         folder.clone(),

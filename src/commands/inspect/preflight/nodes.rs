@@ -8,7 +8,7 @@ use ferrolb_compat::names::LABELS_CONTROL_PLANE;
 use serde_json::Value;
 
 use super::kernels;
-use crate::inspect::names;
+use crate::commands::inspect::names;
 use crate::kubernetes::Observer;
 
 /// With fewer speakers, a broken link looks the same as a dead node.
@@ -92,8 +92,8 @@ mod tests {
     #[test]
     fn manifests_have_the_assumed_tolerations() {
         for manifest in [
-            include_str!("../../../manifests/metallb.yaml"),
-            include_str!("../../../manifests/metallb-native.yaml"),
+            include_str!("../../../../manifests/metallb.yaml"),
+            include_str!("../../../../manifests/metallb-native.yaml"),
         ] {
             let daemon_set = serde_yaml::Deserializer::from_str(manifest)
                 .map(|document| Value::deserialize(document).unwrap())

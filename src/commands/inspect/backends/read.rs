@@ -12,7 +12,7 @@ use crate::kubernetes::Observer;
 const LIMIT: usize = 500;
 
 impl Backends {
-    pub(in crate::inspect) async fn read(observer: &Observer, key: &ObjectKey) -> Self {
+    pub(in crate::commands::inspect) async fn read(observer: &Observer, key: &ObjectKey) -> Self {
         let list = async |path: String| observer.list(&path).await.unwrap_or_default();
         let (namespace, name) = (key.namespace(), key.name());
         let core = format!("/api/v1/namespaces/{namespace}");

@@ -11,7 +11,7 @@ use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::{Port, container_ports, items, labels, target, text};
-use crate::inspect::names;
+use crate::commands::inspect::names;
 
 /// A port of a pod to which policies do not admit all clients.
 struct Limit<'a> {

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use ferrolb_compat::yaml::{Document, NodeRef};
 use ferrolb_core::view::RESOURCE_KINDS;
 
-use crate::input::files::{KUSTOMIZATIONS, small_text};
-use crate::input::helm::INLINE;
-use crate::input::{SECTIONS, to_value};
+use crate::commands::input::files::{KUSTOMIZATIONS, small_text};
+use crate::commands::input::helm::INLINE;
+use crate::commands::input::{SECTIONS, to_value};
 
 /// What a `kustomization.yaml` refers to on this machine.
 #[derive(Debug, Clone, Default)]

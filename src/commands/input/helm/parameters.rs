@@ -8,8 +8,8 @@ use ferrolb_compat::yaml::{Position, Style};
 use ferrolb_core::config::error::Diagnostic;
 
 use super::INLINE;
-use crate::input::Problem;
-use crate::input::tree::{Origin, Shape, Tree};
+use crate::commands::input::Problem;
+use crate::commands::input::tree::{Origin, Shape, Tree};
 
 /// Helm's limit for the keys of a name. Here it includes the indices.
 const MAX_STEPS: usize = 30;

@@ -11,7 +11,7 @@ use crate::telemetry::state::{Announced, ComponentState, ProblemReport, Reported
 
 /// What the replay needs besides the [`ComponentState`].
 #[derive(Debug, Clone, Default)]
-pub(in crate::inspect) struct ElectionInputs {
+pub(in crate::commands::inspect) struct ElectionInputs {
     /// The IP families of the sessions, if the speaker reports them.
     pub(super) families: BTreeMap<PeerKey, Families>,
     /// The subnets in which clients reach the node.

@@ -6,7 +6,7 @@ use ferrolb_core::reason::Description;
 use ferrolb_core::view::{ObjectKey, Service};
 use ipnet::IpNet;
 
-use crate::inspect::{Cluster, Finding, names};
+use crate::commands::inspect::{Cluster, Finding, names};
 
 impl Cluster {
     /// Adds whether the announcing node answers a client by the way of its requests. Runs on that node.

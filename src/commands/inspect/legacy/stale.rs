@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use ferrolb_core::view::ObjectKey;
 
-use crate::inspect::Cluster;
+use crate::commands::inspect::Cluster;
 
 /// A Service, its IP, and a node whose metrics list that IP.
 type Claim = (ObjectKey, String, Arc<str>);
 
 impl Cluster {
-    pub(in crate::inspect) fn remove_stale_announcements(&mut self) {
+    pub(in crate::commands::inspect) fn remove_stale_announcements(&mut self) {
         if !self.speakers().any(|speaker| speaker.is_metallb()) {
             return;
         }
