@@ -34,7 +34,7 @@ pub const MAX_TEXT: usize = 1 << 20;
 const MAX_NAME: usize = 253;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Content {
+pub enum NodeValue {
     Scalar(Box<str>, Style),
     Sequence(Vec<NodeId>),
     /// In the order of the text. Keys may repeat.
@@ -47,7 +47,7 @@ pub type NodeId = usize;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
     pub position: Position,
-    pub content: Content,
+    pub content: NodeValue,
     /// The collection that contains the node, not an alias of it.
     parent: Option<NodeId>,
     /// The node's index in its parent.
@@ -123,26 +123,26 @@ impl Document {
     /// Appends a key and a text to a mapping. Both have the position of the mapping.
     fn add_field(&mut self, mapping: NodeId, key: &str, value: &str) {
         let (position, key_id) = (self.position(mapping), self.nodes.len());
-        let Content::Mapping(pairs) = &mut self.nodes[mapping].content else {
+        let NodeValue::Mapping(pairs) = &mut self.nodes[mapping].content else {
             return;
         };
         let index = Some(pairs.len());
         pairs.push((key_id, key_id + 1));
         self.nodes.extend([key, value].map(|text| Node {
             position,
-            content: Content::Scalar(text.into(), Style::DoubleQuoted),
+            content: NodeValue::Scalar(text.into(), Style::DoubleQuoted),
             parent: Some(mapping),
             index,
         }));
     }
 
     /// Builds a document from its leaves up: adds a node whose children were added before. The last node is the root.
-    pub fn push(&mut self, position: Position, content: Content) -> NodeId {
+    pub fn push(&mut self, position: Position, content: NodeValue) -> NodeId {
         let id = self.nodes.len();
         let children: Vec<(usize, NodeId)> = match &content {
-            Content::Scalar(..) => Vec::new(),
-            Content::Sequence(items) => items.iter().copied().enumerate().collect(),
-            Content::Mapping(pairs) => (pairs.iter().enumerate())
+            NodeValue::Scalar(..) => Vec::new(),
+            NodeValue::Sequence(items) => items.iter().copied().enumerate().collect(),
+            NodeValue::Mapping(pairs) => (pairs.iter().enumerate())
                 .flat_map(|(index, (key, value))| [(index, *key), (index, *value)])
                 .collect(),
         };
@@ -182,7 +182,7 @@ impl Document {
     pub fn duplicate_key(&self) -> Option<Diagnostic> {
         let mut below_root = self.nodes.iter().filter(|node| node.parent.is_some());
         below_root.find_map(|node| {
-            let Content::Mapping(pairs) = &node.content else {
+            let NodeValue::Mapping(pairs) = &node.content else {
                 return None;
             };
             let mut known = BTreeMap::new();
@@ -200,7 +200,7 @@ impl Document {
     pub fn mappings(&self) -> impl Iterator<Item = NodeRef<'_>> {
         let document = self;
         let nodes = self.nodes.iter().zip(0..);
-        let nodes = nodes.filter(|(node, _)| matches!(node.content, Content::Mapping(_)));
+        let nodes = nodes.filter(|(node, _)| matches!(node.content, NodeValue::Mapping(_)));
         nodes.map(move |(_, id)| NodeRef { document, id })
     }
 
@@ -208,15 +208,15 @@ impl Document {
         self.nodes.get(id)
     }
 
-    fn content(&self, id: NodeId) -> Option<&Content> {
+    fn content(&self, id: NodeId) -> Option<&NodeValue> {
         Some(&self.node(id)?.content)
     }
 
     /// The text of a scalar.
     pub fn text(&self, id: NodeId) -> Option<&str> {
         match self.content(id)? {
-            Content::Scalar(text, _) => Some(text),
-            Content::Sequence(_) | Content::Mapping(_) => None,
+            NodeValue::Scalar(text, _) => Some(text),
+            NodeValue::Sequence(_) | NodeValue::Mapping(_) => None,
         }
     }
 
@@ -236,11 +236,11 @@ impl Document {
                 .and_then(|entry| entry.index)
                 .unwrap_or_default();
             match parent(&id).and_then(|parent| self.content(parent)) {
-                Some(Content::Sequence(_)) => {
+                Some(NodeValue::Sequence(_)) => {
                     // Writing to a String cannot fail.
                     let _ = write!(path, "[{index}]");
                 }
-                Some(Content::Mapping(pairs)) => {
+                Some(NodeValue::Mapping(pairs)) => {
                     let key = pairs.get(index).and_then(|(key, _)| self.text(*key));
                     decode::push_key(&mut path, key.unwrap_or_default());
                 }
@@ -254,7 +254,7 @@ impl Document {
         let id = self.nodes.len();
         self.nodes.push(Node {
             position: Position::default(),
-            content: Content::Sequence(Vec::new()),
+            content: NodeValue::Sequence(Vec::new()),
             parent,
             index,
         });
@@ -264,15 +264,15 @@ impl Document {
                     let key = self.add(&Value::from(key.as_str()), Some(id), Some(index));
                     (key, self.add(value, Some(id), Some(index)))
                 });
-                Content::Mapping(pairs.collect())
+                NodeValue::Mapping(pairs.collect())
             }
             Value::Array(items) => {
                 let items = items.iter().enumerate();
                 let items = items.map(|(index, item)| self.add(item, Some(id), Some(index)));
-                Content::Sequence(items.collect())
+                NodeValue::Sequence(items.collect())
             }
-            Value::String(text) => Content::Scalar(text.as_str().into(), Style::DoubleQuoted),
-            other => Content::Scalar(other.to_string().into(), Style::Plain),
+            Value::String(text) => NodeValue::Scalar(text.as_str().into(), Style::DoubleQuoted),
+            other => NodeValue::Scalar(other.to_string().into(), Style::Plain),
         };
         id
     }
@@ -306,7 +306,7 @@ impl<'d> NodeRef<'d> {
     pub fn text(self, keys: &[&str]) -> &'d str {
         let value = self.get(keys);
         match value.and_then(|value| self.document.content(value.id)) {
-            Some(Content::Scalar(text, style))
+            Some(NodeValue::Scalar(text, style))
                 if *style != Style::Plain || resolve(text) != ScalarValue::Null =>
             {
                 text
@@ -318,7 +318,7 @@ impl<'d> NodeRef<'d> {
     /// The keys and values of a mapping.
     pub fn pairs(self) -> impl Iterator<Item = (&'d str, Self)> {
         let pairs = match self.document.content(self.id) {
-            Some(Content::Mapping(pairs)) => pairs.as_slice(),
+            Some(NodeValue::Mapping(pairs)) => pairs.as_slice(),
             _ => &[],
         };
         let text = move |id| self.document.text(id).unwrap_or_default();
@@ -330,7 +330,7 @@ impl<'d> NodeRef<'d> {
     /// The items of a list.
     pub fn items(self) -> impl Iterator<Item = Self> {
         let items = match self.document.content(self.id) {
-            Some(Content::Sequence(items)) => items.as_slice(),
+            Some(NodeValue::Sequence(items)) => items.as_slice(),
             _ => &[],
         };
         items.iter().map(move |id| Self { id: *id, ..self })

@@ -203,7 +203,7 @@ impl NodeTable {
         self.speakers.len() <= 1 && self.rows.values().any(is_recent)
     }
 
-    /// The IPs of live nodes whose speaker is no member. The election does not know them.
+    /// The IPs of live nodes whose speaker is not a member. The election does not know them.
     pub(crate) fn ips_without_speaker(&self) -> impl Iterator<Item = IpAddr> {
         // Without members, no speaker can be met.
         let unmet = self

@@ -77,7 +77,7 @@ impl Severity {
 
 /// How a reason is classified and reported.
 #[derive(Debug, Clone, Copy)]
-pub struct Class {
+pub struct Classification {
     code: &'static str,
     severity: Severity,
     event: &'static str,
@@ -100,7 +100,7 @@ enum Remedy {
     AddToConfig,
 }
 
-impl Class {
+impl Classification {
     /// `code` is stable, for scripts and searches. `event` is the `reason` of the Kubernetes Event.
     const fn error(code: &'static str, event: &'static str) -> Self {
         Self {
@@ -149,7 +149,7 @@ impl Class {
 
 /// Defines a kind of reason.
 pub trait Describe: Any + fmt::Debug + Send + Sync + DynEq {
-    fn class(&self) -> Class;
+    fn classification(&self) -> Classification;
 
     /// What is wrong.
     fn message(&self) -> String;
@@ -241,16 +241,16 @@ impl Reason {
     }
 
     pub fn code(&self) -> &'static str {
-        self.inner.class().code
+        self.inner.classification().code
     }
 
     pub fn severity(&self) -> Severity {
-        self.inner.class().severity
+        self.inner.classification().severity
     }
 
     /// The `reason` of the Event.
     pub fn event(&self) -> &'static str {
-        self.inner.class().event
+        self.inner.classification().event
     }
 
     /// See [`Describe::subject`].
@@ -265,7 +265,7 @@ impl Reason {
     /// How to correct the problem, or empty.
     pub fn fix(&self) -> String {
         let advice = self.inner.advice();
-        match (self.location(), self.inner.class().remedy) {
+        match (self.location(), self.inner.classification().remedy) {
             (Some(ConfigLocation::Rejected(object)), _) => {
                 format!(
                     "the newest configuration, which may solve this, is refused: see the Events of {object}"
@@ -292,7 +292,7 @@ impl Reason {
 
     /// Adds where the configuration is, if a change there can solve the problem.
     pub(crate) fn in_configuration(self, location: Option<&ConfigLocation>) -> Self {
-        let remedy = self.inner.class().remedy;
+        let remedy = self.inner.classification().remedy;
         let matters = |location: &&ConfigLocation| match (remedy, location) {
             (Remedy::Elsewhere, _) => false,
             (Remedy::AddToConfig, _) | (_, ConfigLocation::Rejected(_)) => true,

@@ -191,9 +191,9 @@ def problem_classes() -> tuple[dict[str, set[str]], dict[str, set[str]]]:
     constants = string_constants(source)
     severities: dict[str, set[str]] = defaultdict(set)
     events: dict[str, set[str]] = defaultdict(set)
-    for severity, code in re.findall(r'(?:Class|Description)::(error|warning)\(\s*"([\w-]+)"', source):
+    for severity, code in re.findall(r'(?:Classification|Description)::(error|warning)\(\s*"([\w-]+)"', source):
         severities[code].add(severity)
-    for match in re.finditer(r'Class::\w+\(\s*"([\w-]+)",\s*([\w"]+)', source):
+    for match in re.finditer(r'Classification::\w+\(\s*"([\w-]+)",\s*([\w"]+)', source):
         code, event = match.groups()
         if event == "event":
             event = source[: match.start()].rpartition("let event =")[2].partition(";")[0]

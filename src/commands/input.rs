@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ferrolb_compat::yaml::resolve::{ScalarValue, resolve};
-use ferrolb_compat::yaml::{Content, NodeRef, Style};
+use ferrolb_compat::yaml::{NodeRef, NodeValue, Style};
 use ferrolb_core::config::error::Diagnostic;
 use serde_json::Value;
 
@@ -163,7 +163,7 @@ impl Input {
 /// The JSON value that Kubernetes and Helm read.
 pub(crate) fn to_value(node: NodeRef<'_>) -> Value {
     match node.document.node(node.id).map(|node| &node.content) {
-        Some(Content::Scalar(text, Style::Plain)) => match resolve(text) {
+        Some(NodeValue::Scalar(text, Style::Plain)) => match resolve(text) {
             ScalarValue::Null => Value::Null,
             ScalarValue::Bool(value) => value.into(),
             ScalarValue::Number(_) if text.contains('.') => text
@@ -175,8 +175,8 @@ pub(crate) fn to_value(node: NodeRef<'_>) -> Value {
             },
             ScalarValue::Text => (&**text).into(),
         },
-        Some(Content::Scalar(text, _)) => (&**text).into(),
-        Some(Content::Sequence(_)) => node.items().map(to_value).collect(),
+        Some(NodeValue::Scalar(text, _)) => (&**text).into(),
+        Some(NodeValue::Sequence(_)) => node.items().map(to_value).collect(),
         _ => node
             .pairs()
             .map(|(key, value)| (key.to_owned(), to_value(value)))

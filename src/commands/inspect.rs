@@ -272,7 +272,7 @@ impl Cluster {
             .filter(|component| !component.pod.is_speaker)
     }
 
-    /// What decides where a Service is announced, if that is known.
+    /// The nodes that should announce a Service, and why. A Ready speaker reports this; for MetalLB, a replay of its decisions does.
     async fn decision_about(
         &self,
         observer: &Observer,

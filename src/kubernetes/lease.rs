@@ -255,7 +255,7 @@ async fn attempt_first_permitted(mut locks: &mut [Lock], duration: Duration) -> 
     Ok(Role::ALONE.term())
 }
 
-/// The term of a Lease, unless another controller holds it.
+/// The Lease's `leaseTransitions` while this controller holds it. `None`: another controller is the leader.
 type Term = Option<i32>;
 
 /// One Lease.

@@ -94,7 +94,7 @@ impl Experience {
         };
         let mut clients = [Client::Short].into_iter().chain(Client::LONG_LIVED);
         clients.find_map(|client| {
-            // An open connection waits for the verdict on a holder that is unreachable. That is no hang.
+            // An open connection waits for the verdict on a holder that is unreachable. That does not count as a hang.
             let tolerance = match client {
                 Client::Short if !has(NO_LINK) => JITTER,
                 _ => LONGEST_DETECTION,

@@ -61,7 +61,7 @@ pub(super) enum Event {
     RollOut([usize; 2]),
     /// A node shuts down in order, and is off for these seconds.
     Reboot(usize, u64),
-    /// A node loses its power for these seconds.
+    /// A node crashes, and is down for these seconds.
     Crash(usize, u64),
     /// The last node leaves the cluster for good, and a Service requests its IP.
     RemoveNode,

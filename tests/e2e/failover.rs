@@ -325,9 +325,9 @@ fn connections_work_a_second_after_a_node_dies() {
     let mut others = NODES.filter(|node| *node != leader);
     let (first, second) = (others.next().unwrap(), others.next().unwrap());
     for (fault, dead, announced_by) in [
-        ("the announcing node loses its power", first, first),
+        ("the announcing node crashes", first, first),
         // The first node gets its address back later.
-        ("another node loses its power", second, leader),
+        ("another node crashes", second, leader),
         (
             "the announcing node with the leading controller",
             leader,

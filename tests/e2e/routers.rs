@@ -390,7 +390,7 @@ fn client_behind_a_router_survives_a_node_failure() {
     client(&["sysctl", "-qw", "net.ipv4.fib_multipath_hash_policy=1"]).unwrap();
     let leader = leader();
     let dead = failover::NODES.rev().find(|node| *node != leader).unwrap();
-    let fault = "with BGP, a node loses its power";
+    let fault = "with BGP, a node crashes";
     let outage = observe(fault, "labfar", ADDRESS, || {
         lab_command("node", &["disconnect", &dead.to_string()]);
     });

@@ -262,7 +262,7 @@ fn without(node: usize) -> BTreeSet<usize> {
 fn address_works_a_second_after_its_node_fails() {
     let owner = fresh();
     lead_etcd(owner);
-    let fault = "the owner of the address, with the leader of etcd, loses its power";
+    let fault = "the owner of the address, with the leader of etcd, crashes";
     observe(fault, &without(owner), SECOND, || {
         run("node", "disconnect", owner)
     });

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write as _;
 
 use super::resolve::{ScalarValue, resolve};
-use super::{Content, Diagnostic, Document, Node, NodeId, NodeRef, Style};
+use super::{Diagnostic, Document, Node, NodeId, NodeRef, NodeValue, Style};
 use crate::raw::{AddressPool, BfdProfile, BgpAdvertisement, L2Advertisement, Peer};
 use crate::{Format, shorten};
 
@@ -96,7 +96,7 @@ impl<'d> Decoder<'d> {
             return None;
         }
         self.cost += cost;
-        if let Content::Scalar(text, _) = &node.content {
+        if let NodeValue::Scalar(text, _) = &node.content {
             self.cost += text.len();
         }
         if self.cost > MAX_COST {
@@ -143,13 +143,13 @@ impl<'d> Decoder<'d> {
     /// Whether a value means the same as an absent field.
     fn is_default(&self, id: NodeId) -> bool {
         match self.document.content(id) {
-            Some(Content::Scalar(text, Style::Plain)) => {
+            Some(NodeValue::Scalar(text, Style::Plain)) => {
                 use ScalarValue::{Bool, Null, Number};
                 matches!(resolve(text), Null | Bool(false) | Number(0))
             }
-            Some(Content::Scalar(text, _)) => text.is_empty(),
-            Some(Content::Sequence(items)) => items.is_empty(),
-            Some(Content::Mapping(pairs)) => pairs.is_empty(),
+            Some(NodeValue::Scalar(text, _)) => text.is_empty(),
+            Some(NodeValue::Sequence(items)) => items.is_empty(),
+            Some(NodeValue::Mapping(pairs)) => pairs.is_empty(),
             None => true,
         }
     }
@@ -162,8 +162,10 @@ impl<'d> Decoder<'d> {
                 return;
             };
             match &node.content {
-                Content::Scalar(name, Style::Plain) if &**name == "<<" => self.merge(value, visit),
-                Content::Scalar(name, _) => {
+                NodeValue::Scalar(name, Style::Plain) if &**name == "<<" => {
+                    self.merge(value, visit)
+                }
+                NodeValue::Scalar(name, _) => {
                     let name = if is_null(node) { "" } else { &**name };
                     visit(self, (name, known.insert(name)), key, value);
                 }
@@ -177,12 +179,12 @@ impl<'d> Decoder<'d> {
         self.merge_depth += 1;
         let document = self.document;
         let items = match document.content(id) {
-            Some(Content::Sequence(items)) => items.as_slice(),
+            Some(NodeValue::Sequence(items)) => items.as_slice(),
             _ => std::slice::from_ref(&id),
         };
         for &item in items.iter().rev() {
             match document.content(item) {
-                Some(Content::Mapping(pairs)) if self.merge_depth <= MAX_MERGE_DEPTH => {
+                Some(NodeValue::Mapping(pairs)) if self.merge_depth <= MAX_MERGE_DEPTH => {
                     self.pairs(pairs, visit);
                 }
                 _ => {
@@ -197,8 +199,8 @@ impl<'d> Decoder<'d> {
     /// The resolved value and the text of a scalar.
     fn scalar(node: &Node) -> Option<(ScalarValue, &str)> {
         match &node.content {
-            Content::Scalar(text, Style::Plain) => Some((resolve(text), text)),
-            Content::Scalar(text, _) => Some((ScalarValue::Text, text)),
+            NodeValue::Scalar(text, Style::Plain) => Some((resolve(text), text)),
+            NodeValue::Scalar(text, _) => Some((ScalarValue::Text, text)),
             _ => None,
         }
     }
@@ -209,8 +211,8 @@ impl<'d> Decoder<'d> {
             return;
         }
         let found = match self.document.content(id) {
-            Some(Content::Scalar(text, _)) => format!("{:?}", first_word(text)),
-            Some(Content::Mapping(_)) => "a mapping".to_owned(),
+            Some(NodeValue::Scalar(text, _)) => format!("{:?}", first_word(text)),
+            Some(NodeValue::Mapping(_)) => "a mapping".to_owned(),
             _ => "a list".to_owned(),
         };
         let message = format!("expected {expected}, found {found}");
@@ -221,7 +223,7 @@ impl<'d> Decoder<'d> {
     fn wrong_scalar(&mut self, id: NodeId, expected: &str) {
         let is_quoted = matches!(
             self.document.content(id),
-            Some(Content::Scalar(text, Style::SingleQuoted | Style::DoubleQuoted))
+            Some(NodeValue::Scalar(text, Style::SingleQuoted | Style::DoubleQuoted))
                 if !matches!(resolve(text), ScalarValue::Text | ScalarValue::Null)
         );
         self.wrong_type(id, expected, is_quoted.then_some("remove the quotes"));
@@ -317,7 +319,7 @@ impl<T: Decode> Decode for Option<T> {
 
     fn decode<'d>(&mut self, decoder: &mut Decoder<'d>, id: NodeId, node: &'d Node) {
         // `NULL` and `Null` are not absent, but zero, as in yaml.v2.
-        let is_absent = matches!(&node.content, Content::Scalar(text, Style::Plain)
+        let is_absent = matches!(&node.content, NodeValue::Scalar(text, Style::Plain)
             if matches!(&**text, "" | "~" | "null"));
         *self = None;
         if !is_absent {
@@ -332,7 +334,7 @@ impl<T: Record> Decode for T {
     fn decode<'d>(&mut self, decoder: &mut Decoder<'d>, id: NodeId, node: &'d Node) {
         self.set_node(id);
         match &node.content {
-            Content::Mapping(pairs) => decoder.fields(pairs, self),
+            NodeValue::Mapping(pairs) => decoder.fields(pairs, self),
             _ => decoder.wrong_type(id, "a mapping", None),
         }
     }
@@ -350,7 +352,7 @@ impl<T: Decode> Decode for Field<T> {
 impl<T: Decode> Decode for Vec<T> {
     fn decode<'d>(&mut self, decoder: &mut Decoder<'d>, id: NodeId, node: &'d Node) {
         self.clear();
-        let Content::Sequence(items) = &node.content else {
+        let NodeValue::Sequence(items) = &node.content else {
             let help = "write its items as `- item` lines or as `[item, item]`";
             return decoder.wrong_type(id, "a list", Some(help));
         };
@@ -367,7 +369,7 @@ pub type TextMap = BTreeMap<String, Field<String>>;
 
 impl Decode for TextMap {
     fn decode<'d>(&mut self, decoder: &mut Decoder<'d>, id: NodeId, node: &'d Node) {
-        let Content::Mapping(pairs) = &node.content else {
+        let NodeValue::Mapping(pairs) = &node.content else {
             return decoder.wrong_type(id, "a mapping", None);
         };
         decoder.pairs(pairs, &mut |decoder, (name, _), key, value| {

@@ -1,6 +1,6 @@
 //! Finds characters that look like a space or like nothing, but are ordinary text in YAML. They come from web pages and word processors.
 
-use super::{Content, Diagnostic, Document, Position, Style};
+use super::{Diagnostic, Document, NodeValue, Position, Style};
 
 /// Whether a character has no width, so that removing it does not change how the text looks.
 fn is_zero_width(c: char) -> bool {
@@ -62,13 +62,13 @@ pub fn in_line(content: &str, line: usize) -> Option<Diagnostic> {
 /// but its key belongs to another mapping than it seems to.
 pub fn in_keys(document: &Document) -> Option<Diagnostic> {
     let pairs = document.nodes.iter().flat_map(|node| match &node.content {
-        Content::Mapping(pairs) => pairs.as_slice(),
+        NodeValue::Mapping(pairs) => pairs.as_slice(),
         _ => &[],
     });
     pairs
         .filter_map(|(key, _)| {
             let key = document.node(*key)?;
-            let Content::Scalar(text, Style::Plain) = &key.content else {
+            let NodeValue::Scalar(text, Style::Plain) = &key.content else {
                 return None;
             };
             let mut error = in_line(text, key.position.line)?;

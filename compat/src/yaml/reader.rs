@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use granit_parser::{Event, Parser};
 
 use super::syntax_error::{syntax_error, too_deep};
-use super::{Content, Diagnostic, Document, Node, NodeId, Position, Style, decode};
+use super::{Diagnostic, Document, Node, NodeId, NodeValue, Position, Style, decode};
 
 /// The parser has the same limit for a document without aliases.
 pub(super) const MAX_LEVELS: usize = 255;
@@ -83,10 +83,10 @@ impl<'t> Reader<'t> {
                     continue;
                 }
                 Event::Scalar(text, style, anchor, tag) => {
-                    (Content::Scalar(text.into(), style), anchor, tag)
+                    (NodeValue::Scalar(text.into(), style), anchor, tag)
                 }
-                Event::SequenceStart(_, anchor, tag) => (Content::Sequence(vec![]), anchor, tag),
-                Event::MappingStart(_, anchor, tag) => (Content::Mapping(vec![]), anchor, tag),
+                Event::SequenceStart(_, anchor, tag) => (NodeValue::Sequence(vec![]), anchor, tag),
+                Event::MappingStart(_, anchor, tag) => (NodeValue::Mapping(vec![]), anchor, tag),
                 _ => continue,
             };
             let mut node = Node {
@@ -99,8 +99,8 @@ impl<'t> Reader<'t> {
                 apply_tag(&mut node, &format!("{}{}", tag.handle(), tag.suffix()))?;
             }
             let text = match &node.content {
-                Content::Scalar(text, _) => Some(text.len()),
-                Content::Sequence(_) | Content::Mapping(_) => None,
+                NodeValue::Scalar(text, _) => Some(text.len()),
+                NodeValue::Sequence(_) | NodeValue::Mapping(_) => None,
             };
             open.push(Open {
                 node: Subtree {
@@ -130,7 +130,7 @@ fn close(document: &mut Document, open: &mut Vec<Open>, anchors: &mut HashMap<us
 
 /// `!!str 5` is the same as `"5"`.
 fn apply_tag(node: &mut Node, tag: &str) -> Result<(), Diagnostic> {
-    if let Content::Scalar(_, style) = &mut node.content
+    if let NodeValue::Scalar(_, style) = &mut node.content
         && tag == "tag:yaml.org,2002:str"
     {
         *style = Style::DoubleQuoted;
@@ -151,11 +151,11 @@ fn attach(document: &mut Document, open: &mut [Open], node: Subtree) {
     parent.node.cost += node.cost;
     parent.node.levels = parent.node.levels.max(node.levels + 1);
     let index = match &mut document.nodes[parent.node.id].content {
-        Content::Sequence(items) => {
+        NodeValue::Sequence(items) => {
             items.push(node.id);
             items.len() - 1
         }
-        Content::Mapping(pairs) => match parent.key.take() {
+        NodeValue::Mapping(pairs) => match parent.key.take() {
             None => {
                 parent.key = Some(node.id);
                 pairs.len()
@@ -165,7 +165,7 @@ fn attach(document: &mut Document, open: &mut [Open], node: Subtree) {
                 pairs.len() - 1
             }
         },
-        Content::Scalar(..) => return,
+        NodeValue::Scalar(..) => return,
     };
     // An alias does not change the index of the node that it refers to.
     document.nodes[node.id].index.get_or_insert(index);

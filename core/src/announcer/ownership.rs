@@ -161,7 +161,7 @@ impl Ownership {
         Some((first & !CUT_OFF).saturating_sub(1))
     }
 
-    fn next(&self) -> u32 {
+    fn next_claim_number(&self) -> u32 {
         let time = self.time.saturating_add(FIRST);
         time.max(self.highest + 1).min(CUT_OFF - 2)
     }
@@ -170,7 +170,7 @@ impl Ownership {
     pub(super) fn take(&mut self, ip: IpAddr, all: &[IpAddr]) {
         let before_others = self.before_others(ip).filter(|_| self.may_move(all));
         let number = before_others.unwrap_or_else(|| {
-            self.highest = self.next();
+            self.highest = self.next_claim_number();
             self.highest | if self.is_partitioned { CUT_OFF } else { 0 }
         });
         let new = Own {

@@ -24,7 +24,7 @@ impl Announcer {
             .collect()
     }
 
-    /// Whether another node has one of these IPs. A node keeps its IP while its speaker restarts, although it is no member then.
+    /// Whether another node has one of these IPs. A node keeps its IP while its speaker restarts, although it is not a member then.
     pub(super) fn is_of_other_node(&self, addresses: &[IpAddr]) -> bool {
         let is_of_former_member =
             |ip: &IpAddr| self.protected_ips.contains(ip) && !self.election().is_node_ip(*ip);

@@ -29,7 +29,7 @@ struct Spec {
     publishes_not_ready: bool,
 }
 
-/// The specs of all Services. A Service that is not known yet is no reason to mark a pod.
+/// The specs of all Services. No pod is marked NotReady for a Service that is not known yet.
 #[derive(Debug, Default)]
 pub struct ServiceSpecs(BTreeMap<ObjectKey, Spec>);
 

@@ -17,7 +17,7 @@ use crate::config::{BfdProfile, BgpType, Config, Peer, Pool, Requirement, Select
 /// Describes each difference between the ConfigMap and the resources. Names and the order of advertisements, peers and BFD
 /// profiles do not matter.
 pub fn differences(config_map: &Config, resources: &Config, mode: BgpType) -> Vec<String> {
-    let (left, right) = (facts(config_map, mode), facts(resources, mode));
+    let (left, right) = (effects(config_map, mode), effects(resources, mode));
     let keys: BTreeSet<&String> = left.keys().chain(right.keys()).collect();
     let mut differences = Vec::new();
     for key in keys {
@@ -54,12 +54,12 @@ pub fn check_origin(resources: &Config, namespace: &str) -> Option<MigrationProb
 }
 
 /// The effects of a configuration, for example `pool web, addresses`: `192.0.2.0/24`.
-fn facts(config: &Config, mode: BgpType) -> BTreeMap<String, String> {
-    let mut facts = BTreeMap::new();
+fn effects(config: &Config, mode: BgpType) -> BTreeMap<String, String> {
+    let mut effects = BTreeMap::new();
     for pool in &config.pools {
         let name = &pool.name;
         let mut add = |what: &str, value: &dyn ToString| {
-            facts.insert(format!("pool {name}, {what}"), value.to_string());
+            effects.insert(format!("pool {name}, {what}"), value.to_string());
         };
         let addresses = address_entries(&IpNet::aggregate(&pool.addresses));
         add("addresses", &list(addresses));
@@ -93,10 +93,10 @@ fn facts(config: &Config, mode: BgpType) -> BTreeMap<String, String> {
             count => format!(" ({})", count + 1),
         };
         for (field, value) in fields {
-            facts.insert(format!("peer {peer}{number}, {field}"), value.clone());
+            effects.insert(format!("peer {peer}{number}, {field}"), value.clone());
         }
     }
-    facts
+    effects
 }
 
 /// The fields of a pool's advertisements that have no equivalent in the 0.12 format.

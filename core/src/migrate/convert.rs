@@ -274,7 +274,7 @@ impl Checks<'_> {
         .unwrap_or_default()
     }
 
-    /// Reports different local preferences that the target rejects.
+    /// Reports advertisements of one pool with the same aggregation length but different `localPref`, which later MetalLB releases reject.
     fn local_preferences(&mut self, advertisements: &[BgpAdvertisement]) {
         let target = self.options.target;
         for (index, one) in advertisements.iter().enumerate() {

@@ -8,8 +8,8 @@ use ferrolb_compat::go::quote::quote;
 use ferrolb_compat::names::{ANNOTATION_ADDRESS_POOL, ANNOTATION_LOAD_BALANCER_IPS};
 
 use super::{
-    ALLOCATION_FAILED, APPLY_TIME, AddressInUse, Class, Describe, PortInUse, Reason, Remedy,
-    SharingConflict,
+    ALLOCATION_FAILED, APPLY_TIME, AddressInUse, Classification, Describe, PortInUse, Reason,
+    Remedy, SharingConflict,
 };
 use crate::config::parse::request_help;
 use crate::config::pool_index::PoolError;
@@ -30,7 +30,7 @@ pub struct NoFreeAddress {
 }
 
 impl Describe for NoFreeAddress {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         let needs_pool = self
             .pools
             .iter()
@@ -40,7 +40,7 @@ impl Describe for NoFreeAddress {
         } else {
             Remedy::ExtendPool
         };
-        Class::error("no-free-address", ALLOCATION_FAILED).remedy(remedy)
+        Classification::error("no-free-address", ALLOCATION_FAILED).remedy(remedy)
     }
 
     fn message(&self) -> String {
@@ -179,8 +179,8 @@ pub struct UnknownPool {
 }
 
 impl Describe for UnknownPool {
-    fn class(&self) -> Class {
-        Class::error("unknown-pool", ALLOCATION_FAILED).remedy(Remedy::AddToConfig)
+    fn classification(&self) -> Classification {
+        Classification::error("unknown-pool", ALLOCATION_FAILED).remedy(Remedy::AddToConfig)
     }
 
     fn message(&self) -> String {
@@ -234,8 +234,8 @@ pub struct AddressNotAllowed {
 }
 
 impl Describe for AddressNotAllowed {
-    fn class(&self) -> Class {
-        Class::error("address-not-allowed", ALLOCATION_FAILED).remedy(Remedy::AddToConfig)
+    fn classification(&self) -> Classification {
+        Classification::error("address-not-allowed", ALLOCATION_FAILED).remedy(Remedy::AddToConfig)
     }
 
     fn message(&self) -> String {
@@ -275,8 +275,8 @@ pub struct OtherPool {
 }
 
 impl Describe for OtherPool {
-    fn class(&self) -> Class {
-        Class::error("address-not-allowed", ALLOCATION_FAILED).remedy(Remedy::EditConfig)
+    fn classification(&self) -> Classification {
+        Classification::error("address-not-allowed", ALLOCATION_FAILED).remedy(Remedy::EditConfig)
     }
 
     fn message(&self) -> String {
@@ -314,8 +314,8 @@ pub struct PoolReserved {
 }
 
 impl Describe for PoolReserved {
-    fn class(&self) -> Class {
-        Class::error("pool-reserved", ALLOCATION_FAILED).remedy(Remedy::EditConfig)
+    fn classification(&self) -> Classification {
+        Classification::error("pool-reserved", ALLOCATION_FAILED).remedy(Remedy::EditConfig)
     }
 
     fn message(&self) -> String {
@@ -356,13 +356,13 @@ pub struct InvalidRequest {
 }
 
 impl Describe for InvalidRequest {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         let event = if self.keeps_address {
             "LoadBalancerFailed"
         } else {
             ALLOCATION_FAILED
         };
-        Class::error("invalid-request", event)
+        Classification::error("invalid-request", event)
     }
 
     fn message(&self) -> String {
@@ -417,8 +417,8 @@ pub struct WrongFamily {
 }
 
 impl Describe for WrongFamily {
-    fn class(&self) -> Class {
-        Class::error("wrong-family", ALLOCATION_FAILED)
+    fn classification(&self) -> Classification {
+        Classification::error("wrong-family", ALLOCATION_FAILED)
     }
 
     fn message(&self) -> String {
@@ -457,8 +457,8 @@ pub struct OneFamily {
 }
 
 impl Describe for OneFamily {
-    fn class(&self) -> Class {
-        Class::warning("one-family", "LoadBalancerFailed")
+    fn classification(&self) -> Classification {
+        Classification::warning("one-family", "LoadBalancerFailed")
     }
 
     fn message(&self) -> String {
@@ -485,13 +485,13 @@ pub struct InvalidClusterIps {
 }
 
 impl Describe for InvalidClusterIps {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         let event = if self.keeps_address {
             "noclusterIPsIPFamily"
         } else {
             ALLOCATION_FAILED
         };
-        Class::error("invalid-cluster-ips", event)
+        Classification::error("invalid-cluster-ips", event)
     }
 
     fn message(&self) -> String {
@@ -508,8 +508,8 @@ impl Describe for InvalidClusterIps {
 pub struct UnknownNamespace;
 
 impl Describe for UnknownNamespace {
-    fn class(&self) -> Class {
-        Class::error("unknown-namespace", ALLOCATION_FAILED).event_after(APPLY_TIME)
+    fn classification(&self) -> Classification {
+        Classification::error("unknown-namespace", ALLOCATION_FAILED).event_after(APPLY_TIME)
     }
 
     fn message(&self) -> String {

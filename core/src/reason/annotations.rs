@@ -7,18 +7,18 @@ use ferrolb_compat::go::quote::quote;
 use ferrolb_compat::names::{ANNOTATION_LOAD_BALANCER_IPS, ANNOTATION_PREFIX};
 use ferrolb_compat::yaml::decode::similar;
 
-use super::{ANNOUNCE_FAILED, Class, Describe};
+use super::{ANNOUNCE_FAILED, Classification, Describe};
 use crate::text::{MAX_NAMES, list};
 use crate::view::{FOREIGN_ANNOTATIONS, REQUESTS};
 
-const IGNORED: Class = Class::warning("annotation-ignored", "AnnotationIgnored");
+const IGNORED: Classification = Classification::warning("annotation-ignored", "AnnotationIgnored");
 
 /// The names of annotations without an effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AnnotationIgnored(pub Vec<String>);
 
 impl Describe for AnnotationIgnored {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         IGNORED
     }
 
@@ -64,7 +64,7 @@ pub fn closest_annotations(name: &str) -> &'static [&'static str] {
 pub struct LabelIgnored(pub String);
 
 impl Describe for LabelIgnored {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         IGNORED
     }
 
@@ -82,7 +82,7 @@ impl Describe for LabelIgnored {
 pub struct OtherType(pub String);
 
 impl Describe for OtherType {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         IGNORED
     }
 
@@ -103,8 +103,8 @@ impl Describe for OtherType {
 pub struct ExternalIp(pub IpAddr);
 
 impl Describe for ExternalIp {
-    fn class(&self) -> Class {
-        Class::warning("external-ip", ANNOUNCE_FAILED)
+    fn classification(&self) -> Classification {
+        Classification::warning("external-ip", ANNOUNCE_FAILED)
     }
 
     fn message(&self) -> String {

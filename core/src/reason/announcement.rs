@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ferrolb_compat::go::quote::quote;
 
-use super::{ANNOUNCE_FAILED, APPLY_TIME, Class, Describe, ROLLOUT_TIME, Reason, Remedy};
+use super::{ANNOUNCE_FAILED, APPLY_TIME, Classification, Describe, ROLLOUT_TIME, Reason, Remedy};
 use crate::text::{MAX_NAMES, list, reasons_of_each};
 
 /// The advice for a node whose label excludes it from load balancers.
@@ -22,8 +22,8 @@ pub struct NoAdvertisement {
 }
 
 impl Describe for NoAdvertisement {
-    fn class(&self) -> Class {
-        Class::error("no-advertisement", ANNOUNCE_FAILED)
+    fn classification(&self) -> Classification {
+        Classification::error("no-advertisement", ANNOUNCE_FAILED)
             .event_after(APPLY_TIME)
             .remedy(Remedy::AddToConfig)
     }
@@ -53,8 +53,8 @@ pub struct NoEndpoint {
 }
 
 impl Describe for NoEndpoint {
-    fn class(&self) -> Class {
-        Class::error("no-endpoint", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
+    fn classification(&self) -> Classification {
+        Classification::error("no-endpoint", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
     }
 
     fn message(&self) -> String {
@@ -98,8 +98,8 @@ pub enum EndpointReason {
 pub struct NoPort(pub String);
 
 impl Describe for NoPort {
-    fn class(&self) -> Class {
-        Class::error("no-port", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
+    fn classification(&self) -> Classification {
+        Classification::error("no-port", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
     }
 
     fn message(&self) -> String {
@@ -126,8 +126,8 @@ pub struct NoNode {
 }
 
 impl Describe for NoNode {
-    fn class(&self) -> Class {
-        Class::error("no-node", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
+    fn classification(&self) -> Classification {
+        Classification::error("no-node", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
     }
 
     fn message(&self) -> String {
@@ -241,9 +241,9 @@ impl Display for NodeReason {
 pub struct NoPing;
 
 impl Describe for NoPing {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         // After a stall of the speaker, the next ping is up to 20 s away.
-        Class::warning("no-ping", "SlowFailover").confirmed_after(Duration::from_secs(30))
+        Classification::warning("no-ping", "SlowFailover").confirmed_after(Duration::from_secs(30))
     }
 
     fn message(&self) -> String {
@@ -260,8 +260,8 @@ impl Describe for NoPing {
 pub struct HandoverDropped(pub Arc<str>);
 
 impl Describe for HandoverDropped {
-    fn class(&self) -> Class {
-        Class::warning("handover-dropped", "HandoverFailed")
+    fn classification(&self) -> Classification {
+        Classification::warning("handover-dropped", "HandoverFailed")
     }
 
     fn message(&self) -> String {

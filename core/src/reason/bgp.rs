@@ -10,7 +10,9 @@ use ferrolb_protocols::bgp::{Cause, PeerKey, SessionError};
 use ferrolb_protocols::layer2::Protocol;
 use ipnet::IpNet;
 
-use super::{ANNOUNCE_FAILED, APPLY_TIME, Class, Describe, MANUAL, ROLLOUT_TIME, Reason, Remedy};
+use super::{
+    ANNOUNCE_FAILED, APPLY_TIME, Classification, Describe, MANUAL, ROLLOUT_TIME, Reason, Remedy,
+};
 use crate::ip::IpFamily;
 use crate::text::{list, reasons_of_each};
 
@@ -22,8 +24,8 @@ const SETUP_TIME: Duration = Duration::from_secs(60);
 pub struct NoBgpPeer(pub String);
 
 impl Describe for NoBgpPeer {
-    fn class(&self) -> Class {
-        Class::error("no-bgp-peer", ANNOUNCE_FAILED)
+    fn classification(&self) -> Classification {
+        Classification::error("no-bgp-peer", ANNOUNCE_FAILED)
             .event_after(APPLY_TIME)
             .remedy(Remedy::AddToConfig)
     }
@@ -51,8 +53,8 @@ pub struct NoRoute {
 }
 
 impl Describe for NoRoute {
-    fn class(&self) -> Class {
-        Class::error("no-route", ANNOUNCE_FAILED)
+    fn classification(&self) -> Classification {
+        Classification::error("no-route", ANNOUNCE_FAILED)
             .event_after(ROLLOUT_TIME)
             .remedy(Remedy::EditConfig)
     }
@@ -164,8 +166,8 @@ pub struct AggregateRoute {
 }
 
 impl Describe for AggregateRoute {
-    fn class(&self) -> Class {
-        Class::error("aggregate-route", ANNOUNCE_FAILED)
+    fn classification(&self) -> Classification {
+        Classification::error("aggregate-route", ANNOUNCE_FAILED)
             .event_after(ROLLOUT_TIME)
             .remedy(Remedy::EditConfig)
     }
@@ -207,9 +209,9 @@ pub struct RoutedInNetwork {
 }
 
 impl Describe for RoutedInNetwork {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         // Tools create one advertisement after the other.
-        Class::warning("routed-in-network", ANNOUNCE_FAILED).confirmed_after(ROLLOUT_TIME)
+        Classification::warning("routed-in-network", ANNOUNCE_FAILED).confirmed_after(ROLLOUT_TIME)
     }
 
     fn message(&self) -> String {
@@ -234,13 +236,13 @@ pub struct BgpSessionDown {
 }
 
 impl Describe for BgpSessionDown {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         let delay = if self.was_up {
             Duration::ZERO
         } else {
             SETUP_TIME
         };
-        Class::error("bgp-session-down", "BGPSessionDown")
+        Classification::error("bgp-session-down", "BGPSessionDown")
             .confirmed_after(delay)
             .may_flap()
     }
@@ -289,8 +291,8 @@ fn session_advice(error: &SessionError) -> String {
 pub struct BfdSessionDown(pub PeerKey);
 
 impl Describe for BfdSessionDown {
-    fn class(&self) -> Class {
-        Class::warning("bfd-session-down", "BFDSessionDown").confirmed_after(SETUP_TIME)
+    fn classification(&self) -> Classification {
+        Classification::warning("bfd-session-down", "BFDSessionDown").confirmed_after(SETUP_TIME)
     }
 
     fn message(&self) -> String {

@@ -2,7 +2,7 @@
 
 use ferrolb_compat::go::quote::quote;
 
-use super::{ALLOCATION_FAILED, APPLY_TIME, Class, Describe, Remedy};
+use super::{ALLOCATION_FAILED, APPLY_TIME, Classification, Describe, Remedy};
 use crate::text::list;
 use crate::view::ObjectReference;
 
@@ -11,12 +11,12 @@ use crate::view::ObjectReference;
 pub struct NoConfiguration(pub Option<ObjectReference>);
 
 impl Describe for NoConfiguration {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         let remedy = match self.0 {
             Some(_) => Remedy::Elsewhere,
             None => Remedy::AddToConfig,
         };
-        Class::error("no-configuration", ALLOCATION_FAILED)
+        Classification::error("no-configuration", ALLOCATION_FAILED)
             .event_after(APPLY_TIME)
             .remedy(remedy)
     }
@@ -45,8 +45,8 @@ pub struct ConfigRefused {
 }
 
 impl Describe for ConfigRefused {
-    fn class(&self) -> Class {
-        Class::error("config-refused", "ConfigRefused")
+    fn classification(&self) -> Classification {
+        Classification::error("config-refused", "ConfigRefused")
     }
 
     fn message(&self) -> String {
@@ -68,8 +68,8 @@ impl Describe for ConfigRefused {
 pub struct ConfigMissing(pub &'static str);
 
 impl Describe for ConfigMissing {
-    fn class(&self) -> Class {
-        Class::error("config-missing", "ConfigMissing").event_after(APPLY_TIME)
+    fn classification(&self) -> Classification {
+        Classification::error("config-missing", "ConfigMissing").event_after(APPLY_TIME)
     }
 
     fn message(&self) -> String {
@@ -86,8 +86,8 @@ impl Describe for ConfigMissing {
 pub struct ConfigMisnamed(pub String);
 
 impl Describe for ConfigMisnamed {
-    fn class(&self) -> Class {
-        Class::error("no-configuration", "ConfigRefused")
+    fn classification(&self) -> Classification {
+        Classification::error("no-configuration", "ConfigRefused")
     }
 
     fn message(&self) -> String {
@@ -109,13 +109,13 @@ pub struct ConfigIgnored {
 }
 
 impl Describe for ConfigIgnored {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         let event = if self.by_config_map {
             "ResourcesIgnored"
         } else {
             "ConfigMapIgnored"
         };
-        Class::warning("config-ignored", event)
+        Classification::warning("config-ignored", event)
     }
 
     fn message(&self) -> String {
@@ -142,8 +142,8 @@ impl Describe for ConfigIgnored {
 pub struct SettingIgnored(pub Vec<String>);
 
 impl Describe for SettingIgnored {
-    fn class(&self) -> Class {
-        Class::warning("setting-ignored", "SettingIgnored")
+    fn classification(&self) -> Classification {
+        Classification::warning("setting-ignored", "SettingIgnored")
     }
 
     fn message(&self) -> String {

@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use ferrolb_protocols::layer2::MacAddr;
 
-use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, Class, Describe};
+use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, Classification, Describe};
 use crate::ip_conflicts::{IpOwner, Reply};
 use crate::text::list;
 
 const CONFLICT: &str = "AddressConflict";
 
-const ON_HOST: Class = Class::error("address-on-host", "AddressOnHost");
+const ON_HOST: Classification = Classification::error("address-on-host", "AddressOnHost");
 
 /// Two devices can take turns.
-const LATER_CONFLICT: Class = Class::error("address-conflict", CONFLICT).may_flap();
+const LATER_CONFLICT: Classification =
+    Classification::error("address-conflict", CONFLICT).may_flap();
 
 const OPEN_GOSSIP_PORT: &str = "open port 7946 (TCP and UDP) between the nodes";
 
@@ -29,12 +30,12 @@ pub struct AddressTaken {
 }
 
 impl Describe for AddressTaken {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         let event = match self.result {
             Taken::Refused => ALLOCATION_FAILED,
             Taken::Replaced | Taken::Kept | Taken::NotAnnounced => CONFLICT,
         };
-        Class::error("address-taken", event)
+        Classification::error("address-taken", event)
     }
 
     fn message(&self) -> String {
@@ -80,8 +81,8 @@ pub struct DefaultGateway {
 }
 
 impl Describe for DefaultGateway {
-    fn class(&self) -> Class {
-        Class::error("address-taken", CONFLICT)
+    fn classification(&self) -> Classification {
+        Classification::error("address-taken", CONFLICT)
     }
 
     fn message(&self) -> String {
@@ -102,7 +103,7 @@ pub struct HiddenByIpvs {
 }
 
 impl Describe for HiddenByIpvs {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         ON_HOST
     }
 
@@ -129,7 +130,7 @@ pub struct AddressConflict {
 }
 
 impl Describe for AddressConflict {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         LATER_CONFLICT
     }
 
@@ -174,7 +175,7 @@ pub struct SpeakersSplit {
 }
 
 impl Describe for SpeakersSplit {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         LATER_CONFLICT
     }
 
@@ -206,7 +207,7 @@ pub struct AddressOnHost {
 }
 
 impl Describe for AddressOnHost {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         ON_HOST
     }
 
@@ -238,8 +239,8 @@ pub struct PodNetwork {
 }
 
 impl Describe for PodNetwork {
-    fn class(&self) -> Class {
-        Class::warning("pod-network", ANNOUNCE_FAILED)
+    fn classification(&self) -> Classification {
+        Classification::warning("pod-network", ANNOUNCE_FAILED)
     }
 
     fn message(&self) -> String {

@@ -8,7 +8,9 @@ use ferrolb_protocols::layer2::client::Outcome;
 use ferrolb_protocols::layer2::{Problem as Detected, Protocol};
 use ipnet::IpNet;
 
-use super::{ANNOUNCE_FAILED, AddressConflict, AddressOnHost, Class, Describe, Reason, Remedy};
+use super::{
+    ANNOUNCE_FAILED, AddressConflict, AddressOnHost, Classification, Describe, Reason, Remedy,
+};
 use crate::text::{list, suffix};
 
 impl Reason {
@@ -70,8 +72,8 @@ pub struct Layer2Unavailable {
 }
 
 impl Describe for Layer2Unavailable {
-    fn class(&self) -> Class {
-        Class::error("layer2-unavailable", "Layer2Unavailable")
+    fn classification(&self) -> Classification {
+        Classification::error("layer2-unavailable", "Layer2Unavailable")
     }
 
     fn message(&self) -> String {
@@ -92,8 +94,8 @@ pub struct InterfaceMissing {
 }
 
 impl Describe for InterfaceMissing {
-    fn class(&self) -> Class {
-        Class::error("interface-missing", ANNOUNCE_FAILED).remedy(Remedy::EditConfig)
+    fn classification(&self) -> Classification {
+        Classification::error("interface-missing", ANNOUNCE_FAILED).remedy(Remedy::EditConfig)
     }
 
     fn message(&self) -> String {
@@ -117,8 +119,8 @@ pub struct StrictArpOff {
 }
 
 impl Describe for StrictArpOff {
-    fn class(&self) -> Class {
-        Class::error("strict-arp-off", "StrictARPOff")
+    fn classification(&self) -> Classification {
+        Classification::error("strict-arp-off", "StrictARPOff")
     }
 
     fn message(&self) -> String {
@@ -149,8 +151,8 @@ pub struct NoCarrier {
 }
 
 impl Describe for NoCarrier {
-    fn class(&self) -> Class {
-        Class::warning("no-carrier", "NoCarrier")
+    fn classification(&self) -> Classification {
+        Classification::warning("no-carrier", "NoCarrier")
     }
 
     fn message(&self) -> String {
@@ -184,8 +186,8 @@ pub struct RequestsDropped {
 }
 
 impl Describe for RequestsDropped {
-    fn class(&self) -> Class {
-        Class::warning("requests-dropped", "NoAnswer")
+    fn classification(&self) -> Classification {
+        Classification::warning("requests-dropped", "NoAnswer")
     }
 
     fn message(&self) -> String {
@@ -259,10 +261,10 @@ impl NoAnswer {
 }
 
 impl Describe for NoAnswer {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         match self.never {
-            None => Class::error("no-answer", "NoAnswer"),
-            Some(_) => Class::warning("never-answered", "NoAnswer"),
+            None => Classification::error("no-answer", "NoAnswer"),
+            Some(_) => Classification::warning("never-answered", "NoAnswer"),
         }
     }
 
@@ -308,9 +310,10 @@ pub struct OutsideNetworks {
 }
 
 impl Describe for OutsideNetworks {
-    fn class(&self) -> Class {
+    fn classification(&self) -> Classification {
         // A client with an on-link route needs a moment to send its first request.
-        Class::warning("outside-networks", ANNOUNCE_FAILED).confirmed_after(Duration::from_secs(30))
+        Classification::warning("outside-networks", ANNOUNCE_FAILED)
+            .confirmed_after(Duration::from_secs(30))
     }
 
     fn message(&self) -> String {
@@ -334,8 +337,8 @@ pub struct NetworkAddress {
 }
 
 impl Describe for NetworkAddress {
-    fn class(&self) -> Class {
-        Class::warning("network-address", "AddressOnHost")
+    fn classification(&self) -> Classification {
+        Classification::warning("network-address", "AddressOnHost")
     }
 
     fn message(&self) -> String {

@@ -74,7 +74,7 @@ impl Reporter {
     /// The problems that are certain, but whose Event still waits, without secrets.
     pub fn pending(&self) -> impl Iterator<Item = Problem> {
         self.public(|record, reason| {
-            !record.is_reported && !reason.inner.class().needs_confirmation
+            !record.is_reported && !reason.inner.classification().needs_confirmation
         })
     }
 
@@ -112,11 +112,11 @@ impl Reason {
 
     /// How long the problem must last before it is reported, or before its new cause is.
     fn delay(&self, is_reported: bool) -> Duration {
-        let class = self.inner.class();
-        class
+        let classification = self.inner.classification();
+        classification
             .change_delay
             .filter(|_| is_reported)
-            .unwrap_or(class.delay)
+            .unwrap_or(classification.delay)
     }
 }
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ferrolb_compat::go::quote::quote;
 use ferrolb_compat::names::ANNOTATION_ALLOW_SHARED_IP;
 
-use super::{ALLOCATION_FAILED, Class, Describe, Reason};
+use super::{ALLOCATION_FAILED, Classification, Describe, Reason};
 use crate::text::list;
 use crate::view::{ObjectKey, Port};
 
@@ -22,8 +22,8 @@ pub struct AddressInUse {
 }
 
 impl Describe for AddressInUse {
-    fn class(&self) -> Class {
-        Class::error("address-in-use", ALLOCATION_FAILED)
+    fn classification(&self) -> Classification {
+        Classification::error("address-in-use", ALLOCATION_FAILED)
     }
 
     fn message(&self) -> String {
@@ -114,8 +114,8 @@ pub struct PortInUse {
 }
 
 impl Describe for PortInUse {
-    fn class(&self) -> Class {
-        Class::error("port-in-use", ALLOCATION_FAILED)
+    fn classification(&self) -> Classification {
+        Classification::error("port-in-use", ALLOCATION_FAILED)
     }
 
     fn message(&self) -> String {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use ferrolb_compat::go::quote::quote;
 
-use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, Class, Describe, ROLLOUT_TIME, Remedy};
+use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, Classification, Describe, ROLLOUT_TIME, Remedy};
 use crate::config::pool_index::PoolError;
 use crate::ip::{FamilyError, Quoted};
 use crate::text::list;
@@ -16,8 +16,8 @@ const FOREIGN_STATUS: &str = "if it stays, another program writes the status, or
 pub struct UnclearStatus(pub FamilyError);
 
 impl Describe for UnclearStatus {
-    fn class(&self) -> Class {
-        Class::error("unclear-status", "nolbIPsIPFamily")
+    fn classification(&self) -> Classification {
+        Classification::error("unclear-status", "nolbIPsIPFamily")
     }
 
     fn message(&self) -> String {
@@ -34,8 +34,8 @@ impl Describe for UnclearStatus {
 pub struct StatusRefused(pub String);
 
 impl Describe for StatusRefused {
-    fn class(&self) -> Class {
-        Class::error("status-refused", "InternalError")
+    fn classification(&self) -> Classification {
+        Classification::error("status-refused", "InternalError")
     }
 
     fn message(&self) -> String {
@@ -55,8 +55,8 @@ pub struct OtherWriter {
 }
 
 impl Describe for OtherWriter {
-    fn class(&self) -> Class {
-        Class::error("other-writer", ALLOCATION_FAILED)
+    fn classification(&self) -> Classification {
+        Classification::error("other-writer", ALLOCATION_FAILED)
     }
 
     fn message(&self) -> String {
@@ -83,8 +83,8 @@ pub struct OutsidePools {
 }
 
 impl Describe for OutsidePools {
-    fn class(&self) -> Class {
-        Class::error("address-outside-pools", ANNOUNCE_FAILED)
+    fn classification(&self) -> Classification {
+        Classification::error("address-outside-pools", ANNOUNCE_FAILED)
             .event_after(ROLLOUT_TIME)
             .remedy(Remedy::EditConfig)
     }
@@ -107,8 +107,8 @@ impl Describe for OutsidePools {
 pub struct InvalidStatus(pub String);
 
 impl Describe for InvalidStatus {
-    fn class(&self) -> Class {
-        Class::error("address-outside-pools", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
+    fn classification(&self) -> Classification {
+        Classification::error("address-outside-pools", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
     }
 
     fn message(&self) -> String {

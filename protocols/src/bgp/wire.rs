@@ -251,13 +251,13 @@ fn encode(kind: u8, body: &[u8]) -> Vec<u8> {
 }
 
 /// Takes a field that follows its length in one octet. `None`: it is longer than what is left.
-fn take_u8<'a>(octets: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn take_with_u8_length<'a>(octets: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = octets.split_off_first()?;
     octets.split_off(..usize::from(*length))
 }
 
-/// Like `take_u8`, with a length in two octets.
-fn take_u16<'a>(octets: &mut &'a [u8]) -> Option<&'a [u8]> {
+/// Like `take_with_u8_length`, with a length in two octets.
+fn take_with_u16_length<'a>(octets: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = octets.try_get_u16().ok()?;
     octets.split_off(..usize::from(length))
 }

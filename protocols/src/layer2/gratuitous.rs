@@ -153,7 +153,7 @@ struct Refresh {
 
 #[derive(Debug)]
 pub struct GratuitousScheduler {
-    /// Announced addresses with their start time. An entry that was created earlier is outdated.
+    /// When the announcement of each IP started. Older entries in `queue` belong to a previous announcement, and are skipped.
     announced: BTreeMap<IpAddr, Instant>,
     /// The announced addresses that another device has claimed, and until when their repetitions wait.
     claimed: BTreeMap<IpAddr, Instant>,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use self::budget::{Budget, Priority};
 use super::members::{Member, Members};
-use super::message::{Content, Held, HeldMessage, Name, Topic};
+use super::message::{Held, HeldMessage, HeldPayload, Name, Topic};
 
 mod budget;
 #[cfg(test)]
@@ -81,7 +81,7 @@ impl State {
         HeldMessage {
             node: own_name.to_string(),
             process: self.peer.process,
-            content: Content::Confirmed(self.received),
+            content: HeldPayload::Confirmed(self.received),
             topic,
         }
     }
@@ -232,7 +232,7 @@ impl Sharing {
             return (Update::None, None);
         };
         match message.content {
-            Content::Confirmed(version) => {
+            HeldPayload::Confirmed(version) => {
                 // A reply to a duplicate would be confirmed too, so that duplicates would multiply (RFC 1123 §4.2.3.1).
                 let is_duplicate = other.confirmed == Some(version);
                 if message.process == self.process && version <= self.version && !is_duplicate {
@@ -246,7 +246,7 @@ impl Sharing {
                 }
                 (Update::None, None)
             }
-            Content::Changes {
+            HeldPayload::Changes {
                 after,
                 version,
                 latest,
@@ -345,7 +345,7 @@ impl Sharing {
             let request = needs_request.then(|| other.confirm(own_name, self.topic));
             for message in changes.into_iter().chain(request) {
                 let cost = match message.content {
-                    Content::Changes {
+                    HeldPayload::Changes {
                         version, latest, ..
                     } if version < latest && !is_repetition => budget::PART,
                     _ => budget::DATAGRAM,
@@ -387,7 +387,7 @@ impl Sharing {
             node: own_name.to_string(),
             process: self.process,
             topic: self.topic,
-            content: Content::Changes {
+            content: HeldPayload::Changes {
                 after,
                 version,
                 latest: self.version,

@@ -73,7 +73,7 @@ pub struct HeldMessage {
     pub(super) node: String,
     /// The process number of the speaker that holds the addresses.
     pub(super) process: u32,
-    pub(super) content: Content,
+    pub(super) content: HeldPayload,
     /// Left out for sticky ownership, whose messages `1cc7f43e` and its predecessors read.
     #[serde(default, skip_serializing_if = "Topic::is_ownership")]
     pub(super) topic: Topic,
@@ -96,7 +96,7 @@ impl Topic {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Content {
+pub(super) enum HeldPayload {
     /// The addresses that the sender has taken or released since the version `after`; 0: all that it holds.
     Changes {
         after: u64,

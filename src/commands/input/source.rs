@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use ferrolb_compat::names::{CONFIG_KEY, DEFAULT_CONFIG_MAP};
-use ferrolb_compat::yaml::{Content, NodeRef, Position, Style, emit};
+use ferrolb_compat::yaml::{NodeRef, NodeValue, Position, Style, emit};
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::config::parse::{Validation, validate, validate_node, validate_resources};
 use ferrolb_core::config::{BgpType, Config};
@@ -261,7 +261,7 @@ impl File {
     /// Converts a position in a text inside a document to a position in the file.
     fn locate(&self, diagnostic: &mut Diagnostic, node: NodeRef<'_>) -> Option<()> {
         let node = node.document.node(node.id)?;
-        let Content::Scalar(text, style) = &node.content else {
+        let NodeValue::Scalar(text, style) = &node.content else {
             return None;
         };
         if *style == Style::Folded && diagnostic.code == "syntax" {

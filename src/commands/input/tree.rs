@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use ferrolb_compat::yaml::resolve::{ScalarValue, resolve};
-use ferrolb_compat::yaml::{Content, Document, NodeId, NodeRef, Position, Style};
+use ferrolb_compat::yaml::{Document, NodeId, NodeRef, NodeValue, Position, Style};
 use ferrolb_core::config::error::Diagnostic;
 use serde_json::Value;
 
@@ -76,9 +76,9 @@ impl<'i> Tree<'i> {
     fn copy(node: NodeRef<'_>, origin: &dyn Fn(Position) -> Origin<'i>) -> Self {
         let copy = |id: &NodeId| Self::copy(NodeRef { id: *id, ..node }, origin);
         let shape = match node.document.node(node.id).map(|node| &node.content) {
-            Some(Content::Scalar(text, style)) => Shape::Scalar(text.clone(), *style),
-            Some(Content::Sequence(items)) => Shape::List(items.iter().map(copy).collect()),
-            Some(Content::Mapping(pairs)) => {
+            Some(NodeValue::Scalar(text, style)) => Shape::Scalar(text.clone(), *style),
+            Some(NodeValue::Sequence(items)) => Shape::List(items.iter().map(copy).collect()),
+            Some(NodeValue::Mapping(pairs)) => {
                 let pairs = pairs.iter().map(|(key, value)| (copy(key), copy(value)));
                 Shape::Mapping(pairs.collect())
             }
@@ -195,14 +195,14 @@ pub(super) struct Assembled<'i> {
 impl<'i> Assembled<'i> {
     fn add(&mut self, tree: &Tree<'i>) -> NodeId {
         let content = match &tree.shape {
-            Shape::Scalar(text, style) => Content::Scalar(text.clone(), *style),
+            Shape::Scalar(text, style) => NodeValue::Scalar(text.clone(), *style),
             Shape::List(items) => {
-                Content::Sequence(items.iter().map(|item| self.add(item)).collect())
+                NodeValue::Sequence(items.iter().map(|item| self.add(item)).collect())
             }
             Shape::Mapping(pairs) => {
                 let pairs = pairs.iter();
                 let pairs = pairs.map(|(key, value)| (self.add(key), self.add(value)));
-                Content::Mapping(pairs.collect())
+                NodeValue::Mapping(pairs.collect())
             }
         };
         self.origins.push(tree.origin);

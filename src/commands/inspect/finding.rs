@@ -112,7 +112,8 @@ mod tests {
         let sources =
             sources(&root.join("core/src/reason")) + &sources(&root.join("src/commands/inspect"));
         let definition =
-            Regex::new(r#"(?:Class|Description)::(?:error|warning)\(\s*"([a-z-]+)""#).unwrap();
+            Regex::new(r#"(?:Classification|Description)::(?:error|warning)\(\s*"([a-z-]+)""#)
+                .unwrap();
         let codes: BTreeSet<&str> = definition
             .captures_iter(&sources)
             .map(|found| found.extract::<1>().1[0])

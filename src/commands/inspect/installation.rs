@@ -51,7 +51,7 @@ async fn why_not_ready(observer: &Observer, pod: &Pod, reads_log: bool) -> (Stri
 
 impl Cluster {
     /// `needs_speakers` says whether the absence of speakers is a problem.
-    pub(super) async fn missing_programs(
+    pub(super) async fn missing_components(
         &self,
         observer: &Observer,
         needs_speakers: bool,

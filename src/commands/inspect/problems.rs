@@ -36,7 +36,7 @@ impl Cluster {
         }
         self.findings = findings;
         self.findings
-            .extend(self.missing_programs(observer, !is_preflight).await);
+            .extend(self.missing_components(observer, !is_preflight).await);
         self.findings.extend(self.problems_of_backends());
         if !is_preflight {
             self.findings.extend(self.expired_lease(observer).await);

@@ -115,7 +115,8 @@ impl Cluster {
     /// The pools in use: their names, assigned addresses and all addresses.
     fn pools(&self) -> Vec<(String, i64, i64)> {
         if !self.has_earlier_config {
-            // Count the IPs in the Services' statuses, because the replayed controller has also assigned IPs that the real one has not.
+            // Count the IPs in the Services' statuses, not those of `self.controller`. That local replay also assigns IPs to Services that are
+            // still pending in the cluster.
             let mut used: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
             for (key, service) in &self.services {
                 let addresses = used.entry(self.controller.pool_of(key)).or_default();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ferrolb_compat::names::LABEL_EXCLUDED_NODE;
-use ferrolb_compat::yaml::{Content, Document, NodeRef};
+use ferrolb_compat::yaml::{Document, NodeRef, NodeValue};
 use serde_json::{Value, json};
 
 use super::*;
@@ -39,11 +39,11 @@ fn configure(host: &mut Host, objects: &[(&str, &str, &str)]) {
 
 fn value(node: NodeRef<'_>) -> Value {
     match &node.document.node(node.id).unwrap().content {
-        Content::Scalar(text, _) => {
+        NodeValue::Scalar(text, _) => {
             serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.to_string()))
         }
-        Content::Sequence(_) => node.items().map(value).collect(),
-        Content::Mapping(_) => {
+        NodeValue::Sequence(_) => node.items().map(value).collect(),
+        NodeValue::Mapping(_) => {
             let pairs = node.pairs();
             pairs
                 .map(|(key, child)| (key.to_owned(), value(child)))

@@ -29,18 +29,19 @@ mod tests;
 const UNKNOWN: &str = "unknown-field";
 
 /// RFC 4724 §3: the Restart Time has 12 bits, in seconds.
-const GRACEFUL_RESTART: RangeInclusive<Duration> =
+const GRACEFUL_RESTART_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(4095);
 /// The manifest gives a speaker pod 2 s to shut down (`terminationGracePeriodSeconds`).
-const GRACEFUL_SHUTDOWN: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(1);
+const GRACEFUL_SHUTDOWN_RANGE: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(1);
 /// RFC 5082: 255 hops would accept every packet.
 const MAX_HOPS: u8 = 254;
 /// Most AS paths have fewer than 10 numbers, and some networks reject long ones.
 const MAX_PREPEND: u8 = 10;
-const REFRESH_INTERVAL: RangeInclusive<Duration> =
+const REFRESH_INTERVAL_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_secs(3600);
-const HOLD_DOWN: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
-const HANDOVER_TIMEOUT: RangeInclusive<Duration> =
+const HOLD_DOWN_RANGE: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(3600);
+const HANDOVER_TIMEOUT_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_secs(30 * 24 * 3600);
 /// Linux: `IFNAMSIZ` without the terminating null byte.
 const MAX_INTERFACE_NAME: usize = 15;
@@ -260,7 +261,7 @@ pub(super) fn parse(
             )
         })
         .collect();
-    let refresh_interval = duration(place, &layer2.refresh_interval, REFRESH_INTERVAL);
+    let refresh_interval = duration(place, &layer2.refresh_interval, REFRESH_INTERVAL_RANGE);
     let refresh_interval = valid(refresh_interval, &mut validation.errors).flatten();
     let defaults = parse_defaults(place, &raw.defaults);
     let defaults = valid(defaults, &mut validation.errors).unwrap_or_default();
@@ -274,17 +275,17 @@ pub(super) fn parse(
     let failover = &raw.failover.value;
     let network_hold_down = duration_or(
         &failover.network_hold_down,
-        HOLD_DOWN,
+        HOLD_DOWN_RANGE,
         has_additions.then_some(DEFAULT_NETWORK_HOLD_DOWN),
     );
     let reboot_hold_down = duration_or(
         &failover.reboot_hold_down,
-        HOLD_DOWN,
+        HOLD_DOWN_RANGE,
         has_additions.then_some(DEFAULT_REBOOT_HOLD_DOWN),
     );
     let handover_timeout = duration_or(
         &layer2.handover_timeout,
-        HANDOVER_TIMEOUT,
+        HANDOVER_TIMEOUT_RANGE,
         Some(DEFAULT_HANDOVER_TIMEOUT),
     );
     let ownership = &layer2.ownership;
@@ -473,9 +474,9 @@ fn peer_settings(
     let (hops, prepend) = (&raw.ttl_security, &raw.as_path_prepend);
     let hops = number(hops, "invalid-ttl-security", "number of hops", MAX_HOPS)?;
     let prepend = number(prepend, "invalid-as-path-prepend", "number", MAX_PREPEND)?;
-    let restart = duration(place, &raw.graceful_restart, GRACEFUL_RESTART)?;
+    let restart = duration(place, &raw.graceful_restart, GRACEFUL_RESTART_RANGE)?;
     let restart = restart.unwrap_or(general.graceful_restart);
-    let shutdown = duration(place, &raw.graceful_shutdown, GRACEFUL_SHUTDOWN)?;
+    let shutdown = duration(place, &raw.graceful_shutdown, GRACEFUL_SHUTDOWN_RANGE)?;
     let interface = &raw.interface.value;
     Ok(PeerSettings {
         is_disabled: raw.enabled.value == Some(false),

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{HEADER, MAX_MESSAGE, encode, kind, take_u8};
+use super::{HEADER, MAX_MESSAGE, encode, kind, take_with_u8_length};
 
 /// Error codes.
 pub mod code {
@@ -80,7 +80,7 @@ impl Notification {
         if !matches!((self.code, self.subcode), (code::CEASE, 2 | 4)) {
             return None;
         }
-        let text = std::str::from_utf8(take_u8(&mut &*self.data)?).ok();
+        let text = std::str::from_utf8(take_with_u8_length(&mut &*self.data)?).ok();
         text.filter(|text| !text.is_empty())
     }
 }

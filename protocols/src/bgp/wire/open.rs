@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use bytes::Buf as _;
 
-use super::{Error, Family, encode, kind, take_u8, take_u16};
+use super::{Error, Family, encode, kind, take_with_u8_length, take_with_u16_length};
 
 /// The My Autonomous System field of a sender whose number needs four octets (RFC 6793 §9).
 pub(super) const AS_TRANS: u16 = 23_456;
@@ -122,7 +122,11 @@ impl Open {
 /// The capabilities in the optional parameters.
 fn read_capabilities(mut octets: &[u8]) -> Result<Capabilities, Error> {
     let is_extended = matches!(octets, [1..=255, EXTENDED, ..]);
-    let take = if is_extended { take_u16 } else { take_u8 };
+    let take = if is_extended {
+        take_with_u16_length
+    } else {
+        take_with_u8_length
+    };
     if is_extended {
         octets = &octets[2..];
     }
@@ -135,7 +139,7 @@ fn read_capabilities(mut octets: &[u8]) -> Result<Capabilities, Error> {
             return Err(Error::OptionalParameter(*kind));
         }
         while let Some(code) = parameter.split_off_first() {
-            let value = take_u8(&mut parameter).ok_or(Error::Open)?;
+            let value = take_with_u8_length(&mut parameter).ok_or(Error::Open)?;
             // Without its AS number the peer cannot be identified.
             if capabilities.read(*code, value).is_none() && *code == FOUR_OCTET_AS {
                 return Err(Error::Open);

@@ -5,12 +5,12 @@ use std::net::{IpAddr, Ipv6Addr};
 use ipnet::IpNet;
 
 use super::attributes::{MP_REACH_NLRI, MP_UNREACH_NLRI, OPTIONAL, put};
-use super::{Error, Family, HEADER, MAX_MESSAGE, encode, kind, take_u16};
+use super::{Error, Family, HEADER, MAX_MESSAGE, encode, kind, take_with_u16_length};
 
 /// Checks an UPDATE from a peer. Path attributes cannot do harm, because the routes are not used.
 pub(super) fn check(mut body: &[u8]) -> Result<(), Error> {
-    let withdrawn = take_u16(&mut body).ok_or(Error::AttributeList)?;
-    let _attributes = take_u16(&mut body).ok_or(Error::AttributeList)?;
+    let withdrawn = take_with_u16_length(&mut body).ok_or(Error::AttributeList)?;
+    let _attributes = take_with_u16_length(&mut body).ok_or(Error::AttributeList)?;
     for mut prefixes in [withdrawn, body] {
         while let Some(length) = prefixes.split_off_first() {
             let octets = usize::from(length.div_ceil(8));

@@ -194,7 +194,7 @@ impl Crowd {
         Self { now, speaker }
     }
 
-    fn receive(&mut self, from: usize, content: Content) {
+    fn receive(&mut self, from: usize, content: HeldPayload) {
         let message = HeldMessage {
             node: name(from).to_string(),
             process: Self::PROCESS,
@@ -237,9 +237,9 @@ fn repetitions_back_off() {
 #[test]
 fn duplicate_confirmation_causes_no_datagram() {
     let mut crowd = Crowd::new(Topic::Handover, 1);
-    crowd.receive(1, Content::Confirmed(0));
+    crowd.receive(1, HeldPayload::Confirmed(0));
     assert!(!crowd.sent_within(Duration::ZERO).is_empty());
-    crowd.receive(1, Content::Confirmed(0));
+    crowd.receive(1, HeldPayload::Confirmed(0));
     assert_eq!(crowd.sent_within(Duration::ZERO), []);
 }
 
@@ -255,7 +255,7 @@ fn peer_that_shares_an_address_is_served_at_once_while_others_wait() {
                     let addresses = [(ip, Some(1))].into();
                     crowd.receive(
                         99,
-                        Content::Changes {
+                        HeldPayload::Changes {
                             after: 0,
                             version: 2,
                             latest: 2,
