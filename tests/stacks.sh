@@ -65,10 +65,13 @@ guest_layer2() {
   RUNNER="lab/guest run $IMAGES.guest.layer2" test_with_root "VLANs, VRFs and bonds on Debian's kernel" netns --test-threads=1 --color=never needs_vlan needs_vrf needs_bond
 }
 
-guest_bgp() { RUNNER="lab/guest run $IMAGES.guest.bgp" test_with_root "BGP and BFD in VRFs" interop_bgp --color=never needs_vrf; }
+guest_bgp() { RUNNER="lab/guest run $IMAGES.guest.bgp" test_with_root "BGP and BFD in VRFs" interop --color=never needs_vrf; }
 
 # "Never worse than MetalLB", for the events in EVENTS or for all. It needs no browser, which `cluster` would install.
-compare() { QUICK=yes cluster comparison; }
+compare() {
+  step "the rule of the comparison" cargo test --workspace --locked --test e2e
+  QUICK=yes cluster comparison
+}
 comparison() { in_lab 3 with_comparison; }
 with_comparison() {
   local events

@@ -122,7 +122,12 @@ const OURS: &[&str] = &[
 
 /// Reads all histories, sorted by name.
 pub(crate) fn all() -> Vec<History> {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/histories");
+    // Packages at different depths include this file.
+    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .map(|folder| folder.join("tests/golden/histories"))
+        .find(|folder| folder.is_dir())
+        .unwrap();
     let mut histories: Vec<History> = fs::read_dir(&folder)
         .unwrap()
         .map(|entry| entry.unwrap().path())

@@ -6,8 +6,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+/// The debug build, which `tests/run` builds first. Cargo names a binary only to the tests of its own package.
+pub(crate) const FERROLB: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/../debug/ferrolb");
+
+/// The root of the repository.
 pub(crate) fn root() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+    let package = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
+    package.ancestors().nth(2).unwrap().to_owned()
 }
 
 pub(crate) fn run_dir() -> PathBuf {
@@ -30,6 +35,7 @@ pub(crate) fn run(program: &str, args: &[&str]) -> String {
 pub(crate) fn try_run(program: &str, args: &[&str]) -> Result<String, String> {
     let out = Command::new(program)
         .args(args)
+        .current_dir(root())
         .env("KUBECONFIG", kubeconfig())
         // Labs with other versions of Kubernetes have the same address.
         .env("KUBECACHEDIR", run_dir().join("kubectl-cache"))

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use crate::documented::example;
-use crate::lan::{Host, Lan, Process, until};
-use crate::routers::{Frr, Neighbour, Peer as _, Router};
-use crate::speaker::{Folder, POOL, Service, Speaker};
+use crate::bgp::documented::example;
+use crate::bgp::lan::{Host, Lan, Process, until};
+use crate::bgp::routers::{Frr, Neighbour, Peer as _, Router};
+use crate::bgp::speaker::{Folder, POOL, Service, Speaker};
 
 const PAGE: &str = "docs/bgp.md";
 

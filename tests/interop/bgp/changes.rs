@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::lan::{Lan, until};
+use crate::bgp::lan::{Lan, until};
+use crate::bgp::routers::{Frr, Neighbour, Peer as _, Router};
+use crate::bgp::speaker::{Folder, Service, Speaker, config, peer};
 use crate::latency;
-use crate::routers::{Frr, Neighbour, Peer as _, Router};
-use crate::speaker::{Folder, Service, Speaker, config, peer};
 
 const ROUTER: &str = "172.31.0.250";
 const OTHER: &str = "172.31.0.251";

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use crate::lan::{Host, Lan, until};
-use crate::routers::{Bird, Frr, Peer as _};
-use crate::speaker::{Folder, Service, Speaker};
+use crate::bgp::lan::{Host, Lan, until};
+use crate::bgp::routers::{Bird, Frr, Peer as _};
+use crate::bgp::speaker::{Folder, Service, Speaker};
 
 const NODE: &str = "192.0.2.11";
 const ROUTE: &str = "198.51.100.1/32";

@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use crate::lan::{Host, Lan, until};
-use crate::routers::{Bird, Frr, GoBgp, Neighbour, Path, Peer, Router};
-use crate::speaker::{Folder, Service, Speaker, config, peer};
+use crate::bgp::lan::{Host, Lan, until};
+use crate::bgp::routers::{Bird, Frr, GoBgp, Neighbour, Path, Peer, Router};
+use crate::bgp::speaker::{Folder, Service, Speaker, config, peer};
 
 struct Setup<P> {
     // Dropped before the LAN.

@@ -1,8 +1,8 @@
 //! The open files of a speaker.
 
-use crate::lan::{Lan, until};
-use crate::routers::{Frr, Neighbour, Peer as _, Router};
-use crate::speaker::{Folder, Service, Speaker, endpoints, peer};
+use crate::bgp::lan::{Lan, until};
+use crate::bgp::routers::{Frr, Neighbour, Peer as _, Router};
+use crate::bgp::speaker::{Folder, Service, Speaker, endpoints, peer};
 
 const SERVICES: u32 = 100;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::lan::{GATEWAY, Gateway, Host, Lan, holds_for, until};
-use crate::routers::{Bird, Frr, GoBgp, Neighbour, Peer, Router};
-use crate::speaker::{FAST, Folder, Service, Speaker, bfd_profile, config, peer};
+use crate::bgp::lan::{GATEWAY, Gateway, Host, Lan, holds_for, until};
+use crate::bgp::routers::{Bird, Frr, GoBgp, Neighbour, Peer, Router};
+use crate::bgp::speaker::{FAST, Folder, Service, Speaker, bfd_profile, config, peer};
 
 /// Two networks, connected by a gateway.
 pub(crate) struct Networks {

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::lan::{Lan, holds_for, until};
-use crate::routers::{Frr, Neighbour, Peer as _, Router};
-use crate::speaker::{Folder, Service, Speaker};
+use crate::bgp::lan::{Lan, holds_for, until};
+use crate::bgp::routers::{Frr, Neighbour, Peer as _, Router};
+use crate::bgp::speaker::{Folder, Service, Speaker};
 
 const NODES: [(&str, u8); 2] = [("node-1", 11), ("node-2", 12)];
 

@@ -2,10 +2,10 @@
 //!
 //! The unit tests of the state machine show in virtual time that this takes at most 10 s.
 
-use crate::lan::{Host, Lan};
-use crate::multihop::Networks;
-use crate::routers::{Frr, Neighbour, Peer as _, Router};
-use crate::speaker::{Folder, Service, Speaker, config, peer};
+use crate::bgp::lan::{Host, Lan};
+use crate::bgp::multihop::Networks;
+use crate::bgp::routers::{Frr, Neighbour, Peer as _, Router};
+use crate::bgp::speaker::{Folder, Service, Speaker, config, peer};
 
 const NODE: &str = "172.31.0.11";
 

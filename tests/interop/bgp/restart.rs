@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::lan::{Host, Lan, holds_for, until};
+use crate::bgp::lan::{Host, Lan, holds_for, until};
+use crate::bgp::routers::{Bird, Frr, Neighbour, Peer, Router};
+use crate::bgp::speaker::{FAST, Folder, Service, Speaker, bfd_profile, config, peer};
 use crate::latency;
-use crate::routers::{Bird, Frr, Neighbour, Peer, Router};
-use crate::speaker::{FAST, Folder, Service, Speaker, bfd_profile, config, peer};
 
 struct Setup<P> {
     // Dropped before the LAN.

@@ -5,13 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use tempfile::TempDir;
 
-use crate::lan::{Host, Process, until};
+use crate::bgp::lan::{Host, Process, until};
 
-#[path = "routers/bird.rs"]
 mod bird;
-#[path = "routers/frr.rs"]
 mod frr;
-#[path = "routers/gobgp.rs"]
 mod gobgp;
 
 pub(crate) use bird::Bird;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::lan::{Host, Process, until};
+use crate::bgp::lan::{Host, Process, until};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Service {

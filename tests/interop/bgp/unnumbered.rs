@@ -4,9 +4,9 @@ use std::fs;
 use std::thread;
 use std::time::Duration;
 
-use crate::lan::{Host, Lan, until};
-use crate::routers::{Frr, Neighbour, Peer as _, Router};
-use crate::speaker::{FAST, Folder, Service, Speaker};
+use crate::bgp::lan::{Host, Lan, until};
+use crate::bgp::routers::{Frr, Neighbour, Peer as _, Router};
+use crate::bgp::speaker::{FAST, Folder, Service, Speaker};
 
 const RESOURCES: &str = "\
 apiVersion: metallb.io/v1beta1

@@ -3,9 +3,9 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::lan::{Lan, until};
-use crate::routers::{Bird, Neighbour, Peer as _, Router};
-use crate::speaker::{Folder, Service, Speaker};
+use crate::bgp::lan::{Lan, until};
+use crate::bgp::routers::{Bird, Neighbour, Peer as _, Router};
+use crate::bgp::speaker::{Folder, Service, Speaker};
 
 const NODE: &str = "172.31.0.11";
 

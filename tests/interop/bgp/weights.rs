@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::lan::{Lan, until};
-use crate::routers::{Frr, Neighbour, Peer as _, Router};
-use crate::speaker::{Folder, Service, Speaker, config, peer};
+use crate::bgp::lan::{Lan, until};
+use crate::bgp::routers::{Frr, Neighbour, Peer as _, Router};
+use crate::bgp::speaker::{Folder, Service, Speaker, config, peer};
 
 #[test]
 #[ignore = "needs root, FRR, BIRD and GoBGP"]

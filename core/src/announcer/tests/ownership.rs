@@ -1,4 +1,4 @@
-//! Sticky ownership, from the view of one node. `core/tests/ownership.rs` simulates clusters.
+//! Sticky ownership, from the view of one node. `core/tests/decisions/ownership.rs` simulates clusters.
 
 use ferrolb_protocols::memberlist::Held;
 

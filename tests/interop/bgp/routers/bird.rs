@@ -6,7 +6,7 @@ use std::fs;
 use tempfile::TempDir;
 
 use super::{Path, Peer, Router, community, folder, log, origin, spawn};
-use crate::lan::{Host, Process, until};
+use crate::bgp::lan::{Host, Process, until};
 
 pub(crate) struct Bird {
     process: Process,

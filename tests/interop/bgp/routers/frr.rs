@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{Path, Peer, Router, community, folder, log, origin, spawn};
-use crate::lan::{Host, Process, TIMEOUT, until};
+use crate::bgp::lan::{Host, Process, TIMEOUT, until};
 
 pub(crate) struct Frr {
     // Dropped before the host.

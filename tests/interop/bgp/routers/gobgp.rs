@@ -6,7 +6,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{Path, Peer, Router, folder, log, spawn};
-use crate::lan::{Host, Process, until};
+use crate::bgp::lan::{Host, Process, until};
 
 pub(crate) struct GoBgp {
     process: Process,

@@ -1,0 +1,127 @@
+//! IPs that nodes have outside of Kubernetes. With IPVS, a status write alone would take them away from all other nodes.
+
+use std::process::{Child, Command, Stdio};
+
+use super::{on_node, prepare, worker};
+use crate::ip_conflicts::{
+    patch_records, requesting, wait_for_event, wait_for_ip, wait_for_prober,
+};
+use crate::lab::FERROLB;
+use crate::{LATER, apply, arp, ingress, kubectl, lab, stack, wait_for};
+
+const KEEPALIVED: &str = "172.30.0.193";
+const FREE: &str = "172.30.0.194";
+
+/// The kubeadm stack has this VIP already.
+const VIP: &str = "172.30.0.10";
+
+/// `ferrolb vip` on node 1, in front of the lab's API server.
+struct Vip {
+    processes: [Child; 2],
+    _folder: tempfile::TempDir,
+}
+
+impl Vip {
+    fn start() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let key = folder.path().join("vip.key");
+        std::fs::write(&key, "secret").unwrap();
+        let vip = [
+            FERROLB,
+            "vip",
+            "run",
+            "--address",
+            VIP,
+            "--key-file",
+            key.to_str().unwrap(),
+        ];
+        let api_server = [
+            "socat",
+            "TCP-LISTEN:6443,fork,reuseaddr",
+            "TCP:172.30.0.1:6443",
+        ];
+        let processes = [&api_server[..], &vip].map(|command| {
+            Command::new(lab::root().join("lab/sh"))
+                .arg("1")
+                .args(command)
+                .stdin(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()
+                .unwrap()
+        });
+        Self {
+            processes,
+            _folder: folder,
+        }
+    }
+}
+
+impl Drop for Vip {
+    fn drop(&mut self) {
+        for process in &mut self.processes {
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run stacks"]
+fn ips_of_the_vip_and_of_keepalived_are_not_assigned_by_chance() {
+    prepare();
+    let _vip = (stack::control_plane_nodes() < 2).then(Vip::start);
+    let interface = if stack::guests().is_empty() {
+        "eth0"
+    } else {
+        "bond0"
+    };
+    let keepalived = |change| {
+        on_node(
+            worker(),
+            &["ip", "address", change, KEEPALIVED, "dev", interface],
+        )
+        .unwrap()
+    };
+    keepalived("add");
+    wait_for("the VIP has an owner", LATER, || arp(VIP).pop_first());
+    wait_for_prober();
+
+    let addresses = format!("[{VIP}/32, 172.30.0.11/32, {KEEPALIVED}/32, {FREE}/32]");
+    let pools = format!(
+        "{{name: crowded, protocol: layer2, auto-assign: false, addresses: {addresses}}}, \
+         {{name: node, protocol: layer2, auto-assign: false, addresses: [172.30.0.12/32]}}, \
+         {{name: lan, protocol: layer2, addresses: [172.30.0.128/26, 'fd30::1000/120']}}"
+    );
+    let patch = serde_json::json!({"data": {"config": format!("address-pools: [{pools}]")}});
+    kubectl(&[
+        "patch",
+        "configmap",
+        "-n",
+        "metallb-system",
+        "config",
+        "-p",
+        &patch.to_string(),
+    ]);
+    let create = |name: &str, pool: &str| {
+        let metadata = format!(
+            "name: {name}, labels: {{app: single}}, annotations: {{metallb.universe.tf/address-pool: {pool}}}"
+        );
+        apply(&crate::service(name).replace(&format!("name: {name}"), &metadata));
+    };
+
+    create("first", "crowded");
+    wait_for_ip("first", FREE);
+    create("second", "crowded");
+    wait_for_ip("second", KEEPALIVED);
+    apply(&requesting("vip", VIP).replace("name: vip", "name: vip, labels: {app: single}"));
+    wait_for_event("vip", "AllocationFailed", "the control plane VIP");
+    assert!(ingress("default", "vip").is_empty());
+    if !stack::guests().is_empty() {
+        create("third", "node");
+        wait_for_event("third", "AllocationFailed", "172.30.0.12 by node node-2");
+    }
+
+    kubectl(&["delete", "services", "-l", "app=single"]);
+    keepalived("delete");
+    patch_records(r#"{"data":null}"#);
+}

@@ -1,0 +1,9 @@
+//! The binary and its commands, run as a user runs them.
+
+#![expect(clippy::unwrap_used, reason = "tests")]
+
+mod inspect;
+mod migrate;
+mod programs;
+mod standalone;
+mod vip_manifest;

@@ -1,0 +1,74 @@
+//! What `ferrolb vip` writes and prints for each distribution.
+
+#![cfg(target_os = "linux")]
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+/// Returns the pod's spec, and the printed steps.
+fn write(args: &[&str]) -> (Value, String) {
+    let folder = tempfile::tempdir().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_ferrolb"))
+        .args(["vip", "--output=."])
+        .args(args)
+        .current_dir(&folder)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let pod = std::fs::read(folder.path().join("vip.yaml")).unwrap();
+    let pod: Value = serde_yaml::from_slice(&pod).unwrap();
+    (
+        pod["spec"].clone(),
+        String::from_utf8(output.stdout).unwrap(),
+    )
+}
+
+#[test]
+fn pod_is_not_confined_by_selinux() {
+    let (spec, _) = write(&["192.0.2.10"]);
+    assert_eq!(spec["securityContext"]["seLinuxOptions"]["type"], "spc_t");
+}
+
+#[test]
+fn pod_mounts_only_the_named_files() {
+    let host_paths = |args: &[&str]| -> Vec<Value> {
+        let (spec, _) = write(&[&["192.0.2.10"], args].concat());
+        let volumes = spec["volumes"].as_array().unwrap().iter();
+        volumes
+            .skip(1)
+            .map(|volume| volume["hostPath"].clone())
+            .collect()
+    };
+    let files =
+        ["crt", "key"].map(|end| format!("/var/lib/rancher/k3s/agent/client-kubelet.{end}"));
+    assert_eq!(
+        host_paths(&["--client-cert", &files[0], "--client-key", &files[1]]),
+        files.map(|path| json!({"path": path, "type": "File"}))
+    );
+    // kubeadm's kubelet gets this file only through the VIP, so the pod must start without it.
+    assert_eq!(
+        host_paths(&["--client-cert=/var/lib/kubelet/pki/kubelet-client-current.pem"]),
+        [json!({"path": "/var/lib/kubelet/pki", "type": "DirectoryOrCreate"})]
+    );
+}
+
+#[test]
+fn prints_the_steps_for_each_distribution() {
+    let (_, steps) = write(&["2001:db8::10", "--extra-ports=9345"]);
+    for step in [
+        "/etc/kubernetes/manifests/vip.yaml",
+        "/var/lib/rancher/k3s/agent/pod-manifests/vip.yaml",
+        "/var/lib/rancher/rke2/agent/pod-manifests/vip.yaml",
+        r#"tls-san: ["2001:db8::10"]"#,
+        "server: https://[2001:db8::10]:6443",
+        "server: https://[2001:db8::10]:9345",
+    ] {
+        assert!(steps.contains(step), "{step}: {steps}");
+    }
+    let (_, steps) = write(&["192.0.2.10"]);
+    assert!(
+        steps.contains("--extra-ports 9345") && !steps.contains(":9345"),
+        "{steps}"
+    );
+}
