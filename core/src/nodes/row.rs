@@ -173,7 +173,7 @@ impl Row {
         }
     }
 
-    /// The speaker is no longer a member. Packets are passed to its node until that has been silent for the time of `outage`.
+    /// The speaker is no longer a member. Packets are passed to its node until the kernel has been silent for the time of `outage`.
     pub(super) fn depart(&mut self, now: Instant, host: Option<&Host>, outage: Duration) {
         self.since = now;
         self.speaker = match host.map(|host| host.state) {
