@@ -18,6 +18,7 @@ use super::objects::{
     set_drained, spoil, write,
 };
 use super::programs::{Manifest, Programs};
+use super::routine::LocalPod;
 
 /// How long everything must be as it should be.
 const STABLE: u64 = 10;
@@ -33,8 +34,8 @@ pub(super) struct Cluster {
     pub(super) written_at: Instant,
     /// FerroLB's settings, which each version of the ConfigMap gets.
     settings: Option<&'static str>,
-    /// The node with the pod of the Service `local`.
-    pub(super) local_pod: Option<usize>,
+    /// The pod of the Service `local`.
+    pub(super) local_pod: Option<LocalPod>,
     /// The Services that have had each IP.
     users: BTreeMap<IpAddr, BTreeSet<String>>,
 }
@@ -51,7 +52,7 @@ impl Cluster {
             api.put("configmaps", NAMESPACE, TAKEN_ADDRESSES, json!({}));
         }
         api.set_definitions(history.manifest == Manifest::Resources);
-        let lan = Lan::new(history.nodes, history.seed);
+        let lan = Lan::new(api.clone(), history.nodes, history.seed);
         let mut model = Model::default();
         write(api, history.first, 1);
         model.set(history.first, Source::Valid(1));

@@ -14,7 +14,7 @@ pub(super) const IP_IN_USE: &str = "IP_IN_USE";
 /// hangs, unless the node shuts down in order while packets flow and the API server replies.
 pub(super) const HOLDER_CRASHES: &str = "HOLDER_CRASHES";
 
-/// An IP leaves a node without a link to the clients, where MetalLB leaves the Service unserved. From then on, the faults of another node
+/// An IP leaves or avoids a node without a link to the clients, where MetalLB leaves the Service unserved. From then on, the faults of another node
 /// than in the control affect the IP.
 pub(super) const NO_LINK: &str = "NO_LINK";
 

@@ -47,7 +47,7 @@ fn copied_service_does_not_select_the_configuration() {
                 api.put("services", "shop", &format!("web-{number}"), web);
             }
             api.put("services", "tenant", "copied", service.clone());
-            let lan = Lan::new(3, 1);
+            let lan = Lan::new(api.clone(), 3, 1);
             let mut programs = Programs::new(api.clone(), lan, Manifest::ConfigMap, 3);
             programs.run_for(Duration::from_secs(60)).await;
             assert_eq!(api.take_moves(), [].into(), "{service}");

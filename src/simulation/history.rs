@@ -107,23 +107,27 @@ impl History {
             let result = self.play(&api).await;
             (result, api.take_log())
         });
-        let controls = (0..CONTROL_RUNS).map(|run| self.run_control(self.seed + run));
+        let controls = (0..CONTROL_RUNS).map(|run| self.run_control(self.seed + run, false).0);
         (result.and_then(|ours| compare(&ours, controls)), log)
     }
 
-    /// What the clients experience with MetalLB's behaviour. The control need not pass the other checks: it announces IPs that are in use.
-    fn run_control(&self, seed: u64) -> BTreeMap<IpAddr, Experience> {
+    /// What the clients experience with MetalLB's behaviour, and the log. The control need not pass the other checks: it announces IPs that are in use.
+    pub(super) fn run_control(
+        &self,
+        seed: u64,
+        has_log: bool,
+    ) -> (BTreeMap<IpAddr, Experience>, Vec<String>) {
         let control = Self {
             seed,
             ..self.clone()
         };
         in_virtual_time(seed, async {
-            let api = Api::new(false);
+            let api = Api::new(has_log);
             let mut cluster = Cluster::start(&control, &api, Some(CONTROL)).await.unwrap();
             cluster.programs.lan.count_all_resets();
             control.play_events(&mut cluster).await;
             cluster.wait(30).await;
-            cluster.take_experience()
+            (cluster.take_experience(), api.take_log())
         })
     }
 

@@ -431,7 +431,7 @@ fn first_installation_waits_for_a_speaker() {
             api.put("configmaps", NAMESPACE, TAKEN_ADDRESSES, json!({}));
             write(&api, Format::ConfigMap, 1);
             create_service(&api, 1);
-            let lan = Lan::new(3, 1);
+            let lan = Lan::new(api.clone(), 3, 1);
             lan.set_host(ip(0), true);
             let mut programs = Programs::new(api.clone(), lan, Manifest::ConfigMap, 3);
             for speaker in 2..5 {

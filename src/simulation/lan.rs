@@ -15,6 +15,7 @@ use ferrolb_protocols::{bfd, bgp};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use tokio::sync::{Notify, mpsc, watch};
 
+use crate::api::Api;
 use ferrolb::net::memberlist::Hosts;
 use ferrolb::run::speaker::driver::Protocol;
 
@@ -127,6 +128,8 @@ const BFD: Duration = Duration::from_millis(900);
 pub(super) struct Lan(Arc<(Mutex<State>, Notify)>);
 
 struct State {
+    /// Only for its log.
+    api: Api,
     random: Random,
     hosts: Vec<Host>,
     events: BinaryHeap<Reverse<(Instant, u64, usize, Event)>>,
@@ -226,8 +229,9 @@ fn now() -> Instant {
 
 impl Lan {
     /// Must be called on a Tokio runtime.
-    pub(super) fn new(nodes: usize, seed: u64) -> Self {
+    pub(super) fn new(api: Api, nodes: usize, seed: u64) -> Self {
         let state = State {
+            api,
             random: Random::seeded(seed),
             hosts: (0..nodes).map(|_| Host::default()).collect(),
             events: BinaryHeap::new(),
@@ -287,6 +291,7 @@ impl Lan {
         let (bgp_reports, bgp) = mpsc::unbounded_channel();
         let (bfd_reports, bfd) = mpsc::unbounded_channel();
         let mut state = self.lock();
+        state.log(node, || "speaker starts".to_owned());
         let (networks, local_network) = (state.networks(node), state.local_network(node));
         let host = &mut state.hosts[node];
         *host = Host {
@@ -340,6 +345,7 @@ impl Lan {
     /// Cuts a node off from all others and from the router, or connects it again.
     pub(super) fn cut(&self, node: usize, is_cut: bool) {
         self.act(|state| {
+            state.log(node, || format!("is partitioned: {is_cut}"));
             state.hosts[node].faults.is_cut = is_cut;
             let life = state.hosts[node].life;
             state.schedule(now() + BFD, node, Event::Bfd(life));

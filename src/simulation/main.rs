@@ -2,7 +2,7 @@
 //! network. Random events happen, and when it is quiet again, everything that users rely on must be as it should be.
 //!
 //! A failure prints the seed, which repeats it exactly: `SEED=7 cargo test --workspace --test simulation -- --exact one --ignored --nocapture`. With `SHRINK=1`, it
-//! also prints the shortest history that still fails.
+//! prints the log of the shortest history that still fails.
 
 #![cfg(test)]
 #![cfg(target_os = "linux")]
@@ -219,14 +219,14 @@ fn cluster_recovers_from_many_random_events() {
 #[test]
 #[ignore = "to examine one seed"]
 fn one() {
-    let history = History::random(variable("SEED", 0));
-    println!("{history:?}");
-    let (result, log) = history.run(true);
-    println!("{}\n{result:?}", log.join("\n"));
-    if result.is_err() && variable("SHRINK", 0) > 0 {
-        let shortest = history.shrink();
-        println!("{shortest:?}\n{:?}", shortest.run(false).0);
+    let mut history = History::random(variable("SEED", 0));
+    if variable("SHRINK", 0) > 0 {
+        history = history.shrink();
     }
+    let (result, log) = history.run(true);
+    println!("{history:?}\n{}\n{result:?}", log.join("\n"));
+    let (_, log) = history.run_control(history.seed, true);
+    println!("CONTROL\n{}", log.join("\n"));
 }
 
 #[test]

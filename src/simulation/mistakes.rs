@@ -68,7 +68,7 @@ impl Trial {
             .iter()
             .flat_map(|object| api.apply(object))
             .collect();
-        let lan = Lan::new(NODES, 0);
+        let lan = Lan::new(api.clone(), NODES, 0);
         outside.apply(&api, &lan);
         let mut programs = Programs::new(api, lan, setup.manifest, NODES);
         programs.run_for(Duration::from_secs(1)).await;

@@ -16,15 +16,30 @@ const GRACE: u64 = 3;
 /// The seconds for which the speaker of a node that has booted runs before kube-proxy does.
 const BOOT: u64 = 4;
 
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LocalPod {
+    node: usize,
+    /// Counts the pods. As with the usual CNI plugins, a new pod does not get the IP of one that has just exited.
+    number: u8,
+}
+
+impl LocalPod {
+    fn ip(self) -> IpAddr {
+        IpAddr::from([10, 201, u8::try_from(self.node).unwrap(), self.number])
+    }
+}
+
 impl Cluster {
     /// Starts the only pod of the Service `local` on a node, and stops the former one. The first call creates the Service.
     pub(super) async fn roll_out(&mut self, node: usize) {
         let before = self.local_pod;
-        if before == Some(node) {
+        if before.is_some_and(|pod| pod.node == node) {
             return;
         }
-        self.local_pod = Some(node);
-        self.publish_local_pods(node, before);
+        let number = before.map_or(1, |pod| pod.number + 1);
+        let pod = LocalPod { node, number };
+        self.local_pod = Some(pod);
+        self.publish_local_pods(pod, before);
         if before.is_none() {
             let spec = json!({
                 "type": "LoadBalancer",
@@ -37,19 +52,16 @@ impl Cluster {
             api.put("services", "default", "local", json!({"spec": spec}));
         }
         self.wait(GRACE).await;
-        self.publish_local_pods(node, None);
+        self.publish_local_pods(pod, None);
     }
 
-    fn publish_local_pods(&self, ready: usize, terminating: Option<usize>) {
-        let pods = [ready].into_iter().chain(terminating);
-        let pods = pods.map(|node| {
-            (
-                node,
-                IpAddr::from([10, 201, u8::try_from(node).unwrap(), 1]),
-            )
-        });
+    fn publish_local_pods(&self, ready: LocalPod, terminating: Option<LocalPod>) {
+        let pods = [ready]
+            .into_iter()
+            .chain(terminating)
+            .map(|pod| (pod.node, pod.ip()));
         let endpoints = pods.clone().map(|(node, ip)| {
-            let is_ready = node == ready;
+            let is_ready = node == ready.node;
             json!({
                 "addresses": [ip],
                 "nodeName": node_name(node),

@@ -157,7 +157,10 @@ impl State {
             }
             let is_served = self.is_reachable(node) && self.serves(node, ip);
             let experience = self.clients.experience.entry(ip).or_default();
-            if self.unplugged == Some(node) {
+            // Clients do not hear of a move to a node without a link, so they stay with the former node.
+            let is_affected =
+                |unplugged: usize| unplugged == node || self.hosts[unplugged].layer2.contains(&ip);
+            if self.unplugged.is_some_and(is_affected) {
                 experience.exception = Some(NO_LINK);
             }
             let since = self.clients.unserved_since.remove(&ip).unwrap_or(now);
@@ -223,6 +226,7 @@ impl State {
                         "{connection:?} was reset by {path:?} after a pause of {:?}",
                         now - since
                     );
+                    self.api.log(|| loss.clone());
                     experience.losses.push(loss);
                 }
                 // MetalLB's resets all count, also those for which FerroLB has an exception.

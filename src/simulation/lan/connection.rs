@@ -54,6 +54,7 @@ impl Connection {
         let plug = self.plug.clone();
         Box::new(move |command| {
             plug.act(|state| {
+                state.log(plug.node, || format!("{command:?}"));
                 let host = &mut state.hosts[plug.node];
                 let has_ours = |names: &[String]| names.iter().any(|name| name == INTERFACE);
                 match command {
@@ -177,6 +178,7 @@ impl Connection {
 impl Drop for Plug {
     fn drop(&mut self) {
         self.act(|state| {
+            state.log(self.node, || "speaker exits".to_owned());
             let host = &mut state.hosts[self.node];
             *host = Host {
                 life: host.life + 1,

@@ -162,8 +162,15 @@ pub(super) struct Kernel {
 impl Kernel {
     fn set_rules(&self, rules: Option<(Arc<NextHops>, Instant)>) {
         let node = self.plug.node;
-        self.plug
-            .act(|state| state.tables.entry(node).or_default().rules = rules);
+        self.plug.act(|state| {
+            let installed = &mut state.tables.entry(node).or_default().rules;
+            let before = std::mem::replace(installed, rules.clone());
+            let [before, after] =
+                [before, rules].map(|rules| rules.map(|(next_hops, _)| next_hops));
+            if before != after {
+                state.log(node, || format!("next hops {after:?}"));
+            }
+        });
     }
 }
 

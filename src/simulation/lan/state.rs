@@ -11,7 +11,9 @@ use ferrolb_protocols::bgp::session::{connect_timeout, received};
 use ferrolb_protocols::layer2::MacAddr;
 use ferrolb_protocols::layer2::client::Outcome;
 use ferrolb_protocols::layer2::interfaces::{Link, LocalNetwork};
-use ferrolb_protocols::memberlist::{Input, Memberlist, Message, Output, decode_datagram};
+use ferrolb_protocols::memberlist::{
+    Input, Memberlist, Message, Name, Output, Status, decode_datagram,
+};
 use ferrolb_protocols::{bfd, bgp};
 use ipnet::IpNet;
 
@@ -32,6 +34,10 @@ pub(crate) fn mac_of(ip: IpAddr) -> MacAddr {
 }
 
 impl State {
+    pub(super) fn log(&self, node: usize, line: impl FnOnce() -> String) {
+        self.api.log(|| format!("{}: {}", node_name(node), line()));
+    }
+
     pub(super) fn local_network(&self, node: usize) -> LocalNetwork {
         let own = IpNet::new(address(node), self.site.network.prefix_len()).unwrap();
         let link = Link {
@@ -350,7 +356,12 @@ impl State {
                 Output::Status(status) => {
                     let members = host.list.as_ref().map(memberlist::hosts);
                     host.members.send_replace(members.unwrap_or_default());
-                    host.status.send_replace(status);
+                    let before = host.status.send_replace(status.clone());
+                    if !member_names(&before).eq(member_names(&status)) {
+                        self.log(node, || {
+                            format!("members {:?}", Vec::from_iter(member_names(&status)))
+                        });
+                    }
                 }
                 Output::Left => drop(host.left.send_replace(true)),
             }
@@ -379,6 +390,14 @@ impl State {
         let delay = hosts[0].delay + hosts[1].delay;
         (!is_closed).then(|| delay + self.random.within(Duration::from_millis(1)))
     }
+}
+
+fn member_names(status: &Status) -> impl Iterator<Item = &Name> {
+    let members = match status {
+        Status::Members(members) => Some(members.keys()),
+        Status::Joining | Status::Isolated => None,
+    };
+    members.into_iter().flatten()
 }
 
 impl Host {
