@@ -352,7 +352,8 @@ impl Speaker {
             self.handover.follow(now, command, &self.announcer.nodes);
         }
         if self.announcer.has_started() {
-            self.handover.update_next_hops(now, &self.announcer.nodes);
+            // Until the other holders know of this one, they reset its connections if the IP moves again.
+            self.due.gossip |= self.handover.update_next_hops(now, &self.announcer.nodes);
         }
         let requests = self.handover.take_requests();
         self.outputs

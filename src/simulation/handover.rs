@@ -342,3 +342,18 @@ fn passing_to_a_deleted_node_ends_although_its_kernel_replies() {
         assert_ne!(cluster.programs.lan.take_lost_connections(), [""; 0]);
     });
 }
+
+#[test]
+fn ip_that_moves_back_at_once_loses_no_connection() {
+    simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {
+        // The periodic gossip is at whole seconds, and must not help.
+        cluster.programs.run_for(Duration::from_millis(500)).await;
+        set_drained(api, owner, true);
+        cluster.programs.run_for(Duration::from_millis(30)).await;
+        assert_ne!(neighbour(cluster), owner);
+        set_drained(api, owner, false);
+        cluster.wait(5).await;
+        assert_eq!(neighbour(cluster), owner);
+        assert_nothing_lost(cluster);
+    });
+}
