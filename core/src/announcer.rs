@@ -369,7 +369,7 @@ impl Announcer {
             self.log_speakers(&CandidateChange::All);
         }
         self.probe_withheld_ips();
-        self.check_forwarding();
+        self.start_forwarding_checks();
         self.elect_all(&CandidateChange::All);
     }
 

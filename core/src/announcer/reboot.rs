@@ -46,7 +46,7 @@ struct Target {
 
 #[derive(Debug, Default, PartialEq, Eq)]
 enum Round {
-    /// The speaker has not started yet.
+    /// The speaker does not know all Services yet.
     #[default]
     NotStarted,
     /// The check of this Service is running.
@@ -84,11 +84,23 @@ impl Announcer {
         self.reboot.is_some() && settings.any(|settings| settings.reboot_hold_down.is_some())
     }
 
-    /// Starts a round of checks. Without a Service to check, the hold-down ends.
-    pub(super) fn check_forwarding(&mut self) {
-        if self.reboot.is_none() {
-            return;
+    /// Starts the first round of checks, unless it has started. All Services must be known.
+    pub(crate) fn start_forwarding_checks(&mut self) {
+        if self.round() == Some(&Round::NotStarted) {
+            self.check_forwarding();
         }
+    }
+
+    pub(crate) fn is_checking_forwarding(&self) -> bool {
+        matches!(self.round(), Some(Round::Checking(_)))
+    }
+
+    fn round(&self) -> Option<&Round> {
+        self.reboot.as_ref().map(|reboot| &reboot.round)
+    }
+
+    /// Starts a round of checks. Without a Service to check, the hold-down ends.
+    fn check_forwarding(&mut self) {
         if self.is_held_down_after_reboot() && self.check_next_service() {
             self.update_drained();
         } else {

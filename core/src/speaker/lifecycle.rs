@@ -16,6 +16,9 @@ use crate::announcer::Event;
 use crate::config::Protocol;
 use crate::view::Kind;
 
+/// How long the forwarding check may delay the start. That is enough for the timeout of one broken Service, and a reply from the next.
+const FIRST_FORWARDING_CHECKS: Duration = Duration::from_millis(800);
+
 /// How long the API server may take to show the speaker's own pod. Without a reply, the exit counts as a restart.
 const POD_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -33,7 +36,7 @@ pub const LEAVE_TIMEOUT: Duration = Duration::from_millis(1500);
 pub(super) enum Phase {
     /// Waiting for the initial sync, then for a configuration with which the speaker may start.
     Reading,
-    /// Finding out whether connection handover works, so that the other speakers never see it change in a restart.
+    /// Finding out whether connection handover and forwarding work, so that the other speakers never see them change in a restart.
     Checking,
     /// The speaker has joined memberlist, and is waiting for the list of live speakers.
     Joining,
@@ -95,11 +98,13 @@ impl Speaker {
                 return self.lifecycle.enter(Phase::Exited, None);
             }
             self.outputs.push_back(Output::Known(Kind::Config));
-            self.lifecycle.phase = Phase::Checking;
+            self.lifecycle
+                .enter(Phase::Checking, Some(now + FIRST_FORWARDING_CHECKS));
+            self.announcer.start_forwarding_checks();
             self.update_settings(now);
         }
-        if self.lifecycle.phase == Phase::Checking && !self.handover.is_activating() {
-            self.lifecycle.phase = Phase::Joining;
+        if self.lifecycle.phase == Phase::Checking && !self.is_checking() {
+            self.lifecycle.enter(Phase::Joining, None);
             self.update_settings(now);
             self.join();
         }
@@ -108,6 +113,11 @@ impl Speaker {
             self.lifecycle.phase = Phase::Running;
             self.announce(now, Event::Start);
         }
+    }
+
+    fn is_checking(&self) -> bool {
+        self.handover.is_activating()
+            || self.announcer.is_checking_forwarding() && self.lifecycle.phase_until.is_some()
     }
 
     /// Joins memberlist, but not before the speaker can announce.
@@ -180,9 +190,10 @@ impl Speaker {
         }
     }
 
-    /// Continues with the next phase of the exit.
+    /// Stops waiting, and in an exit continues with the next phase.
     pub(super) fn end_phase(&mut self, now: Instant) {
         match self.lifecycle.phase {
+            Phase::Checking => self.lifecycle.phase_until = None,
             Phase::ReadingOwnPod | Phase::LeavingRings => self.leave(now),
             Phase::Lingering => self.withdraw(now),
             Phase::Withdrawn => self.lifecycle.enter(Phase::Exited, None),
