@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::cluster::Memberlist;
+use super::event::Status;
 use super::members::{MAX_MEMBERS, Member};
 use super::message::{Claim, Message, Name, Node, State, Topic};
 use super::metadata::Metadata;
@@ -88,6 +89,8 @@ impl Memberlist {
             // outdated, so it has no other effect.
             let claim = self.members.claim_about(&dead.node);
             self.members.send(node.address(), &[Message::Dead(claim)]);
+            // After a partition, this node has to withdraw that node's addresses before it announces the rest again.
+            self.revived_at = self.revived_at.map(|_| now + REVIVAL);
         }
         let visible_at = match &known {
             Some(member) if member.is_live() => member.visible_at,
@@ -187,6 +190,9 @@ impl Memberlist {
                 self.revived_at = Some(self.members.now + REVIVAL);
                 // This node has missed gossip, and must not announce addresses that belong to others by now.
                 self.push_pull.next_sync = self.members.now;
+                if self.status != Status::Joining {
+                    self.push_pull.rejoin(self.members.now);
+                }
             }
             return self.refute(claim.incarnation, &claim.from, "dead");
         }
@@ -205,6 +211,10 @@ impl Memberlist {
         if claim.from == claim.node {
             member.state = State::Left;
             tracing::info!(event = "memberLeft", member = %claim.node, "node left");
+            // A new member sees itself as a candidate for the addresses of that node, so the others must too.
+            for other in self.members.others.values_mut() {
+                other.visible_at = other.visible_at.min(now);
+            }
         } else {
             member.state = State::Dead;
             // Otherwise the node that sent the message was isolated.

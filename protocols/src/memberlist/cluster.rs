@@ -41,7 +41,7 @@ pub struct Memberlist {
     pub(super) heartbeats: Heartbeats,
     /// By [`Topic`].
     sharing: [Sharing; 2],
-    status: Status,
+    pub(super) status: Status,
     status_at: Option<Instant>,
     pub(super) counters: Counters,
     warnings: Warnings,

@@ -78,6 +78,12 @@ impl PushPull {
         is_new
     }
 
+    /// Tries the speakers that are not members at once. The running attempts began during a partition, and wait for their timeout.
+    pub(super) fn rejoin(&mut self, now: Instant) {
+        self.joining.clear();
+        self.next_join = now;
+    }
+
     pub(super) fn tick(&mut self, members: &mut Members) {
         let partner = self.next_partner(members);
         let partner = partner.map(|member| (member, false, SYNC_TIMEOUT));
