@@ -204,7 +204,8 @@ impl Model {
                 ));
             }
             let neighbour = lan.neighbour(ip);
-            if !is_routed && neighbour != Some(owners[0]) {
+            // Clients without an entry send a request.
+            if !is_routed && neighbour.is_some_and(|node| node != owners[0]) {
                 return Err(format!(
                     "{name} with {ip}: owners {owners:?}, but clients use {neighbour:?}"
                 ));

@@ -38,6 +38,8 @@ pub(super) struct Cluster {
     pub(super) local_pod: Option<LocalPod>,
     /// The Services that have had each IP.
     users: BTreeMap<IpAddr, BTreeSet<String>>,
+    /// The IPs that a Service has requested while a device had them.
+    contested: BTreeSet<IpAddr>,
 }
 
 impl Cluster {
@@ -70,6 +72,7 @@ impl Cluster {
             settings,
             local_pod: None,
             users: BTreeMap::new(),
+            contested: BTreeSet::new(),
         };
         let started = cluster.recover().await;
         started.map_err(|error| format!("at the start: {error}"))?;
@@ -98,7 +101,7 @@ impl Cluster {
         let mut all = self.programs.lan.take_experience();
         for (ip, experience) in &mut all {
             experience.services = self.users.remove(ip).unwrap_or_default();
-            if (0..5).any(|node| super::lan::address(node) == *ip) {
+            if self.contested.contains(ip) || (0..5).any(|node| super::lan::address(node) == *ip) {
                 experience.exception = Some(IP_IN_USE);
             }
         }
@@ -218,6 +221,7 @@ impl Cluster {
                 seconds,
             } => {
                 self.programs.lan.set_host(*ip, true);
+                self.contested.extend(is_requested.then_some(*ip));
                 self.add_layer2_service(is_requested.then_some(*ip));
                 if let Some(seconds) = seconds {
                     self.wait(*seconds).await;

@@ -11,7 +11,7 @@ use std::time::Duration;
 pub(super) const IP_IN_USE: &str = "IP_IN_USE";
 
 /// A connection is lost if its node goes down or is unreachable for over 5 s, also if that node has only handed the IP over. A reader then
-/// hangs, unless the node shuts down in order while packets flow and the API server replies.
+/// hangs, unless the node shuts down in order while its speaker runs, packets flow and the API server replies.
 pub(super) const HOLDER_CRASHES: &str = "HOLDER_CRASHES";
 
 /// An IP leaves or avoids a node without a link to the clients, where MetalLB leaves the Service unserved. From then on, the faults of another node
@@ -74,6 +74,15 @@ impl Experience {
 
     pub(super) fn record_resets(&mut self, client: Client, resets: u32) {
         self.resets[client as usize] = self.resets[client as usize].max(resets);
+    }
+
+    /// If all speakers restart, the order of their starts decides how often an IP moves. At worst, each takes it from the one before.
+    /// There are too many orders to find that case by repeating the control.
+    pub(super) fn assume_worst_joint_restarts(&mut self, restarts: usize, nodes: usize) {
+        let moves = u32::try_from(restarts * nodes).unwrap();
+        for client in Client::LONG_LIVED {
+            self.resets[client as usize] += moves;
+        }
     }
 
     /// How the clients fare worse than in the worst of these controls.

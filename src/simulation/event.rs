@@ -182,6 +182,14 @@ impl Event {
         }
     }
 
+    pub(super) fn restarts_all_speakers(&self) -> bool {
+        match self {
+            Self::RestartSpeakers(_) => true,
+            Self::Replace(.., Some(meanwhile)) => meanwhile.restarts_all_speakers(),
+            _ => false,
+        }
+    }
+
     /// Whether controller and speakers can exchange probes and their results throughout.
     pub(super) fn keeps_probes_working(&self) -> bool {
         matches!(

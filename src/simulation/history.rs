@@ -26,7 +26,7 @@ const READING: Duration = Duration::from_secs(10);
 const LONGEST_GAP: Duration = Duration::from_secs(1);
 
 /// How often the control runs at most, each time with other random numbers, to find its worst case.
-const CONTROL_RUNS: u64 = 12;
+const CONTROL_RUNS: u32 = 12;
 
 /// Runs a simulation, which repeats exactly with the same seed.
 pub(super) fn in_virtual_time<T>(seed: u64, simulation: impl Future<Output = T>) -> T {
@@ -107,27 +107,38 @@ impl History {
             let result = self.play(&api).await;
             (result, api.take_log())
         });
-        let controls = (0..CONTROL_RUNS).map(|run| self.run_control(self.seed + run, false).0);
+        let controls = (0..CONTROL_RUNS).map(|run| self.run_control(run, false).0);
         (result.and_then(|ours| compare(&ours, controls)), log)
     }
 
     /// What the clients experience with MetalLB's behaviour, and the log. The control need not pass the other checks: it announces IPs that are in use.
     pub(super) fn run_control(
         &self,
-        seed: u64,
+        run: u32,
         has_log: bool,
     ) -> (BTreeMap<IpAddr, Experience>, Vec<String>) {
+        let seed = self.seed + u64::from(run);
         let control = Self {
             seed,
             ..self.clone()
         };
         in_virtual_time(seed, async {
             let api = Api::new(has_log);
+            api.vary_latencies(run);
             let mut cluster = Cluster::start(&control, &api, Some(CONTROL)).await.unwrap();
             cluster.programs.lan.count_all_resets();
             control.play_events(&mut cluster).await;
             cluster.wait(30).await;
-            (cluster.take_experience(), api.take_log())
+            let mut experience = cluster.take_experience();
+            let joint_restarts = self
+                .events
+                .iter()
+                .filter(|(event, _)| event.restarts_all_speakers())
+                .count();
+            for of_ip in experience.values_mut() {
+                of_ip.assume_worst_joint_restarts(joint_restarts, self.nodes);
+            }
+            (experience, api.take_log())
         })
     }
 

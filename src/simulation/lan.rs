@@ -16,6 +16,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::api::Api;
+use crate::comparison::NO_LINK;
 use ferrolb::net::memberlist::Hosts;
 use ferrolb::run::speaker::driver::Protocol;
 
@@ -292,6 +293,7 @@ impl Lan {
         let (bfd_reports, bfd) = mpsc::unbounded_channel();
         let mut state = self.lock();
         state.log(node, || "speaker starts".to_owned());
+        state.probes.begin_process(node);
         let (networks, local_network) = (state.networks(node), state.local_network(node));
         let host = &mut state.hosts[node];
         *host = Host {
@@ -369,6 +371,10 @@ impl Lan {
         let node = node.into();
         self.act(|state| {
             if let Some(before) = std::mem::replace(&mut state.unplugged, node) {
+                if let Some(node) = node {
+                    // One link returns at the instant at which another one fails, so that the rings change twice.
+                    state.clients.excuse_connections_through(node, NO_LINK);
+                }
                 state.announce_again(before);
             }
             state.publish_networks();

@@ -34,14 +34,12 @@ mod networks;
 mod nodes;
 mod objects;
 mod programs;
+mod regressions;
 mod routine;
 mod status;
 
-use checks::Format;
-use event::{Deletion, Event};
 use ferrolb::kubernetes::Http;
 use history::History;
-use programs::Manifest;
 
 fn node_name(node: usize) -> String {
     format!("node-{node}")
@@ -83,133 +81,7 @@ fn cluster_recovers_from_random_events() {
 }
 
 #[test]
-fn addresses_leave_a_node_without_a_cable_to_the_clients() {
-    for node in 0..3 {
-        let history = History {
-            seed: 1,
-            manifest: Manifest::ConfigMap,
-            nodes: 3,
-            first: Format::ConfigMap,
-            events: vec![(Event::Unplug(node), 5)],
-        };
-        assert_eq!(history.run(false).0, Ok(()));
-    }
-}
-
-#[test]
-fn configuration_is_known_after_two_updates() {
-    let history = History {
-        seed: 1,
-        manifest: Manifest::ConfigMap,
-        nodes: 3,
-        first: Format::ConfigMap,
-        events: vec![
-            (Event::Break(Format::ConfigMap), 5),
-            (Event::BreakControllerUpdate, 15),
-            (Event::UpdateControllers, 20),
-        ],
-    };
-    assert_eq!(history.run(false).0, Ok(()));
-}
-
-#[test]
-fn restarted_speakers_use_resources_that_come_back() {
-    let history = History {
-        seed: 30653,
-        manifest: Manifest::Resources,
-        nodes: 3,
-        first: Format::Resources,
-        events: vec![
-            (Event::Delete(Deletion::Resources), 65),
-            (Event::UpdateSpeakers, 9),
-            (Event::Break(Format::ConfigMap), 2),
-        ],
-    };
-    assert_eq!(history.run(false).0, Ok(()));
-}
-
-#[test]
-fn all_controllers_find_definitions_that_come_back() {
-    let history = History {
-        seed: 30504,
-        manifest: Manifest::Resources,
-        nodes: 4,
-        first: Format::Resources,
-        events: vec![
-            (Event::Replace(Deletion::Definitions, 11, None), 8),
-            (Event::Delete(Deletion::Resources), 65),
-        ],
-    };
-    assert_eq!(history.run(false).0, Ok(()));
-}
-
-#[test]
-fn new_controllers_report_deleted_definitions() {
-    let history = History {
-        seed: 1106,
-        manifest: Manifest::Resources,
-        nodes: 4,
-        first: Format::Resources,
-        events: vec![
-            (Event::Delete(Deletion::Definitions), 65),
-            (Event::UpdateControllers, 18),
-        ],
-    };
-    assert_eq!(history.run(false).0, Ok(()));
-}
-
-#[test]
-fn configuration_is_known_after_two_quick_updates() {
-    let history = History {
-        seed: 5066,
-        manifest: Manifest::ConfigMap,
-        nodes: 3,
-        first: Format::ConfigMap,
-        events: vec![
-            (Event::Break(Format::ConfigMap), 1),
-            (Event::UpdateControllers, 0),
-            (Event::UpdateControllers, 20),
-        ],
-    };
-    assert_eq!(history.run(false).0, Ok(()));
-}
-
-/// The returning node has missed that another one ranks first by now.
-#[test]
-fn revived_node_does_not_announce_from_an_outdated_view() {
-    let history = History {
-        seed: 149,
-        manifest: Manifest::Metallb,
-        nodes: 4,
-        first: Format::ConfigMap,
-        events: vec![
-            (Event::Unplug(1), 5),
-            (Event::Replace(Deletion::ConfigMap, 8, None), 1),
-            (Event::Unplug(3), 19),
-            (Event::Restart(3, false, 1), 2),
-            (Event::CutNode(0, 17), 4),
-        ],
-    };
-    assert_eq!(history.run(false).0, Ok(()));
-}
-
-/// For two seconds, it forbids everything.
-#[test]
-fn only_pod_of_a_service_stays_after_a_restart_of_the_api_server() {
-    for seconds in 1..=8 {
-        let history = History {
-            seed: seconds,
-            manifest: Manifest::ConfigMap,
-            nodes: 3,
-            first: Format::ConfigMap,
-            events: vec![(Event::RestartApi(seconds), 5), (Event::CutNode(2, 5), 0)],
-        };
-        assert_eq!(history.run(false).0, Ok(()), "{seconds}");
-    }
-}
-
-#[test]
-#[ignore = "takes a quarter of an hour: run by tests/run simulation"]
+#[ignore = "takes half an hour: run by tests/run simulation"]
 fn cluster_recovers_from_many_random_events() {
     let first = variable("SEED", 0);
     let failures = run_all(first..first + variable("HISTORIES", 10_000));
@@ -225,7 +97,7 @@ fn one() {
     }
     let (result, log) = history.run(true);
     println!("{history:?}\n{}\n{result:?}", log.join("\n"));
-    let (_, log) = history.run_control(history.seed, true);
+    let (_, log) = history.run_control(0, true);
     println!("CONTROL\n{}", log.join("\n"));
 }
 

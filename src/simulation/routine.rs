@@ -89,7 +89,8 @@ impl Cluster {
                 .change_faults(&format!("speaker-{node}"), |faults| {
                     api_replies = faults.refuse.is_empty() && !faults.interrupt_list;
                 });
-            lan.begin_shutdown(node, api_replies);
+            let has_speaker = self.programs.speakers[node].is_ready();
+            lan.begin_shutdown(node, api_replies && has_speaker);
             // The kubelet sends SIGTERM, but deletes no pod.
             let speaker = self.programs.controllers.len() + node;
             self.programs.end_process(speaker, true).await;

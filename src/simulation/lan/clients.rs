@@ -17,7 +17,7 @@ const LONGEST_OUTAGE: Duration = Duration::from_millis(4900);
 /// As in `layer2::gratuitous`.
 const REPETITIONS: Duration = Duration::from_millis(4400);
 
-/// Clients begin to use a new IP after this time. With the first pool, speakers announce before they have activated handover.
+/// Clients begin to use a new IP this long after all speakers know its pool. With the first pool, speakers announce before they have activated handover.
 const FIRST_USE: Duration = Duration::from_secs(2);
 
 /// Stands for all connections of this kind, which fare alike.
@@ -78,7 +78,7 @@ impl Clients {
         }
     }
 
-    fn excuse_connections_through(&mut self, node: usize, exception: &'static str) {
+    pub(super) fn excuse_connections_through(&mut self, node: usize, exception: &'static str) {
         for (connection, progress) in &mut self.open {
             if connection.node == Some(node) {
                 progress.exception = Some(exception);
@@ -149,10 +149,20 @@ impl State {
         }
     }
 
+    fn has_speaker_without_pool(&self) -> bool {
+        self.hosts.iter().enumerate().any(|(node, host)| {
+            let subnets = host.metadata.networks.as_ref();
+            self.unplugged != Some(node) && subnets.is_some_and(|subnets| subnets.0.is_empty())
+        })
+    }
+
     fn open_connections(&mut self) {
         let now = now();
         for (ip, node) in self.clients.neighbours.clone() {
             if now < self.clients.first_announced[&ip] + FIRST_USE {
+                if self.has_speaker_without_pool() {
+                    self.clients.first_announced.insert(ip, now);
+                }
                 continue;
             }
             let is_served = self.is_reachable(node) && self.serves(node, ip);

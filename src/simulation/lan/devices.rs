@@ -22,6 +22,13 @@ pub(super) struct SentProbes {
     peak: usize,
 }
 
+impl SentProbes {
+    /// The limit is for one process. A kubelet needs about a second to start the next one, which the simulation can do at once.
+    pub(super) fn begin_process(&mut self, node: usize) {
+        self.recent.remove(&node);
+    }
+}
+
 impl State {
     /// Sends one request for each IP from a node, and returns the replies.
     pub(super) fn probe(&mut self, node: usize, ips: &[IpAddr]) -> BTreeMap<IpAddr, Replies> {
@@ -82,9 +89,15 @@ impl Lan {
         self.lock().others.insert(ip, occupant);
     }
 
-    /// The IPs for which something other than a speaker replies.
+    /// The gateway's IP, and those for which something other than a speaker replies.
     pub(crate) fn occupied(&self) -> BTreeSet<IpAddr> {
-        self.lock().others.keys().copied().collect()
+        let state = self.lock();
+        state
+            .others
+            .keys()
+            .copied()
+            .chain(state.site.gateway)
+            .collect()
     }
 
     /// The IPs that speakers have probed since the last call.
