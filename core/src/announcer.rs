@@ -104,6 +104,15 @@ pub struct Announcer {
     updates: u64,
 }
 
+/// Which Services are processed after an election.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Those that this node has won or lost.
+    MovedServices,
+    /// Something else may have changed too, such as the protected IPs.
+    AllServices,
+}
+
 impl Announcer {
     pub fn new(params: Params) -> Self {
         Self {
@@ -448,6 +457,14 @@ impl Announcer {
 
     /// Elects the owners of all Services after a change of the candidates, and processes those that this node gained or lost, or all.
     fn elect_all(&mut self, change: &CandidateChange) {
+        let scope = match change {
+            CandidateChange::All => Scope::AllServices,
+            _ => Scope::MovedServices,
+        };
+        self.elect_and_process(change, scope);
+    }
+
+    fn elect_and_process(&mut self, change: &CandidateChange, scope: Scope) {
         if *change == CandidateChange::None || self.phase != Phase::Running {
             return;
         }
@@ -467,7 +484,7 @@ impl Announcer {
             let was_ours = service.owner.as_ref() == Some(this_node);
             service.set_owner(owner, &mut self.election);
             let is_ours = service.owner.as_ref() == Some(this_node);
-            if was_ours != is_ours || *change == CandidateChange::All {
+            if was_ours != is_ours || scope == Scope::AllServices {
                 affected.push(key.clone());
             }
         }

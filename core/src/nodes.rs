@@ -18,8 +18,7 @@ pub use self::checks::{Check, KernelProbe};
 pub(crate) use self::checks::{Checks, Interest};
 pub(crate) use self::row::{Row, SpeakerState};
 pub(crate) use self::shared::{CandidateChange, Handicaps, SharedView};
-use self::signals::Gossip;
-pub(crate) use self::signals::Nodes;
+pub(crate) use self::signals::{Gossip, Nodes};
 use crate::view::Node;
 
 mod checks;
@@ -76,18 +75,18 @@ impl NodeTable {
 
     /// Takes a status of memberlist. `members` is `None` if no other speaker has responded, and `hosts` says how the others have departed.
     ///
-    /// Returns how the candidates have changed, and whether the signals that they all gossip have.
+    /// Returns how the candidates have changed, and the signals that they all gossiped before.
     pub(crate) fn set_members(
         &mut self,
         now: Instant,
         members: Option<BTreeMap<Name, Metadata>>,
         hosts: &Hosts,
-    ) -> (CandidateChange, bool) {
+    ) -> (CandidateChange, Gossip) {
         if members.is_some() && !self.shared.has_members() {
             self.joining_until = Some(now + row::JOINING);
         }
         let change = self.shared.set_members(members.as_ref());
-        let has_new_signals = self.set_speakers(members.unwrap_or_default());
+        let former_signals = self.set_speakers(members.unwrap_or_default());
         let outage = self.tolerated_outage();
         for (name, row) in &mut self.rows {
             if row.is_member() && !self.speakers.contains_key(name) {
@@ -106,14 +105,14 @@ impl NodeTable {
                 row.hear(now, metadata, outage);
             }
         }
-        (change, has_new_signals)
+        (change, former_signals)
     }
 
-    /// Replaces what the speakers gossip. Returns whether the election's part of it has changed.
-    pub(crate) fn set_speakers(&mut self, speakers: BTreeMap<Name, Metadata>) -> bool {
+    /// Replaces what the speakers gossip. Returns the election's part of what they gossiped before.
+    pub(crate) fn set_speakers(&mut self, speakers: BTreeMap<Name, Metadata>) -> Gossip {
         self.speakers = speakers;
         let gossip = Gossip::new(&self.speakers);
-        std::mem::replace(&mut self.shared.gossip, gossip) != self.shared.gossip
+        std::mem::replace(&mut self.shared.gossip, gossip)
     }
 
     pub(crate) fn set_ready_pods(&mut self, nodes: Option<Nodes>) -> CandidateChange {

@@ -6,10 +6,10 @@ use std::time::Instant;
 
 use ferrolb_protocols::memberlist::{Forwarding, Hosts, Metadata};
 
-use super::Announcer;
 use super::event::Drain;
+use super::{Announcer, Scope};
 use crate::log::format_list;
-use crate::nodes::CandidateChange;
+use crate::nodes::{CandidateChange, Gossip};
 
 impl Announcer {
     pub(super) fn set_members(
@@ -28,20 +28,43 @@ impl Announcer {
                     .collect()
             });
         let affected = self.election.ownership.set_others(held);
-        let (change, has_new_signals) = self.nodes.set_members(now, members, hosts);
+        let (change, former_signals) = self.nodes.set_members(now, members, hosts);
         let protected = self.update_protected_ips();
         self.election
             .ownership
             .set_partitioned(self.nodes.shared().is_in_minority());
         self.log_speakers(&change);
         match affected {
-            Some(addresses) if !has_new_signals => {
+            Some(addresses) if former_signals == self.nodes.shared().gossip => {
                 self.elect_all(&change);
                 self.elect_addresses(&[addresses, protected].concat());
+            }
+            Some(addresses)
+                if addresses.is_empty() && self.others_keep_ranks(&change, &former_signals) =>
+            {
+                // A full election takes a hash for each Service and node, and would delay the failover in a large cluster.
+                self.elect_and_process(&change, Scope::AllServices);
             }
             _ => self.elect_all(&CandidateChange::All),
         }
         self.update_drained();
+    }
+
+    /// Whether speakers have only joined or departed, and the other nodes rank as before.
+    fn others_keep_ranks(&self, change: &CandidateChange, before: &Gossip) -> bool {
+        let CandidateChange::Some { better: joined, .. } = change else {
+            return false;
+        };
+        let shared = self.nodes.shared();
+        let mut others = shared
+            .members()
+            .into_iter()
+            .flat_map(|members| members.difference(joined));
+        let mut node_ips = before.node_ips().chain(shared.gossip.node_ips());
+        others.all(|node| before.agrees_about(&shared.gossip, node))
+            && node_ips.all(|ip| {
+                before.owners_of(ip) == shared.gossip.owners_of(ip) || !self.is_assigned(ip)
+            })
     }
 
     /// Sets whether a false alarm would reset connections: see [`Handover::gap`](crate::handover::Handover::gap).

@@ -74,6 +74,30 @@ impl Gossip {
         }
     }
 
+    /// Whether a node has the same signals in both.
+    pub(crate) fn agrees_about(&self, other: &Self, node: &str) -> bool {
+        // The last two are about IPs. A new field must not be forgotten here.
+        let Self {
+            networks,
+            has_no_network,
+            pod_network,
+            forwarding,
+            missing_interfaces,
+            ip_owners: _,
+            gateways: _,
+        } = self;
+        networks.get(node) == other.networks.get(node)
+            && has_no_network.get(node) == other.has_no_network.get(node)
+            && pod_network.get(node) == other.pod_network.get(node)
+            && forwarding.get(node) == other.forwarding.get(node)
+            && missing_interfaces.get(node) == other.missing_interfaces.get(node)
+    }
+
+    /// The IPs of all nodes with a live speaker.
+    pub(crate) fn node_ips(&self) -> impl Iterator<Item = IpAddr> {
+        self.ip_owners.keys().copied()
+    }
+
     /// The subnets in which clients reach each node.
     pub(crate) fn networks(&self) -> &ByNode<Networks> {
         &self.networks
