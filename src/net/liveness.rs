@@ -8,25 +8,25 @@ use std::time::Duration;
 use ferrolb_core::nodes::KernelProbe;
 use ferrolb_protocols::layer2::echo;
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, select_all};
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// The kubelet's port.
 const KUBELET: u16 = 10250;
 
-/// The probes for a node whose speaker is silent, with their delays. The kubelet is probed only if the first ping gets no reply, because it
+/// The probes for a node whose speaker is silent, in rounds. The kubelet is probed only if the first ping gets no reply, because it
 /// logs each connection.
-const PROBES: [(Duration, Probe); 4] = [
-    (Duration::ZERO, Probe::Ping),
-    (Duration::from_millis(50), Probe::Ping),
-    (Duration::from_millis(50), Probe::Connect),
-    (Duration::from_millis(100), Probe::Ping),
+const ROUNDS: [&[Probe]; 3] = [
+    &[Probe::Ping],
+    &[Probe::Ping, Probe::Connect],
+    &[Probe::Ping],
 ];
 
-/// Shorter than the indirect pings of a heartbeat check take, so that the probes do not delay its verdict.
-const TIMEOUT: Duration = Duration::from_millis(150);
+/// All rounds together are shorter than the indirect pings of a heartbeat check take, so that the probes do not delay its verdict.
+const ROUND: Duration = Duration::from_millis(50);
 
 /// How long a single ping waits. Nodes that need longer are never declared dead.
 const PING_TIMEOUT: Duration = Duration::from_millis(50);
@@ -60,15 +60,15 @@ pub async fn run(send: LivenessFn, probe: KernelProbe) -> bool {
 
 /// Whether the kernel of a node replies to any of the probes in time.
 pub async fn kernel_replies(probe: LivenessFn, address: IpAddr) -> bool {
-    let probes = PROBES.map(|(delay, kind)| {
-        let probe = probe.clone();
-        async move {
-            sleep(delay).await;
-            probe(address, kind).await;
+    let mut running = FuturesUnordered::new();
+    // Each round has its own timeout. After a stall of this process, a common one could be over before any probe was sent.
+    for round in ROUNDS {
+        running.extend(round.iter().map(|kind| probe(address, *kind)));
+        if timeout(ROUND, running.next()).await.is_ok() {
+            return true;
         }
-        .boxed()
-    });
-    timeout(TIMEOUT, select_all(probes)).await.is_ok()
+    }
+    false
 }
 
 /// Completes when the node replies, and otherwise never.
@@ -104,5 +104,28 @@ async fn ping(address: IpAddr) -> io::Result<()> {
         if echo::is_reply(address, id, &packet[..length]) {
             return Ok(());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn stall_of_this_process_is_no_timeout() {
+        // As with a socket, a reply is seen only after the task has run again.
+        let probe: LivenessFn = Arc::new(|_, _| {
+            async {
+                for _ in 0..2 {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+            }
+            .boxed()
+        });
+        let (has_replied, ()) = tokio::join!(
+            kernel_replies(probe, IpAddr::from([192, 0, 2, 1])),
+            tokio::time::advance(Duration::from_secs(1)),
+        );
+        assert!(has_replied);
     }
 }

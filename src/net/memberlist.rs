@@ -2,7 +2,7 @@
 //!
 //! They are served by a thread of their own, because the other members declare a speaker dead if it replies late.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
@@ -28,6 +28,10 @@ mod tests;
 
 /// Datagrams that are read at a time.
 const BATCH: usize = 64;
+
+/// Datagrams without a ping that are handled before the socket is read again, and the most that pings can overtake.
+const DEFERRED_BATCH: usize = 8;
+const MAX_DEFERRED: usize = 256;
 
 /// Longest UDP datagram.
 const MAX_DATAGRAM: usize = 65_536;
@@ -264,6 +268,7 @@ impl Gossiper {
         mut events: mpsc::Receiver<Event>,
     ) {
         let mut buffer = vec![0; MAX_DATAGRAM];
+        let mut deferred = VecDeque::new();
         while !self.send_outputs() {
             let counters = self.list.counters();
             self.counters
@@ -277,13 +282,14 @@ impl Gossiper {
                 Some(event) = events.recv() => event(&mut self),
                 _ = self.socket.readable() => {}
                 () = sleep_until(deadline) => {}
+                () = tokio::task::yield_now(), if !deferred.is_empty() => {}
             }
             // Receive before running the timers, because the reply that a deadline waits for may have arrived.
-            let deferred = self.receive(&mut buffer);
+            self.receive(&mut buffer, &mut deferred);
             if self.send_outputs() {
                 return;
             }
-            for input in deferred {
+            for input in deferred.drain(..deferred.len().min(DEFERRED_BATCH)) {
                 self.list.handle(Instant::now(), input);
             }
             let now = Instant::now();
@@ -293,10 +299,9 @@ impl Gossiper {
         }
     }
 
-    /// Reads a batch of datagrams, and handles the pings and their replies. Returns the others in their order, because they can wait.
-    fn receive(&mut self, buffer: &mut [u8]) -> Vec<Input> {
-        let mut deferred = Vec::new();
-        for _ in 0..BATCH {
+    /// Reads a batch of datagrams, and handles the pings and their replies. Queues the others in their order, because they can wait.
+    fn receive(&mut self, buffer: &mut [u8], deferred: &mut VecDeque<Input>) {
+        for _ in 0..BATCH.min(MAX_DEFERRED - deferred.len()) {
             // An error reports that a sent packet was undeliverable. Pings detect unreachable members.
             let Ok((length, from)) = self.socket.try_recv_from(buffer) else {
                 break;
@@ -330,10 +335,9 @@ impl Gossiper {
             if is_probe {
                 self.list.handle(Instant::now(), input);
             } else {
-                deferred.push(input);
+                deferred.push_back(input);
             }
         }
-        deferred
     }
 
     /// Returns whether this node has left.
@@ -361,19 +365,19 @@ impl Gossiper {
         false
     }
 
-    fn probe_kernel(&self, name: Name, ip: IpAddr) {
+    fn probe_kernel(&mut self, name: Name, ip: IpAddr) {
         let Some(probe) = self.probe_kernel.clone() else {
-            return;
+            return self.list.handle(Instant::now(), Input::KernelSilent(name));
         };
         let events = self.events.clone();
         tokio::spawn(async move {
-            if kernel_replies(probe, ip).await {
-                let report = |gossiper: &mut Gossiper| {
-                    let input = Input::KernelReplied(name);
-                    gossiper.list.handle(Instant::now(), input);
-                };
-                let _ = events.send(Box::new(report)).await;
-            }
+            let input = if kernel_replies(probe, ip).await {
+                Input::KernelReplied(name)
+            } else {
+                Input::KernelSilent(name)
+            };
+            let report = |gossiper: &mut Gossiper| gossiper.list.handle(Instant::now(), input);
+            let _ = events.send(Box::new(report)).await;
         });
     }
 

@@ -208,6 +208,7 @@ enum Event {
     Request(usize, u32, Vec<u8>),
     Reply(usize, u32, Option<Vec<u8>>),
     KernelReply(usize),
+    KernelSilence(usize),
     BgpUp(u32, PeerId),
     /// BFD detects whether the host is cut off.
     Bfd(u32),

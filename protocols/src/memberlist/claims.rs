@@ -122,8 +122,11 @@ impl Memberlist {
             suspected_for: Duration::ZERO,
             node,
         };
+        // A refutation changes nothing but the incarnation.
+        if live.is_none_or(|before| before.node.meta != member.node.meta) {
+            self.note_change_of(&member);
+        }
         self.members.others.insert(member.node.name.clone(), member);
-        self.members_changed = true;
     }
 
     /// When an unknown node becomes visible. Many that start together do so in groups, because each status repeats all elections.
@@ -154,6 +157,7 @@ impl Memberlist {
         if claim.node == self.members.own.name {
             return self.refute(claim.incarnation, &claim.from, "suspect");
         }
+        let own_name = self.members.own.name.clone();
         let size = self.members.size();
         let now = self.members.now;
         let Some(member) = self.members.claimed(claim) else {
@@ -171,6 +175,13 @@ impl Memberlist {
                 member.changed = now;
                 member.suspicion = Some(Suspicion::new(now, claim.from.clone(), size));
                 self.counters.suspicions += 1;
+                self.has_suspects = true;
+                if claim.from == own_name {
+                    // While many speakers join, gossip can take longer to reach the suspect than the suspicion lasts.
+                    let address = member.node.address();
+                    self.members
+                        .send(address, &[Message::Suspect(claim.clone())]);
+                }
                 tracing::debug!(
                     event = "memberSuspect",
                     member = %claim.node,
@@ -227,7 +238,7 @@ impl Memberlist {
                 "node is dead"
             );
         }
-        self.members_changed = true;
+        self.note_change();
         self.gossip
             .push(&claim.node, &Message::Dead(claim.clone()), true);
     }
@@ -264,13 +275,21 @@ impl Memberlist {
             .push(&own.name, &Message::Alive(own.clone()), true);
     }
 
+    pub(super) fn suspects(&self) -> impl Iterator<Item = (&Node, &Suspicion)> {
+        self.members
+            .others
+            .values()
+            .take_while(|_| self.has_suspects)
+            .filter_map(|member| Some((&member.node, member.suspicion.as_ref()?)))
+    }
+
     pub(super) fn expire_suspicions(&mut self) {
-        let now = self.members.now;
-        let has_expired = |suspicion: &Suspicion| suspicion.deadline() <= now;
-        let members = self.members.others.values();
-        let expired = members.filter(|member| member.suspicion.as_ref().is_some_and(has_expired));
-        let claims: Vec<Claim> = expired
-            .map(|member| self.members.claim_about(&member.node))
+        let has_suspects = self.suspects().next().is_some();
+        self.has_suspects = has_suspects;
+        let claims: Vec<Claim> = self
+            .suspects()
+            .filter(|(_, suspicion)| suspicion.deadline() <= self.members.now)
+            .map(|(node, _)| self.members.claim_about(node))
             .collect();
         for claim in claims {
             self.dead(&claim);

@@ -13,7 +13,6 @@ use super::message::{HeldMessage, Message, Node, State, Topic};
 use super::metadata::Metadata;
 use super::probe::Prober;
 use super::push_pull::PushPull;
-use super::suspicion::Suspicion;
 use super::warnings::Warnings;
 use crate::random::Random;
 
@@ -30,8 +29,10 @@ const STATUS_DELAY_PER_MEMBER: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub struct Memberlist {
     pub(super) members: Members,
-    /// Whether members have changed since the last update of heartbeats and status.
-    pub(super) members_changed: bool,
+    /// Whether members have changed since the last update of heartbeats and sharing.
+    members_changed: bool,
+    /// While this is false, no input has to look at the suspicions of all members.
+    pub(super) has_suspects: bool,
     leaving_until: Option<Instant>,
     /// When to report [`Output::Revived`].
     pub(super) revived_at: Option<Instant>,
@@ -61,6 +62,7 @@ impl Memberlist {
         };
         Self {
             members_changed: true,
+            has_suspects: false,
             leaving_until: None,
             revived_at: None,
             gossip: Gossip::new(now),
@@ -70,8 +72,11 @@ impl Memberlist {
             sharing: Topic::ALL
                 .map(|topic| Sharing::new(topic, process, config.metadata.shared(topic))),
             status: Status::Joining,
-            status_at: None,
-            counters: Counters::default(),
+            status_at: Some(now),
+            counters: Counters {
+                members: 1,
+                ..Counters::default()
+            },
             warnings: Warnings::default(),
             omitted_metadata: Vec::new(),
             members: Members {
@@ -103,7 +108,6 @@ impl Memberlist {
         let watched = &self.heartbeats.watched;
         let reliable = watched.iter().filter(|watch| watch.is_reliable());
         Counters {
-            members: 1 + self.members.live().count() as u64,
             heartbeat_peers: watched.len() as u64,
             heartbeat_peers_reliable: reliable.count() as u64,
             ..self.counters
@@ -132,6 +136,21 @@ impl Memberlist {
         };
         self.run_timers();
         answer
+    }
+
+    fn receive_all(&mut self, from: SocketAddr, messages: Vec<Message>) {
+        let own_name = &self.members.own.name;
+        let is_suspected = messages
+            .iter()
+            .any(|message| matches!(message, Message::Suspect(claim) if claim.node == *own_name));
+        for message in messages {
+            self.receive(from, message);
+        }
+        if is_suspected && !self.members.is_leaving {
+            // A refutation goes only to known members, and only once. While many speakers start, the sender may have missed it.
+            let alive = Message::Alive(self.members.own.clone());
+            self.members.send(from, &[alive]);
+        }
     }
 
     fn receive(&mut self, from: SocketAddr, message: Message) {
@@ -189,7 +208,26 @@ impl Memberlist {
             // The first status waits for the addresses of all members.
             _ => now,
         };
+        self.update_status_by(due);
+    }
+
+    fn update_status_by(&mut self, due: Instant) {
         self.status_at = Some(self.status_at.map_or(due, |at| at.min(due)));
+    }
+
+    /// Has a change of the members applied and reported after the current input.
+    pub(super) fn note_change(&mut self) {
+        self.members_changed = true;
+        self.update_status_by(self.members.now);
+    }
+
+    /// The same for a member that may not be visible yet. Each status copies all members, and a hundred can join at once.
+    pub(super) fn note_change_of(&mut self, member: &Member) {
+        self.members_changed = true;
+        self.update_status_by(match &self.status {
+            Status::Members(known) if !known.contains_key(&member.node.name) => member.visible_at,
+            _ => self.members.now,
+        });
     }
 
     /// Detects that this process was stalled. Missing responses are then not the fault of other nodes.
@@ -201,7 +239,16 @@ impl Memberlist {
             return;
         }
         self.heartbeats.exclude_stall(now, late);
-        self.prober.drop_urgent_relays();
+        self.prober.exclude_stall(late);
+        for member in self.members.others.values_mut() {
+            if let Some(suspicion) = &mut member.suspicion {
+                suspicion.since = if late < STALL {
+                    (suspicion.since + late).min(now)
+                } else {
+                    now
+                };
+            }
+        }
         if late < STALL {
             return;
         }
@@ -214,13 +261,7 @@ impl Memberlist {
             );
         }
         self.prober.probe = None;
-        for member in self.members.others.values_mut() {
-            if let Some(suspicion) = &mut member.suspicion {
-                suspicion.since = now;
-            }
-        }
-        // Other nodes may have declared this node dead.
-        self.push_pull.next_sync = now;
+        self.push_pull.sync_after_stall(now);
     }
 
     fn run_timers(&mut self) {
@@ -242,7 +283,7 @@ impl Memberlist {
             for sharing in &mut self.sharing {
                 sharing.update(&self.members);
             }
-            self.status_at = Some(now);
+            self.counters.members = 1 + self.members.live().count() as u64;
         }
         if self.status_at.is_some_and(|at| at <= now) {
             self.update_status();
@@ -274,7 +315,9 @@ impl Memberlist {
                             .send_to_all(&Message::Alive(self.members.own.clone()));
                     }
                 }
-                self.members_changed |= self.push_pull.joining.is_empty();
+                if self.push_pull.joining.is_empty() {
+                    self.note_change();
+                }
             }
             Err(error) => {
                 if self.may_warn("memberlistPushPull") {
@@ -287,7 +330,7 @@ impl Memberlist {
                 }
                 if self.push_pull.joining.is_empty() {
                     self.push_pull.first_join_until = None;
-                    self.members_changed = true;
+                    self.note_change();
                 }
             }
         }
@@ -369,7 +412,7 @@ impl Memberlist {
         if meta != own.meta && !self.members.is_leaving {
             own.meta = meta;
             own.incarnation += 1;
-            self.members_changed = true;
+            self.note_change();
             self.broadcast_own();
             // Address ownership may depend on this change, and gossip takes several rounds in a large cluster.
             self.members
@@ -382,7 +425,7 @@ impl Memberlist {
             return;
         }
         self.leaving_until = Some(self.members.now + LEAVE_TIMEOUT);
-        self.members_changed = true;
+        self.note_change();
         self.prober.probe = None;
         // The rings keep the last holdings of a node while its speaker is away.
         let name = self.members.own.name.clone();
@@ -408,11 +451,7 @@ impl Memberlist {
         self.advance_clock(now);
         match input {
             Input::Tick => {}
-            Input::Datagram { from, messages } => {
-                for message in messages {
-                    self.receive(from, message);
-                }
-            }
+            Input::Datagram { from, messages } => self.receive_all(from, messages),
             Input::StreamAck { seq_no } => {
                 if let Some(member) = self.prober.receive_stream_ack(seq_no)
                     && self.may_warn("memberWithoutUDP")
@@ -428,9 +467,12 @@ impl Memberlist {
                 let now = self.members.now;
                 self.heartbeats.receive_kernel_reply(&name, now);
             }
+            Input::KernelSilent(name) => self.heartbeats.receive_kernel_silence(&name),
             Input::PushPulled { with, result } => self.finish_push_pull(with, result),
             Input::Peers(peers) => {
-                self.members_changed |= self.push_pull.set_peers(&self.members, peers);
+                if self.push_pull.set_peers(&self.members, peers) {
+                    self.note_change();
+                }
             }
             Input::Metadata(metadata) => self.set_metadata(&metadata),
             Input::Leave => self.leave(),
@@ -444,15 +486,15 @@ impl Memberlist {
 
     /// When to send [`Input::Tick`]. It may be early, late or repeated.
     pub fn next_deadline(&self) -> Option<Instant> {
-        let members = self.members.others.values();
-        let suspicions = members.filter_map(|member| member.suspicion.as_ref());
         [
             self.status_at,
             self.gossip.deadline(),
             self.prober.deadline(),
             self.heartbeats.deadline(),
             self.sharing.iter().filter_map(Sharing::deadline).min(),
-            suspicions.map(Suspicion::deadline).min(),
+            self.suspects()
+                .map(|(_, suspicion)| suspicion.deadline())
+                .min(),
             self.push_pull.deadline(),
             self.leaving_until,
             self.revived_at,

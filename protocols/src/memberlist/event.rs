@@ -31,6 +31,8 @@ pub enum Input {
     StreamAck { seq_no: u32 },
     /// The node's kernel has replied to an [`Output::ProbeKernel`].
     KernelReplied(Name),
+    /// An [`Output::ProbeKernel`] has had no reply, or cannot be carried out.
+    KernelSilent(Name),
     /// The result of a push/pull started by [`Output::Dial`].
     PushPulled {
         with: SocketAddr,
@@ -54,7 +56,7 @@ pub enum Output {
         request: Message,
         deadline: Instant,
     },
-    /// A speaker does not ack heartbeats: find out whether its node's kernel replies. Without a reply, the heartbeats decide alone.
+    /// A speaker does not ack heartbeats: find out whether its node's kernel replies. The verdict waits for the result.
     ProbeKernel { name: Name, ip: IpAddr },
     /// Other members had declared this node dead, and have had time to withdraw the addresses that they took over.
     Revived,

@@ -57,6 +57,9 @@ const PING_TIMEOUT: Duration = Duration::from_secs(1);
 const MIN_ACKS: u32 = 10;
 const MIN_QUALITY: u32 = 600;
 
+/// The most pings without an ack on a path that is new, slow or lossy. Heartbeats thereby slow down when speakers are short of CPU.
+const UNRELIABLE_WINDOW: usize = 2;
+
 const WATCHED: usize = 3;
 const HELPERS: usize = 3;
 
@@ -74,7 +77,7 @@ pub(super) const fn is_heartbeat(seq_no: u32) -> bool {
 pub(super) struct Heartbeats {
     own: u32,
     /// All other speakers with heartbeats.
-    peers: Vec<Member>,
+    peers: Vec<SocketAddr>,
     /// Whether there is only one other member.
     is_pair: bool,
     pub(super) watched: Vec<Watch>,
@@ -100,6 +103,8 @@ struct IndirectCheck {
     seq_no: u32,
     since: Instant,
     retry_at: Instant,
+    /// In a process that is short of CPU, the probe of the kernel can end later than the indirect pings.
+    is_kernel_silent: bool,
     /// The helpers, and whether their indirect ping was acked.
     answers: Vec<(SocketAddr, Option<bool>)>,
 }
@@ -150,7 +155,8 @@ impl Watch {
         }
     }
 
-    fn ping(&mut self, now: Instant, seq_no: u32) {
+    /// Returns whether to send the ping that is due.
+    fn ping(&mut self, now: Instant, seq_no: u32) -> bool {
         let interval = if self.check.is_some() {
             URGENT_INTERVAL
         } else {
@@ -163,11 +169,13 @@ impl Watch {
         {
             self.sent.pop_front();
             // If there are no acks at all, the speaker may have failed rather than the path.
-            if self.silence(now) < SILENCE {
+            if self.silence(now) < SILENCE || !self.is_reliable() {
                 self.rate(false);
             }
         }
-        self.sent.push_back((seq_no, now));
+        let may_send = self.is_reliable() || self.sent.len() < UNRELIABLE_WINDOW;
+        self.sent.extend(may_send.then_some((seq_no, now)));
+        may_send
     }
 
     /// If the speaker is dead, returns for how long it has not acked.
@@ -184,7 +192,7 @@ impl Watch {
         } else {
             2 * count(Some(false)) >= asked
         };
-        let is_dead = is_confirmed && waited >= CHECK_DURATION;
+        let is_dead = is_confirmed && check.is_kernel_silent && waited >= CHECK_DURATION;
         if is_reached || is_dead {
             self.check = None;
             self.paused_until = now + PAUSE;
@@ -232,16 +240,18 @@ impl Heartbeats {
     pub(super) fn update(&mut self, members: &mut Members) {
         let enabled = Metadata::decode(&members.own.meta).fast_detection && !members.is_leaving;
         let is_peer = |member: &&Member| enabled && member.metadata.fast_detection;
-        self.peers = members.live().filter(is_peer).cloned().collect();
+        let mut peers: Vec<&Member> = members.live().filter(is_peer).collect();
         self.is_pair = members.live().count() == 1;
         let own = self.own;
-        self.peers.sort_by_cached_key(|peer| {
+        peers.sort_by_cached_key(|peer| {
             crc32fast::hash(peer.node.name.as_bytes()).wrapping_sub(own)
         });
+        self.peers = peers.iter().map(|peer| peer.node.address()).collect();
+        let nearest: Vec<Member> = peers.into_iter().take(WATCHED).cloned().collect();
         let mut old = std::mem::take(&mut self.watched);
         // If all pings leave together, the thread wakes up less often.
         let mut next_ping = old.first().map(|watch| watch.next_ping);
-        for peer in self.peers.iter().take(WATCHED) {
+        for peer in &nearest {
             let id = |peer: &Member| (peer.node.name.clone(), peer.node.address());
             let same = |watch: &mut Watch| id(&watch.peer) == id(peer);
             let known = old.extract_if(.., same).next();
@@ -325,6 +335,16 @@ impl Heartbeats {
         }
     }
 
+    pub(super) fn receive_kernel_silence(&mut self, name: &Name) {
+        for watch in &mut self.watched {
+            if watch.peer.node.name == *name
+                && let Some(check) = &mut watch.check
+            {
+                check.is_kernel_silent = true;
+            }
+        }
+    }
+
     fn next_seq_no(&mut self) -> u32 {
         self.last_seq_no = self.last_seq_no.wrapping_add(1) | FIRST_SEQ_NO;
         self.last_seq_no
@@ -345,9 +365,10 @@ impl Heartbeats {
             if self.watched[index].next_ping <= now {
                 let seq_no = self.next_seq_no();
                 let watch = &mut self.watched[index];
-                watch.ping(now, seq_no);
-                let (to, node) = (watch.peer.node.address(), watch.peer.node.name.clone());
-                members.send(to, &[Message::Ping { seq_no, node }]);
+                if watch.ping(now, seq_no) {
+                    let (to, node) = (watch.peer.node.address(), watch.peer.node.name.clone());
+                    members.send(to, &[Message::Ping { seq_no, node }]);
+                }
             }
             let watch = &mut self.watched[index];
             if let Some(silence) = watch.continue_check(members) {
@@ -364,7 +385,7 @@ impl Heartbeats {
             watched
                 .any(|watch| watch.peer.node.address() == address && watch.silence(now) >= SILENCE)
         };
-        let addresses = self.peers.iter().map(|peer| peer.node.address());
+        let addresses = self.peers.iter().copied();
         let mut helpers: Vec<SocketAddr> = addresses.filter(|helper| !silent(*helper)).collect();
         members.random.shuffle_front(&mut helpers, HELPERS);
         helpers.truncate(HELPERS);
@@ -384,6 +405,7 @@ impl Heartbeats {
             seq_no,
             since: now,
             retry_at: now,
+            is_kernel_silent: false,
             answers: helpers.into_iter().map(|helper| (helper, None)).collect(),
         });
     }

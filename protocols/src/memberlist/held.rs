@@ -97,6 +97,9 @@ pub(super) struct Sharing {
     /// The last change of each address, keyed by the version that made the change.
     changes: BTreeMap<u64, IpAddr>,
     others: BTreeMap<Name, State>,
+    /// Whether no peer was [waiting](Sharing::waiting) at the last tick, and nothing has changed since. A heartbeat then costs the same in
+    /// a cluster of any size.
+    is_settled: bool,
     wait_until: Option<Instant>,
     budget: Budget,
 }
@@ -113,6 +116,7 @@ impl Sharing {
             version: changes.last_key_value().map_or(1, |(version, _)| *version),
             changes,
             others: BTreeMap::new(),
+            is_settled: false,
             wait_until: None,
             budget: Budget::default(),
         }
@@ -127,6 +131,7 @@ impl Sharing {
         if own == self.own {
             return;
         }
+        self.is_settled = false;
         if self.own.is_none() && own.is_some() {
             // The other speakers may not have noticed that this one did not take part.
             self.process = self.process.wrapping_add(1);
@@ -172,6 +177,7 @@ impl Sharing {
 
     /// Replaces the other speakers that take part in the topic.
     fn set_peers(&mut self, now: Instant, peers: BTreeMap<Name, Peer>) {
+        self.is_settled = false;
         let mut before = std::mem::take(&mut self.others);
         let state = |(name, peer): (Name, Peer)| {
             let known = before
@@ -231,6 +237,7 @@ impl Sharing {
         let Some(other) = self.others.get_mut(&*message.node) else {
             return (Update::None, None);
         };
+        self.is_settled = false;
         match message.content {
             HeldPayload::Confirmed(version) => {
                 // A reply to a duplicate would be confirmed too, so that duplicates would multiply (RFC 1123 §4.2.3.1).
@@ -313,9 +320,13 @@ impl Sharing {
 
     /// The live peers that lack this speaker's addresses, or whose addresses this speaker lacks.
     fn waiting(&self) -> impl Iterator<Item = (&Name, &State)> {
-        self.others.iter().filter(|(_, state)| {
-            state.peer.is_live && (state.confirmed != Some(self.version) || state.held.is_none())
-        })
+        self.others
+            .iter()
+            .take_while(|_| !self.is_settled)
+            .filter(|(_, state)| {
+                state.peer.is_live
+                    && (state.confirmed != Some(self.version) || state.held.is_none())
+            })
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -333,6 +344,8 @@ impl Sharing {
     }
 
     pub(super) fn tick(&mut self, now: Instant, own_name: &Name) -> Vec<(SocketAddr, HeldMessage)> {
+        let is_settled = self.waiting().next().is_none();
+        self.is_settled = is_settled;
         let mut messages = Vec::new();
         while let Some((name, other)) = self.next_peer(now) {
             let (name, address) = (name.clone(), other.peer.address);

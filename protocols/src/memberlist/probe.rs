@@ -244,8 +244,13 @@ impl Prober {
         self.relays.push(relay);
     }
 
-    /// Drops the heartbeats relayed for other nodes, which no longer wait for the result.
-    pub(super) fn drop_urgent_relays(&mut self) {
+    /// Excludes the time for which this process was stalled. A speaker that is short of CPU thereby probes less often and waits longer,
+    /// as with the local health multiplier of HashiCorp's memberlist.
+    pub(super) fn exclude_stall(&mut self, late: Duration) {
+        if let Some(probe) = &mut self.probe {
+            probe.deadline += late;
+        }
+        // The nodes that have asked for these heartbeats no longer wait for the result.
         self.relays
             .retain(|relay| !is_heartbeat(relay.their_seq_no));
     }

@@ -24,10 +24,14 @@ const FIRST_JOIN: Duration = Duration::from_secs(3);
 
 const MAX_JOINS: usize = 8;
 
+/// Stalls with less time between them show a lack of CPU, which a push/pull after each of them would make worse.
+const STARVATION: Duration = Duration::from_secs(10);
+
 #[derive(Debug)]
 pub(super) struct PushPull {
     pub(super) next_sync: Instant,
     next_join: Instant,
+    last_stall: Option<Instant>,
     /// The addresses of all other speakers.
     peers: Option<BTreeSet<SocketAddr>>,
     pub(super) joining: BTreeSet<SocketAddr>,
@@ -40,6 +44,7 @@ impl PushPull {
         Self {
             next_sync: now + random.within(SYNC_INTERVAL),
             next_join: now,
+            last_stall: None,
             peers: None,
             joining: BTreeSet::new(),
             first_join_until: None,
@@ -76,6 +81,17 @@ impl PushPull {
             self.next_join = members.now;
         }
         is_new
+    }
+
+    /// Other nodes may have declared this node dead while it was stalled.
+    pub(super) fn sync_after_stall(&mut self, now: Instant) {
+        if self
+            .last_stall
+            .replace(now)
+            .is_none_or(|last| now >= last + STARVATION)
+        {
+            self.next_sync = now;
+        }
     }
 
     /// Tries the speakers that are not members at once. The running attempts began during a partition, and wait for their timeout.
@@ -129,7 +145,9 @@ impl PushPull {
             .filter(|peer| !live.contains(peer) && !self.joining.contains(peer))
             .copied()
             .collect();
-        let free = MAX_JOINS.saturating_sub(self.joining.len());
+        // The members try too, and the cost of a push/pull grows with their number.
+        let limit = MAX_JOINS.div_ceil(1 + live.len() / MAX_JOINS);
+        let free = limit.saturating_sub(self.joining.len());
         members.random.shuffle_front(&mut missing, free);
         missing.truncate(free);
         self.joining.extend(&missing);

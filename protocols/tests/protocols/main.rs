@@ -8,4 +8,5 @@ mod captured;
 mod log;
 mod memberlist_golden;
 mod memberlist_sim;
+mod memberlist_suspicion;
 mod network;

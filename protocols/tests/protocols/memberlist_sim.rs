@@ -109,6 +109,37 @@ fn heartbeats_leave_a_node_whose_kernel_replies_to_memberlist() {
 }
 
 #[test]
+fn heartbeats_wait_for_the_result_of_the_kernel_probe() {
+    for nodes in [2, 3, 10] {
+        let mut network = Network::new(nodes, 73, true).settled();
+        network.has_stuck_kernel_probes = true;
+        let took = detection(&mut network);
+        assert!((secs(4)..secs(13)).contains(&took), "{nodes}: {took:?}");
+    }
+}
+
+#[test]
+fn heartbeats_slow_down_while_acks_are_late() {
+    let mut network = Network::new(2, 74, true).settled();
+    let mut datagrams_with_stalls = |rounds| {
+        let before = network.datagrams;
+        network.kernels.extend(0..2);
+        for _ in 0..rounds {
+            network.stall(1);
+            network.run_for(millis(900));
+            network.resume(1);
+            network.run_for(millis(10));
+        }
+        (network.datagrams - before) / rounds
+    };
+    datagrams_with_stalls(5);
+    // At the full rate, the pings of node 0 and their acks alone would be 18.
+    let datagrams = datagrams_with_stalls(10);
+    assert!(datagrams < 15, "{datagrams}");
+    assert!(network.deaths().is_empty());
+}
+
+#[test]
 fn node_learns_that_it_was_declared_dead() {
     for changes_metadata in [false, true] {
         let mut network = Network::new(3, 74, true).settled();

@@ -74,6 +74,8 @@ pub(crate) struct Network {
     pub(crate) deaf: BTreeSet<usize>,
     /// Nodes whose kernel replies to probes, whatever their process does.
     pub(crate) kernels: BTreeSet<usize>,
+    /// Whether probes of kernels have no result, as in a process that is short of CPU.
+    pub(crate) has_stuck_kernel_probes: bool,
     /// The node of each [`Output::Revived`].
     pub(crate) revived: Vec<usize>,
     pub(crate) log: Vec<Line>,
@@ -86,7 +88,7 @@ pub(crate) fn name(node: usize) -> Name {
     format!("node-{node}").into()
 }
 
-fn address(node: usize) -> SocketAddr {
+pub(crate) fn address(node: usize) -> SocketAddr {
     let last = u8::try_from(node).unwrap();
     SocketAddr::from((Ipv4Addr::new(10, 0, 0, last), 7946))
 }
@@ -124,6 +126,7 @@ impl Network {
             cut: BTreeSet::new(),
             deaf: BTreeSet::new(),
             kernels: BTreeSet::new(),
+            has_stuck_kernel_probes: false,
             revived: Vec::new(),
             log: Vec::new(),
             lines: Log::default(),
@@ -357,10 +360,13 @@ impl Network {
                     request,
                     deadline,
                 } => self.dial(node, node_at(to), &request, deadline),
+                Output::ProbeKernel { .. } if self.has_stuck_kernel_probes => {}
                 Output::ProbeKernel { name, ip } => {
                     let target = node_at(SocketAddr::new(ip, 0));
                     if self.kernels.contains(&target) && self.reaches(node, target) {
                         self.input(node, Input::KernelReplied(name));
+                    } else {
+                        self.input(node, Input::KernelSilent(name));
                     }
                 }
                 Output::Revived => self.revived.push(node),

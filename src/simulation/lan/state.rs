@@ -301,6 +301,7 @@ impl State {
             Event::KernelReply(from) => {
                 list.handle(now, Input::KernelReplied(node_name(from).into()));
             }
+            Event::KernelSilence(of) => list.handle(now, Input::KernelSilent(node_name(of).into())),
             Event::BgpUp(..) | Event::Bfd(_) => {}
         }
         self.drain(node);
@@ -351,6 +352,7 @@ impl State {
                     if self.reaches(node, other) && !is_closed {
                         self.schedule(now + 2 * *delay, node, Event::KernelReply(other));
                     }
+                    self.schedule(now + KERNEL_TIMEOUT, node, Event::KernelSilence(other));
                 }
                 Output::Revived => host.revivals.send_replace(()),
                 Output::Status(status) => {
@@ -420,6 +422,9 @@ impl Host {
             .map(|reports| reports.send(report));
     }
 }
+
+/// As in `net::liveness`.
+const KERNEL_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// How often a speaker tries to connect to a router that refuses it.
 const RETRY: Duration = Duration::from_secs(10);
