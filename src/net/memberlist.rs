@@ -29,9 +29,11 @@ mod tests;
 /// Datagrams that are read at a time.
 const BATCH: usize = 64;
 
-/// Datagrams without a ping that are handled before the socket is read again, and the most that pings can overtake.
+/// Deferred datagrams that are handled before the socket is read again.
 const DEFERRED_BATCH: usize = 8;
-const MAX_DEFERRED: usize = 256;
+
+/// The most datagrams that a ping can overtake. That is enough for the gossip of 100 speakers that start together.
+const MAX_DEFERRED: usize = 2048;
 
 /// Longest UDP datagram.
 const MAX_DATAGRAM: usize = 65_536;
@@ -299,7 +301,7 @@ impl Gossiper {
         }
     }
 
-    /// Reads a batch of datagrams, and handles the pings and their replies. Queues the others in their order, because they can wait.
+    /// Reads a batch of datagrams, and handles pings, their replies and suspicions. Queues the others, because they can wait.
     fn receive(&mut self, buffer: &mut [u8], deferred: &mut VecDeque<Input>) {
         for _ in 0..BATCH.min(MAX_DEFERRED - deferred.len()) {
             // An error reports that a sent packet was undeliverable. Pings detect unreachable members.
@@ -329,6 +331,7 @@ impl Gossiper {
                         | Message::IndirectPing { .. }
                         | Message::Ack { .. }
                         | Message::Nack { .. }
+                        | Message::Suspect(_)
                 )
             );
             let input = Input::Datagram { from, messages };

@@ -24,7 +24,10 @@ const MAX_ADDRESSES: usize = 100_000;
 const MAX_WAIT: Duration = Duration::from_secs(3);
 
 /// For handover the wait is shorter, because the other speakers withdraw this one's addresses meanwhile.
-const MAX_HANDOVER_WAIT: Duration = Duration::from_secs(1);
+const HANDOVER_WAIT: Duration = Duration::from_secs(1);
+
+/// In a large cluster, the wait is this long for each peer instead, because all of them send their addresses at once.
+const WAIT_PER_PEER: Duration = Duration::from_millis(25);
 
 /// The range of the backoff while a peer does not reply.
 const FIRST_RETRY: Duration = Duration::from_millis(200);
@@ -214,9 +217,10 @@ impl Sharing {
         if live.all(|state| state.held.is_some()) {
             return None;
         }
+        let peers = u32::try_from(self.others.len()).unwrap_or(u32::MAX);
         let longest = match self.topic {
             Topic::Ownership => MAX_WAIT,
-            Topic::Handover => MAX_HANDOVER_WAIT,
+            Topic::Handover => (WAIT_PER_PEER * peers).clamp(HANDOVER_WAIT, MAX_WAIT),
         };
         let until = *self.wait_until.get_or_insert(now + longest);
         Some(until).filter(|until| *until > now)
