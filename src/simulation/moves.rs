@@ -120,7 +120,8 @@ fn drain_waits_for_a_late_count() {
         set_drained(api, owner, true);
         cluster.wait(2).await;
         let (node, observer) = (super::node_name(owner), observer(api));
-        for (seconds, expected) in [(5, "still counting"), (30, "still has")] {
+        // If a count has begun just before the withdrawal, the next one follows after ten times its duration.
+        for (seconds, expected) in [(5, "still counting"), (250, "still has")] {
             let (timeout, mut out) = (Some(Duration::from_secs(seconds)), Vec::new());
             let is_free = inspect::drain::wait(&observer, &node, timeout, &mut out).await;
             let out = String::from_utf8(out).unwrap();
