@@ -18,6 +18,9 @@ pub(super) const HOLDER_CRASHES: &str = "HOLDER_CRASHES";
 /// than in the control affect the IP.
 pub(super) const NO_LINK: &str = "NO_LINK";
 
+/// While a node is mistaken for dead, two nodes can announce an IP, and a connection that is just being opened can be reset.
+pub(super) const FALSE_ALARM_HANDSHAKE: &str = "FALSE_ALARM_HANDSHAKE";
+
 /// The settings of the control.
 pub(super) const CONTROL: &str = "{defaults: metallb, assignment: {conflict-detection: false}}";
 
@@ -149,7 +152,7 @@ pub(super) fn compare(
 #[test]
 fn manual_lists_the_exceptions() {
     let page = include_str!("../../docs/comparison.md");
-    for name in [IP_IN_USE, HOLDER_CRASHES, NO_LINK] {
+    for name in [IP_IN_USE, HOLDER_CRASHES, NO_LINK, FALSE_ALARM_HANDSHAKE] {
         assert!(page.contains(&format!("| `{name}` |")), "{name}");
     }
 }

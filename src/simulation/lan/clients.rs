@@ -9,10 +9,13 @@ use std::time::{Duration, Instant};
 
 use super::kernel::Fate;
 use super::{Lan, State, now};
-use crate::comparison::{Client, Experience, HOLDER_CRASHES, NO_LINK};
+use crate::comparison::{Client, Experience, FALSE_ALARM_HANDSHAKE, HOLDER_CRASHES, NO_LINK};
 
 /// MetalLB's speakers can declare a node dead after this time, so its worst case loses the connections of a node that is away for longer.
 const LONGEST_OUTAGE: Duration = Duration::from_millis(4900);
+
+/// Three packets, each with the longest delay of the simulated network.
+const HANDSHAKE: Duration = Duration::from_millis(3);
 
 /// As in `layer2::gratuitous`.
 const REPETITIONS: Duration = Duration::from_millis(4400);
@@ -35,6 +38,8 @@ pub(super) struct Connection {
 pub(super) struct Progress {
     /// How often the unluckiest of these clients has been reset before.
     resets: u32,
+    /// When the first of these connections was opened.
+    opened_at: Option<Instant>,
     stalled_since: Option<Instant>,
     /// The nodes with the entry of a closed connection from the same port, which drop the packets of this one.
     pub(super) captured_by: BTreeSet<usize>,
@@ -112,14 +117,16 @@ impl State {
             let sent_at = self.clients.gratuitous.get(&(ip, owner));
             if sent_at.is_some_and(|at| now() < *at + REPETITIONS) {
                 self.clients.neighbours.insert(ip, owner);
+                self.clients.first_announced.entry(ip).or_insert_with(now);
             }
         }
     }
 
     pub(super) fn send_gratuitous(&mut self, node: usize, ip: IpAddr) {
+        // A repetition can arrive although the first packet is lost.
+        self.clients.gratuitous.insert((ip, node), now());
         if self.is_reachable(node) {
             self.clients.neighbours.insert(ip, node);
-            self.clients.gratuitous.insert((ip, node), now());
             self.clients.first_announced.entry(ip).or_insert_with(now);
         }
     }
@@ -191,6 +198,7 @@ impl State {
                 let resets = self.clients.reconnecting.remove(&(ip, client));
                 let progress = self.clients.open.entry(connection).or_default();
                 progress.resets = progress.resets.max(resets.unwrap_or_default());
+                progress.opened_at.get_or_insert(now);
                 progress.exception = None;
                 if client == Client::ReusesPort {
                     progress.captured_by.clone_from(&with_closed_entries);
@@ -223,6 +231,12 @@ impl State {
             self.send_packet(self.clients.neighbours[&ip], connection, progress)
         };
         let now = now();
+        if let (Fate::Reset(path), Some(holder)) = (&fate, connection.node)
+            && progress.opened_at.is_some_and(|at| now < at + HANDSHAKE)
+            && !self.has_member(holder, path[0])
+        {
+            progress.exception = Some(FALSE_ALARM_HANDSHAKE);
+        }
         let since = progress.stalled_since.take().unwrap_or(now);
         let experience = self.clients.experience.entry(ip).or_default();
         experience.record_pause(client, now - since);

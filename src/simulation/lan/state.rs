@@ -38,6 +38,12 @@ impl State {
         self.api.log(|| format!("{}: {}", node_name(node), line()));
     }
 
+    /// Whether the speaker on a node counts another one as a member.
+    pub(super) fn has_member(&self, node: usize, other: usize) -> bool {
+        let status = self.hosts[node].status.borrow();
+        member_names(&status).any(|name| **name == node_name(other))
+    }
+
     pub(super) fn local_network(&self, node: usize) -> LocalNetwork {
         let own = IpNet::new(address(node), self.site.network.prefix_len()).unwrap();
         let link = Link {
