@@ -76,7 +76,7 @@ impl Gossip {
 
     /// Whether a node has the same signals in both.
     pub(crate) fn agrees_about(&self, other: &Self, node: &str) -> bool {
-        // The last two are about IPs. A new field must not be forgotten here.
+        // The pattern names all fields, so that a new signal cannot be forgotten. Owners and gateways are facts about IPs.
         let Self {
             networks,
             has_no_network,
