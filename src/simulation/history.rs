@@ -26,7 +26,8 @@ const READING: Duration = Duration::from_secs(10);
 const LONGEST_GAP: Duration = Duration::from_secs(1);
 
 /// How often the control runs at most, each time with other random numbers, to find its worst case.
-const CONTROL_RUNS: u32 = 12;
+/// Among 10,000 histories, some have bad luck that the control has in only one run of many.
+const CONTROL_RUNS: u32 = 200;
 
 /// Runs a simulation, which repeats exactly with the same seed.
 pub(super) fn in_virtual_time<T>(seed: u64, simulation: impl Future<Output = T>) -> T {

@@ -350,6 +350,9 @@ impl Lan {
         self.act(|state| {
             state.log(node, || format!("is partitioned: {is_cut}"));
             state.hosts[node].faults.is_cut = is_cut;
+            for ip in state.hosts[node].layer2.clone() {
+                state.repeat_gratuitous(ip);
+            }
             let life = state.hosts[node].life;
             state.schedule(now() + BFD, node, Event::Bfd(life));
             state.update_gaps();

@@ -181,3 +181,19 @@ fn speaker_may_leave_just_after_another_has_joined() {
     };
     assert_eq!(history.run(false).0, Ok(()));
 }
+
+#[test]
+fn repeated_gratuitous_arp_outlasts_a_short_partition() {
+    let history = History {
+        seed: 208_166_235,
+        manifest: Manifest::Metallb,
+        nodes: 3,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::Reboot(3, 14), 19),
+            (Event::Drain(4, 19), 0),
+            (Event::CutNode(4, 4), 8),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}

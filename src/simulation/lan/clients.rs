@@ -111,7 +111,7 @@ impl State {
             && pods.is_none_or(|pods| pods.contains_key(&node))
     }
 
-    /// After a node has withdrawn an IP, the last word is that of an owner whose gratuitous ARP is still being repeated.
+    /// After the owners of an IP have changed, the last word is that of an owner whose gratuitous ARP is still being repeated.
     pub(super) fn repeat_gratuitous(&mut self, ip: IpAddr) {
         for owner in self.owners(ip) {
             let sent_at = self.clients.gratuitous.get(&(ip, owner));
