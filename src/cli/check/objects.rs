@@ -64,7 +64,13 @@ pub(super) fn check<'i>(
             {
                 let message = "has no key `config`".to_owned();
                 let problem = place.problem("no-config-key", object, message);
-                report.add("warning", &file.name, problem.help("add it"));
+                let help = match object.get(&["data", "ferrolb"]) {
+                    Some(_) => {
+                        "if the pools are custom resources, check them together with this file; otherwise add the key"
+                    }
+                    None => "add it",
+                };
+                report.add("warning", &file.name, problem.help(help));
             }
             _ => {}
         }

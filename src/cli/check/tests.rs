@@ -151,6 +151,29 @@ fn limits_aliases_in_helm_values() {
 }
 
 #[test]
+fn checks_helm_settings_beside_custom_resources() {
+    let pool = "---
+apiVersion: metallb.io/v1beta1
+kind: IPAddressPool
+metadata: {name: lan, namespace: metallb-system}
+spec: {addresses: [192.0.2.0/24]}
+";
+    let check_values = |setting: &str, others: &str| {
+        let values = format!("settings:\n  layer2: {{{setting}: false}}\n{others}\n");
+        check(&format!("{values}{pool}"), &[])
+    };
+    for others in ["", "configInline: {}", "speaker: {logLevel: debug}"] {
+        assert_eq!(check_values("ping", others).0, VALID, "{others}");
+        let (code, output) = check_values("pign", others);
+        assert_eq!(code, INVALID, "{others}");
+        assert!(output.starts_with("<stdin>:2:"), "{output}");
+        assert!(output.contains("did you mean `ping`?"), "{output}");
+    }
+    let of_another_chart = "ingress: {enabled: true}";
+    assert_eq!(check_values("pign", of_another_chart).0, VALID);
+}
+
+#[test]
 fn warns_of_settings_without_effect() {
     let map = "kind: ConfigMap
 metadata: {name: config}

@@ -95,6 +95,19 @@ pub(super) fn are_values(values: &Tree<'_>, names_metallb: bool, input: &Input) 
             && (names_metallb || !input.is_folder && unknown(values).is_empty())
 }
 
+/// The value `settings`, if these are values of FerroLB's chart without pools. Other charts and programs also have this key.
+pub(super) fn settings<'v, 'i>(
+    values: &'v Tree<'i>,
+    names_metallb: bool,
+    input: &Input,
+) -> Option<&'v Tree<'i>> {
+    let mapping = |key| values.get(key).filter(|value| !value.pairs().is_empty());
+    let settings = mapping("settings")?;
+    let is_ours = are_values(values, names_metallb, input)
+        || (names_metallb || !input.is_folder) && unknown(values).is_empty();
+    (is_ours && mapping(super::helm::INLINE).is_none()).then_some(settings)
+}
+
 /// Finds values that neither MetalLB's nor FerroLB's chart has, and that Helm therefore ignores.
 ///
 /// A repository may use another chart. Unless the file names MetalLB's own, only names that look misspelt are reported there.

@@ -10,7 +10,7 @@ use ferrolb_compat::yaml::{NodeRef, Position};
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::{RESOURCE_KINDS, SETTINGS_KEY};
 
-use super::source::{Form, Source};
+use super::source::{Form, Settings, Source};
 use super::tree::Tree;
 use super::{File, Input, Problem, SECTIONS, chart, config_map, helm, kinds, kubespray, unchecked};
 
@@ -162,7 +162,7 @@ impl<'i> Contents<'i> {
                     Ok(Some(source)) => self.sources.push(source),
                     Ok(None) => {
                         let found = object.get(&["data", SETTINGS_KEY]);
-                        settings = settings.or(found.map(|node| (file, node)));
+                        settings = settings.or(found.map(|node| Settings::ConfigMap(file, node)));
                     }
                     Err(errors) => self.errors.extend(errors.into_iter().map(in_file)),
                 }
@@ -183,6 +183,15 @@ impl<'i> Contents<'i> {
                 namespace,
                 form: Form::Resources(resources, settings),
             });
+        }
+    }
+
+    /// Adds the Helm value `settings` to the custom resources, unless they already have settings.
+    pub(super) fn add_settings(&mut self, value: &Tree<'i>) {
+        for source in &mut self.sources {
+            if let Form::Resources(_, settings @ None) = &mut source.form {
+                *settings = Some(Settings::Helm(value.clone()));
+            }
         }
     }
 

@@ -27,9 +27,15 @@ const MAX_NESTED_TEXTS: usize = 2;
 
 /// Whether a text may have values of MetalLB's chart.
 fn may_have_values(text: &str) -> bool {
-    [INLINE, "speaker", "controller", "existingConfigMap"]
-        .iter()
-        .any(|word| text.contains(word))
+    [
+        INLINE,
+        "speaker",
+        "controller",
+        "existingConfigMap",
+        "settings",
+    ]
+    .iter()
+    .any(|word| text.contains(word))
 }
 
 /// What is known about a node from the nodes above it.
@@ -110,6 +116,11 @@ impl Context {
 
 impl<'i> Finder<'i, '_> {
     fn search(&mut self, node: &Tree<'i>, context: Context) {
+        if context.is_values
+            && let Some(settings) = chart::settings(node, context.names_metallb, self.input)
+        {
+            self.contents.add_settings(settings);
+        }
         if let Some(inline) = node.get(INLINE) {
             return self.add_configuration(node, inline, context);
         }

@@ -41,13 +41,39 @@ pub(super) enum Form<'i> {
         /// Whether the configuration is made from parameters or variables, and is not written out in the file.
         is_indirect: bool,
     },
-    /// Custom resources, and optionally the key `ferrolb` of a ConfigMap that has no other configuration.
-    Resources(
-        Vec<(&'i File, NodeRef<'i>)>,
-        Option<(&'i File, NodeRef<'i>)>,
-    ),
+    /// Custom resources, and the settings that accompany them.
+    Resources(Vec<(&'i File, NodeRef<'i>)>, Option<Settings<'i>>),
     /// The list of custom resources that Kubespray makes.
     AssembledResources(Tree<'i>),
+}
+
+/// FerroLB's settings, if the pools are custom resources.
+#[derive(Debug)]
+pub(super) enum Settings<'i> {
+    /// The key `ferrolb` of a ConfigMap that has no other configuration.
+    ConfigMap(&'i File, NodeRef<'i>),
+    /// The Helm value `settings`.
+    Helm(Tree<'i>),
+}
+
+impl<'i> Settings<'i> {
+    fn text(&self) -> String {
+        match self {
+            Self::ConfigMap(_, node) => node.text(&[]).to_owned(),
+            Self::Helm(tree) => emit::to_string(&tree.to_value()),
+        }
+    }
+
+    /// Converts a position in [`Self::text`] to one in the user's file.
+    fn locate(&self, mut found: Diagnostic) -> Problem<'i> {
+        match self {
+            Self::ConfigMap(file, node) => {
+                file.locate(&mut found, *node);
+                (&file.name, found)
+            }
+            Self::Helm(tree) => tree.origin.problem(found),
+        }
+    }
 }
 
 /// The result of validating a [`Source`].
@@ -131,7 +157,7 @@ impl<'i> Source<'i> {
                 let validation = validate_node(config.root(), settings.as_deref(), mode);
                 Checked::new(validation, |found| self.locate_assembled(&config, found))
             }
-            Form::Resources(objects, settings) => self.check_resources(objects, *settings),
+            Form::Resources(objects, settings) => self.check_resources(objects, settings.as_ref()),
             Form::AssembledResources(list) => {
                 let list = list.assemble();
                 let objects: Vec<_> = list.root().items().collect();
@@ -176,7 +202,7 @@ impl<'i> Source<'i> {
     fn check_resources(
         &self,
         objects: &[(&'i File, NodeRef<'i>)],
-        settings: Option<(&'i File, NodeRef<'i>)>,
+        settings: Option<&Settings<'i>>,
     ) -> Checked<'i> {
         // The first and the last file with an object of this name.
         let mut files: HashMap<String, (&'i str, &'i str)> = HashMap::new();
@@ -186,12 +212,11 @@ impl<'i> Source<'i> {
             entry.or_insert((&file.name, &file.name)).1 = &file.name;
         }
         let objects: Vec<_> = objects.iter().map(|(_, object)| *object).collect();
-        let text = settings.map(|(_, node)| node.text(&[]));
-        let validation = validate_resources(&objects, text).with_peer_errors();
-        Checked::new(validation, |mut found| {
-            if let Some((file, node)) = settings.filter(|_| found.key == SETTINGS_KEY) {
-                file.locate(&mut found, node);
-                return (&file.name, found);
+        let text = settings.map(Settings::text);
+        let validation = validate_resources(&objects, text.as_deref()).with_peer_errors();
+        Checked::new(validation, |found| {
+            if let Some(settings) = settings.filter(|_| found.key == SETTINGS_KEY) {
+                return settings.locate(found);
             }
             let file = match files.get(&*found.path) {
                 Some((_, last)) if found.code == "duplicate-resource" => last,
@@ -214,10 +239,7 @@ impl<'i> Source<'i> {
             Form::Assembled {
                 config, settings, ..
             } => (emit(config), settings.as_ref().map(emit)),
-            Form::Resources(_, settings) => {
-                let settings = settings.map(|(_, node)| node.text(&[]).to_owned());
-                (String::new(), settings)
-            }
+            Form::Resources(_, settings) => (String::new(), settings.as_ref().map(Settings::text)),
             Form::AssembledResources(_) => (String::new(), None),
         }
     }
