@@ -1,13 +1,15 @@
-//! FerroLB replaces MetalLB 0.12, and custom resources for a later migration exist already.
+//! FerroLB's first start: in a new cluster, or in place of MetalLB 0.12 while custom resources for a later migration exist already.
 
 use std::time::Duration;
 
+use ferrolb::commands::inspect;
 use serde_json::{Value, json};
 
 use super::api::{Api, NAMESPACE};
 use super::checks::Format;
 use super::history::in_virtual_time;
 use super::lan::Lan;
+use super::moves::observer;
 use super::objects::{create_nodes, write};
 use super::programs::{Manifest, Programs};
 
@@ -56,4 +58,26 @@ fn copied_service_does_not_select_the_configuration() {
             }
         });
     }
+}
+
+#[test]
+fn status_reports_handover_only_with_a_configuration() {
+    in_virtual_time(1, async {
+        let api = Api::new(false);
+        create_nodes(&api, 3);
+        let lan = Lan::new(api.clone(), 3, 1);
+        let mut programs = Programs::new(api.clone(), lan, Manifest::Resources, 3);
+        let mut status = async || {
+            programs.run_for(Duration::from_secs(10)).await;
+            let cluster = inspect::Cluster::read(&observer(&api), None).await.unwrap();
+            let mut text = Vec::new();
+            cluster.write_status(&mut text, false).unwrap();
+            String::from_utf8(text).unwrap()
+        };
+        let before = status().await;
+        assert!(!before.contains("handover"), "{before}");
+        write(&api, Format::Resources, 1);
+        let after = status().await;
+        assert!(after.contains("handover        active"), "{after}");
+    });
 }

@@ -13,7 +13,7 @@ use super::handover::{configure, interrupt, neighbour, simulate};
 use super::objects::set_drained;
 use super::programs::Manifest;
 
-fn observer(api: &Api) -> Observer {
+pub(super) fn observer(api: &Api) -> Observer {
     let connection = api.connection("person", Account::of_admin());
     Observer::fake(crate::answer::http(connection), NAMESPACE)
 }

@@ -60,6 +60,8 @@ impl Component {
 impl Cluster {
     fn handover_states(&self) -> impl Iterator<Item = (&Arc<str>, &HandoverState)> {
         self.speakers()
+            // Without a configuration, a speaker has no IP to hand over.
+            .filter(|speaker| speaker.state.has_config)
             .filter_map(|speaker| Some((&speaker.pod.node, speaker.state.handover.as_ref()?)))
             .filter(|(_, state)| state.is_needed)
     }
