@@ -255,9 +255,9 @@ pub(super) fn mistakes(setup: &Setup) -> Vec<Mistake> {
         if kind != "Node" {
             let names = GENERATED.map(|(_, key, _)| key.to_owned()).into();
             add("copied from the cluster", "", names, &|object| {
-                let has_status = object.get("spec").is_some();
+                let is_service = object["kind"] == "Service";
                 let fields = GENERATED.into_iter();
-                for (parent, key, value) in fields.filter(|field| has_status || field.0 != "status")
+                for (parent, key, value) in fields.filter(|field| is_service || field.0 != "status")
                 {
                     object[parent][key] = serde_yaml::from_str(value).unwrap();
                 }
