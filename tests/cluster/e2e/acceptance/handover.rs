@@ -530,15 +530,25 @@ fn slow_unreachable_or_deleted_node_causes_resets() {
     lab_command("node", &["connect", &port]);
 
     prepare_echo();
+    let spec = kubectl(&["get", "node", &name(node), "-o", "jsonpath={.spec}"]);
     resets_connections_of_drained_node(
         "Node deleted",
         || {},
         || drop(kubectl(&["delete", "node", &name(node)])),
     );
+    // A Node that the kubelet registers gets another subnet than the one of its running pods.
+    lab::apply(&format!(
+        "apiVersion: v1\nkind: Node\nmetadata: {{name: {}}}\nspec: {spec}",
+        name(node)
+    ));
     on_node(node, &["systemctl", "restart", "kubelet"]).unwrap();
-    wait_for("the Node is registered again", LATER, || {
-        lab::try_run("kubectl", &["get", "node", &name(node)]).ok()
-    });
+    kubectl(&[
+        "wait",
+        "--for=condition=Ready",
+        "--timeout=2m",
+        "node",
+        &name(node),
+    ]);
     // Calico's agent writes the node's BGP address into the Node only when it starts.
     let on_node = format!("--field-selector=spec.nodeName={}", name(node));
     kubectl(&[
