@@ -463,7 +463,7 @@ fn addresses_have_one_owner_in_a_mixed_cluster() {
 }
 
 #[test]
-#[ignore = "takes minutes: run by tests/run all"]
+#[ignore = "takes minutes: run by tests/run simulation"]
 fn addresses_stay_in_100_000_histories() {
     let next = AtomicU64::new(0);
     std::thread::scope(|scope| {

@@ -177,7 +177,7 @@ fn packet_loss_causes_no_false_deaths() {
 }
 
 #[test]
-#[ignore = "takes minutes: run by tests/run"]
+#[ignore = "takes minutes: run by tests/run simulation"]
 fn packet_loss_causes_no_false_deaths_in_hours() {
     for fast in BOTH {
         for nodes in [2, 3, 4, 5, 20] {
@@ -450,7 +450,7 @@ fn nodes_agree_after_churn() {
 }
 
 #[test]
-#[ignore = "takes minutes: run by tests/run"]
+#[ignore = "takes minutes: run by tests/run simulation"]
 fn nodes_agree_after_long_churn() {
     for (nodes, seeds, rounds) in [(3, 30, 120), (8, 12, 150), (20, 4, 150), (50, 1, 100)] {
         for seed in 2000..2000 + seeds {
