@@ -287,6 +287,8 @@ impl Network {
             return;
         }
         match event {
+            // This timer has been replaced. If it set the next one too, timers would multiply.
+            Event::Timer if host.timer != Some(self.now) => return,
             Event::Timer => {
                 host.timer = None;
                 if list.next_deadline().is_some_and(|at| at <= self.now) {
