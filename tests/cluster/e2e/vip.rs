@@ -417,6 +417,8 @@ fn two_owners_serve_all_clients() {
     wait_for("several nodes answer ARP", || {
         (arp(&ADDRESS.to_string()).len() > 1).then_some(())
     });
+    // Each gratuitous ARP of a new owner draws the client to it, which breaks a connection to another one. They go on for 5 s.
+    thread::sleep(6 * SECOND);
     observe(
         "the gossip port is blocked",
         &nodes(),
