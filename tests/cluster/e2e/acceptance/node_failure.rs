@@ -115,7 +115,9 @@ fn ip_fails_over_and_returns_after_a_reboot() {
             owner(&ip).filter(|owner| *owner != node)
         });
         wait_for("the client is served", LATER, || curl(&ip));
-        marked = can_mark_pods.then(|| pod_is_marked_by_ferrolb(node));
+        // Without marking, this waits for Kubernetes. Until then, requests can miss the dead pod by chance.
+        let verdict = pod_is_marked_by_ferrolb(node);
+        marked = can_mark_pods.then_some(verdict);
         wait_until_served(&ip);
         recovered_at = Instant::now();
     });
