@@ -1,9 +1,9 @@
 //! The echo servers for [`long_lived`](super::long_lived), and the nodes through which the client reaches them.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use super::long_lived::PORT;
-use super::{ips_announced_by, lowest_hash, proxy_timeout};
+use super::{ips_announced_by, lowest_hash, on_node, proxy_timeout};
 use crate::{LATER, apply, client, kubectl, problems, stack, wait_for};
 
 /// Starts an echo server on each node. As process 1 it ignores SIGTERM, like a server that waits for its clients.
@@ -36,7 +36,24 @@ metadata: {{name: {name}, labels: {{app: echo}}}}
 spec: {{type: LoadBalancer, loadBalancerIP: '{ip}', ipFamilies: [{family}], externalTrafficPolicy: {policy}, selector: {{app: echo}}, ports: [{{port: {PORT}}}]}}
 "
     ));
+    for guest in stack::guests() {
+        wait_for_ipvs(guest, ip);
+    }
     wait_until_reachable(ip);
+}
+
+/// Waits until the node's IPVS has servers for the IP.
+///
+/// A reply to the client does not show that. An emulated node announces the IP long before its kube-proxy has synced, and meanwhile
+/// routes the packets to the node in its neighbour cache, which announced the IP in an earlier test.
+fn wait_for_ipvs(node: usize, ip: &str) {
+    let service = SocketAddr::new(ip.parse().unwrap(), PORT).to_string();
+    let list = ["ipvsadm", "--list", "--numeric", "--tcp-service", &service];
+    wait_for("IPVS has the echo servers", proxy_timeout(LATER), || {
+        on_node(node, &list)
+            .ok()
+            .filter(|servers| servers.contains("Masq"))
+    });
 }
 
 pub(super) fn wait_until_reachable(ip: &str) {
