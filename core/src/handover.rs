@@ -91,6 +91,8 @@ pub(crate) struct Handover {
     this_node: Name,
     phase: Phase,
     backoff: Duration,
+    /// Whether [`Handover::prepare_for_return`] has already cut the backoff short.
+    has_retried_early: bool,
     /// See [`Layer2Settings::handover_timeout`](crate::config::settings::Layer2Settings::handover_timeout).
     timeout: Option<Duration>,
     /// The addresses of the pools that layer 2 announces.
@@ -117,6 +119,7 @@ impl Handover {
             this_node,
             phase: Phase::Unwanted(Inactive::Starting),
             backoff: FIRST_RETRY,
+            has_retried_early: false,
             timeout: None,
             pools: Vec::new(),
             is_leaving: false,
@@ -178,6 +181,25 @@ impl Handover {
             _ => return,
         });
         self.requests.push(Request::Check);
+    }
+
+    /// Returns whether a rebooted node that forwards again may take its IPs back, because waiting would save no further connections.
+    ///
+    /// In IPVS mode, the speaker can reach the API server before conntrack sees cluster IPs, so the first attempts to activate handover
+    /// fail. Working forwarding shows that this is over, and the next attempt becomes due at once. If it fails too, handover cannot work.
+    pub(crate) fn prepare_for_return(&mut self, now: Instant, nodes: &NodeTable) -> bool {
+        match &mut self.phase {
+            Phase::Failed(Inactive::NoTranslation, retry_at) if !self.has_retried_early => {
+                (*retry_at, self.has_retried_early) = (now, true);
+                false
+            }
+            // An attempt that is due begins within a second.
+            Phase::Failed(_, retry_at) => *retry_at > now,
+            Phase::Unwanted(_) => true,
+            Phase::Activating(_) => false,
+            // The other speakers send their holdings only to one whose handover is active.
+            Phase::Active => nodes.has_all_holdings(),
+        }
     }
 
     /// Takes a reply of the kernel, except for the traffic: see [`Handover::observe`].

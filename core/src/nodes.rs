@@ -64,6 +64,15 @@ impl NodeTable {
         self.rows.iter()
     }
 
+    /// Whether the holdings of all other members with connection handover have arrived.
+    pub(crate) fn has_all_holdings(&self) -> bool {
+        self.speakers
+            .iter()
+            .filter(|(name, _)| **name != self.this_node)
+            .filter_map(|(_, metadata)| metadata.handover.as_ref())
+            .all(|report| report.holdings.is_some())
+    }
+
     pub(crate) fn row(&self, name: &str) -> Option<&Row> {
         self.rows.get(name)
     }

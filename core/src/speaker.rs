@@ -134,7 +134,7 @@ impl Speaker {
             Input::Layer2(problems) => self.announce(now, Event::Layer2(problems)),
             Input::Bgp(report) => self.announce(now, Event::Bgp(report)),
             Input::Bfd(report) => self.announce(now, Event::Bfd(report)),
-            Input::ForwardingChecked(works) => self.announce(now, Event::ForwardingChecked(works)),
+            Input::ForwardingChecked(works) => self.forwarding_checked(now, works),
             Input::MissingInterfaces(names) => {
                 self.announcer.handle(now, Event::MissingInterfaces(names))
             }
@@ -334,6 +334,15 @@ impl Speaker {
         self.lifecycle.knows_speakers = true;
         self.handover.invalidate();
         self.check_nodes(now);
+    }
+
+    /// A successful check ends the reboot hold-down only when handover is ready. Until then, the announcer repeats its checks.
+    fn forwarding_checked(&mut self, now: Instant, works: bool) {
+        // The start itself waits for handover, and for the holdings of the other speakers.
+        let is_starting = self.lifecycle.phase < Phase::Running;
+        let may_return =
+            works && (is_starting || self.handover.prepare_for_return(now, &self.announcer.nodes));
+        self.announce(now, Event::ForwardingChecked(may_return));
     }
 
     /// Passes an event to the announcer. Its effects wait for [`Speaker::flush`].

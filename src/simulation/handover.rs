@@ -222,6 +222,49 @@ fn rolling_reboot_is_not_worse_than_with_metallb() {
     }
 }
 
+/// Crashes a node, and starts its speaker while the node neither forwards nor passes handover's check.
+async fn boot_without_kube_proxy(cluster: &mut Cluster, node: usize) {
+    let lan = cluster.programs.lan.clone();
+    let speaker = cluster.programs.controllers.len() + node;
+    lan.power_off(node);
+    cluster.programs.end_process(speaker, false).await;
+    cluster.wait(30).await;
+    // Only the connections from after the crash count.
+    lan.take_lost_connections();
+    lan.set_forwarding_after_boot(node, false);
+    lan.hide_translation(node, true);
+    lan.cut(node, false);
+    cluster.programs.start(speaker, false);
+}
+
+/// The checks of forwarding and of handover back off independently, so either can be the first to succeed.
+#[test]
+fn rebooted_node_activates_handover_before_it_takes_its_ips_back() {
+    for first_sync in [3, 7, 13, 18, 35, 70] {
+        simulate(Manifest::ConfigMap, 3, async |cluster, _, owner| {
+            boot_without_kube_proxy(cluster, owner).await;
+            cluster.wait(first_sync).await;
+            let lan = cluster.programs.lan.clone();
+            lan.set_forwarding_after_boot(owner, true);
+            lan.hide_translation(owner, false);
+            cluster.wait(20).await;
+            assert_eq!(neighbour(cluster), owner, "after {first_sync} s");
+            assert_nothing_lost(cluster);
+        });
+    }
+}
+
+#[test]
+fn rebooted_node_does_not_wait_for_a_handover_that_cannot_work() {
+    simulate(Manifest::ConfigMap, 3, async |cluster, _, owner| {
+        boot_without_kube_proxy(cluster, owner).await;
+        cluster.wait(7).await;
+        cluster.programs.lan.set_forwarding_after_boot(owner, true);
+        cluster.wait(15).await;
+        assert_eq!(neighbour(cluster), owner);
+    });
+}
+
 #[test]
 fn rollout_with_policy_local_is_not_worse_than_with_metallb() {
     assert_not_worse(3, &[Event::RollOut([0, 1])]);

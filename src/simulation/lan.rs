@@ -117,6 +117,8 @@ struct Faults {
     count_delay: Duration,
     /// `Some`: the node has just booted. The value says whether kube-proxy and the CNI agent have done their work.
     forwards_after_boot: Option<bool>,
+    /// Whether conntrack sees no translated cluster IP, as with IPVS before kube-proxy has finished its first sync.
+    hides_translation: bool,
     closed: Vec<Port>,
     /// Of each packet to or from it.
     delay: Duration,
@@ -430,6 +432,10 @@ impl Lan {
         let mut state = self.lock();
         state.hosts[node].faults.forwards_after_boot = Some(forwards);
         state.exchange_packets();
+    }
+
+    pub(super) fn hide_translation(&self, node: usize, is_hidden: bool) {
+        self.lock().hosts[node].faults.hides_translation = is_hidden;
     }
 
     pub(super) fn has_just_booted(&self, node: usize) -> bool {

@@ -9,6 +9,8 @@
 //! A probe is a TCP SYN whose handshake is never completed, so applications see no connection. A RST counts as a reply, too. A reply counts
 //! only if this node has translated the cluster IP, because a router with a route to the cluster IPs would otherwise pass the check before
 //! kube-proxy has started. One working Service ends the check, although kube-proxy in IPVS mode may still be adding the others.
+//!
+//! The speaker reports a successful check as failed until [handover is ready](crate::handover::Handover::prepare_for_return).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

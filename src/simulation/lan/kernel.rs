@@ -176,10 +176,14 @@ impl Kernel {
 
 impl Netfilter for Kernel {
     fn check(&self) -> BoxFuture<'static, Result<(), Inactive>> {
-        let result = self
-            .has_capability
-            .then_some(())
-            .ok_or(Inactive::NoCapability);
+        let state = self.plug.lan.lock();
+        let result = if !self.has_capability {
+            Err(Inactive::NoCapability)
+        } else if state.hosts[self.plug.node].faults.hides_translation {
+            Err(Inactive::NoTranslation)
+        } else {
+            Ok(())
+        };
         std::future::ready(result).boxed()
     }
 
