@@ -187,3 +187,19 @@ fn handover_is_inactive_if_its_addresses_do_not_fit_into_the_metadata() {
         assert_eq!(handover.why_inactive(), expected);
     }
 }
+
+#[test]
+fn rebooted_node_waits_for_the_holdings_of_members_with_handover() {
+    let mut speaker = Speaker::new(1);
+    let without_handover = (name(3), Metadata::default());
+    let (holder_name, arrived) = holder(2, ANNOUNCED);
+    let mut awaited = arrived.clone();
+    awaited.handover.as_mut().unwrap().holdings = None;
+    for (metadata, may_return) in [(awaited, false), (arrived, true)] {
+        speaker.set_members([(holder_name.clone(), metadata), without_handover.clone()].into());
+        let verdict = speaker
+            .handover
+            .prepare_for_return(speaker.now, &speaker.nodes);
+        assert_eq!(verdict, may_return);
+    }
+}
