@@ -493,10 +493,24 @@ fn resets_connections_of_drained_node(
     );
 }
 
+/// A node confirms passed packets for 30 s, also those of an earlier test. Until then, the other nodes do not notice drops.
+fn wait_until_passed_packets_are_forgotten(node: usize) {
+    let started = Instant::now();
+    let list = ["nft", "list set ip ferrolb-handover received"];
+    wait_for("the node confirms no passed packets", LATER, || {
+        (!on_node(node, &list).unwrap().contains("elements")).then_some(())
+    });
+    println!(
+        "passed packets were forgotten after {:?}",
+        started.elapsed()
+    );
+}
+
 #[test]
 #[ignore = "needs the lab: tests/run stacks"]
 fn slow_source_guard_causes_resets_and_a_report() {
     prepare_echo();
+    wait_until_passed_packets_are_forgotten(worker());
     let mut filter = None;
     let guard = || {
         filter = Some(SwitchFilter::new(&[
