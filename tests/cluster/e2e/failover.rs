@@ -82,6 +82,8 @@ pub(crate) struct Attempt {
 }
 
 /// Makes an attempt in a namespace of the lab every `interval`. None waits for those before it.
+///
+/// Returns the attempts in the order in which they began.
 pub(crate) fn repeat(
     namespace: &str,
     start: Instant,
@@ -107,7 +109,10 @@ pub(crate) fn repeat(
             });
             let attempts: Vec<_> = attempts.collect();
             let attempts = attempts.into_iter().map(|thread| thread.join().unwrap());
-            attempts.collect()
+            let mut attempts: Vec<Attempt> = attempts.collect();
+            // On a busy machine, a later thread can start first.
+            attempts.sort_by_key(|attempt| attempt.began);
+            attempts
         })
     })
 }
