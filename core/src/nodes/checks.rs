@@ -2,6 +2,9 @@
 //!
 //! A few speakers monitor each node. They ping it while it is a member, so that a timeout means something when its speaker fails. Any
 //! speaker checks a node without a speaker while connections or a protected IP depend on that node.
+//!
+//! A speaker that is cut off finds the other nodes dead one after the other. So it reports a single dead node only after another node, a
+//! *witness*, has replied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,6 +24,9 @@ const FIRST_PING: Duration = Duration::from_secs(1);
 
 /// How often a node without a speaker is probed.
 pub(super) const REPEAT: Duration = Duration::from_millis(500);
+
+/// How many nodes are probed when a report needs a witness. One reply is enough.
+const WITNESSES: usize = 3;
 
 /// How often the Node of a departed speaker is read. Most restarts are over before the first read.
 const READ_INTERVAL: Duration = Duration::from_secs(5);
@@ -125,6 +131,13 @@ impl Checks {
             .monitored_rows(table)
             .filter_map(|(_, row)| Some(probe(row.gossip_ip()?, row.has_just_failed(now))))
             .collect();
+        if self.lacks_witness(now, table) {
+            let members = self
+                .monitored_rows(table)
+                .filter(|(_, row)| row.is_member());
+            let ips = members.filter_map(|(_, row)| row.gossip_ip());
+            wanted.extend(ips.take(WITNESSES).map(|ip| probe(ip, true)));
+        }
         for (name, row) in table.rows().filter(|(_, row)| row.has_departed()) {
             let has_protected_ip = row.ips().iter().any(|ip| interest.is_in_pool(*ip));
             let is_holder = row.holdings().is_some_and(|holdings| !holdings.is_empty());
@@ -151,8 +164,24 @@ impl Checks {
             .filter_map(|name| Some((name, table.row(name)?)))
     }
 
-    /// The monitored nodes that are dead.
+    /// Whether exactly one monitored node seems dead, and none of the others has replied since its last sign of life.
+    ///
+    /// A report of several nodes needs no witness, because the controller leaves them to Kubernetes.
+    fn lacks_witness(&self, now: Instant, table: &NodeTable) -> bool {
+        let rows = self.monitored_rows(table).map(|(_, row)| row);
+        let (dead, others): (Vec<&Row>, Vec<&Row>) = rows.partition(|row| row.is_dead(now));
+        let [dead] = dead[..] else {
+            return false;
+        };
+        let since = dead.last_sign_of_life();
+        !others.is_empty() && !others.iter().any(|row| row.has_replied_after(since))
+    }
+
+    /// The monitored nodes to report as dead.
     pub(crate) fn dead_nodes(&self, now: Instant, table: &NodeTable) -> BTreeSet<Name> {
+        if self.lacks_witness(now, table) {
+            return BTreeSet::new();
+        }
         self.monitored_rows(table)
             .filter(|(_, row)| row.is_dead(now))
             .map(|(name, _)| name.clone())

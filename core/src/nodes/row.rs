@@ -263,11 +263,7 @@ impl Row {
             self.macs.clear();
         }
         // The IPs stay released even if they reply again, because the node that announces them replies to ping.
-        let last_sign = self
-            .kernel
-            .last_reply()
-            .map_or(self.since, |at| at.max(self.since));
-        if self.has_departed() && now >= last_sign + IP_LIFETIME {
+        if self.has_departed() && now >= self.last_sign_of_life() + IP_LIFETIME {
             self.ips.clear();
         }
         let mut has_changed = false;
@@ -338,6 +334,16 @@ impl Row {
     /// Whether the speaker has just failed, and the kernel has stopped replying too.
     pub(super) fn is_dead(&self, now: Instant) -> bool {
         self.has_just_failed(now) && matches!(self.kernel, Kernel::Silent(_))
+    }
+
+    /// For a departed speaker: its departure, or a later reply of the kernel.
+    pub(super) fn last_sign_of_life(&self) -> Instant {
+        let last_reply = self.kernel.last_reply();
+        last_reply.map_or(self.since, |at| at.max(self.since))
+    }
+
+    pub(super) fn has_replied_after(&self, time: Instant) -> bool {
+        self.kernel.last_reply().is_some_and(|at| at > time)
     }
 
     /// Whether a failure of this live node would go unreported, because its kernel has not replied for too long.

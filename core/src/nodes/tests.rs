@@ -4,6 +4,7 @@ use ferrolb_protocols::random::Random;
 use super::*;
 
 const GOSSIP_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
+const THIRD_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 3));
 const EXTERNAL_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(198, 51, 100, 1));
 
 #[derive(Clone, Copy)]
@@ -39,6 +40,8 @@ struct Test {
     replies_to_ping: bool,
     has_open_kubelet: bool,
     has_node: bool,
+    /// Whether a third node, `c`, replies to probes. `None`: there is no such node.
+    third_node_replies: Option<bool>,
     started_checks: usize,
 }
 
@@ -57,6 +60,7 @@ impl Test {
             replies_to_ping,
             has_open_kubelet: false,
             has_node: true,
+            third_node_replies: None,
             started_checks: 0,
         };
         test.set_state(State::Alive);
@@ -70,7 +74,13 @@ impl Test {
             node_ips: Some([EXTERNAL_IP].into()),
             ..Metadata::default()
         };
-        let members = (state == State::Alive).then(|| ("b".into(), metadata));
+        let member = (state == State::Alive).then(|| ("b".into(), metadata));
+        let third = Metadata {
+            gossip_ip: Some(THIRD_IP),
+            ..Metadata::default()
+        };
+        let third = self.third_node_replies.map(|_| ("c".into(), third));
+        let members = member.into_iter().chain(third).collect();
         let host = Host {
             ip: GOSSIP_IP,
             state,
@@ -78,8 +88,7 @@ impl Test {
             holdings: None,
         };
         let hosts = [("b".into(), host)].into();
-        self.table
-            .set_members(self.now, Some(members.into_iter().collect()), &hosts);
+        self.table.set_members(self.now, Some(members), &hosts);
     }
 
     fn pass(&mut self, milliseconds: u64) {
@@ -87,6 +96,10 @@ impl Test {
             for check in self.checks.poll(self.now, &self.table, &self.settings) {
                 self.started_checks += 1;
                 match check {
+                    Check::Kernel(probe) if probe.ip == THIRD_IP => {
+                        let has_replied = self.third_node_replies == Some(true);
+                        self.table.kernel_probed(self.now, probe, has_replied);
+                    }
                     Check::Kernel(probe) => {
                         let has_replied =
                             self.replies_to_ping || probe.is_full_set && self.has_open_kubelet;
@@ -140,6 +153,22 @@ fn node_is_dead_while_its_speaker_has_failed_and_its_kernel_is_silent() {
     assert!(!test.is_dead_after(0));
     test.set_state(State::Dead);
     assert!(!test.is_dead_after(0), "the earlier probe does not count");
+}
+
+#[test]
+fn speaker_that_reaches_no_other_node_reports_none() {
+    let mut test = Test::new(true);
+    test.third_node_replies = Some(true);
+    test.set_state(State::Alive);
+    test.pass(30_000);
+
+    (test.replies_to_ping, test.third_node_replies) = (false, Some(false));
+    test.set_state(State::Dead);
+    assert!(!test.is_dead_after(5_000));
+    test.third_node_replies = Some(true);
+    assert!(test.is_dead_after(600), "sooner than the next regular ping");
+    test.third_node_replies = Some(false);
+    assert!(test.is_dead_after(20_000), "one reply is enough");
 }
 
 #[test]
