@@ -3,8 +3,8 @@
 //! A few speakers monitor each node. They ping it while it is a member, so that a timeout means something when its speaker fails. Any
 //! speaker checks a node without a speaker while connections or a protected IP depend on that node.
 //!
-//! A speaker that is cut off finds the other nodes dead one after the other. So it reports a single dead node only after another node, a
-//! *witness*, has replied.
+//! A partitioned speaker detects the other nodes as dead one after the other, and the first of them looks like a single node failure. A
+//! speaker therefore reports a single dead node only after another node, a *witness*, has replied to a probe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -164,9 +164,9 @@ impl Checks {
             .filter_map(|name| Some((name, table.row(name)?)))
     }
 
-    /// Whether exactly one monitored node seems dead, and none of the others has replied since its last sign of life.
+    /// Whether exactly one monitored node seems dead, and no other has replied to a probe since that node's last sign of life.
     ///
-    /// A report of several nodes needs no witness, because the controller leaves them to Kubernetes.
+    /// A report of several nodes needs no witness, because the controller leaves such failures to Kubernetes.
     fn lacks_witness(&self, now: Instant, table: &NodeTable) -> bool {
         let rows = self.monitored_rows(table).map(|(_, row)| row);
         let (dead, others): (Vec<&Row>, Vec<&Row>) = rows.partition(|row| row.is_dead(now));

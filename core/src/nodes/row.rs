@@ -336,7 +336,7 @@ impl Row {
         self.has_just_failed(now) && matches!(self.kernel, Kernel::Silent(_))
     }
 
-    /// For a departed speaker: its departure, or a later reply of the kernel.
+    /// When the node's speaker departed, or when its kernel last replied to a probe if that was later.
     pub(super) fn last_sign_of_life(&self) -> Instant {
         let last_reply = self.kernel.last_reply();
         last_reply.map_or(self.since, |at| at.max(self.since))

@@ -40,7 +40,7 @@ struct Test {
     replies_to_ping: bool,
     has_open_kubelet: bool,
     has_node: bool,
-    /// Whether a third node, `c`, replies to probes. `None`: there is no such node.
+    /// Whether a third node, `c`, replies to probes, or `None` if the cluster has only two nodes.
     third_node_replies: Option<bool>,
     started_checks: usize,
 }
