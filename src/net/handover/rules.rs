@@ -68,6 +68,9 @@ const LAST_TTL: u8 = FIRST_TTL - MAX_PASSES;
 /// Bridges the pauses between a client's first retransmissions.
 const PASSED_TIMEOUT: Duration = Duration::from_secs(5);
 /// Each change of the set `received` is gossiped, so it should change rarely.
+///
+/// The other speakers detect no dropped packets while an IP is in this set. If drops start within this time after a successful handover,
+/// the clients' retransmissions are already far apart when the detection starts, and connections can hang for minutes.
 const RECEIVED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The elements of one transaction. A netlink attribute holds 64 KiB, and the socket's buffer 208 KiB.
