@@ -443,7 +443,7 @@ impl Programs {
             .iter()
             .filter(|pod| new(pod) && pod.is_ready);
         let mut left = replicas.saturating_sub(ready.count());
-        let api = &self.api;
+        let (api, before) = (&self.api, self.controllers.len());
         self.controllers.retain(|pod| {
             let stays = new(pod) || left > 0;
             left -= usize::from(stays && !new(pod));
@@ -452,6 +452,9 @@ impl Programs {
             }
             stays
         });
+        if self.controllers.len() < before {
+            self.update_deployment();
+        }
     }
 
     /// Whether the kubelet finds the pod of a program ready.
