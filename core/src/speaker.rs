@@ -330,7 +330,15 @@ impl Speaker {
             Status::Isolated => None,
             Status::Members(members) => Some(members),
         };
+        let mut names = members.iter().flat_map(|members| members.keys());
+        let nodes = &self.announcer.nodes;
+        let is_failed_node_back =
+            names.any(|name| nodes.row(name).is_some_and(|row| row.has_failed()));
         self.announce(now, Event::Members(members, hosts));
+        if is_failed_node_back {
+            // After a partition, that node may have announced this node's IPs. It says so in a single datagram, which can be lost.
+            self.announcer.announce_again();
+        }
         self.lifecycle.knows_speakers = true;
         self.handover.invalidate();
         self.check_nodes(now);

@@ -197,3 +197,35 @@ fn repeated_gratuitous_arp_outlasts_a_short_partition() {
     };
     assert_eq!(history.run(false).0, Ok(()));
 }
+
+#[test]
+fn new_controller_takes_over_when_a_stopped_update_continues() {
+    let history = History {
+        seed: 208_175_360,
+        manifest: Manifest::Metallb,
+        nodes: 4,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::UpdateControllers, 17),
+            (Event::BreakControllerUpdate, 5),
+            (Event::RemoveNode, 8),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn clients_return_to_the_owner_after_a_partition_with_packet_loss() {
+    let partition = Some(Box::new(Event::CutNode(0, 17)));
+    let history = History {
+        seed: 208_174_569,
+        manifest: Manifest::ConfigMap,
+        nodes: 5,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::LosePackets, 16),
+            (Event::Replace(Deletion::ConfigMap, 20, partition), 11),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}

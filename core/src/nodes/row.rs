@@ -327,8 +327,12 @@ impl Row {
         self.is_member() || self.has_departed() && self.age(now) < RECENT_DEPARTURE
     }
 
+    pub(crate) fn has_failed(&self) -> bool {
+        self.speaker == SpeakerState::Failed
+    }
+
     pub(crate) fn has_just_failed(&self, now: Instant) -> bool {
-        self.speaker == SpeakerState::Failed && self.is_current(now)
+        self.has_failed() && self.is_current(now)
     }
 
     /// Whether the speaker has just failed, and the kernel has stopped replying too.
