@@ -336,7 +336,8 @@ impl Speaker {
             names.any(|name| nodes.row(name).is_some_and(|row| row.has_failed()));
         self.announce(now, Event::Members(members, hosts));
         if is_failed_node_back {
-            // After a partition, that node may have announced this node's IPs. It says so in a single datagram, which can be lost.
+            // During a partition, the other speaker may have announced this node's IPs. `Input::Revived` covers that case too, but
+            // depends on one memberlist datagram, which can be lost.
             self.announcer.announce_again();
         }
         self.lifecycle.knows_speakers = true;
