@@ -14,8 +14,8 @@ pub(super) const IP_IN_USE: &str = "IP_IN_USE";
 /// hangs, unless the node shuts down in order while its speaker runs, packets flow and the API server replies.
 pub(super) const HOLDER_CRASHES: &str = "HOLDER_CRASHES";
 
-/// An IP leaves or avoids a node without a link to the clients, where MetalLB leaves the Service unserved. From then on, the faults of another node
-/// than in the control affect the IP.
+/// An IP leaves or avoids a node without a link to the clients, where MetalLB leaves the Service unserved. It avoids the node for another 35 s
+/// after the link has returned. From then on, the faults of another node than in the control affect the IP.
 pub(super) const NO_LINK: &str = "NO_LINK";
 
 /// While a node is mistaken for dead, two nodes can announce an IP, and a connection that is just being opened can be reset.

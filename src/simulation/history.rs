@@ -171,11 +171,20 @@ impl History {
         }
     }
 
+    /// Whether a process restarts before the previous one has joined again. A new speaker knows only the holders that are members, so it
+    /// resets the connections of the others. Such a history is only compared with its control.
+    fn has_overlapping_restarts(&self) -> bool {
+        self.events
+            .windows(2)
+            .any(|pair| matches!(pair, [(Event::Restart(..), 0), (Event::Restart(..), _)]))
+    }
+
     async fn play(&self, api: &Api) -> Result<BTreeMap<IpAddr, Experience>, String> {
         let mut cluster = self.start(api).await?;
         self.play_events(&mut cluster).await;
         cluster.recover().await?;
         let promises_handover = self.manifest != Manifest::Metallb
+            && !self.has_overlapping_restarts()
             && self
                 .events
                 .iter()

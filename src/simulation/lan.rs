@@ -111,6 +111,7 @@ struct Faults {
     is_cut: bool,
     /// Whether the switch port towards the clients has a carrier, but forwards nothing, as with spanning tree.
     is_blocked: bool,
+    link_returned_at: Option<Instant>,
     is_shutting_down: bool,
     /// Whether the speaker can tell that its node shuts down.
     warns_readers: bool,
@@ -381,6 +382,7 @@ impl Lan {
                     // One link returns at the instant at which another one fails, so that the rings change twice.
                     state.clients.excuse_connections_through(node, NO_LINK);
                 }
+                state.hosts[before].faults.link_returned_at = Some(now());
                 state.announce_again(before);
             }
             state.publish_networks();

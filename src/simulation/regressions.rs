@@ -229,3 +229,36 @@ fn clients_return_to_the_owner_after_a_partition_with_packet_loss() {
     };
     assert_eq!(history.run(false).0, Ok(()));
 }
+
+#[test]
+fn overlapping_restarts_of_two_speakers_are_not_worse_than_with_metallb() {
+    let history = History {
+        seed: 208_175_153,
+        manifest: Manifest::Resources,
+        nodes: 3,
+        first: Format::Resources,
+        events: vec![
+            (Event::FailRequests(("DELETE", "/leases"), 14), 7),
+            (Event::Restart(2, true, 3), 0),
+            (Event::Restart(4, false, 0), 2),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn exception_for_a_lost_link_covers_an_ip_that_is_assigned_soon_after_its_return() {
+    let device = Event::Device {
+        ip: [10, 1, 0, 4].into(),
+        is_requested: false,
+        seconds: Some(5),
+    };
+    let history = History {
+        seed: 208_175_756,
+        manifest: Manifest::Metallb,
+        nodes: 4,
+        first: Format::ConfigMap,
+        events: vec![(Event::Unplug(4), 13), (Event::Unplug(1), 15), (device, 4)],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}

@@ -20,6 +20,9 @@ const HANDSHAKE: Duration = Duration::from_millis(3);
 /// As in `layer2::gratuitous`.
 const REPETITIONS: Duration = Duration::from_millis(4400);
 
+/// As in `nodes::row`: IPs avoid a node for this long after its link has returned.
+const SPANNING_TREE: Duration = Duration::from_secs(35);
+
 /// Clients begin to use a new IP this long after all speakers know its pool. With the first pool, speakers announce before they have activated handover.
 const FIRST_USE: Duration = Duration::from_secs(2);
 
@@ -177,7 +180,10 @@ impl State {
             // Clients do not hear of a move to a node without a link, so they stay with the former node.
             let is_affected =
                 |unplugged: usize| unplugged == node || self.hosts[unplugged].layer2.contains(&ip);
-            if self.unplugged.is_some_and(is_affected) {
+            // The control uses a node as soon as its link is back.
+            let returned_at = self.hosts[node].faults.link_returned_at;
+            let is_avoided = returned_at.is_some_and(|at| now < at + SPANNING_TREE);
+            if self.unplugged.is_some_and(is_affected) || (self.is_control && is_avoided) {
                 experience.exception = Some(NO_LINK);
             }
             let since = self.clients.unserved_since.remove(&ip).unwrap_or(now);
