@@ -39,6 +39,10 @@ pub const PUBLISH_DELAY: Duration = Duration::from_millis(100);
 /// The interval of the work that needs no exact time: expiry, hold-downs, renewals and problem reports.
 const HOUSEKEEPING: Duration = Duration::from_secs(1);
 
+/// How long the gratuitous packets wait after a failed node has returned. Until this speaker knows all nodes that have connections to its
+/// IPs, it would reset those connections. That takes some rounds of gossip.
+const REJOINING: Duration = Duration::from_secs(1);
+
 /// Seconds from 1970 to 2026, the beginning of [`Announcer::set_time`].
 const EPOCH: u64 = 1_767_225_600;
 
@@ -47,6 +51,7 @@ const EPOCH: u64 = 1_767_225_600;
 struct Due {
     housekeeping_at: Instant,
     publish_at: Option<Instant>,
+    announce_again_at: Option<Instant>,
     /// These two come after all other outputs, whose results they include.
     gossip: bool,
     join: bool,
@@ -91,6 +96,7 @@ impl Speaker {
             due: Due {
                 housekeeping_at: now,
                 publish_at: None,
+                announce_again_at: None,
                 gossip: false,
                 join: false,
             },
@@ -265,6 +271,14 @@ impl Speaker {
         if self.announcer.stats() != stats {
             self.publish_soon(now);
         }
+        if self
+            .due
+            .announce_again_at
+            .take_if(|at| *at <= now)
+            .is_some()
+        {
+            self.announcer.announce_again();
+        }
         self.flush(now);
         self.update_reachability(now);
         if self.announcer.has_started() {
@@ -338,7 +352,7 @@ impl Speaker {
         if is_failed_node_back {
             // During a partition, the other speaker may have announced this node's IPs. `Input::Revived` covers that case too, but
             // depends on one memberlist datagram, which can be lost.
-            self.announcer.announce_again();
+            self.due.announce_again_at = Some(now + REJOINING);
         }
         self.lifecycle.knows_speakers = true;
         self.handover.invalidate();

@@ -262,3 +262,42 @@ fn exception_for_a_lost_link_covers_an_ip_that_is_assigned_soon_after_its_return
     };
     assert_eq!(history.run(false).0, Ok(()));
 }
+
+#[test]
+fn owner_draws_clients_back_only_when_it_knows_the_node_that_has_returned() {
+    let history = History {
+        seed: 208_170_148,
+        manifest: Manifest::ConfigMap,
+        nodes: 9,
+        first: Format::ConfigMap,
+        events: vec![(Event::CutNode(3, 15), 10)],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn node_that_returns_repeats_no_announcement_before_it_knows_all_members() {
+    let device = Event::Device {
+        ip: [10, 1, 0, 13].into(),
+        is_requested: true,
+        seconds: None,
+    };
+    let history = History {
+        seed: 208_172_617,
+        manifest: Manifest::Resources,
+        nodes: 4,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::BreakControllerUpdate, 19),
+            (Event::Replace(Deletion::Definitions, 7, None), 14),
+            (Event::Delay(0, 150), 16),
+            (Event::RemoveNode, 8),
+            (Event::UpdateControllers, 10),
+            (Event::Write(Format::Resources, 8), 4),
+            (device, 17),
+            (Event::ProxyArp, 9),
+            (Event::CutNode(0, 16), 3),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
