@@ -39,8 +39,8 @@ pub const PUBLISH_DELAY: Duration = Duration::from_millis(100);
 /// The interval of the work that needs no exact time: expiry, hold-downs, renewals and problem reports.
 const HOUSEKEEPING: Duration = Duration::from_secs(1);
 
-/// How long the gratuitous packets wait after a failed node has returned. Until this speaker knows all nodes that have connections to its
-/// IPs, it would reset those connections. That takes some rounds of gossip.
+/// The minimum delay of the gratuitous packets after a failed node has returned; the next housekeeping sends them. The speaker needs some
+/// rounds of gossip to learn which nodes have connections to its IPs, and would reset those connections until then.
 const REJOINING: Duration = Duration::from_secs(1);
 
 /// Seconds from 1970 to 2026, the beginning of [`Announcer::set_time`].

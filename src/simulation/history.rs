@@ -171,8 +171,9 @@ impl History {
         }
     }
 
-    /// Whether a process restarts before the previous one has joined again. A new speaker knows only the holders that are members, so it
-    /// resets the connections of the others. Such a history is only compared with its control.
+    /// Whether two restarts follow each other without a pause. A new speaker knows only the holders that are members, so it resets the
+    /// connections of a node whose speaker has not joined again. Such a history is only compared with its control, even if the restarted
+    /// processes are controllers.
     fn has_overlapping_restarts(&self) -> bool {
         self.events
             .windows(2)
