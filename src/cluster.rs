@@ -70,7 +70,7 @@ pub trait Cluster: Clone + Send + Sync + 'static {
         std::future::ready(false)
     }
 
-    /// Whether the API server shows the pod of this process, without a `deletionTimestamp`.
+    /// Whether the API server shows the pod of this process without a `deletionTimestamp`, or is down.
     fn own_pod_stays(&self) -> impl Future<Output = bool> + Send {
         std::future::ready(false)
     }

@@ -18,6 +18,7 @@ pub(crate) mod netlink;
 pub mod return_path;
 mod sys;
 pub(crate) mod thread;
+pub mod tickle;
 
 pub(crate) use sys::family;
 

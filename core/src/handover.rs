@@ -6,6 +6,10 @@
 //! The speaker calls [`Handover::follow`] for each layer 2 command, and carries out [`Handover::take_requests`] before it sends the command
 //! on.
 //!
+//! Whoever gives a connection up tells its client, because a client that only reads would hang. The kernel records each connection whose
+//! packet it passes on, and the speaker sends these clients *tickle ACKs* when the IP's successor changes. Their replies are reset, or are
+//! passed on and thereby recorded by the new predecessor of their holder. A needless tickle therefore does no harm.
+//!
 //! The kernel's entries outlast a restart of the speaker, but a node without a speaker cannot update them: if the IP moves twice meanwhile,
 //! or another speaker restarts, some connections can be reset. An unreachable holder delays the connections of the holders behind it, until
 //! it returns or leaves the ring.
@@ -23,10 +27,10 @@ use ipnet::IpNet;
 use self::holdings::{Holdings, RECEIVED};
 pub use self::inactive::Inactive;
 pub use self::kernel::{
-    ConnectionCounts, Count, ENOUGH_PASSES, Ingress, MAX_PASSES, NextHop, NextHops, RULE_RENEWAL,
-    RULE_TIMEOUT, Reply, Request, Traffic,
+    ConnectionCounts, Count, ENOUGH_PASSES, Ingress, MAX_PASSES, NextHop, NextHops, Passed,
+    RULE_RENEWAL, RULE_TIMEOUT, Reply, Request, TICKLE_PAUSES, Traffic,
 };
-use self::ring::{Rings, has_flag};
+use self::ring::{Rings, announces, has_flag};
 use crate::config::Config;
 use crate::nodes::NodeTable;
 
@@ -41,8 +45,8 @@ mod tests;
 /// because a paused speaker reports nothing. The seconds need not follow each other, because a client's retransmissions grow apart.
 const MAX_UNCONFIRMED: u32 = 10;
 
-/// The same for a successor whose link has just come up. Only that node then leaves the ring, so the time of a tolerated outage is enough.
-const MAX_UNCONFIRMED_ON_NEW_LINK: u32 = 5;
+/// After so many of these seconds, the clients are tickled. Their replies bring the verdict sooner than their retransmissions would.
+const TICKLE_UNCONFIRMED: u32 = 4;
 
 /// The range of the backoff between attempts to activate handover. kube-proxy or a kernel module may come later than the speaker.
 const FIRST_RETRY: Duration = Duration::from_secs(2);
@@ -61,7 +65,7 @@ pub(crate) trait Services {
 
     fn is_assigned(&self, ip: IpAddr) -> bool;
 
-    /// See [`Count::backends`].
+    /// The endpoints of those wanted IPs that BGP does not announce, and whose Services all have EndpointSlices. See [`Count::backends`].
     fn backends(&self, is_wanted: impl Fn(IpAddr) -> bool) -> BTreeMap<IpAddr, Arc<[IpAddr]>>;
 }
 
@@ -86,6 +90,18 @@ enum Phase {
     Active,
 }
 
+/// Where this node passes packets, as calculated from the rings.
+#[derive(Debug, Default)]
+struct Successors {
+    names: BTreeMap<IpAddr, Name>,
+    /// Shared with the rules, which remember what the kernel has. With 10,000 IPs, a copy would take a megabyte.
+    next_hops: Arc<NextHops>,
+    /// The addresses of the next hops, and of the holders that are not in the ring because they are silent.
+    links: BTreeSet<IpAddr>,
+    /// Whether handover was active. If not, the kernel may have had the next hops of the previous process.
+    were_installed: bool,
+}
+
 #[derive(Debug)]
 pub(crate) struct Handover {
     this_node: Name,
@@ -103,9 +119,7 @@ pub(crate) struct Handover {
     own: Holdings,
     /// When the running count began.
     counting_since: Option<Instant>,
-    /// Shared with the rules, which remember what the kernel has. With 10,000 IPs, a copy would take a megabyte.
-    next_hops: Arc<NextHops>,
-    successors: BTreeMap<IpAddr, Name>,
+    successors: Successors,
     /// When the next hops were calculated. `None`: they are outdated.
     calculated_at: Option<Instant>,
     /// For each IP, the successor that reports no passed packets, and in how many seconds this node has passed some on.
@@ -126,8 +140,7 @@ impl Handover {
             links: BTreeMap::new(),
             own: Holdings::default(),
             counting_since: None,
-            next_hops: Arc::default(),
-            successors: BTreeMap::new(),
+            successors: Successors::default(),
             calculated_at: None,
             unconfirmed: BTreeMap::new(),
             requests: Vec::new(),
@@ -207,7 +220,8 @@ impl Handover {
         match (reply, &self.phase) {
             (Reply::Checked, Phase::Activating(_)) => self.requests.push(Request::Install),
             (Reply::Installed, Phase::Activating(_)) => {
-                self.count(now, services.layer2_ips(), services)
+                // The other speakers are not known yet, so no open connection is given up.
+                self.count(now, services.layer2_ips(), BTreeMap::new());
             }
             (Reply::Failed(why), Phase::Activating(_) | Phase::Active) => self.fail(now, why),
             (Reply::Counted(started, result), _) if self.counting_since == Some(started) => {
@@ -247,6 +261,7 @@ impl Handover {
     fn activate(&mut self) {
         tracing::info!(event = "handoverActive", "connection handover is active");
         self.phase = Phase::Active;
+        self.backoff = FIRST_RETRY;
         self.invalidate();
     }
 
@@ -291,6 +306,18 @@ impl Handover {
         self.is_leaving = is_leaving;
     }
 
+    /// If the node shuts down, tickles all clients that depend on it, and returns `true`. Call this once the other nodes have taken over.
+    pub(crate) fn tickle_before_shutdown(&mut self) -> bool {
+        let is_needed = self.is_leaving && self.is_active();
+        if is_needed {
+            // The next announcing node has to record these connections anew.
+            self.requests.push(Request::TicklePassed(Passed::All));
+            self.requests
+                .push(Request::TickleOwn(self.own.ips().collect()));
+        }
+        is_needed
+    }
+
     /// Follows which IPs this node announces.
     pub(crate) fn follow(&mut self, now: Instant, command: &Command, nodes: &NodeTable) {
         let ip = match *command {
@@ -307,14 +334,14 @@ impl Handover {
             }
             // Other nodes have got connections although this one has never withdrawn the IPs, as in a false alarm.
             Command::AnnounceAgain => {
-                for ip in self.successors.keys() {
+                for ip in self.successors.names.keys() {
                     self.own.request_cleanup(now, *ip);
                 }
                 return;
             }
             _ => return,
         };
-        if self.successors.contains_key(&ip) {
+        if self.successors.names.contains_key(&ip) {
             self.own.request_cleanup(now, ip);
         }
         // Most IPs are new and have no other holder. Thousands of those must not cause a calculation each.
@@ -338,16 +365,22 @@ impl Handover {
         }
         if !self.update_next_hops(now, nodes) {
             self.requests
-                .push(Request::SetNextHops(self.next_hops.clone()));
+                .push(Request::SetNextHops(self.successors.next_hops.clone()));
         }
         if self.counting_since.is_none()
             && let Some(mut ips) = self.own.take_ips_to_count(now)
         {
             // The conntrack entries of a deleted Service can stay for a day.
             ips.retain(|ip| services.is_assigned(*ip));
-            self.count(now, ips, services);
+            let has_moved_away = |ip| {
+                ips.contains(&ip)
+                    && !self.own.announces(ip)
+                    && nodes.rows().any(|(_, row)| announces(row, ip))
+            };
+            let backends = services.backends(has_moved_away);
+            self.count(now, ips, backends);
         }
-        if self.next_hops.is_empty() {
+        if self.successors.next_hops.is_empty() {
             self.own.set_received(BTreeSet::new());
             self.unconfirmed.clear();
         } else {
@@ -355,49 +388,54 @@ impl Handover {
         }
     }
 
-    fn count(&mut self, now: Instant, ips: BTreeSet<IpAddr>, services: &impl Services) {
-        let backends = services.backends(|ip| ips.contains(&ip) && !self.own.announces(ip));
+    fn count(
+        &mut self,
+        now: Instant,
+        ips: BTreeSet<IpAddr>,
+        backends: BTreeMap<IpAddr, Arc<[IpAddr]>>,
+    ) {
         self.counting_since = Some(now);
         self.requests
             .push(Request::Count(now, Count { ips, backends }));
     }
 
     /// Compares what this node has passed on with what its successors report. If the packets do not arrive, connections hang, which is
-    /// worse than a reset.
-    pub(crate) fn observe(&mut self, now: Instant, traffic: Traffic, nodes: &mut NodeTable) {
+    /// worse than a reset. A successor that does not even reply to probes is no evidence of a filter, and leaves the ring instead.
+    pub(crate) fn observe(&mut self, now: Instant, traffic: Traffic, nodes: &NodeTable) {
         self.own.set_received(traffic.received);
-        let silent_successor = |ip: &IpAddr| {
-            let name = self.successors.get(ip)?;
+        let unconfirming_successor = |ip: &IpAddr| {
+            let name = self.successors.names.get(ip)?;
             let row = nodes.row(name)?;
             let has_carrier = self
                 .links
                 .iter()
                 .any(|(own, link)| own.contains(ip) && link.has_carrier);
             (has_carrier && row.is_present_for(*ip) && !has_flag(row, *ip, RECEIVED))
-                .then_some(name)
+                .then_some((name, row))
         };
-        self.unconfirmed
-            .retain(|ip, (name, _)| silent_successor(ip) == Some(name));
-        let mut undelivered = Vec::new();
+        self.unconfirmed.retain(|ip, (before, _)| {
+            unconfirming_successor(ip).is_some_and(|(name, _)| name == before)
+        });
+        let (mut to_tickle, mut dropped_for) = (BTreeSet::new(), None);
         for ip in traffic.passed {
-            let Some(name) = silent_successor(&ip) else {
+            let Some((name, _)) =
+                unconfirming_successor(&ip).filter(|(_, row)| row.replies_for(ip))
+            else {
                 continue;
-            };
-            let limit = match nodes.row(name) {
-                Some(row) if row.has_new_link(ip) => MAX_UNCONFIRMED_ON_NEW_LINK,
-                _ => MAX_UNCONFIRMED,
             };
             let (_, seconds) = self.unconfirmed.entry(ip).or_insert((name.clone(), 0));
             *seconds += 1;
-            if *seconds > limit {
-                undelivered.push((ip, name.clone()));
+            if *seconds == TICKLE_UNCONFIRMED {
+                to_tickle.insert(ip);
+            } else if *seconds > MAX_UNCONFIRMED {
+                dropped_for = Some(name.clone());
             }
         }
-        for (ip, name) in undelivered {
-            if !nodes.block_new_link(&name, ip) {
-                return self.fail(now, Inactive::Dropped(name));
-            }
-            self.invalidate();
+        if let Some(name) = dropped_for {
+            self.fail(now, Inactive::Dropped(name));
+        } else if !to_tickle.is_empty() {
+            self.requests
+                .push(Request::TicklePassed(Passed::To(to_tickle)));
         }
     }
 
@@ -408,16 +446,52 @@ impl Handover {
             return false;
         }
         self.calculated_at = Some(now);
-        let rings = Rings::new(nodes, now);
-        let (mut next_hops, mut successors) = (NextHops::new(), BTreeMap::new());
-        for ip in self.own.ips().filter(|_| self.is_active()) {
+        if !self.is_active() {
+            self.successors = Successors::default();
+            return true;
+        }
+        let successors = self.calculate_successors(&Rings::new(nodes, now));
+        let before = std::mem::replace(&mut self.successors, successors);
+        let names = &self.successors.names;
+        for (ip, name) in names {
+            if before.names.get(ip) != Some(name) {
+                self.own.request_cleanup(now, *ip);
+            }
+        }
+        let replaced: BTreeSet<IpAddr> = before
+            .names
+            .iter()
+            .filter(|(ip, name)| names.get(ip) != Some(name))
+            .map(|(ip, _)| *ip)
+            .collect();
+        let to_tickle = if before.were_installed && replaced.is_empty() {
+            None
+        } else if names.is_empty() {
+            Some(Passed::AllForTheLastTime)
+        } else if before.were_installed {
+            Some(Passed::To(replaced))
+        } else {
+            Some(Passed::All)
+        };
+        // The replies to the tickles must meet the new rules.
+        self.requests
+            .push(Request::SetNextHops(self.successors.next_hops.clone()));
+        self.requests.extend(to_tickle.map(Request::TicklePassed));
+        true
+    }
+
+    fn calculate_successors(&self, rings: &Rings<'_>) -> Successors {
+        let (mut names, mut next_hops) = (BTreeMap::new(), NextHops::new());
+        let mut links = BTreeSet::new();
+        for ip in self.own.ips() {
             let is_withdrawn = !self.own.announces(ip);
-            let Some((name, successor)) = rings.successor(&self.this_node, ip, !is_withdrawn)
-            else {
-                continue;
-            };
+            let successor = rings.successor(&self.this_node, ip, !is_withdrawn);
             for (own, link) in self.links.iter().filter(|(own, _)| own.contains(&ip)) {
-                if let Some(address) = successor.address_in(own) {
+                let silent = rings.holders(ip).filter(|(_, row)| !row.may_forward(ip));
+                links.extend(silent.filter_map(|(_, row)| row.address_in(own)));
+                if let Some((name, row)) = successor
+                    && let Some(address) = row.address_in(own)
+                {
                     let interface = link.index;
                     next_hops.insert(
                         Ingress { ip, interface },
@@ -426,33 +500,26 @@ impl Handover {
                             is_withdrawn,
                         },
                     );
-                    successors.insert(ip, name.clone());
+                    names.insert(ip, name.clone());
+                    links.insert(address);
                 }
             }
         }
-        for (ip, name) in &successors {
-            if self.successors.get(ip) != Some(name) {
-                self.own.request_cleanup(now, *ip);
-            }
+        Successors {
+            names,
+            next_hops: Arc::new(next_hops),
+            links,
+            were_installed: true,
         }
-        (self.next_hops, self.successors) = (Arc::new(next_hops), successors);
-        if self.is_active() {
-            self.requests
-                .push(Request::SetNextHops(self.next_hops.clone()));
-        }
-        true
     }
 
     pub(crate) fn take_requests(&mut self) -> Vec<Request> {
         std::mem::take(&mut self.requests)
     }
 
-    pub(crate) fn can_pass_to(&self, ip: IpAddr) -> bool {
-        self.is_active() && self.links.keys().any(|own| own.contains(&ip))
-    }
-
-    pub(crate) fn passes_to(&self, node: &Name) -> bool {
-        self.successors.values().any(|name| name == node)
+    /// See [`Interest::depends_on_link`](crate::nodes::Interest::depends_on_link).
+    pub(crate) fn depends_on_link(&self, ip: IpAddr) -> bool {
+        self.successors.links.contains(&ip)
     }
 
     /// Whether connections may depend on this node's place in a ring.
@@ -473,7 +540,7 @@ impl Handover {
             addresses: addresses.collect(),
             holdings: Some(match self.is_leaving {
                 true => Arc::default(),
-                false => Arc::new(self.own.flags(|ip| self.successors.contains_key(ip))),
+                false => Arc::new(self.own.flags(|ip| self.successors.names.contains_key(ip))),
             }),
         })
     }
@@ -511,7 +578,7 @@ impl Handover {
 
     pub(crate) fn moved_ips(&self) -> impl Iterator<Item = MovedIp> {
         self.own.ips().filter_map(|ip| {
-            let next = self.successors.get(&ip).cloned();
+            let next = self.successors.names.get(&ip).cloned();
             (next.is_some() || !self.own.announces(ip)).then(|| MovedIp {
                 ip,
                 next,

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use ferrolb_protocols::layer2::MacAddr;
 use ferrolb_protocols::memberlist::{Hosts, Metadata, Name, shortest_detection};
 
-pub use self::checks::{Check, KernelProbe};
+pub use self::checks::{Check, KernelProbe, LinkProbe};
 pub(crate) use self::checks::{Checks, Interest};
 pub(crate) use self::row::{Row, SpeakerState};
 pub(crate) use self::shared::{CandidateChange, Handicaps, SharedView};
@@ -170,29 +170,23 @@ impl NodeTable {
         row.add_probed_mac(now, mac);
     }
 
-    /// Takes the result of a probe. Returns whether a node has lost a link.
-    pub(crate) fn kernel_probed(
-        &mut self,
-        now: Instant,
-        probe: KernelProbe,
-        has_replied: bool,
-    ) -> bool {
+    pub(crate) fn kernel_probed(&mut self, now: Instant, probe: KernelProbe, has_replied: bool) {
+        for row in self.rows.values_mut() {
+            row.kernel_probed(now, probe, has_replied);
+        }
+    }
+
+    /// Takes the result of a [`LinkProbe`]. Returns whether that changes where packets can be passed.
+    pub(crate) fn link_probed(&mut self, now: Instant, ip: IpAddr, has_replied: bool) -> bool {
         let outage = self.tolerated_outage();
         let mut has_changed = false;
         for row in self.rows.values_mut() {
-            has_changed |= row.kernel_probed(now, probe, has_replied, outage);
+            has_changed |= row.link_probed(now, ip, has_replied, outage);
         }
         has_changed
     }
 
-    /// Reports that a node receives none of the packets for an IP. Returns whether its link explains that, because it has just come up.
-    pub(crate) fn block_new_link(&mut self, name: &str, ip: IpAddr) -> bool {
-        self.rows
-            .get_mut(name)
-            .is_some_and(|row| row.block_new_link(ip))
-    }
-
-    /// Lets facts expire. Returns whether a link has changed. A node without a speaker keeps its links for `longest_absence`.
+    /// Lets facts expire. Returns whether a link has changed. A node without a speaker keeps its links for at most `longest_absence`.
     pub(crate) fn expire(&mut self, now: Instant, longest_absence: Duration) -> bool {
         self.joining_until.take_if(|until| *until <= now);
         let mut has_changed = false;

@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use ferrolb_protocols::memberlist::{Hosts, Metadata, Name, Status};
+use ferrolb_protocols::memberlist::{Hosts, Metadata, Status};
 use ferrolb_protocols::random::Random;
 
 pub use self::contract::{Input, Output};
@@ -116,6 +116,7 @@ impl Speaker {
         }
         match input {
             Input::Left => self.left(now),
+            Input::Netfilter(handover::Reply::Tickled) => self.tickled(now),
             // The other speakers no longer count on this one, so it must not take any IP.
             _ if self.lifecycle.phase >= Phase::Lingering => return,
             Input::Stop => self.stop(now),
@@ -146,8 +147,7 @@ impl Speaker {
             }
             Input::Unrequested(ips) => self.reporting.unrequested = ips,
             Input::Netfilter(handover::Reply::Traffic(traffic)) => {
-                self.handover
-                    .observe(now, traffic, &mut self.announcer.nodes);
+                self.handover.observe(now, traffic, &self.announcer.nodes);
             }
             Input::Netfilter(reply) => {
                 if self.handover.is_activating() {
@@ -156,10 +156,13 @@ impl Speaker {
                 self.handover.handle(now, reply, &self.announcer);
             }
             Input::KernelProbed(probe, has_replied) => {
-                if self.announcer.nodes.kernel_probed(now, probe, has_replied) {
+                self.announcer.nodes.kernel_probed(now, probe, has_replied);
+                self.check_nodes(now);
+            }
+            Input::LinkProbed(ip, has_replied) => {
+                if self.announcer.nodes.link_probed(now, ip, has_replied) {
                     self.handover.invalidate();
                 }
-                self.check_nodes(now);
             }
             Input::NodeIsGone(name) => {
                 self.announcer.nodes.node_is_gone(&name);
@@ -356,6 +359,8 @@ impl Speaker {
         }
         self.lifecycle.knows_speakers = true;
         self.handover.invalidate();
+        // The new next hops decide which links are probed.
+        self.flush(now);
         self.check_nodes(now);
     }
 
@@ -478,12 +483,8 @@ impl Interest for (&Announcer, &Handover) {
             .is_some_and(|config| config.settings.dead_nodes)
     }
 
-    fn can_pass_to(&self, ip: IpAddr) -> bool {
-        self.1.can_pass_to(ip)
-    }
-
-    fn passes_to(&self, node: &Name) -> bool {
-        self.1.passes_to(node)
+    fn depends_on_link(&self, ip: IpAddr) -> bool {
+        self.1.depends_on_link(ip)
     }
 
     fn is_in_pool(&self, ip: IpAddr) -> bool {

@@ -166,8 +166,9 @@ pub struct Endpoints {
     pub service: ObjectKey,
     /// One entry per address and subset or slice: an address may occur several times.
     pub endpoints: Vec<Endpoint>,
-    /// The sorted IPs of all endpoints, also of those that are terminating or not ready.
-    pub ips: Arc<[IpAddr]>,
+    /// The sorted IPs of all endpoints, also of those that are terminating or not ready. `None`: there are no EndpointSlices, and an
+    /// Endpoints object omits terminating pods.
+    pub ips: Option<Arc<[IpAddr]>>,
     /// The names of the endpoints' ports, if they are known.
     pub port_names: Option<PortNames>,
 }

@@ -141,7 +141,8 @@ async fn slice_version(server: &Server) -> Option<&'static str> {
 struct Slice {
     key: ObjectKey,
     endpoints: Vec<view::Endpoint>,
-    ips: Arc<[IpAddr]>,
+    /// See [`view::Endpoints::ips`].
+    ips: Option<Arc<[IpAddr]>>,
     port_names: Option<view::PortNames>,
 }
 
@@ -238,7 +239,7 @@ impl ServiceEndpoints {
             let slice = Slice {
                 key: slice,
                 endpoints: object.endpoints,
-                ips: object.ips,
+                ips: are_slices.then_some(object.ips),
                 port_names: object.port_names,
             };
             if slices.set(slice) {
@@ -268,11 +269,18 @@ impl ServiceEndpoints {
                 self.changed.insert(service);
             } else {
                 let all = slices.objects.iter().map(|slice| &slice.endpoints);
-                let ips: Vec<_> = slices.objects.iter().map(|slice| &slice.ips).collect();
-                let sizes = slices
+                let ips: Option<Vec<_>> = slices
                     .objects
                     .iter()
-                    .map(|slice| slice.ips.len().max(slice.endpoints.len()));
+                    .map(|slice| slice.ips.as_ref())
+                    .collect();
+                let sizes = slices.objects.iter().map(|slice| {
+                    slice
+                        .ips
+                        .as_ref()
+                        .map_or(0, |ips| ips.len())
+                        .max(slice.endpoints.len())
+                });
                 let thousands = sizes.sum::<usize>() / 1000;
                 let names = slices.objects.iter().map(|slice| slice.port_names.as_ref());
                 let pause = PAUSE_PER_THOUSAND * thousands.try_into().unwrap_or(u32::MAX);
@@ -281,7 +289,7 @@ impl ServiceEndpoints {
                     service,
                     // Many slices can have endpoints on the same nodes.
                     endpoints: reduce(all.flatten()),
-                    ips: ferrolb_core::ip::union(&ips),
+                    ips: ips.map(|ips| ferrolb_core::ip::union(&ips)),
                     port_names: names.collect::<Option<Vec<_>>>().map(|all| {
                         all.into_iter()
                             .flat_map(view::PortNames::iter)

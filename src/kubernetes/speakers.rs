@@ -24,6 +24,11 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// MetalLB's interval. With gossip the list is only needed to find members after a partition.
 const INTERVAL_WITH_GOSSIP: Duration = Duration::from_secs(300);
 
+/// How often a speaker that stops tries to read its pod, and the pause in between. One of several API servers may be down, and a
+/// connection may just have been closed.
+const POD_ATTEMPTS: u32 = 3;
+const POD_RETRY: Duration = Duration::from_millis(50);
+
 /// Reports the speakers, once if there are no labels to select them by.
 pub(super) async fn run(
     tasks: Tasks,
@@ -79,6 +84,8 @@ pub(super) fn own_pod(labels: &str, node: &str) -> ListParams {
 }
 
 /// Whether this speaker's pod exists and is not being deleted. The list bypasses the API server's cache, which may lack the deletion.
+///
+/// An API server that is down has not just deleted the pod, and often shuts down together with this node. One that throttles still works.
 pub(super) async fn pod_stays(server: &Server, own_pod: &ListParams) -> bool {
     let pods: Api<Pod> = Api::default_namespaced(server.client.clone());
     let stays = |pod: &Pod| {
@@ -89,8 +96,17 @@ pub(super) async fn pod_stays(server: &Server, own_pod: &ListParams) -> bool {
             .and_then(|status| status.phase.as_deref());
         pod.metadata.deletion_timestamp.is_none() && phase != Some("Pending")
     };
-    let listed = pods.list(own_pod).await;
-    listed.is_ok_and(|pods| !pods.items.is_empty() && pods.iter().all(stays))
+    for attempt in 0..POD_ATTEMPTS {
+        if attempt > 0 {
+            tokio::time::sleep(POD_RETRY).await;
+        }
+        match pods.list(own_pod).await {
+            Ok(pods) => return !pods.items.is_empty() && pods.iter().all(stays),
+            Err(error) if status_code(&error).is_some_and(|code| code < 500) => return false,
+            Err(_) => {}
+        }
+    }
+    true
 }
 
 /// Whether the Node of a departed speaker is deleted. The speaker repeats the request, so an error needs no retry.

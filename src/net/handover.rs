@@ -1,8 +1,9 @@
 //! The kernel's side of connection handover. [`ferrolb_core::handover`] decides where packets go.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use ferrolb_core::handover::{ConnectionCounts, Count, Inactive};
@@ -13,11 +14,15 @@ use socket2::{Domain, Socket, Type};
 use self::internal::InternalClients;
 use super::netfilter::conntrack;
 use super::netlink::NetlinkSocket;
+use super::tickle::Connection;
 
 mod internal;
 mod rules;
+mod table;
+mod tickler;
 
 pub use rules::Rules;
+pub use tickler::{Job, Tickler};
 
 /// The first packet is enough for a conntrack entry, so the connection need not succeed.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
@@ -89,7 +94,7 @@ fn netfilter_setting(name: &str) -> Option<u32> {
 
 enum Verdict {
     Open,
-    /// The entry would keep a connection hanging.
+    /// The entry would keep a later connection from the same port hanging.
     Stale,
     /// The connection is opening or closing, or does not use TCP.
     Other,
@@ -111,15 +116,10 @@ impl HandshakeTimeouts {
     }
 }
 
-fn judge(entry: &conntrack::Entry<'_>, count: &Count, timeouts: &HandshakeTimeouts) -> Verdict {
+fn judge(entry: &conntrack::Entry<'_>, timeouts: &HandshakeTimeouts) -> Verdict {
     // A handshake can complete between the listing of its entry and the deletion, and the established connection would then be reset. It
     // therefore counts as failed only after a second, when the client repeats its SYN (RFC 6298 §2.1). The kernel rounds the time down.
     let is_overdue = |full: u32| entry.timeout() < full.saturating_sub(1);
-    let has_lost_its_pod = || {
-        entry
-            .backend()
-            .is_some_and(|backend| count.is_gone(entry.destination, backend))
-    };
     match entry.tcp_state() {
         // The kernel omits the state of a connection in a flowtable.
         None if entry.is_offloaded_tcp() => Verdict::Open,
@@ -132,37 +132,65 @@ fn judge(entry: &conntrack::Entry<'_>, count: &Count, timeouts: &HandshakeTimeou
         Some(SYN_SENT | SYN_RECEIVED) => Verdict::Other,
         // The entry of a stray ACK.
         Some(_) if !entry.has_reply() => Verdict::Stale,
-        // A client that only writes does not see the FIN, and a pod that is gone sends no reset.
-        Some(FIN_WAIT | CLOSE_WAIT) if has_lost_its_pod() => Verdict::Stale,
         Some(ESTABLISHED | FIN_WAIT | CLOSE_WAIT) => Verdict::Open,
         Some(_) => Verdict::Other,
     }
+}
+
+/// Visits the entries of connections to these IPs, except for the open ones of internal clients, which do not depend on an announcement.
+fn for_each_entry(
+    ips: &BTreeSet<IpAddr>,
+    mut visit: impl FnMut(&conntrack::Entry<'_>, Verdict),
+) -> io::Result<()> {
+    let internal = InternalClients::read(ips)?;
+    let timeouts = HandshakeTimeouts::read();
+    conntrack::for_each(&mut NetlinkSocket::new(), |entry| {
+        if !ips.contains(&entry.destination) {
+            return;
+        }
+        match judge(entry, &timeouts) {
+            Verdict::Open if internal.contains(entry.source) => {}
+            verdict => visit(entry, verdict),
+        }
+    })
 }
 
 /// Counts the open TCP connections of external clients, and deletes the conntrack entries that would keep connections hanging. Blocks.
 ///
 /// # Errors
 /// The kernel does not list its connections.
-pub fn count_connections(count: &Count) -> Result<ConnectionCounts, Inactive> {
-    let internal = InternalClients::read(&count.ips).map_err(why_inactive)?;
-    let timeouts = HandshakeTimeouts::read();
-    let mut counts = ConnectionCounts::new();
+pub fn count_connections(count: &Count, tickler: &Tickler) -> Result<ConnectionCounts, Inactive> {
+    let (mut counts, mut deleted) = (ConnectionCounts::new(), Vec::new());
     let mut socket = NetlinkSocket::new();
-    conntrack::for_each(&mut NetlinkSocket::new(), |entry| {
-        if !count.ips.contains(&entry.destination) {
-            return;
-        }
-        match judge(entry, count, &timeouts) {
+    let result = for_each_entry(&count.ips, |entry, verdict| {
+        let is_gone = |backend| count.is_gone(entry.destination, backend);
+        match verdict {
+            // A pod that is gone sends no reset. Its FIN may be stuck behind unsent data, and a client that only writes does not see it.
+            Verdict::Open if entry.backend().is_some_and(is_gone) => {
+                let is_deleted = entry.delete(&mut socket).is_ok();
+                deleted.extend(entry.connection().filter(|_| is_deleted));
+            }
+            Verdict::Open => *counts.entry(entry.destination).or_default() += 1,
             // An entry that stays expires by itself.
             Verdict::Stale => drop(entry.delete(&mut socket)),
-            Verdict::Open if !internal.contains(entry.source) => {
-                *counts.entry(entry.destination).or_default() += 1;
-            }
-            Verdict::Open | Verdict::Other => {}
+            Verdict::Other => {}
         }
-    })
-    .map_err(why_inactive)?;
-    Ok(counts)
+    });
+    if !deleted.is_empty() {
+        tickler.send(Job::Deleted(deleted));
+    }
+    result.map(|()| counts).map_err(why_inactive)
+}
+
+/// The open TCP connections of external clients to these IPs. Blocks.
+fn open_connections(ips: &BTreeSet<IpAddr>) -> io::Result<Vec<Connection>> {
+    let mut connections = Vec::new();
+    for_each_entry(ips, |entry, verdict| {
+        if let Verdict::Open = verdict {
+            connections.extend(entry.connection());
+        }
+    })?;
+    Ok(connections)
 }
 
 fn why_inactive(error: io::Error) -> Inactive {

@@ -5,7 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_core::nodes::KernelProbe;
+use ferrolb_core::ip_conflicts::prober::Timing;
+use ferrolb_core::nodes::{KernelProbe, LinkProbe};
 use ferrolb_protocols::layer2::echo;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -30,6 +31,12 @@ const ROUND: Duration = Duration::from_millis(50);
 
 /// How long a single ping waits. Nodes that need longer are never declared dead.
 const PING_TIMEOUT: Duration = Duration::from_millis(50);
+
+/// The ARP or NDP request of a link probe. It ends before the next probe is due.
+const NEIGHBOUR_PROBE: Timing = Timing {
+    requests: 1,
+    timeout: Duration::from_millis(250),
+};
 
 /// See [`reply`].
 pub type LivenessFn = Arc<dyn Fn(IpAddr, Probe) -> BoxFuture<'static, ()> + Send + Sync>;
@@ -69,6 +76,18 @@ pub async fn kernel_replies(probe: LivenessFn, address: IpAddr) -> bool {
         }
     }
     false
+}
+
+/// Whether a node replies on the link of a pool. `None`: this node cannot tell, for example because it has no carrier there.
+pub async fn link_replies(link: LinkProbe) -> Option<bool> {
+    let ip = link.ip;
+    // A ping needs no broadcast and no packet socket.
+    if timeout(PING_TIMEOUT, reply(ip, Probe::Ping)).await.is_ok() {
+        return Some(true);
+    }
+    let probe = move || super::layer2::probe::probe(&[ip], NEIGHBOUR_PROBE);
+    let mut replies = tokio::task::spawn_blocking(probe).await.ok()?.ok()?;
+    Some(link.is_answered_by(&replies.remove(&ip)?.macs))
 }
 
 /// Completes when the node replies, and otherwise never.

@@ -102,6 +102,10 @@ impl Protocols {
         context: TaskContext<Arc<metrics::Speaker>>,
     ) {
         let (layer2, tester, bgp, bfd) = (self.layer2, self.tester, self.bgp, self.bfd);
+        let class = speaker.classes().class_in_names();
+        let kernel = netfilter::Linux::start(net::handover::api_service(), class).inspect_err(
+            |error| tracing::error!(op = "startHandover", %error, "cannot start a thread, continuing without connection handover"),
+        );
         let connections = Connections {
             cluster,
             layer2: Box::new(|command| layer2.send(command)),
@@ -122,10 +126,7 @@ impl Protocols {
                 reports: self.bfd_reports,
             },
             members,
-            netfilter: Some(Box::new(netfilter::Linux::new(
-                net::handover::api_service(),
-                speaker.classes().class_in_names(),
-            ))),
+            netfilter: kernel.ok().map(|kernel| Box::new(kernel) as _),
             probe: Arc::new(|ips, timing| Box::pin(probe(ips, timing))),
             check_forwarding: Box::new(|target| Box::pin(net::forwarding::check(target))),
             probe_node: net::liveness::by_sockets(),

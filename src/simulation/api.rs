@@ -60,8 +60,6 @@ type Key = (String, String, String);
 pub(super) struct Api(Arc<(Mutex<State>, Notify)>);
 
 struct State {
-    /// See [`Api::vary_latencies`].
-    latency_variant: u32,
     version: usize,
     uids: usize,
     objects: BTreeMap<Key, Value>,
@@ -178,7 +176,6 @@ impl Api {
             log: has_log.then(Vec::new),
             enqueued: 0,
             waiting: BTreeMap::new(),
-            latency_variant: 0,
         };
         let api = Self(Arc::new((Mutex::new(state), Notify::new())));
         tokio::spawn(api.clone().serve());
@@ -225,9 +222,7 @@ impl Api {
         let line = format!("{} {}", request.parts.method, request.parts.uri);
         let mut hasher = DefaultHasher::new();
         (client, &line, now - state.began).hash(&mut hasher);
-        let latency = Duration::from_micros(
-            500 + hasher.finish().rotate_left(state.latency_variant) % 10_000,
-        );
+        let latency = Duration::from_micros(500 + hasher.finish() % 10_000);
         state.enqueued += 1;
         let key = (now + latency, client.to_owned(), line, state.enqueued);
         state.waiting.insert(key, request);
@@ -240,11 +235,6 @@ impl Api {
 
     pub(super) fn log(&self, line: impl FnOnce() -> String) {
         self.lock().note(line);
-    }
-
-    /// Chooses other latencies for all requests, and thereby another order in which the components start and learn of changes.
-    pub(super) fn vary_latencies(&self, variant: u32) {
-        self.lock().latency_variant = variant;
     }
 
     pub(super) fn take_log(&self) -> Vec<String> {

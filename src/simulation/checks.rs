@@ -217,6 +217,9 @@ impl Model {
         }
         let mut problems = programs.problems();
         problems.retain(|problem| {
+            if lan.site().has_source_guard && problem.contains("handover-dropped") {
+                return false;
+            }
             let mut names = obstructed.iter();
             !names.any(|name| problem.contains(&format!("{name}\"")))
         });

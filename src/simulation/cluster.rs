@@ -9,13 +9,12 @@ use tokio::time::Instant;
 
 use super::api::{Api, NAMESPACE};
 use super::checks::{Format, Model, Source};
-use super::comparison::{Experience, IP_IN_USE};
 use super::event::{Deletion, Event};
 use super::history::History;
 use super::lan::{Lan, Site};
 use super::objects::{
-    TAKEN_ADDRESSES, create_nodes, create_service, create_service_with, delete, ensure_settings,
-    set_drained, spoil, write,
+    TAKEN_ADDRESSES, create_nodes, create_service, create_service_with, delete, set_drained, spoil,
+    write,
 };
 use super::programs::{Manifest, Programs};
 use super::routine::LocalPod;
@@ -32,23 +31,13 @@ pub(super) struct Cluster {
     pub(super) services: usize,
     nodes: usize,
     pub(super) written_at: Instant,
-    /// FerroLB's settings, which each version of the ConfigMap gets.
-    settings: Option<&'static str>,
     /// The pod of the Service `local`.
     pub(super) local_pod: Option<LocalPod>,
-    /// The Services that have had each IP.
-    users: BTreeMap<IpAddr, BTreeSet<String>>,
-    /// The IPs that a Service has requested while a device had them.
-    contested: BTreeSet<IpAddr>,
 }
 
 impl Cluster {
     /// The cluster of a history, before its events.
-    pub(super) async fn start(
-        history: &History,
-        api: &Api,
-        settings: Option<&'static str>,
-    ) -> Result<Self, String> {
+    pub(super) async fn start(history: &History, api: &Api) -> Result<Self, String> {
         create_nodes(api, history.nodes);
         if history.manifest != Manifest::Metallb {
             api.put("configmaps", NAMESPACE, TAKEN_ADDRESSES, json!({}));
@@ -69,10 +58,7 @@ impl Cluster {
             services,
             nodes: history.nodes,
             written_at: Instant::now(),
-            settings,
             local_pod: None,
-            users: BTreeMap::new(),
-            contested: BTreeSet::new(),
         };
         let started = cluster.recover().await;
         started.map_err(|error| format!("at the start: {error}"))?;
@@ -80,32 +66,14 @@ impl Cluster {
     }
 
     pub(super) async fn wait(&mut self, seconds: u64) {
-        if let Some(settings) = self.settings {
-            ensure_settings(&self.programs.api, self.model.format(), settings);
-        }
         self.programs.run_for(Duration::from_secs(seconds)).await;
         self.programs.continue_update();
         let services = self.programs.api.all("services");
-        let mut ips = BTreeSet::new();
-        for (name, service) in services {
-            if let Some(ip) = super::checks::address(&service) {
-                ips.insert(ip);
-                self.users.entry(ip).or_default().insert(name);
-            }
-        }
-        self.users.retain(|ip, _| ips.contains(ip));
+        let ips: BTreeSet<IpAddr> = services
+            .iter()
+            .filter_map(|(_, service)| super::checks::address(service))
+            .collect();
         self.programs.lan.keep_clients_of(&ips);
-    }
-
-    pub(super) fn take_experience(&mut self) -> BTreeMap<IpAddr, Experience> {
-        let mut all = self.programs.lan.take_experience();
-        for (ip, experience) in &mut all {
-            experience.services = self.users.remove(ip).unwrap_or_default();
-            if self.contested.contains(ip) || (0..5).any(|node| super::lan::address(node) == *ip) {
-                experience.exception = Some(IP_IN_USE);
-            }
-        }
-        all
     }
 
     /// Waits until everything is as it should be, and stays like that.
@@ -221,7 +189,6 @@ impl Cluster {
                 seconds,
             } => {
                 self.programs.lan.set_host(*ip, true);
-                self.contested.extend(is_requested.then_some(*ip));
                 self.add_layer2_service(is_requested.then_some(*ip));
                 if let Some(seconds) = seconds {
                     self.wait(*seconds).await;
@@ -252,6 +219,19 @@ impl Cluster {
             }
             Event::Reboot(node, seconds) => self.reboot(node % self.nodes, true, *seconds).await,
             Event::Crash(node, seconds) => self.reboot(node % self.nodes, false, *seconds).await,
+            Event::Freeze(node, seconds) => self.freeze(node % self.nodes, *seconds).await,
+            Event::ChangeSelector => self.change_selector(),
+            Event::SourceGuard => {
+                self.programs.lan.set_site(Site {
+                    has_source_guard: true,
+                    ..self.programs.lan.site()
+                });
+            }
+            Event::BlockUplink(node, seconds) => {
+                self.programs.lan.block(node % self.nodes, true);
+                self.wait(*seconds).await;
+                self.programs.lan.block(node % self.nodes, false);
+            }
             // With fewer nodes, the other events would be more than a single fault.
             Event::RemoveNode if self.nodes <= 3 => {}
             Event::RemoveNode => {

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use ferrolb_protocols::random::Random;
 
 use super::checks::Format;
+use super::invariants::{Exception, JOINT_RESTART, LONG_PARTITION, SOURCE_GUARD};
 use super::programs::Manifest;
 
 /// Each kind of request that controllers and speakers send: its method, and a part of its path.
@@ -63,6 +64,14 @@ pub(super) enum Event {
     Reboot(usize, u64),
     /// A node crashes, and is down for these seconds.
     Crash(usize, u64),
+    /// The processes of a node stop for these seconds, but its kernel replies. Then it is reset.
+    Freeze(usize, u64),
+    /// The Service with the policy `Local` selects a new pod on the same node, and the former one keeps running.
+    ChangeSelector,
+    /// The switch drops the packets that nodes pass on, until the end.
+    SourceGuard,
+    /// For these seconds, a node's link to the clients forwards nothing, but has a carrier. The nodes still reach each other.
+    BlockUplink(usize, u64),
     /// The last node leaves the cluster for good, and a Service requests its IP.
     RemoveNode,
     /// For these seconds, all requests with this method and this text in their path fail. A Service is created meanwhile.
@@ -120,7 +129,7 @@ impl Event {
                 [Deletion::Resources, Deletion::Pools, Deletion::Definitions][random.index(3)]
             }
         };
-        match random.index(45) {
+        match random.index(52) {
             0 | 1 => Self::Write(format, u8::try_from(2 + random.below(200)).unwrap()),
             2 => Self::Break(format),
             // With its roles, a controller that restarts accepts it.
@@ -155,6 +164,10 @@ impl Event {
             42 => Self::Crash(program, 10 + seconds),
             43 => Self::RequestGatewayIp,
             44 => Self::RequestNodeIp,
+            45 | 46 => Self::Freeze(program, 15 + seconds),
+            47 => Self::ChangeSelector,
+            48 => Self::SourceGuard,
+            49 | 50 => Self::BlockUplink(program, 2 * seconds),
             _ => Self::fault(random, program),
         }
     }
@@ -165,29 +178,37 @@ impl Event {
             Self::RestartSpeakers(_)
             | Self::AddService
             | Self::DeleteService(_)
-            | Self::Delete(_) => false,
+            | Self::Delete(_)
+            | Self::BlockUplink(..) => false,
             Self::Replace(.., Some(meanwhile)) => meanwhile.is_survived(),
             _ => true,
         }
     }
 
-    /// Whether connection handover promises to keep all connections of live nodes. After the other events, the control is the measure.
-    pub(super) fn keeps_connections(&self) -> bool {
+    /// Why the event may reset connections whose node and pod work.
+    pub(super) fn exception(&self) -> Option<Exception> {
         match self {
-            Self::RestartSpeakers(_) => false,
-            // A node that was partitioned for longer has declared the others dead, and has taken all IPs.
-            Self::CutNode(_, seconds) => *seconds <= 4,
-            Self::Replace(.., Some(meanwhile)) => meanwhile.keeps_connections(),
-            _ => true,
+            Self::RestartSpeakers(_) => Some(JOINT_RESTART),
+            Self::CutNode(_, seconds) | Self::BlockUplink(_, seconds) if *seconds > 4 => {
+                Some(LONG_PARTITION)
+            }
+            Self::SourceGuard => Some(SOURCE_GUARD),
+            _ => None,
         }
     }
 
-    pub(super) fn restarts_all_speakers(&self) -> bool {
+    /// The event that happens during a replacement, or this one.
+    pub(super) fn fault_within(&self) -> &Self {
         match self {
-            Self::RestartSpeakers(_) => true,
-            Self::Replace(.., Some(meanwhile)) => meanwhile.restarts_all_speakers(),
-            _ => false,
+            Self::Replace(.., Some(meanwhile)) => meanwhile,
+            _ => self,
         }
+    }
+
+    /// Whether a program gets as many server errors in a row as make a speaker believe that the API server is down.
+    pub(super) fn fails_three_requests(&self) -> bool {
+        let are_errors = |codes: &[u16]| codes.iter().all(|code| *code >= 500);
+        matches!(self, Self::Refuse(_, codes) if codes.windows(3).any(are_errors))
     }
 
     /// Whether controller and speakers can exchange probes and their results throughout.
@@ -209,6 +230,7 @@ impl Event {
     pub(super) fn is_detected_slowly(&self, manifest: Manifest) -> bool {
         match self {
             Self::Restart(_, is_graceful, _) => !is_graceful,
+            Self::Freeze(..) => true,
             Self::CutNode(..) | Self::Crash(..) | Self::Unplug(_) => manifest == Manifest::Metallb,
             Self::Replace(.., Some(meanwhile)) => meanwhile.is_detected_slowly(manifest),
             _ => false,

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::api::{Api, NAMESPACE};
+use super::api::{Api, Faults, NAMESPACE};
 use super::checks::Format;
-use super::comparison::Client;
 use super::event::Event;
 use super::history::{Cluster, History, in_virtual_time};
+use super::invariants::Client;
 use super::lan::{Site, address};
 use super::objects::set_drained;
 use super::programs::Manifest;
@@ -36,6 +36,7 @@ pub(super) fn simulate(
         let mut cluster = history.start(&api).await.unwrap();
         let owner = neighbour(&cluster);
         test(&mut cluster, &api, owner).await;
+        assert_eq!(cluster.programs.lan.check_invariants(), Ok(()));
     });
 }
 
@@ -140,28 +141,110 @@ fn connections_survive_several_moves_and_the_rules_end_with_them() {
     });
 }
 
+/// Gives all three nodes connections to [`IP`].
+async fn spread_connections(cluster: &mut Cluster, api: &Api, owner: usize) {
+    for other in [(owner + 1) % 3, (owner + 2) % 3] {
+        for is_drained in [true, false] {
+            set_drained(api, owner, is_drained);
+            set_drained(api, other, is_drained);
+            cluster.wait(1).await;
+        }
+    }
+}
+
 #[test]
-fn node_without_a_speaker_keeps_its_connections_until_the_timeout() {
+fn node_without_a_speaker_keeps_its_connections_only_briefly() {
+    // Memberlist declares a crashed speaker dead after 5 to 8 s.
+    for (has_exited, kept_for, lost_after) in [(true, 58, 63), (false, 14, 20)] {
+        simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {
+            spread_connections(cluster, api, owner).await;
+            let speaker = cluster.programs.controllers.len() + owner;
+            cluster.programs.stop(speaker, has_exited).await;
+            cluster.wait(kept_for).await;
+            assert_ne!(neighbour(cluster), owner);
+            assert_nothing_lost(cluster);
+            cluster.wait(lost_after - kept_for).await;
+            assert_ne!(cluster.programs.lan.take_lost_connections(), [""; 0]);
+        });
+    }
+}
+
+#[test]
+fn former_node_keeps_its_connections_until_the_timeout() {
     simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {
         configure(cluster, api, "layer2: {handover-timeout: 3m}").await;
-        // The other two nodes get connections, too.
-        for other in [(owner + 1) % 3, (owner + 2) % 3] {
-            for is_drained in [true, false] {
-                set_drained(api, owner, is_drained);
-                set_drained(api, other, is_drained);
-                cluster.wait(1).await;
-            }
-        }
-        let speaker = cluster.programs.controllers.len() + owner;
-        cluster.programs.stop(speaker, false).await;
-        cluster.wait(3).await;
-        assert_eq!(neighbour(cluster), owner, "its kernel replies");
-        cluster.wait(160).await;
-        assert_ne!(neighbour(cluster), owner);
+        set_drained(api, owner, true);
+        cluster.wait(175).await;
         assert_nothing_lost(cluster);
-        cluster.wait(40).await;
+        cluster.wait(10).await;
         assert_ne!(cluster.programs.lan.take_lost_connections(), [""; 0]);
     });
+}
+
+#[test]
+fn faults_of_a_former_node_leave_no_client_hanging() {
+    let faults: [fn(usize) -> Event; 4] = [
+        |node| Event::Crash(node, 20),
+        |node| Event::Reboot(node, 20),
+        |node| Event::Freeze(node, 40),
+        |node| Event::BlockUplink(node, 40),
+    ];
+    for fault in faults {
+        simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {
+            spread_connections(cluster, api, owner).await;
+            // By then, the subscribers have had a message.
+            cluster.wait(21).await;
+            cluster.play(&fault((owner + 1) % 3)).await;
+            assert!(!cluster.programs.lan.has_stalled_connection());
+            cluster.wait(5).await;
+            assert_eq!(cluster.programs.problems(), [].into());
+            assert!(interrupt(cluster, owner, 700).await, "failover is fast");
+        });
+    }
+}
+
+#[test]
+fn source_guard_without_a_speaker_leaves_no_client_hanging() {
+    simulate(Manifest::ConfigMap, 3, async |cluster, _, owner| {
+        cluster.play(&Event::SourceGuard).await;
+        let speaker = cluster.programs.controllers.len() + owner;
+        cluster.programs.stop(speaker, true).await;
+        cluster.wait(30).await;
+        assert!(cluster.programs.lan.has_stalled_connection());
+        cluster.wait(35).await;
+        assert!(!cluster.programs.lan.has_stalled_connection());
+    });
+}
+
+#[test]
+fn exit_counts_as_a_shutdown_if_the_api_server_is_down_but_not_if_it_is_busy() {
+    let cases: [(fn(&mut Faults), bool); 5] = [
+        (|faults| faults.is_cut = true, true),
+        (|faults| faults.refuse = vec![503; 9], true),
+        (|faults| faults.refuse = vec![503], false),
+        (|faults| faults.refuse = vec![429; 9], false),
+        (|faults| faults.delay = Duration::from_secs(1), false),
+    ];
+    for (number, (fault, is_shutdown)) in cases.into_iter().enumerate() {
+        simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {
+            api.change_faults(&format!("speaker-{owner}"), fault);
+            let speaker = cluster.programs.controllers.len() + owner;
+            cluster.programs.stop(speaker, true).await;
+            cluster.wait(3).await;
+            let lost = cluster.programs.lan.take_lost_connections();
+            assert_eq!(!lost.is_empty(), is_shutdown, "case {number}");
+        });
+    }
+}
+
+#[test]
+fn connections_to_an_unselected_pod_survive_a_crash_of_the_speaker() {
+    let events = [
+        Event::RollOut([0, 0]),
+        Event::ChangeSelector,
+        Event::Restart(2, false, 1),
+    ];
+    assert_invariants_hold(3, &events);
 }
 
 #[test]
@@ -198,9 +281,8 @@ fn dropped_packets_end_in_a_reset_a_report_and_slow_detection() {
     });
 }
 
-/// Compares some events with their control.
 #[track_caller]
-fn assert_not_worse(nodes: usize, events: &[Event]) {
+fn assert_invariants_hold(nodes: usize, events: &[Event]) {
     let history = History {
         seed: 1,
         manifest: Manifest::ConfigMap,
@@ -216,9 +298,9 @@ fn longest_pause(cluster: &Cluster, ip: IpAddr, client: Client) -> Duration {
 }
 
 #[test]
-fn rolling_reboot_is_not_worse_than_with_metallb() {
+fn rolling_reboot_leaves_no_client_hanging() {
     for nodes in [2, 3] {
-        assert_not_worse(nodes, &[0, 1, 2].map(|node| Event::Reboot(node, 10)));
+        assert_invariants_hold(nodes, &[0, 1, 2].map(|node| Event::Reboot(node, 10)));
     }
 }
 
@@ -266,8 +348,8 @@ fn rebooted_node_does_not_wait_for_a_handover_that_cannot_work() {
 }
 
 #[test]
-fn rollout_with_policy_local_is_not_worse_than_with_metallb() {
-    assert_not_worse(3, &[Event::RollOut([0, 1])]);
+fn rollout_with_policy_local_leaves_no_client_hanging() {
+    assert_invariants_hold(3, &[Event::RollOut([0, 1])]);
 }
 
 /// Linux retransmits after 6.2 s at the earliest, and the next time after 12.6 s.
@@ -370,19 +452,6 @@ fn node_keeps_its_own_ip_while_its_speaker_is_down() {
         cluster.play(&Event::RestartSpeakers(2)).await;
         cluster.recover().await.unwrap();
         assert_eq!(cluster.programs.lan.hijacked(), [].into());
-    });
-}
-
-#[test]
-fn passing_to_a_deleted_node_ends_although_its_kernel_replies() {
-    simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {
-        let speaker = cluster.programs.controllers.len() + owner;
-        cluster.programs.stop(speaker, true).await;
-        cluster.wait(20).await;
-        assert_nothing_lost(cluster);
-        api.delete("nodes", "", &super::node_name(owner));
-        cluster.wait(7).await;
-        assert_ne!(cluster.programs.lan.take_lost_connections(), [""; 0]);
     });
 }
 

@@ -1,7 +1,5 @@
 //! Histories: one cluster, some random events, then quiet.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use ferrolb::process::system::simulated;
@@ -11,8 +9,11 @@ use tokio::time::Instant;
 use super::api::Api;
 use super::checks::{Format, Source};
 pub(super) use super::cluster::Cluster;
-use super::comparison::{CONTROL, Experience, LONGEST_DETECTION, compare};
 use super::event::Event;
+use super::invariants::{
+    API_SERVER_DOWN, Exception, FAST_FAILOVER, OVERLAPPING_RESTARTS, RESET_WITHOUT_SPEAKER,
+    SLOW_FAILOVER,
+};
 use super::objects::{create_service, write};
 use super::programs::Manifest;
 
@@ -21,13 +22,6 @@ const DELETION: u64 = 45;
 
 /// How long programs may need to read what a user has written, also after the API server was away.
 const READING: Duration = Duration::from_secs(10);
-
-/// The longest time for which a single fault may interrupt announcements.
-const LONGEST_GAP: Duration = Duration::from_secs(1);
-
-/// How often the control runs at most, each time with other random numbers, to find its worst case.
-/// Among 10,000 histories, some have bad luck that the control has in only one run of many.
-const CONTROL_RUNS: u32 = 200;
 
 /// Runs a simulation, which repeats exactly with the same seed.
 pub(super) fn in_virtual_time<T>(seed: u64, simulation: impl Future<Output = T>) -> T {
@@ -101,51 +95,18 @@ impl History {
         }
     }
 
-    /// Runs it in virtual time, and compares it with its control. Returns what went wrong, and the log.
+    /// Runs it in virtual time. Returns what went wrong, and the log.
     pub(super) fn run(&self, has_log: bool) -> (Result<(), String>, Vec<String>) {
-        let (result, log) = in_virtual_time(self.seed, async {
+        in_virtual_time(self.seed, async {
             let api = Api::new(has_log);
             let result = self.play(&api).await;
             (result, api.take_log())
-        });
-        let controls = (0..CONTROL_RUNS).map(|run| self.run_control(run, false).0);
-        (result.and_then(|ours| compare(&ours, controls)), log)
-    }
-
-    /// What the clients experience with MetalLB's behaviour, and the log. The control need not pass the other checks: it announces IPs that are in use.
-    pub(super) fn run_control(
-        &self,
-        run: u32,
-        has_log: bool,
-    ) -> (BTreeMap<IpAddr, Experience>, Vec<String>) {
-        let seed = self.seed + u64::from(run);
-        let control = Self {
-            seed,
-            ..self.clone()
-        };
-        in_virtual_time(seed, async {
-            let api = Api::new(has_log);
-            api.vary_latencies(run);
-            let mut cluster = Cluster::start(&control, &api, Some(CONTROL)).await.unwrap();
-            cluster.programs.lan.count_all_resets();
-            control.play_events(&mut cluster).await;
-            cluster.wait(30).await;
-            let mut experience = cluster.take_experience();
-            let joint_restarts = self
-                .events
-                .iter()
-                .filter(|(event, _)| event.restarts_all_speakers())
-                .count();
-            for of_ip in experience.values_mut() {
-                of_ip.assume_worst_joint_restarts(joint_restarts, self.nodes);
-            }
-            (experience, api.take_log())
         })
     }
 
     /// A cluster that works, before anything happens.
     pub(super) async fn start(&self, api: &Api) -> Result<Cluster, String> {
-        Cluster::start(self, api, None).await
+        Cluster::start(self, api).await
     }
 
     async fn play_events(&self, cluster: &mut Cluster) {
@@ -171,32 +132,42 @@ impl History {
         }
     }
 
-    /// Whether two restarts follow each other without a pause. A new speaker knows only the holders that are members, so it resets the
-    /// connections of a node whose speaker has not joined again. Such a history is only compared with its control, even if the restarted
-    /// processes are controllers.
-    fn has_overlapping_restarts(&self) -> bool {
-        self.events
-            .windows(2)
-            .any(|pair| matches!(pair, [(Event::Restart(..), 0), (Event::Restart(..), _)]))
+    /// Why the history may reset connections whose node and pod work. `controllers` is their number at the start.
+    fn exception(&self, controllers: usize) -> Option<Exception> {
+        let speaker = |index: &usize| (index % (controllers + self.nodes)).checked_sub(controllers);
+        let has_overlapping_restarts = self.events.windows(2).any(|pair| match pair {
+            [(Event::Restart(one, ..), 0), (Event::Restart(other, ..), _)] => {
+                let speakers = speaker(one).zip(speaker(other));
+                speakers.is_some_and(|(one, other)| one != other)
+            }
+            _ => false,
+        });
+        let events = self.events.iter().map(|(event, _)| event.fault_within());
+        // The refusals wait for a program's next requests.
+        let may_take_exit_for_shutdown = events
+            .clone()
+            .skip_while(|event| !event.fails_three_requests())
+            .any(|event| matches!(event, Event::UpdateSpeakers | Event::Restart(_, true, _)));
+        events
+            .filter_map(Event::exception)
+            .chain(has_overlapping_restarts.then_some(OVERLAPPING_RESTARTS))
+            .chain(may_take_exit_for_shutdown.then_some(API_SERVER_DOWN))
+            .next()
     }
 
-    async fn play(&self, api: &Api) -> Result<BTreeMap<IpAddr, Experience>, String> {
+    async fn play(&self, api: &Api) -> Result<(), String> {
         let mut cluster = self.start(api).await?;
+        let promises_handover = self.manifest != Manifest::Metallb
+            && self.exception(cluster.programs.controllers.len()).is_none();
         self.play_events(&mut cluster).await;
         cluster.recover().await?;
-        let promises_handover = self.manifest != Manifest::Metallb
-            && !self.has_overlapping_restarts()
-            && self
-                .events
-                .iter()
-                .all(|(event, _)| event.keeps_connections());
         if let [(event, _)] = &self.events[..]
             && event.is_survived()
         {
             let longest = if event.is_detected_slowly(self.manifest) {
-                LONGEST_DETECTION
+                SLOW_FAILOVER.time
             } else {
-                LONGEST_GAP
+                FAST_FAILOVER.time
             };
             let gaps = cluster.programs.lan.take_gaps().into_iter();
             let long: Vec<_> = gaps.filter(|(_, gap)| *gap > longest).collect();
@@ -223,8 +194,14 @@ impl History {
         }
         api.check_request_rate()?;
         cluster.programs.lan.check_probe_rate()?;
-        // Only now has a client that hangs waited for longer than the comparison tolerates.
-        let experience = cluster.take_experience();
+        let lan = cluster.programs.lan.clone();
+        for _ in 0..=RESET_WITHOUT_SPEAKER.time.as_secs() {
+            if lan.has_stalled_connection() {
+                cluster.wait(1).await;
+            }
+        }
+        let experience = lan.take_experience();
+        lan.check_invariants()?;
         let mut losses = experience.values().flat_map(|one| &one.losses);
         if promises_handover && let Some(loss) = losses.next() {
             return Err(loss.clone());
@@ -236,7 +213,7 @@ impl History {
         }
         match api.take_writers() {
             writers if writers.len() > 1 => Err(format!("several controllers write: {writers:?}")),
-            _ => Ok(experience),
+            _ => Ok(()),
         }
     }
 

@@ -16,7 +16,7 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::api::Api;
-use crate::comparison::NO_LINK;
+use crate::invariants::NO_LINK;
 use ferrolb::net::memberlist::Hosts;
 use ferrolb::run::speaker::driver::Protocol;
 
@@ -24,6 +24,7 @@ mod clients;
 mod connection;
 mod devices;
 mod kernel;
+mod owners;
 mod state;
 
 use clients::Clients;
@@ -112,6 +113,10 @@ struct Faults {
     /// Whether the switch port towards the clients has a carrier, but forwards nothing, as with spanning tree.
     is_blocked: bool,
     link_returned_at: Option<Instant>,
+    /// The last time at which the node had a reason to give its IPs up.
+    unfit_at: Option<Instant>,
+    /// Whether its processes have stopped, as after the failure of a disk. Its kernel still replies, and acknowledges data.
+    is_frozen: bool,
     is_shutting_down: bool,
     /// Whether the speaker can tell that its node shuts down.
     warns_readers: bool,
@@ -156,8 +161,10 @@ struct State {
     tables: BTreeMap<usize, kernel::Tables>,
     /// The IPs of the gateway and of live nodes that another node has announced.
     hijacked: BTreeSet<IpAddr>,
-    /// Whether this is the control of a comparison.
-    is_control: bool,
+    /// The first violation of an [invariant](crate::invariants) that the network has seen.
+    violation: Option<String>,
+    /// The last time at which a running speaker had been partitioned for so long that MetalLB's can declare the others dead.
+    long_partition_at: Option<Instant>,
 }
 
 /// What a speaker advertises to each peer.
@@ -181,6 +188,8 @@ struct Host {
     life: u32,
     faults: Faults,
     list: Option<Memberlist>,
+    /// Whether the speaker has begun to leave memberlist.
+    is_leaving: bool,
     timer: Option<Instant>,
     status: watch::Sender<Status>,
     members: watch::Sender<Hosts>,
@@ -215,6 +224,8 @@ enum Event {
     BgpUp(u32, PeerId),
     /// BFD detects whether the host is cut off.
     Bfd(u32),
+    /// A round of tickle ACKs is due.
+    Tickle,
 }
 
 pub(super) fn address(node: usize) -> IpAddr {
@@ -252,7 +263,8 @@ impl Lan {
             clients: Clients::default(),
             tables: BTreeMap::new(),
             hijacked: BTreeSet::new(),
-            is_control: false,
+            violation: None,
+            long_partition_at: None,
         };
         let lan = Self(Arc::new((Mutex::new(state), Notify::new())));
         tokio::spawn(lan.clone().run());
@@ -298,6 +310,7 @@ impl Lan {
         let mut state = self.lock();
         state.log(node, || "speaker starts".to_owned());
         state.probes.begin_process(node);
+        state.clients.faults_changed();
         let (networks, local_network) = (state.networks(node), state.local_network(node));
         let host = &mut state.hosts[node];
         *host = Host {
@@ -353,6 +366,7 @@ impl Lan {
         self.act(|state| {
             state.log(node, || format!("is partitioned: {is_cut}"));
             state.hosts[node].faults.is_cut = is_cut;
+            state.clients.faults_changed();
             for ip in state.hosts[node].layer2.clone() {
                 state.repeat_gratuitous(ip);
             }
@@ -385,6 +399,7 @@ impl Lan {
                 state.hosts[before].faults.link_returned_at = Some(now());
                 state.announce_again(before);
             }
+            state.clients.faults_changed();
             state.publish_networks();
             state.update_gaps();
         });
@@ -392,7 +407,16 @@ impl Lan {
 
     /// Lets the switch port of a node drop all packets of clients, or forward them again.
     pub(super) fn block(&self, node: usize, is_blocked: bool) {
-        self.lock().hosts[node].faults.is_blocked = is_blocked;
+        self.act(|state| {
+            state.hosts[node].faults.is_blocked = is_blocked;
+            state.clients.faults_changed();
+            state.exchange_packets();
+        });
+    }
+
+    /// The first violation of an [invariant](crate::invariants) that the network has seen.
+    pub(super) fn check_invariants(&self) -> Result<(), String> {
+        self.lock().violation.clone().map_or(Ok(()), Err)
     }
 
     pub(super) fn hijacked(&self) -> BTreeSet<IpAddr> {
@@ -406,6 +430,7 @@ impl Lan {
     pub(super) fn set_site(&self, site: Site) {
         self.act(|state| {
             if std::mem::replace(&mut state.site, site) != site {
+                state.clients.faults_changed();
                 state.publish_networks();
                 for node in 0..state.hosts.len() {
                     state.schedule(now(), node, Event::Bfd(state.hosts[node].life));
@@ -433,6 +458,7 @@ impl Lan {
     pub(super) fn set_forwarding_after_boot(&self, node: usize, forwards: bool) {
         let mut state = self.lock();
         state.hosts[node].faults.forwards_after_boot = Some(forwards);
+        state.clients.faults_changed();
         state.exchange_packets();
     }
 

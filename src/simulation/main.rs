@@ -14,7 +14,6 @@ mod api;
 mod checks;
 mod classes;
 mod cluster;
-mod comparison;
 mod configuration;
 mod dead_nodes;
 mod election;
@@ -25,6 +24,7 @@ mod handover;
 #[expect(dead_code, reason = "shared with other tests")]
 mod heap;
 mod history;
+mod invariants;
 mod ip_conflicts;
 mod lan;
 mod memory;
@@ -97,8 +97,6 @@ fn one() {
     }
     let (result, log) = history.run(true);
     println!("{history:?}\n{}\n{result:?}", log.join("\n"));
-    let (_, log) = history.run_control(0, true);
-    println!("CONTROL\n{}", log.join("\n"));
 }
 
 #[test]

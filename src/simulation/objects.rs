@@ -110,23 +110,6 @@ address-pools:
     api.put("ipaddresspools", NAMESPACE, &format!("mark-{number}"), mark);
 }
 
-/// Adds FerroLB's settings to the ConfigMap if they are missing. With custom resources, the ConfigMap is created for them.
-pub(super) fn ensure_settings(api: &Api, format: Format, settings: &str) {
-    let found = api.select("configmaps", |map| map["metadata"]["name"] == "config");
-    match found.first() {
-        Some((_, map)) if map["data"]["ferrolb"] != settings => {
-            api.change("configmaps", NAMESPACE, "config", |map| {
-                map["data"]["ferrolb"] = json!(settings);
-            });
-        }
-        None if format == Format::Resources => {
-            let map = json!({"data": {"ferrolb": settings}});
-            api.put("configmaps", NAMESPACE, "config", map);
-        }
-        _ => {}
-    }
-}
-
 /// Replaces `data.config`, and keeps the settings.
 fn put_config(api: &Api, text: &str) {
     let found = api.select("configmaps", |map| map["metadata"]["name"] == "config");

@@ -127,7 +127,8 @@ fn only_pod_of_a_service_stays_after_a_restart_of_the_api_server() {
             first: Format::ConfigMap,
             events: vec![(Event::RestartApi(seconds), 5), (Event::CutNode(2, 5), 0)],
         };
-        assert_eq!(history.run(false).0, Ok(()), "{seconds}");
+        let (result, log) = history.run(true);
+        assert_eq!(result, Ok(()), "{seconds}: {}", log.join("\n"));
     }
 }
 
@@ -231,7 +232,7 @@ fn clients_return_to_the_owner_after_a_partition_with_packet_loss() {
 }
 
 #[test]
-fn overlapping_restarts_of_two_speakers_are_not_worse_than_with_metallb() {
+fn overlapping_restarts_of_two_speakers_leave_no_client_hanging() {
     let history = History {
         seed: 208_175_153,
         manifest: Manifest::Resources,
@@ -247,7 +248,7 @@ fn overlapping_restarts_of_two_speakers_are_not_worse_than_with_metallb() {
 }
 
 #[test]
-fn exception_for_a_lost_link_covers_an_ip_that_is_assigned_soon_after_its_return() {
+fn ip_that_is_assigned_soon_after_the_return_of_a_link_may_move_once() {
     let device = Event::Device {
         ip: [10, 1, 0, 4].into(),
         is_requested: false,

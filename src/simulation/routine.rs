@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::history::Cluster;
 use super::node_name;
+use super::programs::Manifest;
 
 /// Automatic assignment and the simulated devices do not reach this IP.
 pub(super) const LOCAL_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 16));
@@ -55,6 +56,17 @@ impl Cluster {
         self.publish_local_pods(pod, None);
     }
 
+    /// Makes the Service `local` select a new pod on the same node, as in a blue-green release. The former pod keeps running.
+    pub(super) fn change_selector(&mut self) {
+        if let Some(before) = self.local_pod {
+            let number = before.number + 1;
+            let pod = LocalPod { number, ..before };
+            self.local_pod = Some(pod);
+            self.programs.lan.keep_unlisted_pod(before.ip());
+            self.publish_local_pods(pod, None);
+        }
+    }
+
     fn publish_local_pods(&self, ready: LocalPod, terminating: Option<LocalPod>) {
         let pods = [ready]
             .into_iter()
@@ -73,24 +85,37 @@ impl Cluster {
             "addressType": "IPv4",
             "endpoints": endpoints.collect::<Vec<_>>(),
         });
-        self.programs.lan.set_local_pods(LOCAL_IP, pods.collect());
+        self.programs
+            .lan
+            .set_local_pods(LOCAL_IP, pods.collect(), ready.node);
         self.programs
             .api
             .put("endpointslices", "default", "local", slice);
+    }
+
+    /// Freezes a node for some seconds, until an operator resets it.
+    pub(super) async fn freeze(&mut self, node: usize, seconds: u64) {
+        self.programs.lan.freeze(node);
+        let speaker = self.programs.controllers.len() + node;
+        self.programs.end_process(speaker, false).await;
+        self.wait(seconds).await;
+        self.reboot(node, false, 10).await;
     }
 
     /// Turns a node off for some seconds, after an orderly shutdown or without one.
     pub(super) async fn reboot(&mut self, node: usize, is_orderly: bool, seconds: u64) {
         let lan = self.programs.lan.clone();
         if is_orderly {
-            let mut api_replies = true;
+            let mut is_api_throttled = false;
             self.programs
                 .api
                 .change_faults(&format!("speaker-{node}"), |faults| {
-                    api_replies = faults.refuse.is_empty() && !faults.interrupt_list;
+                    is_api_throttled = faults.refuse.iter().any(|code| *code < 500);
                 });
             let has_speaker = self.programs.speakers[node].is_ready();
-            lan.begin_shutdown(node, api_replies && has_speaker);
+            let has_handover =
+                self.programs.manifest != Manifest::Metallb && !lan.site().has_source_guard;
+            lan.begin_shutdown(node, has_speaker && has_handover && !is_api_throttled);
             // The kubelet sends SIGTERM, but deletes no pod.
             let speaker = self.programs.controllers.len() + node;
             self.programs.end_process(speaker, true).await;

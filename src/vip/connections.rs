@@ -6,13 +6,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
-use ferrolb_core::vip::connections::{Connection, Publisher, Replica};
-use ferrolb_protocols::layer2::MacAddr;
-use ferrolb_protocols::layer2::tcp::{ACK, Endpoint, Segment};
+use ferrolb_core::vip::connections::{Publisher, Replica};
 use ferrolb_protocols::memberlist::{Key, Message, Warnings};
 use nix::time::ClockId;
-use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -20,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::conntrack;
 use crate::net::lock;
 use crate::net::memberlist::nonce;
+use crate::net::tickle::{BURST_PAUSE, Connection, bursts};
 
 /// How often the owner looks for new connections. With a large conntrack table, it spends at most a twentieth of a CPU on that.
 const SCAN_INTERVAL: Duration = Duration::from_millis(500);
@@ -33,15 +30,6 @@ const TICKLE_DELAY: Duration = Duration::from_millis(50);
 
 /// Linux replies to at most one invalid segment per connection in this time (`tcp_invalid_ratelimit`).
 const TICKLE_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The number of tickle ACKs per burst. Bursts are a millisecond or two apart, so that switches do not drop them.
-const TICKLE_BURST: usize = 64;
-
-/// The sequence and acknowledgment numbers of the tickle ACKs. A client's TCP replies to all of them. A conntrack firewall in between drops
-/// numbers that lie ahead of the connection's, and from Linux 6.1 on passes those that lie behind. One of these pairs lies behind.
-const NUMBERS: [(u32, u32); 4] = [(0, 0), (0, 1 << 31), (1 << 31, 0), (1 << 31, 1 << 31)];
-
-const ETHERNET_HEADER: usize = 14;
 
 /// This node's role according to the election.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -65,16 +53,8 @@ pub(super) async fn start(
 ) -> anyhow::Result<watch::Sender<Role>> {
     let role = watch::Sender::new(Role::default());
     let sender = UdpSocket::bind((own_ip, 0)).await?;
-    // With IPPROTO_RAW, the packets include their IP header, and can have the VIP as their source.
-    let domain = Domain::for_address(SocketAddr::new(vip, 0));
-    let raw = Socket::new(
-        domain,
-        Type::RAW.nonblocking(),
-        Some(Protocol::from(libc::IPPROTO_RAW)),
-    );
-    let raw = raw.context("cannot open a raw socket, which needs the capability NET_RAW")?;
     tokio::spawn(publish(vip, sender, key, role.subscribe()));
-    tokio::spawn(tickle(vip, raw, replica.clone(), role.subscribe()));
+    tokio::spawn(tickle(vip, replica.clone(), role.subscribe()));
     tokio::spawn(async move {
         while let Some(message) = messages.recv().await {
             lock(&replica).receive(Instant::now(), &message);
@@ -142,13 +122,9 @@ fn cpu_time_of<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     (result, used().saturating_sub(before))
 }
 
-async fn tickle(
-    vip: IpAddr,
-    socket: Socket,
-    replica: Arc<Mutex<Replica>>,
-    mut roles: watch::Receiver<Role>,
-) {
+async fn tickle(vip: IpAddr, replica: Arc<Mutex<Replica>>, mut roles: watch::Receiver<Role>) {
     let mut last_count = 0;
+    let mut warnings = Warnings::default();
     loop {
         if !roles.borrow_and_update().is_confirmed_owner {
             lock(&replica).expire(Instant::now());
@@ -160,7 +136,14 @@ async fn tickle(
             }
             continue;
         }
-        let connections = lock(&replica).tickle(Instant::now());
+        let replicated = lock(&replica).tickle(Instant::now());
+        let connections: Vec<Connection> = replicated
+            .iter()
+            .map(|connection| Connection {
+                server: (vip, connection.vip_port),
+                client: (connection.client.ip(), connection.client.port()),
+            })
+            .collect();
         if std::mem::replace(&mut last_count, connections.len()) == 0 && !connections.is_empty() {
             tracing::info!(
                 event = "connectionsReset",
@@ -168,42 +151,19 @@ async fn tickle(
                 "resetting the connections of the previous owner, so that their clients reconnect"
             );
         }
-        for numbers in NUMBERS {
-            for burst in connections.chunks(TICKLE_BURST) {
-                if !roles.borrow().is_confirmed_owner {
-                    break;
-                }
-                for connection in burst {
-                    send_tickle(&socket, vip, *connection, numbers);
-                }
-                sleep(Duration::from_millis(1)).await;
+        // A rule of `super::rules` keeps conntrack from tracking these packets.
+        for burst in bursts(&connections) {
+            if !roles.borrow().is_confirmed_owner {
+                break;
             }
+            if let Err(error) = burst.send()
+                && warnings.is_due("tickleConnections", Instant::now())
+            {
+                tracing::warn!(op = "tickleConnections", %error, "cannot send tickle ACKs, so idle connections hang");
+            }
+            sleep(BURST_PAUSE).await;
         }
         sleep(TICKLE_INTERVAL).await;
-    }
-}
-
-/// The kernel routes the packet, also to a process or pod of this node. A rule keeps conntrack from tracking it.
-fn send_tickle(socket: &Socket, vip: IpAddr, connection: Connection, numbers: (u32, u32)) {
-    let endpoint = |ip, port| Endpoint {
-        mac: MacAddr::zero(),
-        ip,
-        port,
-    };
-    let client = connection.client;
-    let segment = Segment {
-        source: endpoint(vip, connection.vip_port),
-        destination: endpoint(client.ip(), client.port()),
-        sequence: numbers.0,
-        acknowledgment: numbers.1,
-        flags: ACK,
-    };
-    if let Some(frame) = segment.encode() {
-        // The client may be gone. Otherwise the next round reaches it.
-        let _ = socket.send_to(
-            &frame[ETHERNET_HEADER..],
-            &SocketAddr::new(client.ip(), 0).into(),
-        );
     }
 }
 

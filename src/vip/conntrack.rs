@@ -1,7 +1,7 @@
 //! Reads and deletes the conntrack entries of connections to the VIP.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use ferrolb_core::vip::connections::Connection;
 use netlink_bindings::conntrack::NfCtTcpState;
@@ -42,9 +42,9 @@ pub(super) fn established(vip: IpAddr) -> io::Result<Vec<Connection>> {
 }
 
 fn connection(entry: &Entry<'_>) -> Option<Connection> {
-    let ports = entry.original.get_tuple_proto().ok()?;
+    let connection = entry.connection()?;
     Some(Connection {
-        client: SocketAddr::new(entry.source, ports.get_proto_src_port().ok()?),
-        vip_port: ports.get_proto_dst_port().ok()?,
+        client: connection.client.into(),
+        vip_port: connection.server.1,
     })
 }

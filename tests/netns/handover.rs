@@ -6,15 +6,17 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb::net::handover::{Rules, check, count_connections};
+use ferrolb::net::handover::{Job, Rules, Tickler, check};
 use ferrolb_core::handover::{
-    Count, ENOUGH_PASSES, Inactive, Ingress, MAX_PASSES, NextHop, NextHops,
+    ConnectionCounts, Count, ENOUGH_PASSES, Inactive, Ingress, MAX_PASSES, NextHop, NextHops,
 };
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::world::{Namespace, TIMEOUT, eventually};
 
 mod entries;
+mod speakers;
+mod tickles;
 
 const PORT: u16 = 80;
 
@@ -64,11 +66,22 @@ fn nft(node: &Namespace, command: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// The value of the first counter in a listing of `nft`.
+fn packets_in(listing: &str) -> u64 {
+    let (_, rest) = listing.split_once("counter packets ").unwrap();
+    rest.split(' ').next().unwrap().parse().unwrap()
+}
+
 fn via(address: IpAddr) -> NextHop {
     NextHop {
         address,
         is_withdrawn: false,
     }
+}
+
+/// Counts in the namespace of the calling thread. Only `speakers` tests the tickle ACKs that follow.
+fn count_connections(count: &Count) -> Result<ConnectionCounts, Inactive> {
+    ferrolb::net::handover::count_connections(count, &Tickler::start(None).unwrap())
 }
 
 fn count_of(ips: &BTreeSet<IpAddr>) -> Count {
@@ -222,14 +235,17 @@ impl Ring {
                 node,
                 &format!("list chain {} ferrolb-handover pass", self.family.table),
             );
-            let (_, rest) = rules.split_once("counter packets ").unwrap();
-            rest.split(' ').next().unwrap().parse().unwrap()
+            packets_in(&rules)
         };
         self.nodes.iter().map(count).sum()
     }
 
-    /// Sends a TCP segment without data from the client, with these ports and an arbitrary sequence number.
-    fn send_segment(&self, [source, destination]: [u16; 2], flags: u8, ttl: u32) {
+    fn send_segment(&self, ports: [u16; 2], flags: u8, ttl: u32) {
+        self.send_raw(Protocol::TCP, &self.segment(ports, flags), ttl);
+    }
+
+    /// A TCP segment without data from the client, with these ports and an arbitrary sequence number.
+    fn segment(&self, [source, destination]: [u16; 2], flags: u8) -> Vec<u8> {
         let mut segment = [
             &source.to_be_bytes()[..],
             &destination.to_be_bytes(),
@@ -240,7 +256,7 @@ impl Ring {
         let pseudo_header = [octets(self.ip(9)), octets(self.ip(100)), vec![0, 6, 0, 20]].concat();
         let sum = checksum(&[pseudo_header, segment.clone()].concat());
         segment[16..18].copy_from_slice(&sum);
-        self.send_raw(Protocol::TCP, &segment, ttl);
+        segment
     }
 
     /// Sends "fragmentation needed" or "packet too big" about a segment of the server.
@@ -278,6 +294,12 @@ impl Ring {
 
     fn send_raw(&self, protocol: Protocol, payload: &[u8], ttl: u32) {
         let address = SocketAddr::new(self.ip(100), 0);
+        let socket = self.raw_socket(protocol, ttl);
+        socket.send_to(payload, &address.into()).unwrap();
+    }
+
+    fn raw_socket(&self, protocol: Protocol, ttl: u32) -> Socket {
+        let address = SocketAddr::new(self.ip(100), 0);
         let socket = self.client.enter(|| {
             Socket::new(Domain::for_address(address), Type::RAW, Some(protocol)).unwrap()
         });
@@ -286,7 +308,7 @@ impl Ring {
         } else {
             socket.set_unicast_hops_v6(ttl).unwrap();
         }
-        socket.send_to(payload, &address.into()).unwrap();
+        socket
     }
 }
 
@@ -551,9 +573,16 @@ fn thousands_of_next_hops_expire_and_survive_a_flush() {
     node.enter(|| Rules::default().install().unwrap());
     assert_eq!(map().matches(": 192.0.2.4").count(), 5);
 
-    nft(&node, "flush ruleset");
-    node.enter(|| rules.set_next_hops(&Arc::new(next_hops(6, 4))).unwrap());
-    assert_eq!(map().matches(": 192.0.2.4").count(), 6);
-    rules.remove();
-    assert_eq!(nft(&node, "list ruleset"), "");
+    for flush in ["flush ruleset", "flush table ip ferrolb-handover"] {
+        nft(&node, flush);
+        node.enter(|| rules.set_next_hops(&Arc::new(next_hops(5, 4))).unwrap());
+        assert_eq!(map().matches(": 192.0.2.4").count(), 5);
+        assert!(nft(&node, "list chain ip ferrolb-handover pass").contains("dup to"));
+    }
+    rules.stop();
+    let tickler = node.enter(|| Tickler::start(None).unwrap());
+    tickler.send(Job::Remove);
+    eventually("the tables are deleted", || {
+        nft(&node, "list ruleset").is_empty()
+    });
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use ferrolb::net::layer2::tester::Tester;
 use ferrolb::net::memberlist;
 use ferrolb::run::TaskContext;
 use ferrolb::run::speaker::driver::{Connections, Protocol, drive};
+use ferrolb::run::speaker::netfilter::Linux;
 use ferrolb::run::speaker::probe;
 use ferrolb::telemetry::metrics;
 use ferrolb_core::speaker::Announcer;
@@ -35,7 +37,11 @@ const CLIENT_IP: &str = "172.31.0.250";
 
 /// The Kubernetes Events that a speaker records.
 #[derive(Clone, Default)]
-pub(crate) struct Events(Arc<Mutex<Vec<KubernetesEvent>>>);
+pub(crate) struct Events {
+    recorded: Arc<Mutex<Vec<KubernetesEvent>>>,
+    /// Whether the speaker is stopped without the deletion of its pod.
+    is_shutting_down: Arc<AtomicBool>,
+}
 
 impl Cluster for Events {
     async fn write_status(&self, _: StatusWrite) -> Result<(), WriteError> {
@@ -43,14 +49,18 @@ impl Cluster for Events {
     }
 
     fn record(&self, event: KubernetesEvent) {
-        self.0.lock().unwrap().push(event);
+        self.recorded.lock().unwrap().push(event);
+    }
+
+    async fn own_pod_stays(&self) -> bool {
+        self.is_shutting_down.load(Ordering::Relaxed)
     }
 }
 
 impl Events {
     /// Reasons and messages.
     pub(crate) fn warnings(&self) -> Vec<(&'static str, String)> {
-        let events = self.0.lock().unwrap();
+        let events = self.recorded.lock().unwrap();
         let warnings = events.iter().filter(|event| event.warning);
         warnings
             .map(|event| (event.reason, event.message.clone()))
@@ -97,11 +107,13 @@ pub(crate) struct Node {
 
 /// Nodes called `node-1` and so on, on one bridge, and a client.
 pub(crate) struct Lan {
-    hub: Namespace,
+    pub(crate) hub: Namespace,
     pub(crate) client: Namespace,
     pub(crate) tap: Tap,
     pub(crate) nodes: Vec<Node>,
     config: String,
+    /// The cluster IP of `default/kubernetes`. With it, speakers have connection handover.
+    pub(crate) api_service: Option<SocketAddr>,
     /// Sent to each new speaker.
     services: BTreeMap<ObjectKey, Change>,
     endpoints: BTreeMap<ObjectKey, Change>,
@@ -145,6 +157,7 @@ impl Lan {
             tap,
             nodes,
             config: config.to_owned(),
+            api_service: None,
             services: BTreeMap::new(),
             endpoints: BTreeMap::new(),
         }
@@ -212,6 +225,9 @@ impl Lan {
             node_name: name.clone(),
             ..ferrolb_core::speaker::Params::default()
         });
+        let start_kernel = |service| Linux::start(Some(service), None).unwrap();
+        let api_service = self.api_service;
+        let kernel = node.namespace.enter(|| api_service.map(start_kernel));
         let connections = Connections {
             cluster: node.events.clone(),
             layer2: {
@@ -234,7 +250,7 @@ impl Lan {
                 reports: mpsc::unbounded_channel().1,
             },
             members: Some(gossip.clone()),
-            netfilter: None,
+            netfilter: kernel.map(|kernel| Box::new(kernel) as _),
             probe_node: Arc::new(|_, _| Box::pin(std::future::pending())),
             local_network: layer2.local_network(),
             probe: Arc::new(|ips, timing| Box::pin(probe(ips, timing))),
@@ -309,6 +325,13 @@ impl Lan {
         self.nodes[i].speaker = None;
     }
 
+    /// Like [`Lan::terminate`], as a part of the node's shutdown.
+    pub(crate) fn shut_down(&mut self, i: usize) {
+        let is_shutting_down = &self.nodes[i].events.is_shutting_down;
+        is_shutting_down.store(true, Ordering::Relaxed);
+        self.terminate(i);
+    }
+
     /// Like [`Lan::terminate`], without waiting.
     pub(crate) fn stop(&self, i: usize) {
         self.nodes[i].speaker.as_ref().unwrap().stop.cancel();
@@ -339,6 +362,16 @@ impl Lan {
     }
 
     pub(crate) fn set_endpoints(&mut self, name: &str, ready: &[String], not_ready: &[String]) {
+        self.set_endpoints_with_ips(name, [ready, not_ready], None);
+    }
+
+    /// The lists have the nodes with a pod that is ready, and with one that is not.
+    pub(crate) fn set_endpoints_with_ips(
+        &mut self,
+        name: &str,
+        [ready, not_ready]: [&[String]; 2],
+        ips: Option<Arc<[IpAddr]>>,
+    ) {
         let key = ObjectKey::new("default", name);
         let endpoint = |node: &String, ready| Endpoint {
             address: "10.1.0.1".into(),
@@ -352,7 +385,7 @@ impl Lan {
             .chain(not_ready.iter().map(|node| endpoint(node, false)))
             .collect();
         let change = Change::Endpoints(Endpoints {
-            ips: [].into(),
+            ips,
             port_names: None,
             service: key.clone(),
             endpoints,
@@ -431,7 +464,7 @@ fn config_map(config: &str) -> Change {
             key: ObjectKey::new("metallb-system", "config"),
             uid: "uid".into(),
             config: Some(config.into()),
-            // These speakers have no connection handover.
+            // Most of these speakers have no connection handover.
             settings: Some("gossip: {fast-detection: true}".into()),
             ..ConfigSource::default()
         }

@@ -121,19 +121,25 @@ impl handover::Services for Announcer {
 
     fn backends(&self, is_wanted: impl Fn(IpAddr) -> bool) -> BTreeMap<IpAddr, Arc<[IpAddr]>> {
         // Services can share an IP.
-        let mut lists: BTreeMap<IpAddr, Vec<&Arc<[IpAddr]>>> = BTreeMap::new();
+        let mut lists: BTreeMap<IpAddr, Vec<Option<&Arc<[IpAddr]>>>> = BTreeMap::new();
         for entry in self.services.values() {
             let ips = entry
                 .service
                 .iter()
                 .flat_map(|service| service.addresses.iter());
             for ip in ips.filter(|ip| is_wanted(**ip)) {
-                lists.entry(*ip).or_default().push(&entry.endpoint_ips);
+                let state = self.pools.state_of(entry);
+                let is_unrouted = state.is_ok_and(|state| state.pool.bgp.is_empty());
+                let list = entry.endpoint_ips.as_ref().filter(|_| is_unrouted);
+                lists.entry(*ip).or_default().push(list);
             }
         }
         lists
             .into_iter()
-            .map(|(ip, lists)| (ip, crate::ip::union(&lists)))
+            .filter_map(|(ip, lists)| {
+                let lists: Vec<_> = lists.into_iter().collect::<Option<_>>()?;
+                Some((ip, crate::ip::union(&lists)))
+            })
             .collect()
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct Entry {
     pub(super) port_names: Option<PortNames>,
     pub(super) endpoints: Endpoints,
     /// See [`crate::view::Endpoints::ips`].
-    pub(super) endpoint_ips: Arc<[IpAddr]>,
+    pub(super) endpoint_ips: Option<Arc<[IpAddr]>>,
 }
 
 #[derive(Debug, Default)]

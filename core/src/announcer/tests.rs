@@ -407,7 +407,7 @@ pub(super) fn local(name: &str, ingress: &[&str]) -> Event {
 /// Endpoints with `node`, `!node` (not ready) or `~node` (terminating, but serving) each; `node@7`: at address 7.
 pub(super) fn endpoints(name: &str, nodes: &[&str]) -> Event {
     Event::Change(Change::Endpoints(Endpoints {
-        ips: [].into(),
+        ips: None,
         port_names: None,
         service: key(name),
         endpoints: nodes

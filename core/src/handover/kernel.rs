@@ -14,9 +14,19 @@ pub const ENOUGH_PASSES: u8 = 6;
 /// After so many passes, a packet ends wherever it is. In a ring of up to twelve, it has reached the announcing node by then.
 pub const MAX_PASSES: u8 = 12;
 
-/// How long the kernel keeps a next hop, and how often the speaker renews it. The rules outlast a restart, but not an uninstall.
+/// How long the kernel keeps a next hop, and how often the speaker renews it. The rules outlast the time for which a node without a speaker
+/// stays in the ring, but not an uninstall.
 pub const RULE_TIMEOUT: Duration = Duration::from_secs(115);
 pub const RULE_RENEWAL: Duration = Duration::from_secs(15);
+
+/// The pauses between the rounds of tickle ACKs for one connection. A tickle or its reply can get lost, and other nodes may change their rules
+/// a moment later. Linux replies at most once in 500 ms (`tcp_invalid_ratelimit`).
+pub const TICKLE_PAUSES: [Duration; 4] = [
+    Duration::from_millis(500),
+    Duration::from_secs(1),
+    Duration::from_secs(2),
+    Duration::from_secs(4),
+];
 
 /// A load balancer IP, and the interface on which its packets arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,11 +55,13 @@ pub struct Traffic {
     pub received: BTreeSet<IpAddr>,
 }
 
-/// The IPs whose connections to count. A count also deletes the conntrack entries that would keep a connection hanging.
+/// The IPs whose connections to count. A count also deletes the conntrack entries that would keep a connection hanging, and tickles the
+/// clients of those that were open.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Count {
     pub ips: BTreeSet<IpAddr>,
-    /// The sorted IPs of all endpoints, also of terminating ones, for those load balancer IPs that this node does not announce.
+    /// The sorted IPs of all endpoints, also of terminating ones. Only for those load balancer IPs that another node announces and BGP does
+    /// not, because MetalLB would have reset their connections through this node.
     pub backends: BTreeMap<IpAddr, Arc<[IpAddr]>>,
 }
 
@@ -62,17 +74,39 @@ impl Count {
     }
 }
 
+/// A selection from the connections that the kernel has recorded when it passed their packets on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Passed {
+    To(BTreeSet<IpAddr>),
+    All,
+    /// The kernel also forgets them, because no IP has another holder.
+    AllForTheLastTime,
+}
+
+impl Passed {
+    pub fn includes(&self, ip: IpAddr) -> bool {
+        match self {
+            Self::To(ips) => ips.contains(&ip),
+            Self::All | Self::AllForTheLastTime => true,
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     /// Find out whether conntrack can tell this node's connections from others.
     Check,
     Install,
+    /// Stop passing packets on, tickle all recorded connections, and delete the tables.
     Remove,
     /// Replace or renew the next hops before any later layer 2 command is sent.
     SetNextHops(Arc<NextHops>),
     ReadTraffic,
     /// The time identifies the request.
     Count(Instant, Count),
+    TicklePassed(Passed),
+    /// Tickle the external clients of this node's open connections to these IPs.
+    TickleOwn(BTreeSet<IpAddr>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,6 +115,8 @@ pub enum Reply {
     Installed,
     Traffic(Traffic),
     Counted(Instant, Result<ConnectionCounts, Inactive>),
+    /// No further tickle is due after [`Request::TickleOwn`].
+    Tickled,
     /// The check or a change of the rules has failed.
     Failed(Inactive),
 }

@@ -51,6 +51,7 @@ impl Speaker {
         self.handover.invalidate();
         self.handover.update_next_hops(self.now, &self.nodes);
         self.handover
+            .successors
             .next_hops
             .values()
             .next()
@@ -76,13 +77,16 @@ fn holder(node: u8, flags: u32) -> (Name, Metadata) {
 }
 
 #[test]
-fn ring_visits_all_live_holders_before_one_whose_rules_have_expired() {
+fn ring_visits_all_other_holders_before_one_without_a_rule() {
     for (owner, absent) in (1..=4).flat_map(|owner| (1..=4).map(move |absent| (owner, absent))) {
         if owner == absent {
             continue;
         }
         let mut members: BTreeMap<_, _> = (1..=4)
-            .map(|node| holder(node, (u32::from(node == owner) * ANNOUNCED) | HAS_RULE))
+            .map(|node| {
+                let announced = u32::from(node == owner) * ANNOUNCED;
+                holder(node, announced | (u32::from(node != absent) * HAS_RULE))
+            })
             .collect();
         let all = members.clone();
         members.remove(&name(absent));
@@ -97,7 +101,6 @@ fn ring_visits_all_live_holders_before_one_whose_rules_have_expired() {
             }
             speaker.set_members(all.clone());
             speaker.set_members(members.clone());
-            speaker.now += RULE_TIMEOUT;
             let next = speaker.next_hop().unwrap();
             path.extend((1..=4).find(|node| address(*node).addr() == next));
         }
@@ -137,7 +140,7 @@ fn only_packets_that_never_arrive_are_evidence_of_a_filter() {
         };
         speaker
             .handover
-            .observe(speaker.now, traffic, &mut speaker.nodes);
+            .observe(speaker.now, traffic, &speaker.nodes);
         speaker.handover.why_inactive().cloned()
     };
     for second in 0..60 {
@@ -202,4 +205,40 @@ fn rebooted_node_waits_for_the_holdings_of_members_with_handover() {
             .prepare_for_return(speaker.now, &speaker.nodes);
         assert_eq!(verdict, may_return);
     }
+}
+
+#[test]
+fn silent_holder_leaves_the_ring_until_it_replies_again() {
+    let mut speaker = Speaker::new(1);
+    speaker.set_members([holder(2, HAS_RULE), holder(3, HAS_RULE)].into());
+    let mut probe = |seconds: u32, has_replied| {
+        speaker.now += seconds * SECOND;
+        speaker
+            .nodes
+            .link_probed(speaker.now, address(2).addr(), has_replied);
+        speaker.handover.take_requests();
+        let next = speaker.next_hop().unwrap();
+        assert!(speaker.handover.depends_on_link(address(2).addr()));
+        assert_eq!(speaker.gap(), None);
+        let tickle = Request::TicklePassed(Passed::To([IP].into()));
+        (next, speaker.handover.take_requests().contains(&tickle))
+    };
+    assert_eq!(probe(0, false), (address(2).addr(), false));
+    assert_eq!(probe(4, false), (address(2).addr(), false));
+    assert_eq!(probe(2, false), (address(3).addr(), true));
+    assert_eq!(probe(1, false), (address(3).addr(), false));
+    assert_eq!(probe(1, true), (address(2).addr(), true));
+}
+
+#[test]
+fn backoff_starts_anew_after_a_success() {
+    let Speaker {
+        mut handover, now, ..
+    } = Speaker::new(1);
+    for _ in 0..10 {
+        handover.fail(now, Inactive::NoTranslation);
+    }
+    handover.activate();
+    handover.fail(now, Inactive::NoTranslation);
+    assert!(matches!(handover.phase, Phase::Failed(_, at) if at == now + FIRST_RETRY));
 }

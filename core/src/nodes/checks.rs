@@ -1,7 +1,7 @@
 //! Schedules what the table needs besides gossip: probes of other nodes' kernels, and reads of their Nodes.
 //!
 //! A few speakers monitor each node. They ping it while it is a member, so that a timeout means something when its speaker fails. Any
-//! speaker checks a node without a speaker while connections or a protected IP depend on that node.
+//! speaker checks a node without a speaker while a protected IP depends on that node, and the links of the nodes to which it passes packets.
 //!
 //! A partitioned speaker detects the other nodes as dead one after the other, and the first of them looks like a single node failure. A
 //! speaker therefore reports a single dead node only after another node, a *witness*, has replied to a probe.
@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use ferrolb_protocols::layer2::MacAddr;
 use ferrolb_protocols::memberlist::Name;
 use ferrolb_protocols::random::Random;
 
@@ -22,8 +23,15 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// The first pings of all speakers are spread over this time.
 const FIRST_PING: Duration = Duration::from_secs(1);
 
-/// How often a node without a speaker is probed.
+/// How often a node without a speaker is probed, and a link whose reply is overdue.
 pub(super) const REPEAT: Duration = Duration::from_millis(500);
+
+/// How often a link is probed while it replies.
+const LINK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// With many links, the intervals grow to this time for each link. Any probe can need an ARP request, and Cisco's ARP inspection disables a
+/// port at more than 15 packets per second.
+const TIME_PER_LINK: Duration = Duration::from_millis(250);
 
 /// How many nodes are probed when a report needs a witness. One reply is enough.
 const WITNESSES: usize = 3;
@@ -38,9 +46,28 @@ pub struct KernelProbe {
     pub is_full_set: bool,
 }
 
+/// A ping to another node's IP on the link of a pool. Without a reply, an ARP or NDP request follows, which firewalls let through.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LinkProbe {
+    pub ip: IpAddr,
+    /// The node's MAC addresses, or none if they are unknown. A router with proxy ARP also replies for a dead node.
+    macs: BTreeSet<MacAddr>,
+    /// Whether the last probe has failed, or the node's speaker has departed since.
+    is_overdue: bool,
+}
+
+impl LinkProbe {
+    /// Whether one of the MAC addresses that have replied to the ARP or NDP request is the node's.
+    pub fn is_answered_by(&self, macs: &BTreeSet<MacAddr>) -> bool {
+        macs.iter()
+            .any(|mac| self.macs.is_empty() || self.macs.contains(mac))
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Check {
     Kernel(KernelProbe),
+    Link(LinkProbe),
     /// Whether the Node still exists. With the ConfigMap, a speaker watches only its own.
     Node(Name),
 }
@@ -50,11 +77,8 @@ pub(crate) trait Interest {
     /// Whether the pods of dead nodes are marked NotReady.
     fn reports_dead_nodes(&self) -> bool;
 
-    /// Whether this node can pass packets on to an IP.
-    fn can_pass_to(&self, ip: IpAddr) -> bool;
-
-    /// Whether this node passes packets on to a node now.
-    fn passes_to(&self, node: &Name) -> bool;
+    /// Whether this node passes packets on to an IP of another node, or would do so if that IP replied.
+    fn depends_on_link(&self, ip: IpAddr) -> bool;
 
     /// Whether a Service can have an IP.
     fn is_in_pool(&self, ip: IpAddr) -> bool;
@@ -89,6 +113,12 @@ impl Checks {
         self.update_monitored(now, table, interest.reports_dead_nodes());
         let wanted = self.wanted(now, table, interest);
         self.due_at.retain(|check, _| wanted.contains(check));
+        let links_like = |is_overdue: bool| {
+            let is_like = |check: &&Check| matches!(check, Check::Link(probe) if probe.is_overdue == is_overdue);
+            u32::try_from(wanted.iter().filter(is_like).count()).unwrap_or(u32::MAX)
+        };
+        let overdue_interval = REPEAT.max(TIME_PER_LINK * links_like(true));
+        let link_interval = LINK_INTERVAL.max(TIME_PER_LINK * links_like(false));
         let mut due = Vec::new();
         for check in wanted {
             let (first, interval) = match &check {
@@ -97,6 +127,11 @@ impl Checks {
                     self.random.within(FIRST_PING),
                     PING_INTERVAL + self.random.within(PING_INTERVAL),
                 ),
+                Check::Link(probe) if probe.is_overdue => (
+                    self.random.within(overdue_interval - REPEAT),
+                    overdue_interval,
+                ),
+                Check::Link(_) => (self.random.within(link_interval), link_interval),
                 Check::Node(_) => (READ_INTERVAL, READ_INTERVAL),
             };
             let due_at = self.due_at.entry(check.clone()).or_insert(now + first);
@@ -138,18 +173,21 @@ impl Checks {
             let ips = members.filter_map(|(_, row)| row.gossip_ip());
             wanted.extend(ips.take(WITNESSES).map(|ip| probe(ip, true)));
         }
-        for (name, row) in table.rows().filter(|(_, row)| row.has_departed()) {
-            let has_protected_ip = row.ips().iter().any(|ip| interest.is_in_pool(*ip));
-            let is_holder = row.holdings().is_some_and(|holdings| !holdings.is_empty());
-            let links = row
-                .probed_links()
-                .filter(|ip| is_holder && interest.can_pass_to(*ip));
-            let ips = links.chain(row.gossip_ip().filter(|_| has_protected_ip));
-            wanted.extend(ips.map(|ip| probe(ip, true)));
-            let is_in_ring = row.probed_links().next().is_some() && interest.passes_to(name);
-            let is_watched = table.shared.objects.get(name).is_some();
-            if (has_protected_ip || is_in_ring) && !is_watched {
-                wanted.insert(Check::Node(name.clone()));
+        for (name, row) in table.rows() {
+            let links = row.links_to_probe();
+            for (ip, is_overdue) in links.filter(|(ip, _)| interest.depends_on_link(*ip)) {
+                let macs = row.macs().clone();
+                wanted.insert(Check::Link(LinkProbe {
+                    ip,
+                    macs,
+                    is_overdue,
+                }));
+            }
+            if row.has_departed() && row.ips().iter().any(|ip| interest.is_in_pool(*ip)) {
+                wanted.extend(row.gossip_ip().map(|ip| probe(ip, true)));
+                if table.shared.objects.get(name).is_none() {
+                    wanted.insert(Check::Node(name.clone()));
+                }
             }
         }
         wanted

@@ -30,11 +30,15 @@ const IP_LIFETIME: Duration = Duration::from_secs(30);
 /// How long MAC addresses are remembered that no member gossips. They are needed most when a partitioned node returns.
 const MAC_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// By then, switches with spanning tree forward packets (IEEE 802.1D: after two forward delays of 15 s).
-const SPANNING_TREE: Duration = Duration::from_secs(35);
+/// How long packets are passed to a node whose speaker has exited. That is enough for an update that has to pull its image.
+const AFTER_EXIT: Duration = Duration::from_secs(60);
 
-/// How much longer a link counts if no probe has failed, because none was sent or because this process has stalled.
-const WITHOUT_PROBE: Duration = Duration::from_secs(3);
+/// How long packets are passed to a node whose speaker was declared dead. That is enough for the kubelet to restart a crashed speaker. The
+/// whole node may be frozen instead, and its kernel would then reply to every probe.
+const AFTER_FAILURE: Duration = Duration::from_secs(10);
+
+/// How long a failed probe of a link counts, if no further one is sent.
+const SILENCE_LIFETIME: Duration = Duration::from_secs(10);
 
 /// What memberlist says about the node's speaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,19 +75,17 @@ impl Kernel {
     }
 }
 
-/// Whether packets can be passed to one IP of the node. Each time is the end of the state.
+/// Whether packets can be passed to one IP of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Link {
-    /// The node's speaker gossips the IP.
+    /// The node's speaker gossips the IP, or did so until it departed.
     Up,
-    /// The same, but the carrier has only just come up, so the switch port may not forward yet.
-    New(Instant),
-    /// A new link on which passed packets have not arrived.
-    Blocked(Instant),
-    /// The speaker has stopped gossiping the IP, as it does without a carrier.
+    /// The last probe has failed, or the speaker has departed. The link is silent if no probe gets a reply until this time.
+    Suspect(Instant),
+    /// No packets are passed until a probe gets a reply. The time is that of the last probe.
+    Silent(Instant),
+    /// The speaker has stopped gossiping the IP, as it does without a carrier. Packets are passed until this time.
     Down(Instant),
-    /// The speaker has departed. Each reply of the kernel extends the time.
-    Probed(Instant),
 }
 
 #[derive(Debug)]
@@ -151,20 +153,18 @@ impl Row {
     }
 
     fn hear_links(&mut self, now: Instant, report: &HandoverReport, outage: Duration) {
-        let new = Link::New(now + SPANNING_TREE);
+        let has_rejoined = !self.is_member();
         for (address, link) in &mut self.links {
             *link = match (*link, report.addresses.contains(address)) {
-                (Link::Down(_), true) => new,
-                (Link::Probed(_), true) => Link::Up,
-                (Link::Up | Link::New(_) | Link::Probed(_), false) => Link::Down(now + outage),
-                (Link::Blocked(_), false) => Link::Down(now),
+                (Link::Down(_), true) => Link::Up,
+                (_, true) if has_rejoined => Link::Up,
+                (Link::Up, false) => Link::Down(now + outage),
+                (Link::Suspect(until) | Link::Silent(until), false) => Link::Down(until),
                 (unchanged, _) => unchanged,
             };
         }
-        let was_reporting = self.is_member() && self.holdings.is_some();
         for address in &report.addresses {
-            let link = if was_reporting { new } else { Link::Up };
-            self.links.entry(*address).or_insert(link);
+            self.links.entry(*address).or_insert(Link::Up);
         }
         let holdings = self.holdings.get_or_insert_default();
         // The holdings of a restarted speaker arrive a moment after the speaker itself.
@@ -173,7 +173,7 @@ impl Row {
         }
     }
 
-    /// The speaker is no longer a member. Packets are passed to its node until the kernel has been silent for the time of `outage`.
+    /// The speaker is no longer a member. Its links are silent unless they reply within the time of `outage`.
     pub(super) fn depart(&mut self, now: Instant, host: Option<&Host>, outage: Duration) {
         self.since = now;
         self.speaker = match host.map(|host| host.state) {
@@ -188,8 +188,10 @@ impl Row {
         let silence = host.map(|host| host.suspected_for).unwrap_or_default();
         let until = now + outage.saturating_sub(silence).max(REPEAT);
         for link in self.links.values_mut() {
-            if !matches!(link, Link::Down(_)) {
-                *link = Link::Probed(until);
+            match link {
+                Link::Up => *link = Link::Suspect(until),
+                Link::Suspect(earlier) => *earlier = until.min(*earlier),
+                Link::Silent(_) | Link::Down(_) => {}
             }
         }
     }
@@ -207,49 +209,43 @@ impl Row {
         self.macs_until = Some(now + MAC_LIFETIME);
     }
 
-    /// Returns whether the node has lost a link.
-    pub(super) fn kernel_probed(
+    pub(super) fn kernel_probed(&mut self, now: Instant, probe: KernelProbe, has_replied: bool) {
+        if self.gossip_ip != Some(probe.ip) {
+            return;
+        }
+        let last_reply = self.kernel.last_reply();
+        self.kernel = match (self.kernel, last_reply) {
+            _ if has_replied => Kernel::Replied(now),
+            (_, Some(at))
+                if probe.is_full_set && self.has_departed() && now < at + RECENT_REPLY =>
+            {
+                Kernel::Silent(at)
+            }
+            (Kernel::Unknown | Kernel::Replied(_), _) => Kernel::IgnoresPings(now, last_reply),
+            (unchanged, _) => unchanged,
+        };
+    }
+
+    /// Returns whether a link has become silent, which takes the time of `outage`, or has stopped being silent.
+    pub(super) fn link_probed(
         &mut self,
         now: Instant,
-        probe: KernelProbe,
+        ip: IpAddr,
         has_replied: bool,
         outage: Duration,
     ) -> bool {
-        if self.gossip_ip == Some(probe.ip) {
-            let last_reply = self.kernel.last_reply();
-            self.kernel = match (self.kernel, last_reply) {
-                _ if has_replied => Kernel::Replied(now),
-                (_, Some(at))
-                    if probe.is_full_set && self.has_departed() && now < at + RECENT_REPLY =>
-                {
-                    Kernel::Silent(at)
-                }
-                (Kernel::Unknown | Kernel::Replied(_), _) => Kernel::IgnoresPings(now, last_reply),
-                (unchanged, _) => unchanged,
-            };
-        }
-        let before = self.links.len();
-        self.links.retain(|address, link| match link {
-            Link::Probed(until) if address.addr() == probe.ip => {
-                if has_replied {
-                    *until = now + outage;
-                }
-                now < *until
-            }
-            _ => true,
-        });
-        self.links.len() != before
-    }
-
-    pub(super) fn block_new_link(&mut self, ip: IpAddr) -> bool {
-        let mut is_new = false;
-        for (_, link) in self.links.iter_mut().filter(|(net, _)| net.contains(&ip)) {
-            if let Link::New(until) | Link::Blocked(until) = *link {
-                *link = Link::Blocked(until);
-                is_new = true;
-            }
-        }
-        is_new
+        let Some((_, link)) = self.links.iter_mut().find(|(net, _)| net.addr() == ip) else {
+            return false;
+        };
+        let was_silent = matches!(link, Link::Silent(_));
+        *link = match *link {
+            Link::Down(until) => Link::Down(until),
+            _ if has_replied => Link::Up,
+            Link::Up => Link::Suspect(now + outage),
+            Link::Suspect(until) if now < until => Link::Suspect(until),
+            Link::Suspect(_) | Link::Silent(_) => Link::Silent(now),
+        };
+        was_silent != matches!(link, Link::Silent(_))
     }
 
     /// Returns whether a link has changed.
@@ -266,13 +262,18 @@ impl Row {
         if self.has_departed() && now >= self.last_sign_of_life() + IP_LIFETIME {
             self.ips.clear();
         }
+        let is_gone = match self.speaker {
+            SpeakerState::Left => age >= AFTER_EXIT.min(longest_absence),
+            SpeakerState::Failed => age >= AFTER_FAILURE.min(longest_absence),
+            _ => false,
+        };
         let mut has_changed = false;
         self.links.retain(|_, link| {
             let next = match *link {
-                Link::New(until) | Link::Blocked(until) if until <= now => Some(Link::Up),
+                _ if is_gone => None,
                 Link::Down(until) if until <= now => None,
-                Link::Probed(until) if until + WITHOUT_PROBE <= now || age >= longest_absence => {
-                    None
+                Link::Suspect(at) | Link::Silent(at) if at + SILENCE_LIFETIME <= now => {
+                    Some(Link::Up)
                 }
                 unchanged => Some(unchanged),
             };
@@ -377,12 +378,12 @@ impl Row {
         self.links.keys()
     }
 
-    /// The links that count only while the kernel replies there.
-    pub(super) fn probed_links(&self) -> impl Iterator<Item = IpAddr> {
+    /// The node's IPs that its speaker gossips, or did until it departed. With each, whether a reply to a probe is overdue.
+    pub(super) fn links_to_probe(&self) -> impl Iterator<Item = (IpAddr, bool)> {
         self.links
             .iter()
-            .filter(|(_, link)| matches!(link, Link::Probed(_)))
-            .map(|(net, _)| net.addr())
+            .filter(|(_, link)| !matches!(link, Link::Down(_)))
+            .map(|(net, link)| (net.addr(), *link != Link::Up))
     }
 
     fn links_to(&self, ip: IpAddr) -> impl Iterator<Item = Link> {
@@ -395,18 +396,18 @@ impl Row {
     /// Whether the node forwards in the subnet of an IP, or may do so again in a moment.
     pub(crate) fn may_forward(&self, ip: IpAddr) -> bool {
         self.links_to(ip)
-            .any(|link| !matches!(link, Link::Blocked(_)))
+            .any(|link| !matches!(link, Link::Silent(_)))
     }
 
     /// Whether the node has a live speaker, and a carrier in the subnet of an IP.
     pub(crate) fn is_present_for(&self, ip: IpAddr) -> bool {
-        self.links_to(ip)
-            .any(|link| matches!(link, Link::Up | Link::New(_)))
+        let has_carrier = |link| !matches!(link, Link::Down(_));
+        self.is_member() && self.links_to(ip).any(has_carrier)
     }
 
-    /// Whether the switch port in the subnet of an IP may not forward yet.
-    pub(crate) fn has_new_link(&self, ip: IpAddr) -> bool {
-        self.links_to(ip).any(|link| matches!(link, Link::New(_)))
+    /// Whether the node has a live speaker, and has replied to the last probe in the subnet of an IP.
+    pub(crate) fn replies_for(&self, ip: IpAddr) -> bool {
+        self.is_member() && self.links_to(ip).any(|link| link == Link::Up)
     }
 
     /// The node's IP in a subnet, preferably one that works.
@@ -414,7 +415,7 @@ impl Row {
         self.links
             .iter()
             .filter(|(net, _)| subnet.contains(&net.addr()))
-            .max_by_key(|(_, link)| !matches!(link, Link::Down(_) | Link::Blocked(_)))
+            .max_by_key(|(_, link)| !matches!(link, Link::Down(_) | Link::Silent(_)))
             .map(|(net, _)| net.addr())
     }
 }

@@ -18,11 +18,7 @@ impl Interest for Settings {
         self.reports_dead_nodes
     }
 
-    fn can_pass_to(&self, _: IpAddr) -> bool {
-        false
-    }
-
-    fn passes_to(&self, _: &Name) -> bool {
+    fn depends_on_link(&self, _: IpAddr) -> bool {
         false
     }
 
@@ -106,7 +102,7 @@ impl Test {
                         self.table.kernel_probed(self.now, probe, has_replied);
                     }
                     Check::Node(name) if !self.has_node => self.table.node_is_gone(&name),
-                    Check::Node(_) => {}
+                    Check::Link(_) | Check::Node(_) => {}
                 }
             }
             self.now += Duration::from_millis(100);

@@ -40,6 +40,8 @@ pub enum Input {
     Netfilter(handover::Reply),
     /// Whether the kernel has replied.
     KernelProbed(KernelProbe, bool),
+    /// Whether the node with this IP has replied to a [`LinkProbe`](crate::nodes::LinkProbe).
+    LinkProbed(IpAddr, bool),
     NodeIsGone(Name),
     ForwardingChecked(bool),
     ReachabilityProbed(IpAddr, Outcome),
@@ -47,7 +49,7 @@ pub enum Input {
     NodesListed(IpNet, BTreeMap<IpAddr, Name>),
     MissingInterfaces(BTreeSet<String>),
     Unrequested(BTreeSet<IpAddr>),
-    /// Whether this speaker's pod exists, and is not being deleted.
+    /// Whether this speaker's pod exists and is not being deleted, or the API server is down and cannot have deleted it.
     OwnPodStays(bool),
     Left,
 }

@@ -29,7 +29,10 @@ const RING_EXIT_TIME: Duration = Duration::from_millis(700);
 /// 200 ms if the first packet is lost.
 pub const LINGER_TIME: Duration = Duration::from_millis(250);
 
-/// The longest time from SIGTERM to the exit.
+/// The longest time for which a node that shuts down tickles its clients. The end of the pod's grace period usually comes first.
+const TICKLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The longest time from SIGTERM to the exit, unless the node shuts down.
 pub const LEAVE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,10 +46,12 @@ pub(super) enum Phase {
     Running,
     /// After SIGTERM: finding out whether only the speaker stops, or the whole node.
     ReadingOwnPod,
-    /// The node shuts down. A client that only reads would never learn that, so its connection has to be reset while packets still flow.
+    /// The node shuts down. The other nodes have to stop passing packets to it, so that its connections are reset while packets still flow.
     LeavingRings,
     /// The speaker has left memberlist, and still announces.
     Lingering,
+    /// The node shuts down, and the speaker makes its clients send a packet, which the other nodes reset.
+    Tickling,
     /// Waiting until memberlist has told the other speakers.
     Withdrawn,
     Exited,
@@ -185,7 +190,13 @@ impl Speaker {
 
     pub(super) fn left(&mut self, now: Instant) {
         self.lifecycle.has_left = true;
-        if !self.must_linger() {
+        if self.lifecycle.phase != Phase::Tickling && !self.must_linger() {
+            self.end_phase(now);
+        }
+    }
+
+    pub(super) fn tickled(&mut self, now: Instant) {
+        if self.lifecycle.phase == Phase::Tickling {
             self.end_phase(now);
         }
     }
@@ -196,6 +207,7 @@ impl Speaker {
             Phase::Checking => self.lifecycle.phase_until = None,
             Phase::ReadingOwnPod | Phase::LeavingRings => self.leave(now),
             Phase::Lingering => self.withdraw(now),
+            Phase::Tickling => self.wait_for_memberlist(),
             Phase::Withdrawn => self.lifecycle.enter(Phase::Exited, None),
             _ => {}
         }
@@ -203,7 +215,17 @@ impl Speaker {
 
     fn withdraw(&mut self, now: Instant) {
         self.announce(now, Event::Shutdown);
+        let is_tickling = self.handover.tickle_before_shutdown();
         self.publish(now);
+        if is_tickling {
+            self.lifecycle
+                .enter(Phase::Tickling, Some(now + TICKLE_TIMEOUT));
+        } else {
+            self.wait_for_memberlist();
+        }
+    }
+
+    fn wait_for_memberlist(&mut self) {
         match self.lifecycle.has_left {
             true => self.lifecycle.enter(Phase::Exited, None),
             false => self

@@ -129,7 +129,7 @@ impl Cluster {
             speaker.handle(
                 self.network.now,
                 Event::Change(Change::Endpoints(Endpoints {
-                    ips: [].into(),
+                    ips: None,
                     port_names: None,
                     service: key(number),
                     endpoints: nodes.map(endpoint).collect(),

@@ -179,7 +179,7 @@ impl Folder {
         for key in objects.services.keys() {
             let entry = objects.endpoints.entry(key.clone());
             entry.or_insert_with(|| view::Endpoints {
-                ips: [].into(),
+                ips: None,
                 service: key.clone(),
                 endpoints: vec![endpoint.clone()],
                 port_names: None,

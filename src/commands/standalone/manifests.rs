@@ -118,7 +118,7 @@ impl Objects {
             "Endpoints" => {
                 let found = objects::Endpoints::deserialize(document)?;
                 let endpoints = view::Endpoints {
-                    ips: [].into(),
+                    ips: None,
                     service: key.clone(),
                     endpoints: found.endpoints,
                     port_names: found.port_names,

@@ -11,6 +11,7 @@ use super::expressions::push;
 use super::header;
 use crate::net::family;
 use crate::net::netlink::NetlinkSocket;
+use crate::net::tickle::Connection;
 
 /// net/netfilter/nf_internals.h: `CTA_FILTER_F_CTA_IP_DST`.
 const FILTER_DESTINATION: u32 = 1 << 1;
@@ -30,7 +31,7 @@ const DELETE: u16 = 1 << 8 | 2;
 pub(crate) struct Entry<'a> {
     attributes: IterableConntrackAttrs<'a>,
     /// The addresses and ports of the first packet, before NAT.
-    pub(crate) original: IterableTupleAttrs<'a>,
+    original: IterableTupleAttrs<'a>,
     pub(crate) source: IpAddr,
     pub(crate) destination: IpAddr,
 }
@@ -63,6 +64,15 @@ impl<'a> Entry<'a> {
         // The entry may have expired.
         let _ = socket.request(&request)?.recv_ack();
         Ok(())
+    }
+
+    /// The connection as its client sees it, or `None` for a protocol without ports.
+    pub(crate) fn connection(&self) -> Option<Connection> {
+        let ports = self.original.get_tuple_proto().ok()?;
+        Some(Connection {
+            server: (self.destination, ports.get_proto_dst_port().ok()?),
+            client: (self.source, ports.get_proto_src_port().ok()?),
+        })
     }
 
     /// An `NfCtTcpState`, or `None` for other protocols.

@@ -127,9 +127,36 @@ pub(crate) fn duplicate_by(map: &CStr, like: IpAddr) -> Expressions {
 
 /// `update @SET { ip daddr }`
 pub(crate) fn record_destination_in(set: &CStr, like: IpAddr) -> Expressions {
+    [load_destination(like), record_in(set)].concat()
+}
+
+/// `update @SET { ip saddr . tcp sport . ip daddr . tcp dport }`
+pub(crate) fn record_tcp_connection_in(set: &CStr, like: IpAddr) -> Expressions {
+    let (network, transport) = (
+        libc::NFT_PAYLOAD_NETWORK_HEADER,
+        libc::NFT_PAYLOAD_TRANSPORT_HEADER,
+    );
+    let (ip, port) = (octets(like), [0; 2]);
+    let parts: [(i32, u32, &[u8]); 4] = [
+        (network, source_offset(like), &ip),
+        (transport, 0, &port),
+        (network, destination_offset(like), &ip),
+        (transport, 2, &port),
+    ];
+    let mut expressions = protocol_is(libc::IPPROTO_TCP);
+    // The parts of a key are in consecutive registers of four bytes. The first of them is the beginning of `REG_1`.
+    let mut register = libc::NFT_REG32_00.cast_unsigned();
+    for (header, offset, part) in parts {
+        expressions.extend(payload_to(register.to_be_bytes(), header, offset, part));
+        register += u32::from_be_bytes(length_of(part)).div_ceil(4);
+    }
+    [expressions, record_in(set)].concat()
+}
+
+/// Adds what was loaded last to a set, or renews its timeout there.
+fn record_in(set: &CStr) -> Expressions {
     let update = libc::NFT_DYNSET_OP_UPDATE.to_be_bytes();
-    let record = expression(c"dynset", &[set.to_bytes_with_nul(), &[], &update, &REG_1]);
-    [load_destination(like), record].concat()
+    expression(c"dynset", &[set.to_bytes_with_nul(), &[], &update, &REG_1])
 }
 
 /// The bits of `ct state`, from linux/netfilter/nf_conntrack_common.h.
@@ -158,6 +185,30 @@ pub(crate) fn tcp_flags_are_not(mask: u8, value: u8) -> Expressions {
         compare(libc::NFT_CMP_NEQ, &[value]),
     ]
     .concat()
+}
+
+/// `tcp flags == VALUE`
+pub(crate) fn tcp_flags_are(value: u8) -> Expressions {
+    [
+        protocol_is(libc::IPPROTO_TCP),
+        payload(libc::NFT_PAYLOAD_TRANSPORT_HEADER, 13, &[value]),
+        compare(libc::NFT_CMP_EQ, &[value]),
+    ]
+    .concat()
+}
+
+/// `tcp sequence & ~BITS == 0 tcp ackseq & ~BITS == 0`, for a packet that is known to be TCP.
+pub(crate) fn tcp_numbers_have_only(bits: u32) -> Expressions {
+    let mask = (!bits).to_be_bytes();
+    let matches = [4, 8].map(|offset| {
+        [
+            payload(libc::NFT_PAYLOAD_TRANSPORT_HEADER, offset, &mask),
+            bitwise(&mask, &[]),
+            compare(libc::NFT_CMP_EQ, &[0; 4]),
+        ]
+        .concat()
+    });
+    matches.concat()
 }
 
 /// `icmp type NUMBER`, or `icmpv6 type NUMBER`
@@ -304,17 +355,29 @@ fn meta(key: i32) -> Expressions {
 
 /// Loads as many bytes of the packet as `like` has.
 fn payload(header: i32, offset: u32, like: &[u8]) -> Expressions {
+    payload_to(REG_1, header, offset, like)
+}
+
+fn payload_to(register: [u8; 4], header: i32, offset: u32, like: &[u8]) -> Expressions {
     let (header, offset) = (header.to_be_bytes(), offset.to_be_bytes());
-    expression(c"payload", &[&REG_1, &header, &offset, &length_of(like)])
+    expression(c"payload", &[&register, &header, &offset, &length_of(like)])
+}
+
+fn source_offset(like: IpAddr) -> u32 {
+    if like.is_ipv4() { 12 } else { 8 }
+}
+
+fn destination_offset(like: IpAddr) -> u32 {
+    if like.is_ipv4() { 16 } else { 24 }
 }
 
 fn load_source(like: IpAddr) -> Expressions {
-    let offset = if like.is_ipv4() { 12 } else { 8 };
+    let offset = source_offset(like);
     payload(libc::NFT_PAYLOAD_NETWORK_HEADER, offset, &octets(like))
 }
 
 fn load_destination(like: IpAddr) -> Expressions {
-    let offset = if like.is_ipv4() { 16 } else { 24 };
+    let offset = destination_offset(like);
     payload(libc::NFT_PAYLOAD_NETWORK_HEADER, offset, &octets(like))
 }
 

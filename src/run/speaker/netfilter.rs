@@ -1,13 +1,18 @@
 //! The speaker's view of netfilter, which the simulation replaces.
 
-use std::net::SocketAddr;
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use ferrolb_core::handover::{ConnectionCounts, Count, Inactive, NextHops, Traffic};
+use ferrolb_core::handover::{ConnectionCounts, Count, Inactive, NextHops, Passed, Traffic};
+use ferrolb_core::nodes::LinkProbe;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use tokio::sync::oneshot;
 
-use crate::net::handover::{self, Rules};
+use crate::net::handover::{self, Job, Rules, Tickler};
+use crate::net::liveness;
 
 /// The kernel of this node. The methods of [`Rules`] block for a millisecond or so; reading conntrack can take seconds.
 pub trait Netfilter: Send {
@@ -24,6 +29,7 @@ pub trait Netfilter: Send {
     /// See [`Rules::install`].
     fn install(&mut self) -> Result<(), Inactive>;
 
+    /// See [`Request::Remove`](ferrolb_core::handover::Request::Remove).
     fn remove(&mut self);
 
     /// # Errors
@@ -31,20 +37,33 @@ pub trait Netfilter: Send {
     fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive>;
 
     fn traffic(&mut self) -> Traffic;
+
+    fn tickle_passed(&self, passed: Passed);
+
+    /// See [`Job::Own`]. Completes after the last round.
+    fn tickle_own(&self, ips: BTreeSet<IpAddr>) -> BoxFuture<'static, ()>;
+
+    /// See [`liveness::link_replies`].
+    fn probe_link(&self, probe: LinkProbe) -> BoxFuture<'static, Option<bool>>;
 }
 
 pub struct Linux {
     rules: Rules,
+    tickler: Arc<Tickler>,
     service: Option<SocketAddr>,
 }
 
 impl Linux {
     /// `service` is the cluster IP for [`handover::check`].
-    pub fn new(service: Option<SocketAddr>, class: Option<&str>) -> Self {
-        Self {
+    ///
+    /// # Errors
+    /// A thread or a file descriptor cannot be created.
+    pub fn start(service: Option<SocketAddr>, class: Option<&str>) -> io::Result<Self> {
+        Ok(Self {
             rules: Rules::of_class(class),
+            tickler: Arc::new(Tickler::start(class)?),
             service,
-        }
+        })
     }
 }
 
@@ -65,7 +84,8 @@ impl Netfilter for Linux {
         &self,
         count: Count,
     ) -> BoxFuture<'static, Result<ConnectionCounts, Inactive>> {
-        unblock(move || handover::count_connections(&count)).boxed()
+        let tickler = self.tickler.clone();
+        unblock(move || handover::count_connections(&count, &tickler)).boxed()
     }
 
     fn install(&mut self) -> Result<(), Inactive> {
@@ -73,7 +93,8 @@ impl Netfilter for Linux {
     }
 
     fn remove(&mut self) {
-        self.rules.remove();
+        self.rules.stop();
+        self.tickler.send(Job::Remove);
     }
 
     fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive> {
@@ -82,5 +103,19 @@ impl Netfilter for Linux {
 
     fn traffic(&mut self) -> Traffic {
         self.rules.traffic()
+    }
+
+    fn tickle_passed(&self, passed: Passed) {
+        self.tickler.send(Job::Passed(passed));
+    }
+
+    fn tickle_own(&self, ips: BTreeSet<IpAddr>) -> BoxFuture<'static, ()> {
+        let (sender, finished) = oneshot::channel();
+        self.tickler.send(Job::Own(ips, sender));
+        finished.map(drop).boxed()
+    }
+
+    fn probe_link(&self, probe: LinkProbe) -> BoxFuture<'static, Option<bool>> {
+        liveness::link_replies(probe).boxed()
     }
 }

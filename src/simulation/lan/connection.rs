@@ -65,6 +65,7 @@ impl Connection {
                         host.layer2.insert(ip);
                         state.send_gratuitous(plug.node, ip);
                         state.check_protected_ips(plug.node, ip);
+                        state.check_conflict(plug.node, ip);
                         if let Some(Occupant::Device | Occupant::AliasOf(_) | Occupant::Vip(_)) =
                             state.others.get(&ip)
                         {
@@ -179,6 +180,7 @@ impl Drop for Plug {
     fn drop(&mut self) {
         self.act(|state| {
             state.log(self.node, || "speaker exits".to_owned());
+            state.clients.faults_changed();
             let host = &mut state.hosts[self.node];
             *host = Host {
                 life: host.life + 1,
@@ -237,6 +239,8 @@ impl Membership for Member {
 
     async fn leave(&self) {
         let mut left = self.0.lan.lock().hosts[self.0.node].left.subscribe();
+        self.0
+            .act(|state| state.hosts[self.0.node].is_leaving = true);
         self.0.act(|state| match state.hosts[self.0.node].list {
             Some(_) => state.input(self.0.node, Input::Leave),
             None => drop(state.hosts[self.0.node].left.send_replace(true)),

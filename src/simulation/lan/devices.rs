@@ -16,6 +16,8 @@ const MAX_PROBES_PER_SECOND: usize = 8;
 #[derive(Default)]
 pub(super) struct SentProbes {
     ips: BTreeSet<IpAddr>,
+    /// The IPs for which a device has replied before any node announced them, and that it still has.
+    pub(super) answered: BTreeSet<IpAddr>,
     /// The times of the requests within the last second, by node.
     recent: BTreeMap<usize, VecDeque<Instant>>,
     /// The most requests that any node has sent within a second.
@@ -65,7 +67,12 @@ impl State {
             .map(|ip| (*ip, replies(*ip)))
             .collect();
 
+        let is_of_device = |ip: &&IpAddr| {
+            self.others.get(ip) == Some(&Occupant::Device) && !self.clients.has_used(**ip)
+        };
+        let answered: Vec<IpAddr> = replies.keys().filter(is_of_device).copied().collect();
         let sent = &mut self.probes;
+        sent.answered.extend(answered);
         sent.ips.extend(ips);
         let recent = sent.recent.entry(node).or_default();
         recent.retain(|time| now() - *time < Duration::from_secs(1));
@@ -81,7 +88,10 @@ impl Lan {
         if is_on {
             self.occupy(ip, Occupant::Device);
         } else {
-            self.lock().others.remove(&ip);
+            let mut state = self.lock();
+            state.others.remove(&ip);
+            state.probes.answered.remove(&ip);
+            state.clients.faults_changed();
         }
     }
 

@@ -6,20 +6,25 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_core::handover::{
-    ConnectionCounts, Count, ENOUGH_PASSES, Inactive, Ingress, MAX_PASSES, NextHops, RULE_TIMEOUT,
-    Traffic,
+    ConnectionCounts, Count, ENOUGH_PASSES, Inactive, Ingress, MAX_PASSES, NextHops, Passed,
+    RULE_TIMEOUT, TICKLE_PAUSES, Traffic,
 };
+use ferrolb_core::nodes::LinkProbe;
+use ferrolb_protocols::layer2::MacAddr;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use super::clients::{Connection, Progress};
 use super::connection::Plug;
-use super::{INTERFACE_INDEX, Lan, State, node_at, now};
+use super::{Event, INTERFACE_INDEX, Lan, ROUTER, State, mac_of, node_at, now};
 use ferrolb::run::speaker::netfilter::Netfilter;
 
 /// As in `net::handover::rules`.
 const PASSED_TIMEOUT: Duration = Duration::from_secs(5);
 const RECEIVED_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// As in `net::liveness`.
+const LINK_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Linux's `nf_conntrack_tcp_timeout_time_wait`.
 const TIME_WAIT: Duration = Duration::from_secs(120);
@@ -67,7 +72,7 @@ impl State {
         &mut self,
         mut node: usize,
         connection: &Connection,
-        progress: &Progress,
+        progress: &mut Progress,
     ) -> Fate {
         let (now, ip) = (now(), connection.ip);
         let mut path = Vec::new();
@@ -109,6 +114,8 @@ impl State {
                 };
             };
             tables.passed.insert(ip, now);
+            progress.recorded_by.insert(node);
+            progress.is_owed_an_end = true;
             if self.site.has_source_guard {
                 break;
             }
@@ -117,14 +124,68 @@ impl State {
         Fate::Dropped
     }
 
+    /// As `net::handover::tickler`. Returns the time until the last round, which is zero without any connection.
+    fn tickle(
+        &mut self,
+        node: usize,
+        is_selected: impl Fn(&Connection, &Progress) -> bool,
+    ) -> Duration {
+        let mut rounds = vec![now()];
+        for pause in TICKLE_PAUSES {
+            rounds.push(rounds[rounds.len() - 1] + pause);
+        }
+        let life = self.hosts[node].life;
+        let mut has_any = false;
+        for (connection, progress) in &mut self.clients.open {
+            if is_selected(connection, progress) {
+                progress
+                    .tickles
+                    .extend(rounds.iter().map(|at| (*at, node, life)));
+                has_any = true;
+            }
+        }
+        if !has_any {
+            return Duration::ZERO;
+        }
+        self.log(node, || "tickles".to_owned());
+        for at in rounds {
+            self.schedule(at, node, Event::Tickle);
+        }
+        TICKLE_PAUSES.iter().sum()
+    }
+
+    fn tickle_passed(&mut self, node: usize, passed: &Passed) {
+        self.tickle(node, |connection, progress| {
+            progress.recorded_by.contains(&node) && passed.includes(connection.ip)
+        });
+        if *passed == Passed::AllForTheLastTime {
+            self.clients.forget_records_of(node);
+        }
+    }
+
+    /// The MAC addresses that reply to a node's ARP request for another node. `None`: it has no carrier.
+    fn probe_link(&mut self, node: usize, ip: IpAddr) -> Option<BTreeSet<MacAddr>> {
+        let other = node_at(SocketAddr::new(ip, 0));
+        // Of two requests and two replies, one of each has to arrive.
+        let mut is_lost = || self.random.index(1000) < 2 * self.loss;
+        let are_both_lost = is_lost() && is_lost();
+        let replies = [
+            self.is_reachable(other).then_some(ip),
+            self.site.has_proxy_arp.then_some(ROUTER),
+        ];
+        let macs = replies.into_iter().flatten().map(mac_of);
+        let arrive = self.is_reachable(node) && !are_both_lost;
+        (self.unplugged != Some(node)).then(|| macs.filter(|_| arrive).collect())
+    }
+
     /// As `net::handover::count_connections`.
     fn count_connections(&mut self, node: usize, count: &Count) -> ConnectionCounts {
         let ips = &count.ips;
-        self.clients.forget(|clients, one| {
-            one.node == Some(node)
-                && clients.is_half_closed(one)
-                && one.pod.is_some_and(|pod| count.is_gone(one.ip, pod))
-        });
+        let has_lost_its_pod = |one: &Connection| {
+            one.node == Some(node) && one.pod.is_some_and(|pod| count.is_gone(one.ip, pod))
+        };
+        self.tickle(node, |one, _| has_lost_its_pod(one));
+        self.clients.forget(has_lost_its_pod);
         let tables = self.tables.entry(node).or_default();
         tables.closed.retain(|ip, _| !ips.contains(ip));
         let mut counts = ConnectionCounts::new();
@@ -194,7 +255,7 @@ impl Netfilter for Kernel {
         let (lan, node) = (self.plug.lan.clone(), self.plug.node);
         let time = Duration::from_millis(5) + lan.lock().hosts[node].faults.count_delay;
         tokio::time::sleep(time)
-            .map(move |()| Ok(lan.lock().count_connections(node, &count)))
+            .map(move |()| Ok(lan.act(|state| state.count_connections(node, &count))))
             .boxed()
     }
 
@@ -204,6 +265,7 @@ impl Netfilter for Kernel {
 
     fn remove(&mut self) {
         self.set_rules(None);
+        self.tickle_passed(Passed::AllForTheLastTime);
     }
 
     fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive> {
@@ -222,5 +284,28 @@ impl Netfilter for Kernel {
             passed: recent(&tables.passed, PASSED_TIMEOUT),
             received: recent(&tables.received, RECEIVED_TIMEOUT),
         }
+    }
+
+    fn tickle_passed(&self, passed: Passed) {
+        let node = self.plug.node;
+        self.plug.act(|state| state.tickle_passed(node, &passed));
+    }
+
+    fn tickle_own(&self, ips: BTreeSet<IpAddr>) -> BoxFuture<'static, ()> {
+        let node = self.plug.node;
+        let is_own =
+            |one: &Connection, _: &Progress| one.node == Some(node) && ips.contains(&one.ip);
+        let time = self.plug.lan.act(|state| state.tickle(node, is_own));
+        tokio::time::sleep(time).boxed()
+    }
+
+    fn probe_link(&self, probe: LinkProbe) -> BoxFuture<'static, Option<bool>> {
+        let macs = self.plug.lan.lock().probe_link(self.plug.node, probe.ip);
+        let reply = macs.map(|macs| probe.is_answered_by(&macs));
+        let time = match reply {
+            Some(true) => Duration::from_millis(1),
+            _ => LINK_TIMEOUT,
+        };
+        tokio::time::sleep(time).map(move |()| reply).boxed()
     }
 }

@@ -38,6 +38,13 @@ impl State {
         self.api.log(|| format!("{}: {}", node_name(node), line()));
     }
 
+    pub(super) fn violate(&mut self, violation: String) {
+        if self.violation.is_none() {
+            self.api.log(|| format!("VIOLATION {violation}"));
+            self.violation = Some(violation);
+        }
+    }
+
     /// Whether the speaker on a node counts another one as a member.
     pub(super) fn has_member(&self, node: usize, other: usize) -> bool {
         let status = self.hosts[node].status.borrow();
@@ -262,6 +269,7 @@ impl State {
                 }
                 return;
             }
+            Event::Tickle => return self.exchange_packets(),
             _ => {}
         }
         let Some(list) = &mut host.list else {
@@ -308,7 +316,7 @@ impl State {
                 list.handle(now, Input::KernelReplied(node_name(from).into()));
             }
             Event::KernelSilence(of) => list.handle(now, Input::KernelSilent(node_name(of).into())),
-            Event::BgpUp(..) | Event::Bfd(_) => {}
+            Event::BgpUp(..) | Event::Bfd(_) | Event::Tickle => {}
         }
         self.drain(node);
     }

@@ -41,14 +41,12 @@ fn half_closed_connection_is_reset_when_its_pod_is_gone() {
         let ring = Ring::new(family);
         ring.close();
         let [mut writer, server] = ring.connect(0);
-        let mut established = ring.connect(0);
         ring.move_to(1);
         server.shutdown(Shutdown::Write).unwrap();
         assert_eq!(writer.read(&mut [0]).unwrap(), 0);
-        assert_eq!(ring.count(&[ring.ip(1)]), 2);
-        assert_eq!(ring.count(&[]), 1);
+        assert_eq!(ring.count(&[ring.ip(1)]), 1);
+        assert_eq!(ring.count(&[]), 0);
         eventually("the writer is reset", || writer.write(b"x").is_err());
-        exchange(&mut established);
     }
 }
 
@@ -78,13 +76,19 @@ fn handshake_that_another_node_has_completed_does_not_capture_the_connection() {
 
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
-fn connections_of_local_pods_do_not_count_whatever_their_bridge_is_called() {
+fn connections_of_local_pods_neither_count_nor_end_whatever_their_bridge_is_called() {
     for bridge in ["cni0", "weave"] {
         let ring = Ring::new(FAMILIES[0]);
         let _external = ring.connect(0);
         let pod = ring.add_pod(bridge);
-        let _internal = pod.enter(|| TcpStream::connect_timeout(&ring.service(), TIMEOUT).unwrap());
+        let client = pod.enter(|| TcpStream::connect_timeout(&ring.service(), TIMEOUT).unwrap());
+        let mut internal = [client, ring.servers[0].accept().unwrap().0];
         assert_eq!(ring.count(&[ring.ip(1)]), 1, "{bridge}");
+        assert_eq!(ring.count(&[]), 0, "{bridge}");
+        // Without its entry, the server's data would not get the Service's IP as its source.
+        internal.reverse();
+        internal[1].set_read_timeout(Some(TIMEOUT)).unwrap();
+        exchange(&mut internal);
     }
 }
 
@@ -146,7 +150,7 @@ fn speaker_of_another_class_leaves_the_rules_alone() {
     let mut other = Rules::of_class(Some("example.com/other"));
     ring.nodes[1].enter(|| other.set_next_hops(&Arc::default()).unwrap());
     exchange(&mut connection);
-    other.remove();
+    other.stop();
     exchange(&mut connection);
 }
 

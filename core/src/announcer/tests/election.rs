@@ -72,7 +72,7 @@ fn empty_speaker_list_means_unknown() {
 #[test]
 fn endpoint_without_node_counts_for_cluster_policy_only() {
     let nowhere = Event::Change(Change::Endpoints(Endpoints {
-        ips: [].into(),
+        ips: None,
         port_names: None,
         service: key("web"),
         endpoints: vec![Endpoint {

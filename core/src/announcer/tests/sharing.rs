@@ -79,3 +79,31 @@ fn dual_stack_service_shares_one_address() {
     host.handle(Event::Change(Change::ServiceDeleted(key("both"))));
     assert_eq!(host.commands, [Command::Withdraw(ip("10.0.1.1"))]);
 }
+
+/// Handover gives up the connections to any other backend.
+#[test]
+fn backends_are_known_only_from_the_slices_of_all_services_and_without_bgp() {
+    use crate::handover::Services as _;
+
+    let bgp = ("BGPAdvertisement", "two", "ipAddressPools: [two]");
+    let mut host = resources::running(&[resources::ALL_OF_LAYER2, bgp]);
+    for (name, address, pod) in [
+        ("tcp", "10.0.1.1", Some("10.244.0.1")),
+        ("udp", "10.0.1.1", Some("10.244.0.2")),
+        ("with-slices", "10.0.1.2", Some("10.244.0.3")),
+        ("without-slices", "10.0.1.2", None),
+        ("routed", "10.0.2.1", Some("10.244.0.4")),
+    ] {
+        host.handle(cluster(name, &[address]));
+        host.handle(Event::Change(Change::Endpoints(Endpoints {
+            service: key(name),
+            ips: pod.map(|pod| [ip(pod)].into()),
+            ..Endpoints::default()
+        })));
+    }
+    let pods = [ip("10.244.0.1"), ip("10.244.0.2")].into();
+    assert_eq!(
+        host.speaker.backends(|_| true),
+        [(ip("10.0.1.1"), pods)].into()
+    );
+}

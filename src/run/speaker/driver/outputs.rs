@@ -65,6 +65,14 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
                 let reply = liveness::run(self.probe_node.clone(), probe);
                 self.spawn(reply.map(move |has_replied| Input::KernelProbed(probe, has_replied)));
             }
+            Output::CheckNode(Check::Link(probe)) => {
+                if let Some(kernel) = &self.netfilter {
+                    let ip = probe.ip;
+                    let reply = kernel.probe_link(probe);
+                    self.tasks
+                        .spawn(async move { Some(Input::LinkProbed(ip, reply.await?)) });
+                }
+            }
             Output::CheckNode(Check::Node(name)) => {
                 let cluster = cluster.clone();
                 self.tasks.spawn(async move {
@@ -123,6 +131,11 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
                     .map(move |result| Reply::Counted(started, result));
                 return self.spawn(reply.map(Input::Netfilter));
             }
+            (Request::TickleOwn(ips), Some(kernel)) => {
+                let finished = kernel.tickle_own(ips);
+                return self.spawn(finished.map(|()| Input::Netfilter(Reply::Tickled)));
+            }
+            (Request::TicklePassed(passed), Some(kernel)) => return kernel.tickle_passed(passed),
             (Request::Install, Some(kernel)) => kernel
                 .install()
                 .map_or_else(Reply::Failed, |()| Reply::Installed),

@@ -241,7 +241,7 @@ impl Driven {
         .await;
         self.send(Change::Service(Box::new(service()))).await;
         self.send(Change::Endpoints(Endpoints {
-            ips: [].into(),
+            ips: None,
             port_names: None,
             service: service().key,
             endpoints: vec![Endpoint {

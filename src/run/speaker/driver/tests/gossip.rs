@@ -107,7 +107,7 @@ async fn start(number: usize, gossip: Arc<memberlist::Handle>, timeline: &Timeli
             ..service()
         })));
         objects.push(Change::Endpoints(Endpoints {
-            ips: [].into(),
+            ips: None,
             port_names: None,
             service: key,
             endpoints: vec![Endpoint {

@@ -330,7 +330,7 @@ async fn announces_all_addresses_before_recording_events() {
             ..service()
         };
         let endpoints = Endpoints {
-            ips: [].into(),
+            ips: None,
             port_names: None,
             service: key,
             endpoints: vec![Endpoint {

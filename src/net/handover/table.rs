@@ -1,0 +1,474 @@
+//! The nftables rules that pass unknown TCP packets on to the next node. IPv6 has the same table.
+//!
+//! ```text
+//! table ip ferrolb-handover {
+//!     set moved { type ipv4_addr . iface_index; flags timeout; }
+//!     set withdrawn { type ipv4_addr . iface_index; flags timeout; }
+//!     map next { type ipv4_addr . iface_index : ipv4_addr; flags timeout; }
+//!     set passed { type ipv4_addr; flags dynamic, timeout; timeout 5s; }
+//!     set received { type ipv4_addr; flags dynamic, timeout; timeout 30s; }
+//!     set connections { type ipv4_addr . inet_service . ipv4_addr . inet_service; size 262144; flags dynamic, timeout; timeout 1d; }
+//!     chain prerouting {
+//!         type filter hook prerouting priority mangle;
+//!         ip daddr . iif != @moved accept
+//!         ip ttl < 22 update @received { ip daddr }
+//!         ct state new tcp flags & (syn | ack) != syn goto pass
+//!         ct state invalid tcp flags & (fin | rst) != 0 goto pass
+//!         ct state invalid icmp type destination-unreachable goto pass
+//!     }
+//!     chain pass {
+//!         ip ttl > 22 ip ttl set 22
+//!         ip ttl < 17 ip daddr . iif != @withdrawn accept
+//!         ip ttl > 10 update @connections { ip saddr . tcp sport . ip daddr . tcp dport }
+//!         ip ttl > 10 update @passed { ip daddr } counter dup to ip daddr . iif map @next device iif drop
+//!     }
+//! }
+//! ```
+//!
+//! The first chain runs after conntrack, and before kube-proxy's DNAT. `drop` also discards the conntrack entry that the packet has begun.
+//!
+//! `invalid` also matches out-of-window packets of this node's own connections, which must stay here. But conntrack begins no entry for a
+//! FIN, a RST or an ICMP error, so those of other nodes' connections are `invalid` too.
+//!
+//! The TTL is the budget of a packet: it only ever falls, so no disagreement between the nodes can cause a loop.
+//!
+//! A second table exists while tickle ACKs are sent. It recognises them by their numbers, because real packets can also leave with the
+//! source IP of a Service, and because CNI plugins use most bits of the packet mark.
+//!
+//! ```text
+//! table ip ferrolb-handover-tickles {
+//!     chain output {
+//!         type filter hook output priority raw;
+//!         tcp flags == ack tcp sequence & 0x7fffffff == 0 tcp ackseq & 0x7fffffff == 0 notrack
+//!     }
+//! }
+//! ```
+
+use std::ffi::{CStr, CString};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::Path;
+use std::time::Duration;
+
+use ferrolb_core::handover::{ENOUGH_PASSES, MAX_PASSES, Traffic};
+use netlink_bindings::nftables::{Chained, Nfgenmsg, Request, SetFlags};
+use netlink_bindings::traits::Pusher as _;
+use ring::digest::{SHA256, digest};
+
+use crate::net::netfilter::expressions::{self as nft, ConntrackState, Expressions};
+use crate::net::netfilter::{self, address_type, transaction};
+use crate::net::netlink::NetlinkSocket;
+use crate::net::tickle::{Connection, NUMBER_BIT};
+
+const TABLE_NAME: &str = "ferrolb-handover";
+
+pub(super) const MOVED: &CStr = c"moved";
+pub(super) const WITHDRAWN: &CStr = c"withdrawn";
+pub(super) const NEXT: &CStr = c"next";
+const PASSED: &CStr = c"passed";
+const RECEIVED: &CStr = c"received";
+const CONNECTIONS: &CStr = c"connections";
+
+const PREROUTING: &CStr = c"prerouting";
+const PASS: &CStr = c"pass";
+const OUTPUT: &CStr = c"output";
+
+/// The first node lowers the TTL to this value, which is less than what a client's packet has left.
+const FIRST_TTL: u8 = 22;
+/// A packet with this TTL is not passed on. It is enough for the way from a node to any pod.
+const LAST_TTL: u8 = FIRST_TTL - MAX_PASSES;
+
+/// Bridges the pauses between a client's first retransmissions.
+const PASSED_TIMEOUT: Duration = Duration::from_secs(5);
+/// Each change of the set `received` is gossiped, so it should change rarely.
+///
+/// The other speakers detect no dropped packets while an IP is in this set.
+const RECEIVED_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The most connections that the kernel records for each IP family. Further packets are passed on unrecorded.
+///
+/// The kernel takes the lowest 16 bits of the size as the number of buckets to allocate in advance. With these all zero, an empty set is small.
+const MAX_RECORDED: u32 = 1 << 18;
+/// kube-proxy lets the conntrack entry of an idle connection expire after the same time.
+const RECORDED_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// By default, the kernel looks for expired elements every second.
+const RECORDED_GC_INTERVAL: Duration = Duration::from_secs(60);
+
+/// linux/netfilter/nf_tables.h: `NFTA_SET_TIMEOUT` and `NFTA_SET_GC_INTERVAL`. netlink-bindings 0.3.5 encodes both in the wrong byte order.
+const SET_TIMEOUT: u16 = 11;
+const SET_GC_INTERVAL: u16 = 12;
+/// The numbers by which `nft` knows the types inet_service and iface_index, and the bits of each type in a concatenation.
+const PORT_TYPE: u32 = 13;
+const INTERFACE_TYPE: u32 = 20;
+const TYPE_BITS: u32 = 6;
+
+const FIN: u8 = 0x01;
+const SYN: u8 = 0x02;
+const RST: u8 = 0x04;
+const ACK: u8 = 0x10;
+
+/// The table of one installation. Each class has its own, because a speaker that starts replaces all elements.
+pub(super) struct Table {
+    pub(super) name: CString,
+    /// The name of the table that exempts tickle ACKs from conntrack.
+    exemption: CString,
+    priority: i32,
+}
+
+impl Table {
+    pub(super) fn of_class(class: Option<&str>) -> Self {
+        let mut name = TABLE_NAME.to_owned();
+        if let Some(class) = class {
+            // A class can be longer than the name of a table may be.
+            let hash = digest(&SHA256, class.as_bytes());
+            let start = hash.as_ref().first_chunk().copied().unwrap_or_default();
+            name = format!("{name}-{:08x}", u32::from_be_bytes(start));
+        }
+        let [exemption, name] = [format!("{name}-tickles"), name]
+            .map(|name| CString::new(name).expect("the name has no null byte"));
+        Self {
+            name,
+            exemption,
+            // `82ed3fb8` used the table without a class for all classes. Its elements stay until they expire, and the new ones come first.
+            priority: libc::NF_IP_PRI_MANGLE - i32::from(class.is_some()),
+        }
+    }
+
+    /// Whether the rules of this IP family exist. `nft flush ruleset` deletes the table, and `nft flush table` only its rules.
+    pub(super) fn has_rules(&self, socket: &mut NetlinkSocket, like: IpAddr) -> bool {
+        has_rule_in(&self.name, PASS, socket, like)
+    }
+
+    /// Deletes the rules, if they exist and this process may.
+    pub(super) fn remove_rules(&self, socket: &mut NetlinkSocket) {
+        for like in families() {
+            let _ = transaction(socket, like, |header, batch| {
+                delete_rules(&self.name, header, batch)
+            });
+        }
+    }
+
+    /// Deletes the tables, if they exist and this process may.
+    pub(super) fn remove(&self, socket: &mut NetlinkSocket) {
+        for like in families() {
+            let _ = netfilter::delete_table(socket, like, &self.name);
+        }
+    }
+
+    /// The IPs for which the rules have lately passed on or received packets.
+    pub(super) fn traffic(&self, socket: &mut NetlinkSocket) -> Traffic {
+        let [passed, received] = [PASSED, RECEIVED].map(|set| {
+            let ips = self.list(socket, set, decode_ip).unwrap_or_default();
+            ips.into_iter().collect()
+        });
+        Traffic { passed, received }
+    }
+
+    /// The connections of which the rules have passed a packet on.
+    pub(super) fn recorded_connections(
+        &self,
+        socket: &mut NetlinkSocket,
+    ) -> io::Result<Vec<Connection>> {
+        self.list(socket, CONNECTIONS, |key| {
+            let (client, server) = key.split_at(key.len() / 2);
+            let decode_end = |end: &[u8]| {
+                // Each part of a key is padded to four bytes.
+                let (ip, [high, low, _, _]) = end.split_last_chunk()?;
+                Some((decode_ip(ip)?, u16::from_be_bytes([*high, *low])))
+            };
+            Some(Connection {
+                server: decode_end(server)?,
+                client: decode_end(client)?,
+            })
+        })
+    }
+
+    pub(super) fn forget_connections(&self, socket: &mut NetlinkSocket) {
+        for like in families() {
+            // If this fails, the elements expire.
+            let _ = transaction(socket, like, |header, batch| {
+                self.flush_set(CONNECTIONS, header, batch)
+            });
+        }
+    }
+
+    pub(super) fn flush_set(&self, set: &CStr, header: &Nfgenmsg, batch: &mut Chained<'static>) {
+        // A delete request without elements flushes the set.
+        let mut request = batch.request().op_delsetelem_do(header);
+        request.encode().push_table(&self.name).push_set(set);
+    }
+
+    /// The keys of a set in all IP families. A set that is missing, as after a flush of the ruleset, counts as empty.
+    fn list<T>(
+        &self,
+        socket: &mut NetlinkSocket,
+        set: &CStr,
+        decode: impl Fn(&[u8]) -> Option<T>,
+    ) -> io::Result<Vec<T>> {
+        let mut keys = Vec::new();
+        for like in families() {
+            let mut request = Request::new().op_getsetelem_dump(&netfilter::header(like));
+            request.encode().push_table(&self.name).push_set(set);
+            let mut replies = socket.request(&request)?;
+            while let Some(reply) = replies.recv() {
+                let list = match reply {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => break,
+                    reply => reply?.1,
+                };
+                let Ok(elements) = list.get_elements() else {
+                    continue;
+                };
+                keys.extend(
+                    elements
+                        .get_elem()
+                        .filter_map(|element| decode(element.get_key().ok()?.get_value().ok()?)),
+                );
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Keeps conntrack from tracking tickle ACKs, until [`Table::remove_exemption`].
+    pub(super) fn exempt_tickles(&self, socket: &mut NetlinkSocket) -> io::Result<()> {
+        let name = &self.exemption;
+        let rule = [
+            nft::tcp_flags_are(ACK),
+            nft::tcp_numbers_have_only(NUMBER_BIT),
+            nft::no_tracking(),
+        ];
+        families().try_for_each(|like| {
+            // Each transaction makes a running `iptables-restore` of kube-proxy start over.
+            if has_rule_in(name, OUTPUT, socket, like) {
+                return Ok(());
+            }
+            transaction(socket, like, |header, batch| {
+                add_table(name, header, batch);
+                let hook = (libc::NF_INET_LOCAL_OUT, libc::NF_IP_PRI_RAW);
+                add_chain(name, OUTPUT, Some(hook), header, batch);
+                add_rule(name, OUTPUT, &rule, header, batch);
+            })
+        })
+    }
+
+    pub(super) fn remove_exemption(&self, socket: &mut NetlinkSocket) {
+        for like in families() {
+            // A table that stays does no harm, and neither does that of a killed speaker.
+            let _ = netfilter::delete_table(socket, like, &self.exemption);
+        }
+    }
+}
+
+fn has_rule_in(table: &CStr, chain: &CStr, socket: &mut NetlinkSocket, like: IpAddr) -> bool {
+    let mut request = Request::new().op_getrule_dump(&netfilter::header(like));
+    request.encode().push_table(table).push_chain(chain);
+    socket.request(&request).is_ok_and(|mut replies| {
+        // The kernel starts no other dump on this socket before this one is read to its end.
+        std::iter::from_fn(|| Some(replies.recv()?.is_ok())).last() == Some(true)
+    })
+}
+
+fn decode_ip(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = bytes.as_array::<4>().copied().map(IpAddr::from);
+    v4.or_else(|| bytes.as_array::<16>().copied().map(IpAddr::from))
+}
+
+/// An address of each IP family that the kernel has.
+pub(super) fn families() -> impl Iterator<Item = IpAddr> {
+    let has_ipv6 = Path::new("/proc/net/if_inet6").exists();
+    let ipv6 = has_ipv6.then_some(Ipv6Addr::UNSPECIFIED.into());
+    [Ipv4Addr::UNSPECIFIED.into()].into_iter().chain(ipv6)
+}
+
+/// Adds the table, its sets and its chains unless they exist, and replaces the rules.
+pub(super) fn declare(
+    table: &Table,
+    header: &Nfgenmsg,
+    batch: &mut Chained<'static>,
+    like: IpAddr,
+) {
+    let name = &table.name;
+    add_table(name, header, batch);
+    add_sets(table, header, batch, like);
+    add_chain(name, PASS, None, header, batch);
+    let hook = (libc::NF_INET_PRE_ROUTING, table.priority);
+    add_chain(name, PREROUTING, Some(hook), header, batch);
+    delete_rules(name, header, batch);
+    for (chain, rule) in rules(like) {
+        add_rule(name, chain, &rule, header, batch);
+    }
+}
+
+fn add_sets(table: &Table, header: &Nfgenmsg, batch: &mut Chained<'static>, like: IpAddr) {
+    let (ip_type, ip_length) = address_type(like);
+    let expiring = SetFlags::Timeout as u32;
+    for (id, name) in [(1, MOVED), (2, NEXT), (5, WITHDRAWN)] {
+        let mut request = batch.request().set_create().op_newset_do(header);
+        let set = request
+            .encode()
+            .push_table(&table.name)
+            .push_name(name)
+            .push_id(id)
+            .push_key_type(ip_type << TYPE_BITS | INTERFACE_TYPE)
+            .push_key_len(ip_length + 4);
+        if name == NEXT {
+            set.push_flags(expiring | SetFlags::Map as u32)
+                .push_data_type(ip_type)
+                .push_data_len(ip_length);
+        } else {
+            set.push_flags(expiring);
+        }
+    }
+    // These sets only get IPs of `moved`, and need no size. With a size, the kernel would allocate all buckets, and walk them every second.
+    for (id, name, timeout) in [(3, PASSED, PASSED_TIMEOUT), (4, RECEIVED, RECEIVED_TIMEOUT)] {
+        let mut request = batch.request().set_create().op_newset_do(header);
+        let mut set = request
+            .encode()
+            .push_table(&table.name)
+            .push_name(name)
+            .push_id(id)
+            .push_flags(expiring | SetFlags::Eval as u32)
+            .push_key_type(ip_type)
+            .push_key_len(ip_length);
+        nft::push(
+            set.as_vec_mut(),
+            SET_TIMEOUT,
+            &netfilter::milliseconds(timeout),
+        );
+    }
+
+    let end_type = ip_type << TYPE_BITS | PORT_TYPE;
+    let mut request = batch.request().set_create().op_newset_do(header);
+    let mut set = request
+        .encode()
+        .push_table(&table.name)
+        .push_name(CONNECTIONS)
+        .push_id(6)
+        .push_flags(expiring | SetFlags::Eval as u32)
+        .push_key_type(end_type << (2 * TYPE_BITS) | end_type)
+        .push_key_len(2 * (ip_length + 4))
+        .nested_desc()
+        .push_size(MAX_RECORDED)
+        .end_nested();
+    let timeout = netfilter::milliseconds(RECORDED_TIMEOUT);
+    nft::push(set.as_vec_mut(), SET_TIMEOUT, &timeout);
+    // This attribute has only 32 bits.
+    let interval = netfilter::milliseconds(RECORDED_GC_INTERVAL);
+    nft::push(set.as_vec_mut(), SET_GC_INTERVAL, &interval[4..]);
+}
+
+fn add_table(name: &CStr, header: &Nfgenmsg, batch: &mut Chained<'static>) {
+    let mut request = batch.request().set_create().op_newtable_do(header);
+    request.encode().push_name(name);
+}
+
+/// `hook` has the number of a netfilter hook, and the chain's priority there.
+fn add_chain(
+    table: &CStr,
+    name: &CStr,
+    hook: Option<(i32, i32)>,
+    header: &Nfgenmsg,
+    batch: &mut Chained<'static>,
+) {
+    let mut request = batch.request().set_create().op_newchain_do(header);
+    let chain = request.encode().push_table(table).push_name(name);
+    if let Some((number, priority)) = hook {
+        chain
+            .push_type(c"filter")
+            .nested_hook()
+            .push_num(number.cast_unsigned())
+            .push_priority(priority);
+    }
+}
+
+fn delete_rules(table: &CStr, header: &Nfgenmsg, batch: &mut Chained<'static>) {
+    // A delete request that names only the table deletes all its rules.
+    let mut request = batch.request().op_delrule_do(header);
+    request.encode().push_table(table);
+}
+
+fn add_rule(
+    table: &CStr,
+    chain: &CStr,
+    parts: &[Expressions],
+    header: &Nfgenmsg,
+    batch: &mut Chained<'static>,
+) {
+    let request = batch.request().set_create().set_append();
+    let mut rule = request.op_newrule_do(header);
+    let rule = rule.encode().push_table(table).push_chain(chain);
+    rule.nested_expressions()
+        .as_vec_mut()
+        .extend(parts.concat());
+}
+
+/// Each rule with its chain.
+fn rules(like: IpAddr) -> Vec<(&'static CStr, Vec<Expressions>)> {
+    // Destination unreachable, which includes "fragmentation needed". IPv6 has a type of its own for that.
+    let icmp_errors: &[u8] = if like.is_ipv4() { &[3] } else { &[1, 2] };
+    let pass_if = |state, condition| {
+        (
+            PREROUTING,
+            vec![nft::state_is(state), condition, nft::go_to(PASS)],
+        )
+    };
+    let mut rules = vec![
+        (
+            PREROUTING,
+            vec![
+                nft::destination_and_interface_are_not_in(MOVED, like),
+                nft::accept_packet(),
+            ],
+        ),
+        (
+            PREROUTING,
+            vec![
+                nft::ttl_is_below(FIRST_TTL, like),
+                nft::record_destination_in(RECEIVED, like),
+            ],
+        ),
+        pass_if(ConntrackState::New, nft::tcp_flags_are_not(SYN | ACK, SYN)),
+        pass_if(
+            ConntrackState::Invalid,
+            nft::tcp_flags_are_not(FIN | RST, 0),
+        ),
+        (
+            PASS,
+            vec![
+                nft::ttl_is_above(FIRST_TTL, like),
+                nft::set_ttl(FIRST_TTL, like),
+            ],
+        ),
+        (
+            PASS,
+            vec![
+                nft::ttl_is_below(FIRST_TTL - ENOUGH_PASSES + 1, like),
+                nft::destination_and_interface_are_not_in(WITHDRAWN, like),
+                nft::accept_packet(),
+            ],
+        ),
+        // A full set ends the evaluation of a rule, so this cannot be a part of the next one.
+        (
+            PASS,
+            vec![
+                nft::ttl_is_above(LAST_TTL, like),
+                nft::record_tcp_connection_in(CONNECTIONS, like),
+            ],
+        ),
+        (
+            PASS,
+            vec![
+                nft::ttl_is_above(LAST_TTL, like),
+                nft::record_destination_in(PASSED, like),
+                nft::counter(),
+                nft::duplicate_by(NEXT, like),
+                nft::drop_packet(),
+            ],
+        ),
+    ];
+    rules.extend(
+        icmp_errors
+            .iter()
+            .map(|number| pass_if(ConntrackState::Invalid, nft::icmp_type_is(*number, like))),
+    );
+    rules
+}

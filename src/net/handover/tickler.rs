@@ -1,0 +1,187 @@
+//! The thread `tickler`, which finds the connections that this node gives up, and sends their clients [tickle ACKs](crate::net::tickle).
+//!
+//! Listing and tickling 200,000 connections takes seconds, which must not delay the speaker.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::ops::ControlFlow;
+use std::time::Instant;
+
+use ferrolb_core::handover::{Passed, TICKLE_PAUSES};
+use tokio::sync::oneshot;
+
+use super::table::Table;
+use crate::net::netlink::NetlinkSocket;
+use crate::net::thread::{Commands, Thread};
+use crate::net::tickle::{self, Connection};
+
+#[derive(Debug)]
+pub enum Job {
+    /// The connections whose conntrack entries were deleted.
+    Deleted(Vec<Connection>),
+    Passed(Passed),
+    /// Tickle all recorded connections, and delete the table that has them.
+    Remove,
+    /// Tickle the open connections of external clients to these IPs. The sender is dropped when no further round is due.
+    Own(BTreeSet<IpAddr>, oneshot::Sender<()>),
+}
+
+/// The handle of the thread. Dropping it stops the thread, also in the middle of a round.
+pub type Tickler = Thread<Job>;
+
+impl Tickler {
+    /// Works in the network namespace of the calling thread.
+    ///
+    /// # Errors
+    /// A thread or a file descriptor cannot be created.
+    pub fn start(class: Option<&str>) -> io::Result<Self> {
+        let table = Table::of_class(class);
+        Self::spawn("tickler", move |jobs| {
+            let mut worker = Worker {
+                jobs,
+                table,
+                socket: NetlinkSocket::new(),
+                next_rounds: BTreeMap::new(),
+                waiting: Vec::new(),
+            };
+            while worker.work().is_continue() {}
+        })
+    }
+}
+
+struct Round {
+    at: Instant,
+    /// How many rounds came before.
+    number: usize,
+}
+
+struct Worker {
+    jobs: Commands<Job>,
+    table: Table,
+    socket: NetlinkSocket,
+    next_rounds: BTreeMap<Connection, Round>,
+    /// See [`Job::Own`].
+    waiting: Vec<oneshot::Sender<()>>,
+}
+
+impl Worker {
+    /// Waits for a job, and sends rounds until none is left. Breaks if the thread must exit.
+    fn work(&mut self) -> ControlFlow<()> {
+        self.jobs.wait(std::iter::empty(), None);
+        self.take_jobs()?;
+        if !self.next_rounds.is_empty() {
+            let flow = self.send_rounds();
+            self.table.remove_exemption(&mut self.socket);
+            flow?;
+        }
+        self.waiting.clear();
+        ControlFlow::Continue(())
+    }
+
+    fn send_rounds(&mut self) -> ControlFlow<()> {
+        while let Some(next) = self.next_rounds.values().map(|round| round.at).min() {
+            let timeout = next.saturating_duration_since(Instant::now());
+            self.jobs.wait(std::iter::empty(), Some(timeout));
+            self.take_jobs()?;
+
+            let now = Instant::now();
+            let (connections, rounds): (Vec<Connection>, Vec<Round>) = self
+                .next_rounds
+                .extract_if(.., |_, round| round.at <= now)
+                .unzip();
+            // A reload of the firewall can have deleted the exemption since the last round.
+            match self.table.exempt_tickles(&mut self.socket) {
+                Ok(()) => self.send_round(&connections)?,
+                Err(error) => warn(&error),
+            }
+            let now = Instant::now();
+            for (connection, Round { number, .. }) in connections.into_iter().zip(rounds) {
+                if let Some(pause) = TICKLE_PAUSES.get(number) {
+                    // A job that has arrived meanwhile has started the rounds anew.
+                    self.next_rounds.entry(connection).or_insert(Round {
+                        at: now + *pause,
+                        number: number + 1,
+                    });
+                }
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn send_round(&mut self, connections: &[Connection]) -> ControlFlow<()> {
+        for burst in tickle::bursts(connections) {
+            if let Err(error) = burst.send() {
+                warn(&error);
+                break;
+            }
+            std::thread::sleep(tickle::BURST_PAUSE);
+            // The speaker may install the table again soon after `Job::Remove`, so jobs must not wait for the end of the round.
+            self.take_jobs()?;
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn take_jobs(&mut self) -> ControlFlow<()> {
+        let Some(jobs) = self.jobs.take() else {
+            return ControlFlow::Break(());
+        };
+        // The jobs that have arrived during one listing share the next one.
+        let mut recorded = None;
+        for job in jobs {
+            let connections = self
+                .connections_of(job, &mut recorded)
+                .inspect_err(warn)
+                .unwrap_or_default();
+            if !connections.is_empty() {
+                tracing::info!(
+                    event = "connectionsTickled",
+                    connections = connections.len(),
+                    "sending tickle ACKs, so that the clients of lost connections get a reset"
+                );
+            }
+            let at = Instant::now();
+            let first_round = |connection| (connection, Round { at, number: 0 });
+            self.next_rounds
+                .extend(connections.into_iter().map(first_round));
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// `recorded` keeps the listing of the kernel's set.
+    fn connections_of(
+        &mut self,
+        job: Job,
+        recorded: &mut Option<Vec<Connection>>,
+    ) -> io::Result<Vec<Connection>> {
+        let (table, socket) = (&self.table, &mut self.socket);
+        match job {
+            Job::Deleted(connections) => Ok(connections),
+            Job::Passed(passed) => {
+                let all = match recorded {
+                    Some(all) => all,
+                    None => recorded.insert(table.recorded_connections(socket)?),
+                };
+                if passed == Passed::AllForTheLastTime && !all.is_empty() {
+                    table.forget_connections(socket);
+                }
+                let is_selected = |connection: &Connection| passed.includes(connection.server.0);
+                Ok(all.iter().copied().filter(is_selected).collect())
+            }
+            Job::Remove => {
+                // Every speaker without handover does this at its start, even if it may not use nftables.
+                let connections = table.recorded_connections(socket).unwrap_or_default();
+                table.remove(socket);
+                Ok(connections)
+            }
+            Job::Own(ips, sender) => {
+                self.waiting.push(sender);
+                super::open_connections(&ips)
+            }
+        }
+    }
+}
+
+fn warn(error: &io::Error) {
+    tracing::warn!(op = "tickleConnections", %error, "cannot send tickle ACKs, so clients that only read can hang");
+}
