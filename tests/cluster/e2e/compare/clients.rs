@@ -19,7 +19,7 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::server::{DISCARD_PORT, ECHO_PORT, FEED_PORT};
+use super::server::{DISCARD_PORT, DOWNLOAD_PORT, ECHO_PORT, FEED_PORT, SUBSCRIPTION_PORT};
 use crate::acceptance::connections::beside;
 use crate::namespace::Namespace;
 use crate::{LATER, wait_for};
@@ -32,6 +32,10 @@ const INTERVAL: Duration = Duration::from_millis(200);
 
 /// A faster writer would often be reset in the moment between the exit of a server and the removal of its pod's interface.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a download reads in each [`INTERVAL`]. Its receive buffer is smaller, so that old data cannot hide a hang.
+const DOWNLOAD_CHUNK: usize = 16 << 10;
+const DOWNLOAD_BUFFER: u32 = 4 << 10;
 
 /// Long enough for a session that begins during a false alarm to see the IP return.
 const SESSION_LENGTH: Duration = Duration::from_secs(6);
@@ -58,6 +62,10 @@ pub(crate) enum Kind {
     /// Requests on one connection throughout the event.
     Requester,
     Reader,
+    /// Reads more slowly than the server writes, so that the server's FIN waits behind unsent data.
+    Download,
+    /// Reads, and rarely gets a message.
+    Subscriber,
     Writer,
     /// One request before the event, and one after it.
     Idle,
@@ -67,9 +75,11 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// These clients connect before the event.
-    const LONG_LIVED: [Self; 5] = [
+    const LONG_LIVED: [Self; 7] = [
         Self::Requester,
         Self::Reader,
+        Self::Download,
+        Self::Subscriber,
         Self::Writer,
         Self::Idle,
         Self::Udp,
@@ -214,6 +224,8 @@ impl Client {
     async fn connect(&mut self) -> io::Result<TcpStream> {
         let server_port = match self.kind {
             Kind::Reader => FEED_PORT,
+            Kind::Download => DOWNLOAD_PORT,
+            Kind::Subscriber => SUBSCRIPTION_PORT,
             Kind::Writer => DISCARD_PORT,
             _ => ECHO_PORT,
         };
@@ -223,6 +235,9 @@ impl Client {
                 _ => 0,
             };
             let socket = TcpSocket::new_v4().unwrap();
+            if self.kind == Kind::Download {
+                socket.set_recv_buffer_size(DOWNLOAD_BUFFER).unwrap();
+            }
             socket.set_reuseaddr(port != 0).unwrap();
             socket.bind((Ipv4Addr::UNSPECIFIED, port).into()).unwrap();
             self.port = socket.local_addr().unwrap().port();
@@ -238,7 +253,13 @@ impl Client {
 
     /// Moves some data, and returns when the data has arrived.
     async fn exchange(&self, stream: &mut TcpStream) -> io::Result<()> {
-        if self.kind != Kind::Reader {
+        if self.kind == Kind::Download {
+            return stream
+                .read_exact(&mut vec![0; DOWNLOAD_CHUNK])
+                .await
+                .map(drop);
+        }
+        if !matches!(self.kind, Kind::Reader | Kind::Subscriber) {
             stream.write_all(b"x").await?;
         }
         if self.kind == Kind::Writer {
@@ -280,7 +301,7 @@ impl Client {
     /// Waits for the time of the next exchange, which does not count as a pause.
     async fn rest(&mut self) {
         match self.kind {
-            Kind::Reader => {}
+            Kind::Reader | Kind::Subscriber => {}
             Kind::Idle => self.run.event_over.cancelled().await,
             Kind::Writer => sleep(WRITE_INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await,
             _ => sleep(INTERVAL).await,

@@ -4,11 +4,12 @@ use std::thread;
 use std::time::Duration;
 
 use super::rule::{Chance, FALSE_ALARM_HANDSHAKE, FALSE_ALARM_UDP, HOLDER_CRASHES};
+use super::server::MESSAGE_INTERVAL;
 use super::workload::{OWNER, POD_NODE, SUBSTITUTE, run_servers_on};
 use super::{Comparison, Start, nodes};
 use crate::acceptance::echo::wait_until_sent_to;
 use crate::acceptance::handover::drop_frames;
-use crate::{kubectl, wait_for_rollout};
+use crate::{kubectl, lab_command, wait_for_rollout};
 
 /// How long a crashed node stays off. Its return would reset the connections that still wait for TCP's retransmission after 13 s.
 const DOWNTIME: Duration = Duration::from_secs(15);
@@ -20,10 +21,26 @@ const FALSE_ALARM: Comparison = Comparison {
     exceptions: &[FALSE_ALARM_HANDSHAKE, FALSE_ALARM_UDP],
 };
 
+const HOLDER_GOES_DOWN: Comparison = Comparison {
+    policy: "Cluster",
+    start: Start::OnSubstitute,
+    chance: Chance::IpMoves,
+    exceptions: &[HOLDER_CRASHES],
+};
+
 fn reboot_node(node: usize, ip: &str) {
-    nodes::drain_and_shut_down(node);
+    nodes::drain(node);
+    nodes::shut_down(node);
     nodes::power_on(node);
     wait_until_sent_to(ip, OWNER);
+}
+
+/// Returns the IP from [`SUBSTITUTE`] to [`OWNER`]. Afterwards, MetalLB has reset all clients that are not idle.
+fn fail_back(ip: &str) {
+    nodes::admit_pods(OWNER);
+    wait_until_sent_to(ip, OWNER);
+    wait_for_rollout();
+    thread::sleep(MESSAGE_INTERVAL);
 }
 
 fn crash_node(node: usize, ip: &str) {
@@ -108,16 +125,32 @@ fn crash() {
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn holder_crash() {
-    let comparison = Comparison {
-        start: Start::OnSubstitute,
-        exceptions: &[HOLDER_CRASHES],
-        ..Comparison::default()
-    };
-    comparison.run(|ip| {
-        nodes::admit_pods(OWNER);
-        wait_until_sent_to(ip, OWNER);
-        wait_for_rollout();
+    HOLDER_GOES_DOWN.run(|ip| {
+        fail_back(ip);
         crash_node(SUBSTITUTE, ip);
+    });
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run compare"]
+fn holder_reboot() {
+    HOLDER_GOES_DOWN.run(|ip| {
+        fail_back(ip);
+        reboot_node(SUBSTITUTE, ip);
+    });
+}
+
+/// As on the only control plane node, the speaker cannot read its pod when it is stopped.
+#[test]
+#[ignore = "needs the lab: tests/run compare"]
+fn shutdown_with_api_server() {
+    Comparison::default().run(|ip| {
+        nodes::drain(OWNER);
+        lab_command("apiserver", &["kill"]);
+        nodes::shut_down(OWNER);
+        lab_command("apiserver", &["start"]);
+        nodes::power_on(OWNER);
+        wait_until_sent_to(ip, OWNER);
     });
 }
 

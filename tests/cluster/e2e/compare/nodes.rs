@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::acceptance::on_node;
 use crate::{LATER, get, is_ready, kubectl, lab, lab_command, wait_for};
 
-/// How long a node that shuts down still forwards packets after its speaker has exited.
+/// How long a node that shuts down still forwards packets after its speaker has got SIGTERM.
 const SHUTDOWN_TIME: Duration = Duration::from_secs(3);
 
 /// Longer than the timeout of heartbeats, and shorter than memberlist's.
@@ -20,8 +20,7 @@ fn speaker_process(node: usize) -> Option<String> {
     Some(id.trim().to_owned())
 }
 
-/// Drains a node and shuts it down as systemd does: the kubelet stops, and the remaining processes get SIGTERM.
-pub(super) fn drain_and_shut_down(node: usize) {
+pub(super) fn drain(node: usize) {
     let name = format!("node-{node}");
     kubectl(&[
         "drain",
@@ -30,11 +29,12 @@ pub(super) fn drain_and_shut_down(node: usize) {
         "--delete-emptydir-data",
         "--timeout=180s",
     ]);
+}
+
+/// Shuts a node down as systemd does: the kubelet stops, and the remaining processes get SIGTERM.
+pub(super) fn shut_down(node: usize) {
     on_node(node, &["systemctl", "stop", "kubelet"]).unwrap();
     on_node(node, &["kill", "-TERM", &speaker_process(node).unwrap()]).unwrap();
-    wait_for("the speaker exits", LATER, || {
-        speaker_process(node).is_none().then_some(())
-    });
     thread::sleep(SHUTDOWN_TIME);
     power_off(node);
 }

@@ -21,19 +21,18 @@ pub(super) enum Harm {
 
 /// Harm that is accepted in certain events. `docs/comparison.md` lists the same names, with the reasons.
 ///
-/// `IP_IN_USE` and `NO_LINK` apply only to events of the simulation.
+/// The other ones there apply only to events of the simulation.
 pub(super) struct Exception {
     pub(super) name: &'static str,
     pub(super) covers: fn(Harm) -> bool,
 }
 
-/// A handed-over connection is lost, and a reader hangs, if its node crashes.
+/// A handed-over connection is lost if its node goes down. A quiet client can hang too, but all clients here have sent a packet by then.
 pub(super) const HOLDER_CRASHES: Exception = Exception {
     name: "HOLDER_CRASHES",
     covers: |harm| match harm {
-        Harm::Hang(kind) => kind == Kind::Reader,
         Harm::Loss(kind) => kind != Kind::Udp,
-        Harm::HandshakeLoss(_) | Harm::Unserved => false,
+        Harm::Hang(_) | Harm::HandshakeLoss(_) | Harm::Unserved => false,
     },
 };
 

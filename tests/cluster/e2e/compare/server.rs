@@ -13,6 +13,13 @@ pub(crate) const ECHO_PORT: u16 = 7;
 pub(crate) const FEED_PORT: u16 = 8;
 /// The server only reads.
 pub(crate) const DISCARD_PORT: u16 = 9;
+/// The server writes as fast as it can.
+pub(crate) const DOWNLOAD_PORT: u16 = 10;
+/// The server writes once in each [`MESSAGE_INTERVAL`].
+pub(crate) const SUBSCRIPTION_PORT: u16 = 11;
+
+/// Longer than a shutdown takes.
+pub(crate) const MESSAGE_INTERVAL: Duration = Duration::from_secs(10);
 
 fn listen(port: u16, serve: fn(&TcpStream) -> io::Result<u64>) -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?;
@@ -29,11 +36,15 @@ fn echo(stream: &TcpStream) -> io::Result<u64> {
     io::copy(&mut reader, &mut writer)
 }
 
-fn feed(mut stream: &TcpStream) -> io::Result<u64> {
+fn write_every(interval: Duration, mut stream: &TcpStream) -> io::Result<u64> {
     loop {
         stream.write_all(b"x")?;
-        thread::sleep(Duration::from_millis(200));
+        thread::sleep(interval);
     }
+}
+
+fn download(mut stream: &TcpStream) -> io::Result<u64> {
+    io::copy(&mut io::repeat(b'x'), &mut stream)
 }
 
 fn discard(mut stream: &TcpStream) -> io::Result<u64> {
@@ -43,7 +54,13 @@ fn discard(mut stream: &TcpStream) -> io::Result<u64> {
 fn main() -> io::Result<()> {
     let pod = std::env::var("HOSTNAME").map_err(io::Error::other)?;
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, ECHO_PORT))?;
-    listen(FEED_PORT, feed)?;
+    listen(FEED_PORT, |stream| {
+        write_every(Duration::from_millis(200), stream)
+    })?;
+    listen(SUBSCRIPTION_PORT, |stream| {
+        write_every(MESSAGE_INTERVAL, stream)
+    })?;
+    listen(DOWNLOAD_PORT, download)?;
     listen(DISCARD_PORT, discard)?;
     listen(ECHO_PORT, echo)?;
     loop {

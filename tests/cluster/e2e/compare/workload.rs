@@ -3,7 +3,7 @@
 use std::sync::Once;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::server::{DISCARD_PORT, ECHO_PORT, FEED_PORT};
+use super::server::{DISCARD_PORT, DOWNLOAD_PORT, ECHO_PORT, FEED_PORT, SUBSCRIPTION_PORT};
 use crate::acceptance::{election_order, on_node};
 use crate::{LATER, apply, get, kubectl, lab, lab_command, stack, wait_for};
 
@@ -83,6 +83,8 @@ spec:
   - {{name: echo, port: {ECHO_PORT}}}
   - {{name: feed, port: {FEED_PORT}}}
   - {{name: discard, port: {DISCARD_PORT}}}
+  - {{name: download, port: {DOWNLOAD_PORT}}}
+  - {{name: subscription, port: {SUBSCRIPTION_PORT}}}
   - {{name: udp, port: {ECHO_PORT}, protocol: UDP}}
 "
     ));
