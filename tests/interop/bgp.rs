@@ -15,6 +15,7 @@ mod documented;
 mod every_router;
 mod files;
 mod multihop;
+mod reconnect;
 mod recorded_tables;
 mod recovery;
 mod restart;

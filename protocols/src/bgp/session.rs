@@ -7,7 +7,7 @@
 //! ```
 //!
 //! There is no state Active, which waits for a connection from the peer. Delays between attempts increase, and start again at zero
-//! after a session that was established for [`STABLE`].
+//! after each established session.
 //!
 //! To limit memory, no UPDATE is created while more than [`MAX_UNSENT`] octets wait to be written.
 
@@ -45,7 +45,9 @@ pub const MIN_SEND_HOLD_TIME: Duration = Duration::from_secs(8 * 60);
 /// 120 s.
 const LONGEST_DELAY: Duration = Duration::from_secs(10);
 
-pub const STABLE: Duration = Duration::from_secs(60);
+/// The shortest time from the start of a session to the next connection attempt. Without it, a peer that accepts each session and closes it
+/// at once would cause a tight loop.
+const MIN_SESSION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest delay between connection attempts while the peer may keep the routes of the last session (RFC 4724). FRR 10.4.2 and
 /// later reject a neighbour of a `listen range` for the whole restart time, and then remove its routes.
@@ -188,7 +190,7 @@ struct Connection {
 pub struct Session {
     params: Arc<Params>,
     random: Random,
-    /// Connection attempts since the last stable session, which delay the next one.
+    /// Connection attempts since the last established session, which delay the next one.
     attempts: u32,
     rib: RibOut,
     outputs: VecDeque<Output>,
@@ -198,8 +200,9 @@ pub struct Session {
     timers: BTreeMap<Timer, Instant>,
     connection: Option<Connection>,
     established_at: Option<Instant>,
-    /// When the current connection attempt began. The delay until the next one counts from then.
-    connecting_since: Option<Instant>,
+    /// The delay until the next connection attempt counts from this time: the start of the current attempt, or
+    /// [`MIN_SESSION_INTERVAL`] after the start of its session.
+    backoff_from: Instant,
     /// The peer has rejected the last OPEN because of its capabilities, so the next OPEN has none.
     capabilities_refused: bool,
     /// Until then the peer may keep the routes of the last session.
@@ -227,7 +230,7 @@ impl Session {
             timers: BTreeMap::new(),
             connection: None,
             established_at: None,
-            connecting_since: None,
+            backoff_from: now,
             capabilities_refused: false,
             restarting_until: None,
             refresh_requests: BTreeSet::new(),

@@ -9,8 +9,8 @@ use super::log::{connect_timeout, received};
 use super::negotiation::{Local, Negotiated, our_open};
 use super::{
     CONNECT_TIMEOUT, Close, Connection, LONGEST_DELAY, MAX_GRACEFUL_SHUTDOWN, MAX_UNSENT,
-    MIN_SEND_HOLD_TIME, Output, REFRESH_INTERVAL, RESTART_DELAY, RESTART_MARGIN, STABLE, Session,
-    State, Timer,
+    MIN_SEND_HOLD_TIME, MIN_SESSION_INTERVAL, Output, REFRESH_INTERVAL, RESTART_DELAY,
+    RESTART_MARGIN, Session, State, Timer,
 };
 use crate::bgp::rib_out;
 use crate::bgp::wire::{
@@ -140,7 +140,8 @@ impl Session {
 
     fn connect(&mut self) {
         self.enter(State::Connect);
-        self.connecting_since = Some(self.now);
+        // An attempt to reach a router that is down can take seconds to fail. Attempts still start at least every 10 s.
+        self.backoff_from = self.now;
         self.start_timer(Timer::ConnectRetry, CONNECT_TIMEOUT);
         self.outputs.push_back(Output::Connect(self.params.clone()));
     }
@@ -220,10 +221,7 @@ impl Session {
             .take()
             .map(|connection| connection.local.address);
         self.outputs.push_back(Output::Close(how));
-        if let Some(since) = self.established_at.take() {
-            if self.now.duration_since(since) >= STABLE {
-                self.attempts = 0;
-            }
+        if self.established_at.take().is_some() {
             self.begin_restart();
             self.rib.stop();
             self.refresh_requests.clear();
@@ -242,8 +240,10 @@ impl Session {
         self.restarting_until = time.map(|time| self.now + time + RESTART_MARGIN);
     }
 
-    /// Connects again after 0, 1, 2, 4, 8, 10 s, or after 0 and then always the configured time. Each delay is shortened by up to a
-    /// quarter (RFC 4271 §10).
+    /// Connects again after 0, 1, 2, 4, 8, 10 s, or after 0 and then always the configured time.
+    ///
+    /// As in MetalLB, the delays lack the jitter of RFC 4271 §10, so that all nodes return to a restarted router together. Otherwise the
+    /// first node would get the connections of all others, and reset them.
     fn retry(&mut self) {
         self.enter(State::Idle);
         let longest = if self.restarting_until.is_some_and(|until| self.now < until) {
@@ -257,12 +257,9 @@ impl Session {
             // 2^4 s exceeds the longest delay.
             (attempts, None) => Duration::from_secs(1 << (attempts - 1).min(4)).min(longest),
         };
-        let delay = self.random.jitter(delay);
         self.attempts = self.attempts.saturating_add(1);
-        // An attempt to reach a router that is down can take seconds to fail. Attempts still start at least every 10 s.
-        let since = self.connecting_since.take().unwrap_or(self.now);
         self.timers
-            .insert(Timer::ConnectRetry, self.now.max(since + delay));
+            .insert(Timer::ConnectRetry, self.now.max(self.backoff_from + delay));
     }
 
     // Timers
@@ -442,6 +439,8 @@ impl Session {
     fn establish(&mut self) {
         self.enter(State::Established);
         self.established_at = Some(self.now);
+        self.attempts = 0;
+        self.backoff_from = self.now + MIN_SESSION_INTERVAL;
         self.stats.established += 1;
         self.restart_hold_timer();
         self.restart_keepalive_timer();

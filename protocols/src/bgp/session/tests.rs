@@ -478,6 +478,7 @@ fn stops_updates_while_send_buffer_is_full() {
     assert_eq!(test.session.stats().advertised, 10_000);
 }
 
+/// The delays are exact, so that all nodes return to a restarted router together.
 #[test]
 fn retries_with_increasing_delays() {
     let mut test = Test::new(params());
@@ -485,15 +486,12 @@ fn retries_with_increasing_delays() {
     for _ in 0..10 {
         test.handle(Input::ConnectFailed("refused".into()));
         let delay = test.session.next_deadline().unwrap() - test.now;
-        delays.push(delay.as_secs_f64().ceil());
+        delays.push(delay);
         test.now += delay;
         test.handle(Input::Tick);
     }
-    // Up to a quarter less.
-    let expected = [0., 1., 2., 4., 8., 10., 10., 10., 10., 10.];
-    for (delay, most) in delays.iter().zip(expected) {
-        assert!((most * 0.75..=most).contains(delay), "{delays:?}");
-    }
+    let expected = [0, 1, 2, 4, 8, 10, 10, 10, 10, 10];
+    assert_eq!(delays, expected.map(Duration::from_secs));
     assert_eq!(test.session.stats().connect_failures, 10);
     let logs = test.logs().into_iter();
     let errors = logs.filter(|line| line.starts_with("error")).count();
@@ -522,7 +520,7 @@ fn retries_every_two_seconds_while_the_peer_keeps_the_routes() {
     // The program or only the session has restarted.
     let mut closed = Test::established(params.clone());
     closed.handle(Input::Disconnected("peer closed the connection".into()));
-    closed.handle(Input::Tick);
+    closed.pass(SECOND, false);
     for mut test in [Test::new(params), closed] {
         assert!(longest_delay(&mut test, 150 * SECOND) <= 2 * SECOND);
         assert!(longest_delay(&mut test, 400 * SECOND) > 7 * SECOND);
@@ -557,8 +555,7 @@ fn connect_time_replaces_the_increasing_delay() {
     for number in 0..5 {
         test.handle(Input::ConnectFailed("refused".into()));
         let delay = test.session.next_deadline().unwrap() - test.now;
-        let range = if number == 0 { 0..=0 } else { 7..=10 };
-        assert!(range.contains(&delay.as_secs()), "{delay:?}");
+        assert_eq!(delay, if number == 0 { 0 } else { 10 } * SECOND);
         test.now += delay;
         test.handle(Input::Tick);
     }
@@ -601,23 +598,34 @@ fn advertises_only_its_own_family_unless_dual_stack() {
 }
 
 #[test]
-fn only_a_stable_session_resets_the_delay() {
-    for (lasted, expected) in [(59, 3..=4), (60, 0..=1)] {
-        let mut test = Test::new(params());
-        for _ in 0..2 {
-            test.handle(Input::ConnectFailed("refused".into()));
-            test.pass(SECOND, false);
-        }
+fn each_session_resets_the_delay() {
+    let mut test = Test::new(params());
+    for _ in 0..5 {
         test.handle(Input::Connected(local()));
-        test.receive(their_open().encode());
-        test.receive(keepalive());
-        test.pass(lasted * SECOND, true);
+        test.receive([their_open().encode(), keepalive()].concat());
+        test.pass(2 * SECOND, true);
         test.handle(Input::Disconnected("peer reset the connection".into()));
+        assert_eq!(test.session.next_deadline(), Some(test.now));
         test.handle(Input::Tick);
+        // FRR refuses connections for a moment.
         test.handle(Input::ConnectFailed("refused".into()));
-        let delay = test.session.next_deadline().unwrap() - test.now;
-        assert!(expected.contains(&delay.as_secs()), "{delay:?}");
+        assert_eq!(test.session.next_deadline(), Some(test.now + SECOND));
+        test.pass(SECOND, false);
     }
+}
+
+#[test]
+fn peer_that_closes_each_session_at_once_gets_one_attempt_per_second() {
+    let mut test = Test::new(params());
+    for _ in 0..5 {
+        test.handle(Input::Connected(local()));
+        test.receive([their_open().encode(), keepalive()].concat());
+        // Maximum Number of Prefixes Reached.
+        test.receive(Notification::new(6, 1).encode());
+        assert_eq!(test.session.next_deadline(), Some(test.now + SECOND));
+        test.pass(SECOND, false);
+    }
+    assert_eq!(test.session.stats().established, 5);
 }
 
 #[test]
@@ -633,7 +641,7 @@ fn logs_why_a_session_ended() {
     let expected = "warn: received NOTIFICATION Cease/Administrative Shutdown";
     assert_eq!(test.logs(), [expected]);
     // The peer may refuse the next connection for a moment.
-    test.handle(Input::Tick);
+    test.pass(SECOND, false);
     test.handle(Input::ConnectFailed("refused".into()));
     assert_eq!(test.logs(), ["debug: refused"]);
 }
@@ -665,7 +673,7 @@ fn bfd_failure_closes_without_notification() {
     let mut test = Test::established(params());
     test.handle(Input::BfdDown);
     assert_eq!(test.take(), ["abort", "down"]);
-    test.handle(Input::Tick);
+    test.pass(SECOND, false);
     assert_eq!(test.take(), ["connect"]);
     test.handle(Input::BfdDown);
     assert_eq!(test.take(), Vec::<String>::new());

@@ -5,6 +5,8 @@ use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::IpAddr;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
+use std::thread;
+use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -115,6 +117,13 @@ impl Frr {
             || PathBuf::from(&vty).exists(),
             || log(&self.folder),
         );
+    }
+
+    /// Stops bgpd in order, and starts it again after `downtime`. Only for a router without bfdd, whose last process is bgpd.
+    pub(crate) fn restart_bgpd(&mut self, downtime: Duration) {
+        self.processes.pop().unwrap().end(libc::SIGTERM);
+        thread::sleep(downtime);
+        self.daemon("bgpd");
     }
 
     pub(crate) fn vtysh(&self, commands: &[&str]) -> String {
