@@ -261,7 +261,6 @@ proptest! {
             extended_next_hop,
             graceful_restart: restart.then_some(GracefulRestart {
                 restarted: true,
-                notification: true,
                 time: 120,
             }),
         };

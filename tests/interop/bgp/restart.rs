@@ -14,16 +14,28 @@ struct Setup<P> {
     lan: Lan,
 }
 
+/// The restart time is longer than [`until`] waits, so a route that disappears in a test has not just expired.
+const GRACEFUL_RESTART: &str = "bgp: {graceful-restart: 120s}\n";
+
+/// The configuration, with further fields of the peer.
+fn with_peer(fields: &[&str]) -> String {
+    config(&[peer(64512, 64513, "172.31.0.250", fields)])
+}
+
 fn setup(settings: &str) -> Setup<Frr> {
-    let text = config(&[peer(64512, 64513, "172.31.0.250", &[])]);
-    Setup::new(&text, settings, &[], Frr::start)
+    Setup::new(&with_peer(&[]), settings, &[], Frr::start)
+}
+
+/// BIRD, which installs its routes in the kernel as FRR does.
+fn start_bird(host: Host, router: &Router) -> Bird {
+    let kernel = "protocol kernel { ipv4 { export where source = RTS_BGP; }; }";
+    Bird::start(host, &router.clone().more(kernel))
 }
 
 /// Graceful restart together with BFD. `neighbour`: enables BFD on the router.
 fn with_bfd<P: Peer>(neighbour: &[&str], start: impl FnOnce(Host, &Router) -> P) -> Setup<P> {
-    let text =
-        config(&[peer(64512, 64513, "172.31.0.250", &["bfd-profile: fast"])]) + &bfd_profile(FAST);
-    let setup = Setup::new(&text, "bgp: {graceful-restart: 120s}\n", neighbour, start);
+    let text = with_peer(&["bfd-profile: fast"]) + &bfd_profile(FAST);
+    let setup = Setup::new(&text, GRACEFUL_RESTART, neighbour, start);
     until("BFD is up", || setup.bfd() == Some(1), || setup.state());
     setup
 }
@@ -34,11 +46,8 @@ fn frr_with_bfd(neighbour: &[&str]) -> Setup<Frr> {
 
 fn bird_with_bfd(neighbour: &[&str]) -> Setup<Bird> {
     with_bfd(neighbour, |host, router| {
-        let router = router
-            .clone()
-            .more("protocol bfd { interface \"eth0\" { interval 50 ms; multiplier 10; }; }")
-            .more("protocol kernel { ipv4 { export where source = RTS_BGP; }; }");
-        Bird::start(host, &router)
+        let bfd = "protocol bfd { interface \"eth0\" { interval 50 ms; multiplier 10; }; }";
+        start_bird(host, &router.clone().more(bfd))
     })
 }
 
@@ -128,13 +137,13 @@ impl<P: Peer> Setup<P> {
 #[test]
 #[ignore = "needs root, FRR, BIRD and GoBGP"]
 fn graceful_restart_keeps_routes_after_sigterm() {
-    setup("bgp: {graceful-restart: 120s}\n").keeps_routes_during_restart(libc::SIGTERM);
+    setup(GRACEFUL_RESTART).keeps_routes_during_restart(libc::SIGTERM);
 }
 
 #[test]
 #[ignore = "needs root, FRR, BIRD and GoBGP"]
 fn graceful_restart_keeps_routes_after_sigkill() {
-    setup("bgp: {graceful-restart: 120s}\n").keeps_routes_during_restart(libc::SIGKILL);
+    setup(GRACEFUL_RESTART).keeps_routes_during_restart(libc::SIGKILL);
 }
 
 /// FRR 10.4.2 and later close the new connection until the restart time is over, and then remove the routes.
@@ -149,8 +158,7 @@ fn returns_soon_to_a_router_with_listen_range() {
         .more("bgp listen range 172.31.0.0/24 peer-group NODES")
         .neighbour(Neighbour::new("NODES", 64512));
     let router = Frr::start(router, &group);
-    let text = config(&[peer(64512, 64513, "172.31.0.250", &[])]);
-    let folder = Folder::new(&text, "bgp: {graceful-restart: 16s}\n");
+    let folder = Folder::new(&with_peer(&[]), "bgp: {graceful-restart: 16s}\n");
     folder.service(&Service::new("web", "10.80.0.1"));
     let mut speaker = Speaker::start(speaker, folder);
     let ip = speaker.ip4();
@@ -278,4 +286,66 @@ fn bird_without_bfd_graceful_removes_routes() {
     let mut setup = bird_with_bfd(&["bfd on;"]);
     setup.speaker.end(libc::SIGKILL);
     loses_route(&setup);
+}
+
+fn hold_timer_removes_routes<P: Peer>(start: impl FnOnce(Host, &Router) -> P) {
+    let setup = Setup::new(&with_peer(&["hold-time: 9s"]), GRACEFUL_RESTART, &[], start);
+    setup.lan.plug(11, false);
+    loses_route(&setup);
+}
+
+#[test]
+#[ignore = "needs root, FRR, BIRD and GoBGP"]
+fn frr_removes_the_routes_of_a_crashed_node_after_the_hold_time() {
+    hold_timer_removes_routes(Frr::start);
+}
+
+#[test]
+#[ignore = "needs root, FRR, BIRD and GoBGP"]
+fn bird_removes_the_routes_of_a_crashed_node_after_the_hold_time() {
+    hold_timer_removes_routes(start_bird);
+}
+
+fn changed_peer_keeps_routes<P: Peer>(start: impl FnOnce(Host, &Router) -> P) {
+    let setup = Setup::new(&with_peer(&[]), GRACEFUL_RESTART, &[], start);
+    let change = |field: &str| {
+        let text = with_peer(&[field]);
+        setup.speaker.folder.config(&text, GRACEFUL_RESTART);
+    };
+    let change_hold_time = |time: &str| {
+        change(&format!("hold-time: {time}"));
+        until(
+            "the session is up with the new hold time",
+            || {
+                assert!(setup.forwards(), "route removed\n{}", setup.state());
+                let hold_time = format!("\"holdTime\":\"{time}\"");
+                !setup.speaker.lines(&["sessionUp", &hold_time]).is_empty()
+            },
+            || setup.state(),
+        );
+        setup.router.established(&setup.speaker.ip4());
+    };
+    change_hold_time("60s");
+    // The router does not have this password, so the session stays down.
+    change("password: new");
+    setup.router.down(&setup.speaker.ip4());
+    holds_for(
+        Duration::from_secs(2),
+        "the router keeps the route",
+        || setup.forwards(),
+        || setup.state(),
+    );
+    change_hold_time("45s");
+}
+
+#[test]
+#[ignore = "needs root, FRR, BIRD and GoBGP"]
+fn frr_keeps_routes_when_hold_time_or_password_change() {
+    changed_peer_keeps_routes(Frr::start);
+}
+
+#[test]
+#[ignore = "needs root, FRR, BIRD and GoBGP"]
+fn bird_keeps_routes_when_hold_time_or_password_change() {
+    changed_peer_keeps_routes(start_bird);
 }

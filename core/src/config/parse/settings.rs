@@ -87,8 +87,8 @@ record! {
 
 record! {
     pub struct BgpSection {
-        /// How long a peer keeps the speaker's routes after the session is lost (RFC 4724, RFC 8538). The peer must support graceful
-        /// restart.
+        /// How long a peer keeps the speaker's routes while the speaker or its session restarts (RFC 4724). The peer must support
+        /// graceful restart.
         /// Value: 1s to 4095s, or 0. Default: `0` (off).
         "graceful-restart" => graceful_restart: String,
         /// How long the speaker advertises its routes with the community GRACEFUL_SHUTDOWN before it exits (RFC 8326). It has no effect

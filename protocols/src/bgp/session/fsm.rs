@@ -34,6 +34,12 @@ impl Session {
             .map_or(Duration::ZERO, |negotiated| negotiated.hold_time)
     }
 
+    /// Whether the peer keeps the routes if the connection is closed without a NOTIFICATION (RFC 4724 §4.2).
+    fn has_graceful_restart(&self) -> bool {
+        self.negotiated()
+            .is_some_and(|negotiated| negotiated.graceful_restart)
+    }
+
     /// Octets that are not written yet.
     fn unsent(&self) -> usize {
         self.connection
@@ -66,8 +72,9 @@ impl Session {
         let started = self.state != State::Idle || !self.timers.is_empty();
         if self.connection.is_some() {
             let reason = "configuration changed";
-            let cease = Notification::cease(Cease::OtherConfigurationChange);
-            self.close(reason.into(), Some(cease), Close::Flush, Level::INFO);
+            let cease = (!self.has_graceful_restart())
+                .then(|| Notification::cease(Cease::OtherConfigurationChange));
+            self.close(reason.into(), cease, Close::Flush, Level::INFO);
         } else if self.state == State::Connect {
             self.outputs.push_back(Output::Close(Close::Abort));
         }
@@ -87,11 +94,7 @@ impl Session {
             return;
         }
         self.ending = true;
-        if self
-            .negotiated()
-            .is_some_and(|negotiated| negotiated.graceful_restart)
-        {
-            // RFC 4724 §4.2: the peer keeps the routes because there is no NOTIFICATION.
+        if self.has_graceful_restart() {
             let reason = "shutting down, the peer keeps the routes (graceful restart)";
             return self.fail(reason.into(), None, Close::Flush);
         }
@@ -113,14 +116,7 @@ impl Session {
                 Cease::PeerDeconfigured => "peer removed from the configuration",
                 _ => "shutting down",
             };
-            let mut cease = Notification::cease(subcode);
-            // Otherwise the peer would keep the routes.
-            if self
-                .negotiated()
-                .is_some_and(|negotiated| negotiated.graceful_notification)
-            {
-                cease = cease.into_hard_reset();
-            }
+            let cease = Notification::cease(subcode);
             self.fail(reason.into(), Some(cease), Close::Flush);
         } else if !was_ending {
             if self.state == State::Connect {

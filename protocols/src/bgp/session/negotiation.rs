@@ -96,10 +96,8 @@ pub struct Negotiated {
     /// 0 disables the timers.
     pub hold_time: Duration,
     pub keepalive_time: Duration,
-    /// The peer keeps our routes if the connection ends without a NOTIFICATION (RFC 4724) …
+    /// The peer keeps our routes if the connection ends without a NOTIFICATION (RFC 4724).
     pub graceful_restart: bool,
-    /// … and after a NOTIFICATION too, except after a Hard Reset (RFC 8538).
-    pub graceful_notification: bool,
 }
 
 impl Negotiated {
@@ -128,18 +126,13 @@ impl Negotiated {
         if !params.keepalive_time.is_zero() {
             keepalive_time = keepalive_time.min(params.keepalive_time);
         }
-        let restart = ours
-            .capabilities
-            .graceful_restart
-            .zip(theirs.capabilities.graceful_restart);
         Ok(Self {
             peer_identifier: theirs.identifier,
             context: Context::negotiate(ours, theirs),
             hold_time,
             keepalive_time,
-            graceful_restart: restart.is_some(),
-            graceful_notification: restart
-                .is_some_and(|(ours, theirs)| ours.notification && theirs.notification),
+            graceful_restart: ours.capabilities.graceful_restart.is_some()
+                && theirs.capabilities.graceful_restart.is_some(),
         })
     }
 }
@@ -156,7 +149,6 @@ pub(super) fn our_open(params: &Params, local: &Local, restarted: bool) -> Open 
         extended_next_hop: params.peer_address.is_ipv6(),
         graceful_restart: params.graceful_restart.map(|time| GracefulRestart {
             restarted,
-            notification: true,
             time: seconds(time),
         }),
     };

@@ -59,7 +59,6 @@ fn their_open() -> Open {
         four_octet_as: Some(64513),
         graceful_restart: Some(GracefulRestart {
             restarted: false,
-            notification: true,
             time: 120,
         }),
         ..Capabilities::default()
@@ -708,6 +707,17 @@ fn changed_parameters_restart_the_session() {
     assert_eq!(test.session.stats().advertised, 1);
 }
 
+/// RFC 4724 §4.2: a NOTIFICATION would make the peer remove the routes.
+#[test]
+fn changed_parameters_keep_the_routes_with_graceful_restart() {
+    let mut test = Test::established(Params {
+        graceful_restart: Some(120 * SECOND),
+        ..params()
+    });
+    test.handle(Input::Reconfigure(Arc::new(params())));
+    assert_eq!(test.take(), ["flush", "down", "connect"]);
+}
+
 #[test]
 fn removed_peer_receives_cease() {
     let mut test = Test::established(params());
@@ -747,7 +757,7 @@ fn shutdown_keeps_or_withdraws_routes_as_configured() {
     assert_eq!(test.take(), ["flush", "down", "ended"]);
     let mut test = restart();
     test.handle(Input::Stop);
-    assert_eq!(test.take()[0], "Cease/Hard Reset: Cease/Peer De-configured");
+    assert_eq!(test.take()[0], "Cease/Peer De-configured");
 
     // RFC 8326: announces GRACEFUL_SHUTDOWN first.
     let mut test = Test::established(Params {

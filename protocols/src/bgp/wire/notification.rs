@@ -18,7 +18,7 @@ pub mod code {
     pub const SEND_HOLD_TIMER_EXPIRED: u8 = 8;
 }
 
-/// The subcodes of Cease that this speaker sends: RFC 4486, RFC 8538.
+/// The subcodes of Cease that this speaker sends or reads: RFC 4486, RFC 8538.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cease {
     AdministrativeShutdown = 2,
@@ -48,14 +48,6 @@ impl Notification {
 
     pub const fn cease(subcode: Cease) -> Self {
         Self::new(code::CEASE, subcode as u8)
-    }
-
-    /// RFC 8538 §3.1: a Hard Reset that contains this NOTIFICATION, for peers that would keep the routes otherwise.
-    pub fn into_hard_reset(self) -> Self {
-        let mut reset = Self::cease(Cease::HardReset);
-        reset.data = vec![self.code, self.subcode];
-        reset.data.extend(self.data);
-        reset
     }
 
     pub(super) fn decode(body: &[u8]) -> Option<Self> {

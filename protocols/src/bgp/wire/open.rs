@@ -54,12 +54,13 @@ pub struct Capabilities {
 }
 
 /// RFC 4724 §3.
+///
+/// The Notification bit of RFC 8538 is never set. With it, a peer would also keep the routes after its hold timer has expired, and so send
+/// traffic to a dead node for the restart time on top of the hold time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GracefulRestart {
     /// The sender has restarted.
     pub restarted: bool,
-    /// Routes are kept after a NOTIFICATION too, except after a Hard Reset (RFC 8538).
-    pub notification: bool,
     /// Seconds, at most 4095.
     pub time: u16,
 }
@@ -175,7 +176,6 @@ impl Capabilities {
                 let field = u16::from_be_bytes(*value.first_chunk()?);
                 self.graceful_restart = Some(GracefulRestart {
                     restarted: field & 0x8000 != 0,
-                    notification: field & 0x4000 != 0,
                     time: field & 0x0fff,
                 });
             }
@@ -209,8 +209,7 @@ impl Capabilities {
             out.extend_from_slice(&[EXTENDED_NEXT_HOP, 6, 0, 1, 0, 1, 0, 2]);
         }
         if let Some(restart) = self.graceful_restart {
-            let mut field = restart.time.min(0x0fff);
-            field |= u16::from(restart.restarted) << 15 | u16::from(restart.notification) << 14;
+            let field = u16::from(restart.restarted) << 15 | restart.time.min(0x0fff);
             let length = u8::try_from(2 + 4 * self.families.len()).unwrap_or(2);
             out.extend_from_slice(&[GRACEFUL_RESTART, length]);
             out.extend_from_slice(&field.to_be_bytes());
