@@ -180,7 +180,7 @@ impl Announcer {
                 self.elect_all(&CandidateChange::All);
             }
             Event::MissingInterfaces(names) => self.missing_interfaces = names,
-            Event::CloseBgp => self.close_bgp(),
+            Event::CloseBgp { is_restart } => self.close_bgp(is_restart),
             Event::Shutdown => self.shut_down(),
         }
         self.update_control_plane();
@@ -384,7 +384,7 @@ impl Announcer {
 
     fn shut_down(&mut self) {
         // The BFD sessions stay until the process exits, so that they outlast the BGP sessions.
-        self.close_bgp();
+        self.close_bgp(false);
         self.phase = Phase::Stopped;
         let services = self
             .services

@@ -43,8 +43,10 @@ pub enum Command {
     BfdDown(PeerId),
     /// Connects at once if there is no session: the peer is reachable again.
     BfdUp(PeerId),
-    /// Closes all sessions because the process exits.
-    Shutdown,
+    /// Closes all sessions because the process exits. Peers with graceful restart keep the routes only if it is a restart.
+    Shutdown {
+        is_restart: bool,
+    },
 }
 
 /// The validated configuration of a session.
@@ -80,8 +82,8 @@ pub struct Params {
     pub ttl_security: Option<u8>,
     /// RFC 4724: how long the peer should keep our routes during a restart, at most 4095 s.
     pub graceful_restart: Option<Duration>,
-    /// RFC 8326: how long to advertise GRACEFUL_SHUTDOWN before closing the session, at most 1 s. Not used with graceful
-    /// restart.
+    /// RFC 8326: how long to advertise GRACEFUL_SHUTDOWN before closing the session, at most 1 s. Not used if the peer
+    /// keeps the routes.
     pub graceful_shutdown: Option<Duration>,
 }
 

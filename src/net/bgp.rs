@@ -123,9 +123,9 @@ impl Bgp {
             }
             Command::BfdDown(id) => wanted.send(id, Input::BfdDown),
             Command::BfdUp(id) => wanted.send(id, Input::BfdUp),
-            Command::Shutdown => {
+            Command::Shutdown { is_restart } => {
                 for id in wanted.peers.keys() {
-                    wanted.send(*id, Input::Shutdown);
+                    wanted.send(*id, Input::Shutdown { is_restart });
                 }
             }
         }
@@ -156,9 +156,9 @@ impl Bgp {
         self.shared.tasks.spawn(stop.run_until_cancelled_owned(run));
     }
 
-    /// Closes all sessions and waits until the peers have read the NOTIFICATION, for 1.5 s at most.
+    /// Waits until the peers have read the NOTIFICATION, for 1.5 s at most. Sessions that are still open are closed as in a restart.
     pub async fn shutdown(self) {
-        self.send(Command::Shutdown);
+        self.send(Command::Shutdown { is_restart: true });
         self.shared.tasks.close();
         let _ = tokio::time::timeout(SHUTDOWN, self.shared.tasks.wait()).await;
     }

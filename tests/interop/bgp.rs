@@ -19,6 +19,7 @@ mod reconnect;
 mod recorded_tables;
 mod recovery;
 mod restart;
+mod shutdown;
 mod unnumbered;
 mod vrf;
 mod weights;

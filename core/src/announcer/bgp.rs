@@ -178,9 +178,16 @@ impl Announcer {
         true
     }
 
-    pub(super) fn close_bgp(&mut self) {
+    /// Whether a peer is asked to keep this node's routes while the speaker restarts.
+    pub(crate) fn has_graceful_restart(&self) -> bool {
+        let mut peers = self.bgp.peers.current.iter();
+        peers.any(|peer| peer.desired.params.graceful_restart.is_some())
+    }
+
+    pub(super) fn close_bgp(&mut self, is_restart: bool) {
         if !std::mem::replace(&mut self.bgp.is_closed, true) {
-            self.commands.push_back(Effect::Bgp(bgp::Command::Shutdown));
+            let command = bgp::Command::Shutdown { is_restart };
+            self.commands.push_back(Effect::Bgp(command));
         }
     }
 }

@@ -60,7 +60,10 @@ pub enum Event {
     /// The interfaces of L2Advertisements that this node does not have.
     MissingInterfaces(BTreeSet<String>),
     /// Closes the BGP sessions before the process exits. Layer 2 announcements continue.
-    CloseBgp,
+    CloseBgp {
+        /// Whether the node goes on forwarding, so that peers with graceful restart may keep its routes.
+        is_restart: bool,
+    },
     /// Withdraws all announcements.
     Shutdown,
 }

@@ -272,7 +272,7 @@ impl Host {
             bgp::Command::BfdDown(id) | bgp::Command::BfdUp(id) => {
                 assert!(self.peers.contains_key(&id))
             }
-            bgp::Command::Shutdown => {
+            bgp::Command::Shutdown { .. } => {
                 assert!(!self.bgp.contains(&command), "repeated");
             }
         }

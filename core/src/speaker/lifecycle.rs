@@ -148,7 +148,7 @@ impl Speaker {
         }
         self.lifecycle.exit_at = Some(now + LEAVE_TIMEOUT);
         // Routers use the other nodes' routes at once.
-        self.announce(now, Event::CloseBgp);
+        self.announce(now, Event::CloseBgp { is_restart: true });
         if !self.lifecycle.has_memberlist {
             self.withdraw(now);
         } else if self.handover.is_holder() && self.has_other_members() {

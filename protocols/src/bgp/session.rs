@@ -86,8 +86,10 @@ pub enum Input {
     Reconfigure(Arc<Params>),
     /// The peer was removed from the configuration.
     Stop,
-    /// The process exits.
-    Shutdown,
+    /// The process exits. A peer with graceful restart keeps the routes only if it is a restart.
+    Shutdown {
+        is_restart: bool,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -284,7 +286,7 @@ impl Session {
             Input::BfdUp => self.bfd_up(),
             Input::Reconfigure(params) => self.reconfigure(params),
             Input::Stop => self.cease(Cease::PeerDeconfigured),
-            Input::Shutdown => self.shutdown(),
+            Input::Shutdown { is_restart } => self.shutdown(is_restart),
         }
         self.log_unsendable();
     }

@@ -185,7 +185,7 @@ impl State {
                     Event::BgpUp(life, id),
                 );
             }
-            bgp::Command::Shutdown => {
+            bgp::Command::Shutdown { .. } => {
                 host.peers.clear();
                 host.sessions.clear();
             }

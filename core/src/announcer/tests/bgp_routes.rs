@@ -319,12 +319,12 @@ fn shutdown_closes_sessions_without_withdrawing() {
     host.handle(endpoints("web", &["a"]));
     host.handle(cluster("web", &["10.0.9.1"]));
     host.clear();
-    host.handle(Event::CloseBgp);
-    assert_eq!(host.bgp, [bgp::Command::Shutdown]);
+    host.handle(Event::CloseBgp { is_restart: true });
+    assert_eq!(host.bgp, [bgp::Command::Shutdown { is_restart: true }]);
     assert_eq!(host.bfd, []);
-    host.handle(Event::CloseBgp);
+    host.handle(Event::CloseBgp { is_restart: true });
     host.handle(Event::Shutdown);
-    assert_eq!(host.bgp, [bgp::Command::Shutdown]);
+    assert_eq!(host.bgp, [bgp::Command::Shutdown { is_restart: true }]);
     assert_eq!(host.bfd, [], "BFD stands until BGP has left");
     assert_eq!(host.speaker.announcements().count(), 0);
     let shutdown = host.logged("shutdown").next().unwrap();

@@ -86,7 +86,7 @@ impl Session {
         }
     }
 
-    pub(super) fn shutdown(&mut self) {
+    pub(super) fn shutdown(&mut self, is_restart: bool) {
         if self.state != State::Established {
             return self.cease(Cease::AdministrativeShutdown);
         }
@@ -94,7 +94,7 @@ impl Session {
             return;
         }
         self.ending = true;
-        if self.has_graceful_restart() {
+        if is_restart && self.has_graceful_restart() {
             let reason = "shutting down, the peer keeps the routes (graceful restart)";
             return self.fail(reason.into(), None, Close::Flush);
         }

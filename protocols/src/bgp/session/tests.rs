@@ -739,13 +739,13 @@ fn removed_peer_receives_cease() {
 #[test]
 fn shutdown_keeps_or_withdraws_routes_as_configured() {
     let mut test = Test::established(params());
-    test.handle(Input::Shutdown);
+    test.handle(Input::Shutdown { is_restart: true });
     assert_eq!(
         test.take(),
         ["Cease/Administrative Shutdown", "flush", "down", "ended"]
     );
 
-    // RFC 4724: the peer keeps the routes if there is no NOTIFICATION; a removed peer must not.
+    // RFC 4724: the peer keeps the routes if there is no NOTIFICATION; it must not if the node shuts down, or the peer is removed.
     let restart = || {
         Test::established(Params {
             graceful_restart: Some(120 * SECOND),
@@ -753,8 +753,11 @@ fn shutdown_keeps_or_withdraws_routes_as_configured() {
         })
     };
     let mut test = restart();
-    test.handle(Input::Shutdown);
+    test.handle(Input::Shutdown { is_restart: true });
     assert_eq!(test.take(), ["flush", "down", "ended"]);
+    let mut test = restart();
+    test.handle(Input::Shutdown { is_restart: false });
+    assert_eq!(test.take()[0], "Cease/Administrative Shutdown");
     let mut test = restart();
     test.handle(Input::Stop);
     assert_eq!(test.take()[0], "Cease/Peer De-configured");
@@ -766,7 +769,7 @@ fn shutdown_keeps_or_withdraws_routes_as_configured() {
     });
     test.handle(route(1));
     test.take();
-    test.handle(Input::Shutdown);
+    test.handle(Input::Shutdown { is_restart: true });
     assert_eq!(test.take(), ["UPDATE"]);
     test.pass(SECOND, false);
     assert_eq!(

@@ -195,7 +195,10 @@ async fn closes_sessions_without_withdrawing_routes() {
     driven.bgp.lock().unwrap().clear();
     driven.context.stop.cancel();
     (&mut { driven.task }).await.unwrap();
-    assert_eq!(*driven.bgp.lock().unwrap(), [bgp::Command::Shutdown]);
+    assert_eq!(
+        *driven.bgp.lock().unwrap(),
+        [bgp::Command::Shutdown { is_restart: true }]
+    );
     let bfd = driven.bfd.lock().unwrap();
     assert!(
         matches!(bfd.last(), Some(bfd::Command::SetSession(..))),
