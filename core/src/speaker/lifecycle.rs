@@ -3,7 +3,8 @@
 //! The speaker joins memberlist only after its initial sync, because the other speakers withdraw the IPs that it wins as soon as it joins.
 //!
 //! On SIGTERM it closes the BGP sessions at once, but withdraws its layer 2 addresses only when the other speakers have had time to announce
-//! them. MetalLB's manifest gives the pod 2 s.
+//! them. MetalLB's manifest gives the pod 2 s. With graceful restart, it first finds out whether the node shuts down, because routers must not
+//! keep the routes then.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -142,16 +143,22 @@ impl Speaker {
         self.has_other_members() && announcements.any(|one| one.protocol == Protocol::Layer2)
     }
 
+    /// Whether other speakers pass packets of open connections to this node.
+    fn is_in_rings(&self) -> bool {
+        self.handover.is_holder() && self.has_other_members()
+    }
+
     pub(super) fn stop(&mut self, now: Instant) {
         if self.lifecycle.phase > Phase::Running {
             return;
         }
         self.lifecycle.exit_at = Some(now + LEAVE_TIMEOUT);
-        // Routers use the other nodes' routes at once.
-        self.announce(now, Event::CloseBgp { is_restart: true });
-        if !self.lifecycle.has_memberlist {
-            self.withdraw(now);
-        } else if self.handover.is_holder() && self.has_other_members() {
+        let has_graceful_restart = self.announcer.has_graceful_restart();
+        if !has_graceful_restart {
+            // Routers use the other nodes' routes at once.
+            self.announce(now, Event::CloseBgp { is_restart: false });
+        }
+        if has_graceful_restart || self.is_in_rings() {
             self.lifecycle
                 .enter(Phase::ReadingOwnPod, Some(now + POD_TIMEOUT));
             self.outputs.push_back(Output::ReadOwnPod);
@@ -165,7 +172,9 @@ impl Speaker {
         if self.lifecycle.phase != Phase::ReadingOwnPod {
             return;
         }
-        if !pod_stays {
+        let is_restart = !pod_stays;
+        self.announce(now, Event::CloseBgp { is_restart });
+        if is_restart || !self.is_in_rings() {
             return self.leave(now);
         }
         tracing::info!(
@@ -179,6 +188,9 @@ impl Speaker {
     }
 
     fn leave(&mut self, now: Instant) {
+        if !self.lifecycle.has_memberlist {
+            return self.withdraw(now);
+        }
         if self.must_linger() {
             // Ignore the announcements of the other speakers, which may be thousands.
             self.outputs.push_back(Output::Layer2(Command::Leave));
@@ -205,7 +217,8 @@ impl Speaker {
     pub(super) fn end_phase(&mut self, now: Instant) {
         match self.lifecycle.phase {
             Phase::Checking => self.lifecycle.phase_until = None,
-            Phase::ReadingOwnPod | Phase::LeavingRings => self.leave(now),
+            Phase::ReadingOwnPod => self.own_pod_read(now, false),
+            Phase::LeavingRings => self.leave(now),
             Phase::Lingering => self.withdraw(now),
             Phase::Tickling => self.wait_for_memberlist(),
             Phase::Withdrawn => self.lifecycle.enter(Phase::Exited, None),

@@ -91,8 +91,8 @@ record! {
         /// graceful restart.
         /// Value: 1s to 4095s, or 0. Default: `0` (off).
         "graceful-restart" => graceful_restart: String,
-        /// How long the speaker advertises its routes with the community GRACEFUL_SHUTDOWN before it exits (RFC 8326). It has no effect
-        /// together with `graceful-restart`.
+        /// How long the speaker advertises its routes with the community GRACEFUL_SHUTDOWN before it exits (RFC 8326). With
+        /// `graceful-restart`, this applies only when the node shuts down.
         /// Value: up to 1s. Default: `0` (off).
         "graceful-shutdown" => graceful_shutdown: String,
         /// Drops packets from more hops away (GTSM, RFC 5082). Use 1 for a directly connected peer. Both ends must use it.

@@ -21,7 +21,10 @@ mod membership;
 mod routing;
 
 #[derive(Clone, Default)]
-struct Fake(Arc<Mutex<Vec<KubernetesEvent>>>);
+struct Fake {
+    events: Arc<Mutex<Vec<KubernetesEvent>>>,
+    own_pod_stays: Arc<Mutex<bool>>,
+}
 
 impl Cluster for Fake {
     async fn write_status(&self, write: StatusWrite) -> Result<(), WriteError> {
@@ -29,13 +32,17 @@ impl Cluster for Fake {
     }
 
     fn record(&self, event: KubernetesEvent) {
-        self.0.lock().unwrap().push(event);
+        self.events.lock().unwrap().push(event);
+    }
+
+    async fn own_pod_stays(&self) -> bool {
+        *self.own_pod_stays.lock().unwrap()
     }
 }
 
 impl Fake {
     fn reasons(&self) -> Vec<(&'static str, String)> {
-        let events = self.0.lock().unwrap();
+        let events = self.events.lock().unwrap();
         events
             .iter()
             .map(|event| (event.reason, event.about.key.to_string()))

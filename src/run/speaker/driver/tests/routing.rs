@@ -205,3 +205,14 @@ async fn closes_sessions_without_withdrawing_routes() {
         "BFD closed before BGP: {bfd:?}"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_of_the_node_is_no_graceful_restart() {
+    let driven = routing().await;
+    driven.bgp.lock().unwrap().clear();
+    *driven.fake.own_pod_stays.lock().unwrap() = true;
+    driven.context.stop.cancel();
+    (&mut { driven.task }).await.unwrap();
+    let shutdown = bgp::Command::Shutdown { is_restart: false };
+    assert_eq!(*driven.bgp.lock().unwrap(), [shutdown]);
+}
