@@ -12,6 +12,7 @@ use std::time::Duration;
 use ferrolb_core::ip_conflicts::Update;
 use ferrolb_core::status::ResourceStatus;
 use ferrolb_core::view;
+use ipnet::IpNet;
 
 pub use ferrolb_core::view::{Change, Kind};
 
@@ -75,6 +76,6 @@ pub trait Cluster: Clone + Send + Sync + 'static {
         std::future::ready(false)
     }
 
-    /// Sets whether controllers mark the pods of dead nodes as not ready. Never blocks.
-    fn mark_dead(&self, _is_on: bool) {}
+    /// Sets whether controllers mark the pods of dead nodes as not ready, and which addresses BGP advertises. Never blocks.
+    fn mark_dead(&self, _is_on: bool, _bgp_prefixes: Vec<IpNet>) {}
 }

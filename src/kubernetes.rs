@@ -14,6 +14,7 @@ use ferrolb_core::status::ResourceStatus;
 use ferrolb_core::view::{ConfigSource, KubernetesEvent, ObjectKey, StatusWrite};
 use ferrolb_protocols::memberlist::Status;
 use futures::future::join_all;
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{EventSource, Node, Service};
 use kube::api::{DeleteParams, ListParams};
 use kube::core::DynamicObject;
@@ -282,7 +283,9 @@ impl Cluster for Kubernetes {
         }
     }
 
-    fn mark_dead(&self, is_on: bool) {
+    fn mark_dead(&self, is_on: bool, bgp_prefixes: Vec<IpNet>) {
+        let specs = &self.0.service_specs;
+        specs.send_modify(|specs| specs.bgp_prefixes = bgp_prefixes);
         publish(&self.0.marks_dead, is_on);
     }
 }

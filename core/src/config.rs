@@ -60,8 +60,8 @@ impl Config {
         all.filter(|advertisement| advertisement.pools.contains(&pool.name))
     }
 
-    /// Whether BGP advertises a pool with addresses of this family.
-    pub(crate) fn has_bgp_routes(&self, is_ipv6: bool) -> bool {
+    /// The addresses of the pools that BGP advertises.
+    pub fn bgp_prefixes(&self) -> impl Iterator<Item = IpNet> {
         let advertised: HashSet<&String> = self
             .bgp_advertisements
             .iter()
@@ -69,8 +69,13 @@ impl Config {
             .collect();
         self.pools
             .iter()
-            .filter(|pool| advertised.contains(&pool.name))
-            .flat_map(|pool| &pool.addresses)
+            .filter(move |pool| advertised.contains(&pool.name))
+            .flat_map(|pool| pool.addresses.iter().copied())
+    }
+
+    /// Whether BGP advertises a pool with addresses of this family.
+    pub(crate) fn has_bgp_routes(&self, is_ipv6: bool) -> bool {
+        self.bgp_prefixes()
             .any(|cidr| cidr.addr().is_ipv6() == is_ipv6)
     }
 

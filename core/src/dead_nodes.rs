@@ -28,6 +28,11 @@ const MIN_REPORTS: usize = 2;
 /// How long to wait for reports of other nodes: if the network fails, speakers find several nodes dead, one after the other.
 const SETTLE: Duration = Duration::from_millis(100);
 
+/// How long a node must have counted as dead before a pod behind a `Local` BGP Service is marked. A node that was only paused would withdraw
+/// its route for the marked pod, and the router's rehash would reset connections to all nodes. The delay costs clients of the route nothing,
+/// because only the router can remove the route of a dead node.
+const LOCAL_BGP_DELAY: Duration = Duration::from_secs(5);
+
 /// How often the pods of a dead node are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -134,6 +139,8 @@ pub type HoldDowns = BTreeMap<String, HoldDown>;
 struct Failover {
     node: Arc<str>,
     since: Instant,
+    /// Since when all checks have found the node dead.
+    dead_since: Option<Instant>,
     /// The value of [`Leader::renewed`] when the node was reported.
     renewed: i64,
     /// The hold-down, set once a pod was marked NotReady, perhaps by another controller.
@@ -231,6 +238,7 @@ impl DeadNodes {
             let failover = |node, hold_down| Failover {
                 node,
                 since: now,
+                dead_since: None,
                 renewed: self.leader.renewed,
                 hold_down,
                 not_ready: BTreeMap::new(),
@@ -346,8 +354,11 @@ impl DeadNodes {
             );
         }
         let is_dead = !current.is_false_alarm && self.is_dead(&node);
-        let replaceable = if is_dead && self.decides(&node, current.renewed) {
-            services.replaceable(specs, &node, pods, &self.reported())
+        current.dead_since = is_dead.then(|| current.dead_since.unwrap_or(now));
+        let replaceable = if let Some(since) = current.dead_since
+            && self.decides(&node, current.renewed)
+        {
+            services.replaceable(specs, &node, now - since, pods, &self.reported())
         } else {
             BTreeSet::new()
         };

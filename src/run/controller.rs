@@ -211,7 +211,8 @@ impl<C: Cluster> Driver<C> {
         self.cluster.keep(source);
         let config = self.controller.config();
         let is_on = config.is_some_and(|config| config.settings.dead_nodes);
-        self.cluster.mark_dead(is_on);
+        let bgp_prefixes = config.iter().flat_map(|config| config.bgp_prefixes());
+        self.cluster.mark_dead(is_on, bgp_prefixes.collect());
     }
 
     fn set_role(&mut self, role: Role) {

@@ -170,6 +170,44 @@ fn pods_of_stateful_sets_and_daemon_sets_need_a_load_balancer_and_ready_peers() 
     });
 }
 
+/// A node withdraws its route for a marked pod, and the router's rehash resets connections to all nodes.
+#[test]
+fn pods_behind_a_local_bgp_service_are_marked_only_after_five_seconds() {
+    // Whether the node dies, or is only silent for 2 s.
+    for is_dead in [false, true] {
+        simulate(3, async |cluster, node| {
+            for (name, policy, ip, cluster_ip) in [
+                ("local-bgp", "Local", "10.2.0.14", "10.96.9.1"),
+                ("cluster-bgp", "Cluster", "10.2.0.13", "10.96.9.2"),
+                ("local-layer2", "Local", "10.1.0.14", "10.96.9.3"),
+            ] {
+                let service = json!({
+                    "type": "LoadBalancer",
+                    "externalTrafficPolicy": policy,
+                    "loadBalancerIP": ip,
+                    "clusterIP": cluster_ip,
+                    "ports": [{"port": 80, "protocol": "TCP"}],
+                });
+                create_workload(cluster, name, "ReplicaSet", service);
+            }
+            cluster.wait(10).await;
+            let is_marked =
+                |cluster: &Cluster, name| was_marked(cluster, &format!("{name}-{node}"));
+            cluster.programs.cut_off(node, true);
+            cluster.wait(2).await;
+            assert!(is_marked(cluster, "cluster-bgp"));
+            assert!(is_marked(cluster, "local-layer2"));
+            cluster.programs.cut_off(node, is_dead);
+            cluster.wait(3).await;
+            assert!(!is_marked(cluster, "local-bgp"));
+            cluster.wait(2).await;
+            assert_eq!(is_marked(cluster, "local-bgp"), is_dead);
+            cluster.wait(20).await;
+            assert_eq!(is_marked(cluster, "local-bgp"), is_dead);
+        });
+    }
+}
+
 #[test]
 fn endpoints_stay_ready_with_publish_not_ready_addresses() {
     simulate(1, async |cluster, node| {

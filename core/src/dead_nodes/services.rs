@@ -1,9 +1,13 @@
 //! Finds the pods that can safely be marked NotReady, because their Services have other ready pods.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::Pod;
+use ipnet::IpNet;
+
+use super::{LOCAL_BGP_DELAY, Pod};
 use crate::view::{Change, ObjectKey};
 
 /// A pod in an EndpointSlice.
@@ -27,11 +31,17 @@ pub struct Slice {
 struct Spec {
     is_load_balancer: bool,
     publishes_not_ready: bool,
+    /// The first load balancer IP, only with `externalTrafficPolicy: Local`. A second IP is from the same pool.
+    local_policy_ip: Option<IpAddr>,
 }
 
 /// The specs of all Services. No pod is marked NotReady for a Service that is not known yet.
 #[derive(Debug, Default)]
-pub struct ServiceSpecs(BTreeMap<ObjectKey, Spec>);
+pub struct ServiceSpecs {
+    specs: BTreeMap<ObjectKey, Spec>,
+    /// The addresses of the pools that BGP advertises.
+    pub bgp_prefixes: Vec<IpNet>,
+}
 
 impl ServiceSpecs {
     pub fn apply(&mut self, change: &Change) {
@@ -40,23 +50,37 @@ impl ServiceSpecs {
                 let spec = Spec {
                     is_load_balancer: service.is_load_balancer,
                     publishes_not_ready: service.publishes_not_ready,
+                    local_policy_ip: service
+                        .ingress
+                        .first()
+                        .filter(|_| service.local_traffic_policy)
+                        .and_then(|ip| ip.parse().ok()),
                 };
-                self.0.insert(service.key.clone(), spec);
+                self.specs.insert(service.key.clone(), spec);
             }
-            Change::ServiceDeleted(key) => drop(self.0.remove(key)),
+            Change::ServiceDeleted(key) => drop(self.specs.remove(key)),
             _ => {}
         }
     }
 
     /// Whether the Service stops sending traffic to a pod that is not ready.
     pub fn follows_readiness(&self, service: &ObjectKey) -> bool {
-        let spec = self.0.get(service);
+        let spec = self.specs.get(service);
         spec.is_some_and(|spec| !spec.publishes_not_ready)
     }
 
     fn is_load_balancer(&self, service: &ObjectKey) -> bool {
-        let spec = self.0.get(service);
+        let spec = self.specs.get(service);
         spec.is_some_and(|spec| spec.is_load_balancer)
+    }
+
+    /// Whether a node advertises a route to the Service only while it has a ready pod of the Service.
+    fn is_local_bgp(&self, service: &ObjectKey) -> bool {
+        let ip = self
+            .specs
+            .get(service)
+            .and_then(|spec| spec.local_policy_ip);
+        ip.is_some_and(|ip| self.bgp_prefixes.iter().any(|prefix| prefix.contains(&ip)))
     }
 }
 
@@ -111,6 +135,7 @@ impl Services {
         &self,
         specs: &ServiceSpecs,
         node: &str,
+        dead_for: Duration,
         pods: &[Pod],
         reported: &BTreeSet<Arc<str>>,
     ) -> BTreeSet<ObjectKey> {
@@ -141,11 +166,14 @@ impl Services {
             specs.follows_readiness(service)
                 && (!pod.is_sensitive || specs.is_load_balancer(service))
         };
+        let must_wait =
+            |service: &ObjectKey| dead_for < LOCAL_BGP_DELAY && specs.is_local_bgp(service);
         pods.iter()
             .filter(|pod| {
                 services_of_pod.get(&pod.key).is_some_and(|services| {
                     services.iter().any(|service| benefits(service, pod))
                         && services.iter().all(|service| can_do_without(service, pod))
+                        && !services.iter().any(|service| must_wait(service))
                 })
             })
             .map(|pod| pod.key.clone())

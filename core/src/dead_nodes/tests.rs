@@ -178,6 +178,53 @@ fn needs_more_than_half_of_all_other_speakers() {
     assert!(cluster.run().is_empty());
 }
 
+/// A cluster whose Service has this policy and load balancer IP. BGP advertises 198.51.100.0/24.
+fn with_load_balancer(is_local: bool, ip: &str) -> Cluster {
+    let mut cluster = Cluster::new(3);
+    cluster.specs.bgp_prefixes = vec!["198.51.100.0/24".parse().unwrap()];
+    cluster.specs.apply(&Change::Service(Box::new(Service {
+        key: ObjectKey::new("shop", "web"),
+        is_load_balancer: true,
+        local_traffic_policy: is_local,
+        ingress: vec![ip.to_owned()],
+        ..Service::default()
+    })));
+    cluster
+}
+
+#[test]
+fn only_pods_behind_a_local_bgp_service_wait_for_five_seconds() {
+    for (is_local, ip, expected) in [
+        (true, "198.51.100.1", 5),
+        (false, "198.51.100.1", 0),
+        (true, "192.0.2.1", 0),
+    ] {
+        let mut cluster = with_load_balancer(is_local, ip);
+        cluster.report(1..3, &[0]);
+        for _ in 0..expected {
+            assert!(cluster.run().is_empty(), "{is_local}, {ip}");
+            cluster.now += SECOND;
+        }
+        assert_eq!(cluster.run(), ["0-0", "0-1"], "{is_local}, {ip}");
+    }
+}
+
+#[test]
+fn short_silences_do_not_add_up() {
+    let mut cluster = with_load_balancer(true, "198.51.100.1");
+    // The failover goes on while a pod is marked.
+    cluster.set("0-1", false, true);
+    for dead in [&[0][..], &[], &[0]] {
+        cluster.report(1..3, dead);
+        for _ in 0..4 {
+            assert!(cluster.run().is_empty());
+            cluster.now += SECOND;
+        }
+    }
+    cluster.now += SECOND;
+    assert_eq!(cluster.run(), ["0-0"]);
+}
+
 #[test]
 fn does_nothing_if_several_nodes_are_reported() {
     let mut cluster = Cluster::new(7);

@@ -327,7 +327,7 @@ impl Cluster {
         let service = crate::kubernetes::service_changed(serde_json::from_value(service).unwrap());
         let specs = &client.0.service_specs;
         specs.send_modify(|specs| specs.apply(&service));
-        client.mark_dead(true);
+        client.mark_dead(true, Vec::new());
         let marking = client.clone();
         client.0.role.send_replace(role);
         tokio::spawn(marking.mark_pods_of_dead_nodes(None));
@@ -425,13 +425,13 @@ async fn backs_off_if_requests_fail_while_reports_settle() {
 #[tokio::test(start_paused = true)]
 async fn sends_no_requests_while_it_is_off() {
     let cluster = Cluster::new().await;
-    cluster.client.mark_dead(false);
+    cluster.client.mark_dead(false, Vec::new());
     cluster.requests.lock().unwrap().clear();
     sleep(Duration::from_secs(1000)).await;
     assert!(cluster.watch().is_closed());
     assert_eq!(cluster.requests.lock().unwrap().len(), 0);
 
-    cluster.client.mark_dead(true);
+    cluster.client.mark_dead(true, Vec::new());
     sleep(Duration::from_secs(1)).await;
     cluster.report("node-2", 2).await;
     cluster.report("node-3", 3).await;
