@@ -106,7 +106,8 @@ def settings_page() -> Iterator[str]:
     records = dict(re.findall(r"(?s)pub struct (\w+) \{\n(.*?)\n    \}", source))
     yield "# Settings"
     yield (
-        "These are the settings that MetalLB does not have. You can [change them](configuration.md#change-a-setting) without a restart.\n"
+        "These are the settings that MetalLB does not have. You can [change them](configuration.md#change-a-setting) without restarting pods, "
+        "but some [restart BGP sessions](bgp.md#changes-that-restart-sessions).\n"
         "A heading is the path in the YAML, where `[]` stands for each entry of a list."
     )
     yield "Write durations like `500ms`, `1m30s` or `2 minutes`. MetalLB's own fields, such as `hold-time`, do not accept the last form."

@@ -1,9 +1,10 @@
 //! The examples of `docs/routers.md` and `docs/bgp.md`, as they stand there.
 
 use std::fs;
+use std::time::Duration;
 
-use crate::bgp::lan::{Host, Lan, until};
-use crate::bgp::routers::{Bird, Frr, Peer as _};
+use crate::bgp::lan::{Host, Lan, holds_for, until};
+use crate::bgp::routers::{Bird, Frr, Peer};
 use crate::bgp::speaker::{Folder, Service, Speaker};
 
 const NODE: &str = "192.0.2.11";
@@ -35,18 +36,42 @@ metadata: {name: all, namespace: metallb-system}
 
 const ROUTERS: &str = "docs/routers.md";
 
-/// The router's host, and the speaker with the example of the ConfigMap and with IPv6 addresses.
-fn setup(lan: &Lan) -> (Host, Speaker) {
-    let host = |number: u8| {
-        let host = lan.host(number);
-        host.namespace
-            .ip(&format!("address add 192.0.2.{number}/24 dev eth0"));
-        host
-    };
-    let config = example(ROUTERS, "peers:") + "  - 2001:db8:80::/64\n";
+fn example_host(lan: &Lan, number: u8) -> Host {
+    let host = lan.host(number);
+    host.namespace
+        .ip(&format!("address add 192.0.2.{number}/24 dev eth0"));
+    host
+}
+
+/// A speaker with the example of the ConfigMap and with IPv6 addresses. `more`: further lines of the pool.
+fn example_speaker(lan: &Lan, number: u8, more: &str) -> Speaker {
+    let config = example(ROUTERS, "peers:") + "  - 2001:db8:80::/64\n" + more;
     let folder = Folder::new(&config, "");
     folder.service(&Service::new("web", "198.51.100.1").and("2001:db8:80::1"));
-    (host(1), Speaker::start(host(11), folder))
+    Speaker::start(example_host(lan, number), folder)
+}
+
+/// The router's host, and the speaker.
+fn setup(lan: &Lan) -> (Host, Speaker) {
+    (example_host(lan, 1), example_speaker(lan, 11, ""))
+}
+
+/// A second node gets no traffic while its routes have the community that a speaker adds during the reboot hold-down.
+fn honours_graceful_shutdown(lan: &Lan, router: &impl Peer, speaker: &Speaker) {
+    let advertisements = "  bgp-advertisements: [{communities: ['65535:0']}]\n";
+    let _rebooted = example_speaker(lan, 12, advertisements);
+    until(
+        "the router has the routes of both nodes",
+        || router.paths(ROUTE).len() == 2 && router.paths(ROUTE6).len() == 2,
+        || router.state(),
+    );
+    let host = router.host();
+    holds_for(
+        Duration::from_secs(2),
+        "the router forwards only to the first node",
+        || host.next_hops(ROUTE) == [NODE] && host.next_hops(ROUTE6) == [speaker.ip6()],
+        || router.state(),
+    );
 }
 
 fn is_forwarded(host: &Host, speaker: &Speaker, state: impl Fn() -> String) {
@@ -73,6 +98,7 @@ fn example_for_frr_works() {
     let conf = example(ROUTERS, "! /etc/frr/frr.conf") + &ipv6;
     let frr = Frr::with_file(host, &conf);
     is_forwarded(frr.host(), &speaker, || frr.state());
+    honours_graceful_shutdown(&lan, &frr, &speaker);
     // As the page says about a missing filter.
     frr.configure(&[
         "router bgp 64513",
@@ -97,13 +123,16 @@ fn example_for_bird_works() {
     let (host, speaker) = setup(&lan);
     let page = fs::read_to_string(ROUTERS).unwrap();
     let mut code = page.split('`');
+    let accept = code.find(|snippet| snippet.starts_with("if net")).unwrap();
     let channel = code.find(|snippet| snippet.starts_with("ipv6 {")).unwrap();
-    let conf = example(ROUTERS, "# /etc/bird/bird.conf");
+    let conf =
+        example(ROUTERS, "# /etc/bird/bird.conf").replace("reject;", &format!("{accept} reject;"));
     let nodes = conf.strip_suffix("}\n").unwrap();
     let kernel = example(ROUTERS, "protocol kernel kernel6 {");
     let conf = format!("{nodes}  {channel}\n}}\n{kernel}");
     let bird = Bird::with_file(host, &conf);
     is_forwarded(bird.host(), &speaker, || bird.state());
+    honours_graceful_shutdown(&lan, &bird, &speaker);
     // As the page says about a missing filter.
     let lines = conf.lines().filter(|line| !line.contains("import"));
     let file = format!("{}/bird.conf", speaker.folder.path());
