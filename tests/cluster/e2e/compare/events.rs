@@ -11,6 +11,8 @@ use crate::acceptance::echo::wait_until_sent_to;
 use crate::acceptance::handover::drop_frames;
 use crate::{kubectl, lab_command, wait_for_rollout};
 
+mod bgp;
+
 /// How long a crashed node stays off. Its return would reset the connections that still wait for TCP's retransmission after 13 s.
 const DOWNTIME: Duration = Duration::from_secs(15);
 
