@@ -104,7 +104,8 @@ fn speaker_update() {
 #[ignore = "needs the lab and FRR: tests/run compare"]
 fn reboot() {
     let (ours, control) = compare(GRACEFUL_RESTART, "Cluster", |router, ip| {
-        nodes::drain_and_shut_down(OWNER);
+        nodes::drain(OWNER);
+        nodes::shut_down(OWNER);
         let mut others = NODES.to_vec();
         others.remove(OWNER - 1);
         router.wait_for_next_hops(ip, SOON, &others);
