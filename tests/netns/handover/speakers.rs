@@ -8,6 +8,7 @@ use std::thread::sleep;
 use std::time::Instant;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use socket2::SockRef;
 
 use super::*;
 use crate::lan::Lan;
@@ -237,6 +238,10 @@ fn assert_reset(connections: Vec<Ends>, case: &str, since: Instant, limit: u64) 
 fn lagging_download_is_reset_when_its_pod_exits() {
     let (mut cluster, mut downloads) = Cluster::with_quiet_subscribers(3);
     for [_, server] in &mut downloads {
+        // This is more than the client's buffer takes.
+        SockRef::from(&*server)
+            .set_send_buffer_size(1 << 20)
+            .unwrap();
         server.set_nonblocking(true).unwrap();
         while server.write(&[0; 1 << 16]).is_ok() {}
         // The FIN waits behind the data.
@@ -246,7 +251,8 @@ fn lagging_download_is_reset_when_its_pod_exits() {
     // The client reads what it has got, and its last window updates reach no pod.
     for [client, _] in &mut downloads {
         client.set_nonblocking(true).unwrap();
-        while client.read(&mut [0; 1 << 16]).is_ok() {}
+        let end = std::io::copy(client, &mut std::io::sink()).unwrap_err();
+        assert_eq!(end.kind(), ErrorKind::WouldBlock);
         client.set_nonblocking(false).unwrap();
     }
     let exited_at = Instant::now();
