@@ -130,7 +130,8 @@ fn check(schema: &Value, value: &mut Value, path: &[String], found: &mut Vec<Vio
                         let message = format!("unknown field {name:?}{advice}");
                         add(UNKNOWN_FIELD, below(name), message);
                     }
-                    is_known && !value.is_null()
+                    let is_unset = is_known && known[name]["omitempty"] == true && *value == "";
+                    is_known && !value.is_null() && !is_unset
                 });
             }
             let required = schema["required"].as_array().into_iter().flatten();
@@ -149,6 +150,10 @@ fn check(schema: &Value, value: &mut Value, path: &[String], found: &mut Vec<Vio
             }
             if let Some(schema) = schema.get("additionalProperties") {
                 for (name, value) in fields {
+                    // The API server stores an annotation or a label without a value as an empty text.
+                    if value.is_null() {
+                        *value = json!("");
+                    }
                     check(schema, value, &below(name), found);
                 }
             }
@@ -159,9 +164,13 @@ fn check(schema: &Value, value: &mut Value, path: &[String], found: &mut Vec<Vio
             }
         }
         Value::String(text) => {
-            let pattern = schema["pattern"].as_str();
-            if pattern.is_some_and(|pattern| !matches(pattern, text)) {
-                let message = format!("invalid value {text:?}");
+            if let Some(pattern) = schema["pattern"].as_str()
+                && !matches(pattern, text)
+            {
+                let message = match schema["rule"].as_str() {
+                    Some(rule) => format!("invalid value {text:?}: {rule}"),
+                    None => format!("invalid value {text:?}: must match {pattern}"),
+                };
                 add("invalid-value", path.to_vec(), message);
             }
             let allowed = schema["enum"].as_array();

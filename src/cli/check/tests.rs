@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 mod across_folders;
 mod folder;
 mod forms;
+mod kubernetes;
 mod repositories;
 mod verdicts;
 

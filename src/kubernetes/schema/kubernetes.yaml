@@ -1,12 +1,20 @@
 # What the API server accepts in the objects of Kubernetes that belong to a load balancer, in the form of the definitions of custom resources.
+# Two keys are additions: `rule` is the `pattern` in words, and `omitempty` marks a field for which an empty text means the default.
 metadata: &metadata
   type: object
   properties:
     name: &name
       type: string
       pattern: '^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$'
+      rule: must consist of a-z, 0-9, `-` and `.`, and begin and end with a letter or digit
+      omitempty: true
     namespace: *name
-    labels: {type: object, additionalProperties: {type: string, pattern: '^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$'}}
+    labels:
+      type: object
+      additionalProperties:
+        type: string
+        pattern: '^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$'
+        rule: must consist of A-Z, a-z, 0-9, `-`, `_` and `.`, and begin and end with a letter or digit
     annotations: &texts {type: object, additionalProperties: {type: string}}
     creationTimestamp: {}
     deletionGracePeriodSeconds: {}
@@ -48,7 +56,7 @@ Service:
     spec:
       type: object
       properties:
-        type: {type: string, enum: [ClusterIP, ExternalName, LoadBalancer, NodePort]}
+        type: {type: string, enum: [ClusterIP, ExternalName, LoadBalancer, NodePort], omitempty: true}
         selector: {type: object, additionalProperties: {type: string}}
         ports:
           type: array
@@ -58,7 +66,7 @@ Service:
             properties:
               name: {type: string}
               port: &port {type: integer, minimum: 1, maximum: 65535}
-              protocol: {type: string, enum: [SCTP, TCP, UDP]}
+              protocol: {type: string, enum: [SCTP, TCP, UDP], omitempty: true}
               targetPort: {}
               nodePort: {type: integer, minimum: 0, maximum: 65535}
               appProtocol: {type: string}
@@ -67,15 +75,15 @@ Service:
         clusterIPs: &list {type: array, items: {type: string}}
         externalIPs: *list
         externalName: {type: string}
-        externalTrafficPolicy: &policy {type: string, enum: [Cluster, Local]}
+        externalTrafficPolicy: {type: string, enum: [Cluster, Local], omitempty: true}
         healthCheckNodePort: {type: integer}
-        internalTrafficPolicy: *policy
+        internalTrafficPolicy: {type: string, enum: [Cluster, Local]}
         ipFamilies: {type: array, items: {type: string, enum: [IPv4, IPv6]}}
         ipFamilyPolicy: {type: string, enum: [PreferDualStack, RequireDualStack, SingleStack]}
         loadBalancerClass: {type: string, pattern: '^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$'}
         loadBalancerIP: {type: string}
         loadBalancerSourceRanges: *list
         publishNotReadyAddresses: {type: boolean}
-        sessionAffinity: {type: string, enum: [ClientIP, None]}
+        sessionAffinity: {type: string, enum: [ClientIP, None], omitempty: true}
         sessionAffinityConfig: {}
         trafficDistribution: {type: string}

@@ -1,0 +1,47 @@
+//! `check` rejects an object only if Kubernetes does, and then states the rule.
+
+use super::{INVALID, VALID, check};
+
+/// A valid ConfigMap with these further fields in its metadata, and a Service with these in its spec.
+fn manifests(metadata: &str, spec: &str) -> String {
+    format!(
+        "\
+apiVersion: v1
+kind: ConfigMap
+metadata: {{name: config, {metadata}}}
+data:
+  config: 'address-pools: [{{name: lan, protocol: layer2, addresses: [192.0.2.64/27]}}]'
+---
+apiVersion: v1
+kind: Service
+metadata: {{name: web}}
+spec: {{ports: [{{port: 80, protocol: ''}}], {spec}}}
+"
+    )
+}
+
+#[test]
+fn empty_values_that_kubernetes_accepts_are_valid() {
+    for (metadata, spec) in [
+        ("annotations: {note: }", ""),
+        ("labels: {team: null}", ""),
+        ("namespace: ''", "type: '', sessionAffinity: ''"),
+        ("", "type: LoadBalancer, externalTrafficPolicy: ''"),
+    ] {
+        let (code, output) = check(&manifests(metadata, spec), &[]);
+        assert_eq!(code, VALID, "{output}");
+    }
+}
+
+#[test]
+fn invalid_value_comes_with_its_rule() {
+    for (metadata, spec, rule) in [
+        ("namespace: café", "", "a-z, 0-9"),
+        ("labels: {team: a b}", "", "A-Z, a-z, 0-9"),
+        ("", "loadBalancerClass: a b", "must match ^"),
+        ("", "internalTrafficPolicy: ''", "Cluster or Local"),
+    ] {
+        let (code, output) = check(&manifests(metadata, spec), &[]);
+        assert!(code == INVALID && output.contains(rule), "{output}");
+    }
+}
