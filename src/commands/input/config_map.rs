@@ -37,7 +37,7 @@ pub(super) fn has_other_name(file: &File) -> bool {
 }
 
 /// Whether the content, the name or the namespace says that a ConfigMap is MetalLB's.
-fn is_ours(input: &Input, object: NodeRef<'_>) -> bool {
+fn is_ours(input: &Input, file: &File, object: NodeRef<'_>) -> bool {
     let [name, namespace] = ["name", "namespace"].map(|key| object.text(&["metadata", key]));
     // With wrong indentation, the key `config` or the pools are one level too high.
     let config = object
@@ -57,7 +57,13 @@ fn is_ours(input: &Input, object: NodeRef<'_>) -> bool {
     }
     // Many applications have a ConfigMap `config`, or a key `config`.
     if name == DEFAULT_CONFIG_MAP || name.is_empty() && !input.is_folder {
-        return namespace.is_empty() || namespace.contains("metallb") || text.contains("addresses");
+        let is_of_other_application = input.is_folder
+            && !text.trim().is_empty()
+            && !file.name.contains("metallb")
+            && !formats::may_be_for_metallb(&file.text);
+        return namespace.is_empty() && !is_of_other_application
+            || namespace.contains("metallb")
+            || text.contains("addresses");
     }
     !input.is_folder
         && !text.is_empty()
@@ -75,7 +81,7 @@ pub(super) fn read<'i>(
 ) -> Result<Option<Source<'i>>, Vec<Diagnostic>> {
     let name = object.text(&["metadata", "name"]);
     let data = || object.get(&["data"]).into_iter().flat_map(NodeRef::pairs);
-    let is_ours = is_ours(input, object);
+    let is_ours = is_ours(input, file, object);
     if is_ours {
         let outside = object.pairs();
         let outside = outside.filter(|(key, _)| *key == CONFIG_KEY || SECTIONS.contains(key));

@@ -24,12 +24,23 @@ fn mentions(pattern: &Regex, text: &str) -> bool {
 
 /// Whether a text has keys of MetalLB 0.12's format, even misspelt ones. Docker has an unrelated key `default-address-pools`.
 pub(super) fn has_old_format(text: &str) -> bool {
+    static OWN_KEYS: LazyLock<Regex> = LazyLock::new(|| {
+        regex(r#"(?i:(^|[^-])ad+res+-pools\\?["']?\s*[:=])|metallb_ip_range["']?\s*:"#)
+    });
+    static INLINE: LazyLock<Regex> =
+        LazyLock::new(|| regex(r#"(?i)configInline(\\?["']?\s*[:=]|\\*\.\\?["']?[abp])"#));
+    mentions(&OWN_KEYS, text) || mentions(&INLINE, text) && may_be_for_metallb(text)
+}
+
+/// Whether a text with a key that other applications have too, such as `configInline` or `config`, may be meant for MetalLB: it has one of
+/// MetalLB's terms, or the key's value is empty or a variable.
+pub(super) fn may_be_for_metallb(text: &str) -> bool {
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
         regex(
-            r#"(?i:(^|[^-])ad+res+-pools\\?["']?\s*[:=]|configInline(\\?["']?\s*[:=]|\\*\.\\?["']?[abp]))|metallb_ip_range["']?\s*:"#,
+            r#"(?i)metal+b|ferrolb|speaker|ad+res+[-_]?pool|peer-address|\bpeers\b|layer2|\bbgp|\bbfd|config(Inline)?["']?\s*[:=][\s|>"'-]*(\$|\{[{}])"#,
         )
     });
-    mentions(&PATTERN, text)
+    PATTERN.is_match(text)
 }
 
 /// Whether a text has keys of the custom resources, even with a misspelt API group.

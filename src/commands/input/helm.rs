@@ -8,7 +8,7 @@ use ferrolb_compat::yaml::NodeRef;
 use super::chart::Publisher;
 use super::source::{Form, Source};
 use super::tree::{Origin, Shape, Tree};
-use super::{Contents, File, Input, Problem, chart, unchecked};
+use super::{Contents, File, Input, Problem, chart, formats, unchecked};
 
 mod parameters;
 
@@ -36,6 +36,14 @@ fn may_have_values(text: &str) -> bool {
     ]
     .iter()
     .any(|word| text.contains(word))
+}
+
+/// Whether a file has the `configInline` of an unrelated chart. A file that the user has named is always read.
+fn is_for_other_chart(input: &Input, file: &File) -> bool {
+    input.is_folder
+        && file.text.contains(INLINE)
+        && !file.name.contains("metallb")
+        && !formats::may_be_for_metallb(&file.text)
 }
 
 /// What is known about a node from the nodes above it.
@@ -66,7 +74,8 @@ pub(super) fn find<'i>(input: &'i Input, contents: &mut Contents<'i>) {
     };
     // The HelmCharts and HelmChartConfigs of k3s, by name.
     let mut k3s: BTreeMap<&str, [Vec<Tree<'i>>; 2]> = BTreeMap::new();
-    for file in input.files().filter(|file| may_have_values(&file.text)) {
+    let files = input.files().filter(|file| may_have_values(&file.text));
+    for file in files.filter(|file| !is_for_other_chart(input, file)) {
         for object in file.top_level_objects() {
             let (kind, name) = (object.text(&["kind"]), object.text(&["metadata", "name"]));
             match (kind, object.get(&["spec"])) {

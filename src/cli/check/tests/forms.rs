@@ -321,7 +321,7 @@ fn malformed_parameters_are_errors() {
         ".",
         &deep,
     ] {
-        let folder = Folder::new(&[("app.yaml", application(&parameters(&[(name, "a")])))]);
+        let folder = Folder::new(&[("metallb.yaml", application(&parameters(&[(name, "a")])))]);
         let (code, output) = folder.check("", &[]);
         assert!(
             code == INVALID && output.contains("[invalid-value]"),

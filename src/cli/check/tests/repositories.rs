@@ -234,3 +234,52 @@ fn fields_of_the_first_releases_lead_to_their_new_names() {
         "{output}"
     );
 }
+
+#[test]
+fn same_key_in_a_file_of_another_application_is_ignored() {
+    let values = "metallb:\n  configInline:\n    address-pools:\n    - {name: lan, protocol: layer2, addresses: [192.0.2.64/27]}\n";
+    for (name, text) in [
+        (
+            "tunnel/values.yaml",
+            "configInline: |\n  [tunnel]\n  port = 7000\n",
+        ),
+        ("tunnel/values.yaml", "configInline: {port: 7000}\n"),
+        (
+            "tunnel/templates/config.yaml",
+            "port: {{ .Values.configInline.port }}\n",
+        ),
+        ("tunnel.yaml", "configInline: {port: 7000}\n"),
+        (
+            "tunnel.yaml",
+            "kind: ConfigMap\nmetadata: {name: config}\ndata: {config: 'port: 7000'}\n",
+        ),
+    ] {
+        let chart = "apiVersion: v2\nname: tunnel\n";
+        let files = [
+            ("balancer/values.yaml", values),
+            ("tunnel/Chart.yaml", chart),
+            (name, text),
+        ];
+        let folder = Folder::new(&files);
+        let (code, output) = folder.check("", &["--strict"]);
+        assert!(code == VALID && !output.contains("tunnel"), "{output}");
+        let (code, output) = folder.convert("");
+        assert!(code == 0 && output.contains("192.0.2.64/27"), "{output}");
+    }
+}
+
+#[test]
+fn values_that_may_be_for_metallb_are_never_ignored() {
+    for (name, text) in [
+        ("metallb/values.yaml", "configInline: {pools: []}\n"),
+        (
+            "lb/values.yaml",
+            "configInline: {pools: [{protocol: layer2}]}\n",
+        ),
+        ("lb/values.yaml", "speaker: {}\nconfigInline: {pools: []}\n"),
+        ("lb/values.yaml", "configInline: ${POOLS}\n"),
+    ] {
+        let (_, output) = check_folder(&[(name, text)], "");
+        assert!(output.contains(&format!("./{name}:")), "{output}");
+    }
+}
