@@ -1,10 +1,12 @@
 //! The results of `ferrolb check`, as text and as JSON.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io::{self, Write};
+use std::path::Path;
 
 use ferrolb_compat::yaml::Position;
 use ferrolb_core::config::error::Diagnostic;
+use ferrolb_core::text::{self, counted};
 use serde_json::{Value, json};
 
 use crate::commands::input::{NO_CONFIG, NOT_CHECKED};
@@ -118,6 +120,24 @@ impl<'i> Report<'i> {
         self.problems.is_empty() && (self.is_valid() || self.pools == Pools::NotNeeded)
     }
 
+    /// A report can be named after one file, such as an alternative ConfigMap or a kustomization, and have errors in others.
+    fn verdict_with_errors(&self) -> String {
+        let files: BTreeSet<&str> = self
+            .problems
+            .iter()
+            .filter(|problem| problem.severity == "error")
+            .map(|problem| problem.file)
+            .collect();
+        if files
+            .iter()
+            .all(|file| Path::new(file).starts_with(self.name))
+        {
+            return format!("invalid (errors: {})", self.errors());
+        }
+        let files = text::list(&Vec::from_iter(files));
+        format!("{} in {files}", counted(self.errors(), "error"))
+    }
+
     fn verdict(&self) -> Option<String> {
         let (errors, skipped) = (self.errors(), self.skipped());
         let services = (self.services > 0).then(|| format!("Services: {}", self.services));
@@ -132,7 +152,7 @@ impl<'i> Report<'i> {
             _ if self.problems.iter().any(is_no_config) => {
                 return Some("no configuration".to_owned());
             }
-            _ if errors > 0 => return Some(format!("invalid (errors: {errors})")),
+            _ if errors > 0 => return Some(self.verdict_with_errors()),
             Pools::Own { pools, peers } => {
                 list(Some(format!("pools: {pools}, peers: {peers}")), services)
             }

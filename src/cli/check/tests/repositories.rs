@@ -283,3 +283,41 @@ fn values_that_may_be_for_metallb_are_never_ignored() {
         assert!(output.contains(&format!("./{name}:")), "{output}");
     }
 }
+
+#[test]
+fn verdict_blames_only_the_file_with_the_error() {
+    let service = "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {ipFamily: IPv4}\n";
+    let (other_pool, broken_pool) = (POOL.replace("2.50", "2.60"), broken(POOL));
+    let kustomization = "resources: [pool.yaml]\n";
+    for (files, verdicts) in [
+        (
+            &[
+                ("a.yaml", POOL),
+                ("b.yaml", &other_pool),
+                ("web.yaml", service),
+            ][..],
+            &[
+                "./a.yaml: 1 error in ./web.yaml",
+                "./b.yaml: 1 error in ./web.yaml",
+            ][..],
+        ),
+        (
+            &[("a.yaml", POOL), ("b.yaml", &broken_pool)],
+            &["./b.yaml: invalid (errors: 1)"],
+        ),
+        (
+            &[
+                ("kustomization.yaml", kustomization),
+                ("pool.yaml", &broken_pool),
+            ],
+            &["./kustomization.yaml: 1 error in ./pool.yaml"],
+        ),
+    ] {
+        let (code, output) = check_folder(files, "");
+        let found: Vec<&str> = output
+            .lines()
+            .filter(|line| line.contains("invalid (") || line.contains(" error in "))
+            .collect();
+        assert_eq!((code, &*found), (INVALID, verdicts), "{output}");
+    }
+}
