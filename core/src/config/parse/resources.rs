@@ -245,7 +245,12 @@ impl<'d> Resources<'d> {
                 validation.errors.push(place.error(code, node.id, message));
             };
             let is_old = version == "metallb.io/v1beta1";
-            if !is_old && (version, kind) != ("metallb.io/v1beta2", "BGPPeer") {
+            // The AddressPools of MetalLB's operator have the same fields as those of v1beta1.
+            let other_versions = [
+                ("metallb.io/v1beta2", "BGPPeer"),
+                ("metallb.io/v1alpha1", "AddressPool"),
+            ];
+            if !is_old && !other_versions.contains(&(version, kind)) {
                 let message =
                     format!("{version} is not supported for {kind}: write metallb.io/v1beta1");
                 refuse("unsupported", &["apiVersion"], message);

@@ -45,3 +45,15 @@ fn invalid_value_comes_with_its_rule() {
         assert!(code == INVALID && output.contains(rule), "{output}");
     }
 }
+
+#[test]
+fn address_pool_of_the_operator_is_valid() {
+    let pool = "\
+apiVersion: metallb.io/v1alpha1
+kind: AddressPool
+metadata: {name: lan, namespace: metallb-system}
+spec: {protocol: layer2, addresses: [192.0.2.20-192.0.2.29]}
+";
+    let (code, output) = check(pool, &["--strict"]);
+    assert_eq!(code, VALID, "{output}");
+}
