@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context as _;
+use ferrolb_compat::Format;
 use ferrolb_compat::go::flag::FlagSet;
 use ferrolb_compat::names::CONFIG_KEY;
 use ferrolb_compat::yaml::emit;
@@ -46,7 +47,8 @@ pub(super) enum MigrateCommand {
 
 /// Convert a ConfigMap to custom resources
 ///
-/// Warnings and errors go to standard error. If there is an error, nothing is written.
+/// Without a ConfigMap, converts the AddressPools of MetalLB 0.13 or its operator. Warnings and errors go to standard error. If there is
+/// an error, nothing is written.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct ConvertArgs {
     /// A file, or a folder with its subfolders, in any form that `ferrolb check` reads; `-` for standard input [default: from the cluster]
@@ -182,7 +184,10 @@ impl Source {
         let (source, name) = match input {
             Some(path) => {
                 let source = files::read(path, false, stdin, stderr)?;
-                (source, "the configuration".to_owned())
+                (
+                    source.into_config_map(stderr)?,
+                    "the configuration".to_owned(),
+                )
             }
             None => {
                 let cluster = installation.cluster()?;
@@ -201,6 +206,20 @@ impl Source {
             )));
         }
         Ok(source)
+    }
+
+    /// An AddressPool is a pool of the ConfigMap as a custom resource, so a configuration with AddressPools is converted as the
+    /// equivalent ConfigMap.
+    fn into_config_map(mut self, stderr: &mut dyn Write) -> Result<Self, Errors> {
+        if self.config.format == Format::Resources {
+            let text = reverse(&self.config).map_err(Errors)?;
+            self.config = parse::parse(&text).map_err(anyhow::Error::from)?;
+            let _ = writeln!(
+                stderr,
+                "warning: the converted resources replace the AddressPools and all other custom resources of the input, partly under other names: delete the old ones when you apply them [address-pools]"
+            );
+        }
+        Ok(self)
     }
 
     /// `name` is the ConfigMap's name in messages.
@@ -265,7 +284,11 @@ fn read_input(path: &Path, stdin: &mut dyn Read) -> anyhow::Result<Input> {
 impl ConvertArgs {
     fn run(&self, stdin: &mut dyn Read, stderr: &mut dyn Write) -> Result<String, Errors> {
         let installation = Installation::new(&self.cluster);
-        let source = Source::config_map(self.input.as_deref(), &installation, stdin, stderr)?;
+        let source = if self.input.is_none() && installation.cluster()?.has_only_address_pools()? {
+            Source::resources(None, &installation, stdin, stderr)?.into_config_map(stderr)?
+        } else {
+            Source::config_map(self.input.as_deref(), &installation, stdin, stderr)?
+        };
         let (mut services, mut nodes) = (Vec::new(), Vec::new());
         if self.input.is_none() {
             let cluster = installation.cluster()?;

@@ -207,3 +207,25 @@ fn convert_says_what_changes_for_ferrolb() {
         assert!(stderr.contains(words), "{stderr}");
     }
 }
+
+#[test]
+fn address_pools_of_a_cluster_are_read() {
+    let path = format!("{RESOURCES}/addresspools");
+    let spec = json!({"protocol": "layer2", "addresses": ["198.51.100.0/28"]});
+    let pools = json!({"items": [{"metadata": {"name": "old"}, "spec": spec}]});
+    let cluster = Cluster::new(&["worker"], &[]).failing(CONFIG_MAP, 404);
+    for command in ["convert", "reverse"] {
+        let (status, stdout, stderr) = cluster
+            .clone()
+            .with(&path, pools.clone())
+            .migrate(&[command]);
+        assert_eq!(status, 0, "{stderr}");
+        for addresses in ["198.51.100.0/28", "192.0.2.0/28"] {
+            assert!(stdout.contains(addresses), "{stdout}");
+        }
+    }
+    for (code, expected) in [(403, 0), (404, 0), (500, 1)] {
+        let (status, _, stderr) = cluster.clone().failing(&path, code).migrate(&["reverse"]);
+        assert_eq!(status, expected, "{stderr}");
+    }
+}

@@ -5,13 +5,15 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use ferrolb_compat::names::DEFAULT_CONFIG_MAP;
+use ferrolb_compat::names::{CONFIG_KEY, DEFAULT_CONFIG_MAP};
 use ferrolb_core::migrate::nodes::Speaker;
 use ferrolb_core::view::Node;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use crate::kubernetes::{DEFAULT_NAMESPACE, Observer, Pod, RESOURCES, objects};
+
+const ADDRESS_POOLS: &str = "addresspools";
 
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct ClusterArgs {
@@ -112,7 +114,7 @@ impl Cluster {
     pub(super) fn config_map(&self) -> anyhow::Result<Option<Value>> {
         let (namespace, name) = (self.namespace(), &self.config_name);
         match self.get(&format!("/api/v1/namespaces/{namespace}/configmaps/{name}")) {
-            Err(error) if error.root_cause().to_string().ends_with("(HTTP 404)") => Ok(None),
+            Err(error) if has_status(&error, 404) => Ok(None),
             result => result.map(Some),
         }
     }
@@ -143,17 +145,31 @@ impl Cluster {
         Ok(speakers.collect())
     }
 
+    /// Whether there are AddressPools, and no ConfigMap to convert instead.
+    pub(super) fn has_only_address_pools(&self) -> anyhow::Result<bool> {
+        let config_map = self.config_map()?.unwrap_or_default();
+        Ok(config_map["data"][CONFIG_KEY].is_null()
+            && !self.objects_of("v1beta1", ADDRESS_POOLS)?.is_empty())
+    }
+
+    /// The custom resources of one kind.
+    fn objects_of(&self, version: &str, plural: &str) -> anyhow::Result<Vec<Value>> {
+        let namespace = self.namespace();
+        let path = format!("/apis/metallb.io/{version}/namespaces/{namespace}/{plural}");
+        // Later releases have neither the CRD for AddressPools nor RBAC rules for them.
+        let is_unknown = |error: &anyhow::Error| has_status(error, 404) || has_status(error, 403);
+        match self.list(&path) {
+            Err(error) if plural == ADDRESS_POOLS && is_unknown(&error) => Ok(Vec::new()),
+            result => result,
+        }
+    }
+
     /// MetalLB's custom resources and the Secrets that they refer to.
     pub(super) fn resources(&self) -> anyhow::Result<Vec<Value>> {
         let namespace = self.namespace();
         let mut resources = Vec::new();
-        // New releases no longer have the kind AddressPool.
-        let kinds = RESOURCES
-            .into_iter()
-            .filter(|resource| resource.1 != "AddressPool");
-        for (version, kind, plural) in kinds {
-            let path = format!("/apis/metallb.io/{version}/namespaces/{namespace}/{plural}");
-            for mut object in self.list(&path)? {
+        for (version, kind, plural) in RESOURCES {
+            for mut object in self.objects_of(version, plural)? {
                 // The API server omits `apiVersion` and `kind` in lists.
                 object["apiVersion"] = format!("metallb.io/{version}").into();
                 object["kind"] = kind.into();
@@ -166,4 +182,11 @@ impl Cluster {
         }
         Ok(resources)
     }
+}
+
+fn has_status(error: &anyhow::Error, code: u16) -> bool {
+    error
+        .root_cause()
+        .to_string()
+        .ends_with(&format!("(HTTP {code})"))
 }

@@ -3,6 +3,7 @@
 
 use std::io::{self, Read, Write};
 use std::path::Path;
+use std::slice;
 
 use anyhow::Context as _;
 
@@ -10,7 +11,8 @@ use super::{Errors, Source, nothing_to_convert, read_input};
 use crate::commands::input::repository::{self, Group};
 use crate::commands::input::{self, Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK};
 
-/// `is_resources` is whether custom resources are expected.
+/// `is_resources` is whether custom resources are expected. Otherwise the result consists of custom resources only if the input has
+/// AddressPools instead of a ConfigMap.
 pub(super) fn read(
     path: &Path,
     is_resources: bool,
@@ -49,8 +51,9 @@ fn choose(
         return choose_in_repository(&path.display().to_string(), &groups, is_resources, warnings);
     }
     let input = input?;
-    let source = input.source(is_resources).map_err(Errors)?;
     let contents = input.contents();
+    let is_resources = is_resources || has_only_address_pools(slice::from_ref(&contents));
+    let source = input.source(is_resources).map_err(Errors)?;
     let skipped = input.messages(contents.skipped.iter().cloned());
     warnings.extend(skipped.iter().map(|message| format!("warning: {message}")));
     match source {
@@ -66,6 +69,15 @@ fn choose(
     }
 }
 
+/// Whether the files have AddressPools, and no ConfigMap to convert instead.
+fn has_only_address_pools(all: &[Contents<'_>]) -> bool {
+    let sources = || all.iter().flat_map(|contents| &contents.sources);
+    sources().all(input::Source::is_resources)
+        && sources()
+            .flat_map(input::Source::resources)
+            .any(|resource| resource["kind"] == "AddressPool")
+}
+
 /// What is not checked counts as another configuration: the readable one may be only an example.
 fn choose_in_repository(
     name: &str,
@@ -74,6 +86,7 @@ fn choose_in_repository(
     warnings: &mut Vec<String>,
 ) -> Result<Source, Errors> {
     let mut all: Vec<Contents<'_>> = groups.iter().map(|group| group.input.contents()).collect();
+    let is_resources = is_resources || has_only_address_pools(&all);
     let (mut candidates, mut errors) = (Vec::new(), Vec::new());
     for (Group { input, doubt, .. }, contents) in groups.iter().zip(&mut all) {
         let sources = contents.take_sources(is_resources).into_iter();

@@ -160,3 +160,38 @@ items:
     );
     assert_eq!((status, &*out), (FAILURE, ""), "{err}");
 }
+
+#[test]
+fn converts_address_pools() {
+    for version in ["v1beta1", "v1alpha1"] {
+        let pools = format!(
+            "\
+apiVersion: metallb.io/{version}
+kind: AddressPool
+metadata: {{name: lan, namespace: lb}}
+spec: {{protocol: layer2, addresses: [192.0.2.20-192.0.2.29]}}
+---
+apiVersion: metallb.io/{version}
+kind: AddressPool
+metadata: {{name: routed, namespace: lb}}
+spec: {{protocol: bgp, addresses: [198.51.100.0/24], bgpAdvertisements: [{{localPref: 7}}]}}
+"
+        );
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("pools.yaml"), &pools).unwrap();
+        for input in ["-", folder.path().to_str().unwrap()] {
+            let (status, out, err) = migrate(&["convert", input], &pools);
+            assert_eq!(status, SUCCESS, "{err}");
+            assert!(err.contains("[address-pools]"), "{err}");
+            assert_eq!(out.matches("kind: IPAddressPool").count(), 2, "{out}");
+            for part in ["kind: L2Advertisement", "localPref: 7", "namespace: lb"] {
+                assert!(out.contains(part), "{part} in {out}");
+            }
+            let (status, _, err) = migrate(&["convert", "-"], &out);
+            assert!(status == FAILURE && err.contains("[no-config]"), "{err}");
+        }
+        // The operator has generated its ConfigMap from the AddressPools.
+        let (_, out, err) = migrate(&["convert", "-"], &format!("{pools}---{CONFIG_MAP}"));
+        assert!(out.contains("name: my-pool"), "{err}");
+    }
+}
