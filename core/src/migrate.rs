@@ -122,13 +122,4 @@ impl BgpType {
             Self::Frr
         }
     }
-
-    /// The default of MetalLB's Helm chart.
-    fn default_of(release: Release) -> Self {
-        if release < Release::new(13, 10) {
-            Self::Native
-        } else {
-            Self::Frr
-        }
-    }
 }

@@ -4,6 +4,7 @@
 //! It is parsed again and compared with the configuration before it is written.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::net::IpAddr;
 
 use serde_json::Value;
 
@@ -81,6 +82,22 @@ pub(super) fn verify(config: &Config, resources: &[Value], mode: BgpType) -> Vec
     };
     let problem = |difference| MigrationProblem::error("not-equivalent", difference);
     differences.into_iter().map(problem).collect()
+}
+
+/// The peers that MetalLB's FRR and FRR-K8s modes reject, each with the rule that it breaks.
+fn broken_frr_rules(peers: &[Peer]) -> Vec<(IpAddr, &'static str)> {
+    let router = |peer: &Peer| (peer.my_asn, peer.router_id);
+    let (mut addresses, mut broken) = (HashSet::new(), Vec::new());
+    for peer in peers {
+        let address = peer.peer_address;
+        if peers.first().map(router) != Some(router(peer)) {
+            broken.push((address, "all peers need the same my-asn and router-id"));
+        }
+        if !addresses.insert(address) {
+            broken.push((address, "each peer needs a different address"));
+        }
+    }
+    broken
 }
 
 /// Checks for settings that the target release rejects or interprets differently than 0.12.
@@ -195,20 +212,8 @@ impl Checks<'_> {
     }
 
     fn frr(&mut self) {
-        let mut addresses = HashSet::new();
-        let peers = self.config.peers.clone();
-        let router = |peer: &Peer| (peer.my_asn, peer.router_id);
-        for peer in &peers {
-            let address = peer.peer_address;
-            let mut refuse = |reason| {
-                self.error("frr", format!("peer {address}: in FRR mode {reason}"));
-            };
-            if peers.first().map(router) != Some(router(peer)) {
-                refuse("all peers need the same my-asn and router-id");
-            }
-            if !addresses.insert(address) {
-                refuse("each peer needs a different address");
-            }
+        for (address, rule) in broken_frr_rules(&self.config.peers) {
+            self.error("frr", format!("peer {address}: in FRR mode {rule}"));
         }
         let echo = self
             .config
@@ -298,17 +303,35 @@ impl Checks<'_> {
         }
     }
 
+    /// Warns if the target's Helm chart uses another BGP implementation by default.
+    fn default_mode(&mut self) {
+        let (target, mode) = (self.options.target, self.mode);
+        let (default, name, value) = if target < Release::new(13, 10) {
+            (BgpType::Native, "native", "speaker.frr.enabled=true")
+        } else if target < Release::new(16, 0) {
+            (BgpType::Frr, "FRR", "speaker.frr.enabled=false")
+        } else {
+            (BgpType::Frr, "FRR-K8s", "frrk8s.enabled=false")
+        };
+        if mode == default {
+            return;
+        }
+        let reason = match broken_frr_rules(&self.config.peers).first() {
+            Some((_, rule)) if mode == BgpType::Native => format!(", because with FRR {rule}"),
+            _ => String::new(),
+        };
+        let message = format!(
+            "the Helm chart of MetalLB {target} uses {name} mode by default, but this configuration is for {mode} mode{reason} (set the Helm value {value}, or apply metallb-{}.yaml)",
+            mode.to_string().to_lowercase()
+        );
+        self.warn("bgp-mode", message);
+    }
+
     /// Warns of what the user needs to do besides applying the resources.
     fn environment(&mut self) {
         let target = self.options.target;
         if !self.config.peers.is_empty() {
-            let (mode, default) = (self.mode, BgpType::default_of(target));
-            if mode != default {
-                let message = format!(
-                    "MetalLB {target} uses {default} mode by default, but this configuration is for {mode} mode"
-                );
-                self.warn("bgp-mode", message);
-            }
+            self.default_mode();
             if target < Release::new(16, 0) {
                 let message =
                     format!("Kubernetes 1.36 and later refuses the BGPPeers of MetalLB {target}");

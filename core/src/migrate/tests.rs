@@ -359,3 +359,46 @@ fn differences_name_the_values_as_a_user_writes_them() {
         ]
     );
 }
+
+#[test]
+fn warning_names_the_default_mode_of_the_target_and_how_to_change_it() {
+    let router_ids = format!(
+        "peers: [{{{PEER}, router-id: 192.0.2.11}}, {{{}, router-id: 192.0.2.12}}]",
+        PEER.replace("2.1", "2.2")
+    );
+    let bfd = format!("peers: [{{{PEER}}}]\nbfd-profiles: [{{name: fast}}]");
+    for (text, target, parts) in [
+        (
+            &router_ids,
+            "0.16",
+            &[
+                "FRR-K8s mode by default",
+                "router-id",
+                "frrk8s.enabled=false",
+                "metallb-native.yaml",
+            ][..],
+        ),
+        (
+            &router_ids,
+            "0.15",
+            &["FRR mode by default", "speaker.frr.enabled=false"],
+        ),
+        (&router_ids, "0.13.9", &[]),
+        (
+            &bfd,
+            "0.13.9",
+            &[
+                "native mode by default",
+                "speaker.frr.enabled=true",
+                "metallb-frr.yaml",
+            ],
+        ),
+        (&bfd, "0.16", &[]),
+    ] {
+        let problems = convert(&config(text), &options(target, &[])).problems;
+        let warning = problems.iter().find(|problem| problem.code == "bgp-mode");
+        let message = warning.map_or("", |warning| &warning.message);
+        assert_eq!(message.is_empty(), parts.is_empty(), "{target}: {message}");
+        assert!(parts.iter().all(|part| message.contains(part)), "{message}");
+    }
+}
