@@ -82,8 +82,18 @@ fn each_move_names_its_nodes_and_its_cause() {
                 cluster.programs.stop(speaker, is_update).await;
                 cluster.wait(10).await;
                 assert_last_move(cluster, "service-1", away, cause).await;
+                let before = events(api, "service-1");
                 cluster.programs.start(speaker, is_update);
-                assert_last_move(cluster, "service-1", back, "node-returned").await;
+                if manifest == Manifest::Metallb {
+                    // Without handover, a new speaker cannot see which node has announced the IP.
+                    cluster.wait(3).await;
+                    assert_eq!(
+                        (neighbour(cluster), events(api, "service-1")),
+                        (owner, before)
+                    );
+                } else {
+                    assert_last_move(cluster, "service-1", back, "node-returned").await;
+                }
             }
 
             cluster.play(&Event::RollOut([0, 1])).await;
@@ -98,9 +108,28 @@ fn each_move_names_its_nodes_and_its_cause() {
 }
 
 #[test]
+fn speaker_that_is_back_before_its_ips_have_left_records_no_move() {
+    for manifest in [Manifest::ConfigMap, Manifest::Metallb] {
+        simulate(manifest, 3, async |cluster, api, owner| {
+            let speaker = cluster.programs.controllers.len() + owner;
+            cluster.programs.stop(speaker, false).await;
+            cluster.wait(1).await;
+            assert_eq!(neighbour(cluster), owner);
+            cluster.programs.start(speaker, false);
+            cluster.wait(20).await;
+            assert_eq!(events(api, "service-1"), [""; 0]);
+        });
+    }
+}
+
+#[test]
 fn newest_event_names_the_right_node_after_a_false_alarm_or_a_partition() {
-    for milliseconds in [2000, 20_000] {
-        simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {
+    for (manifest, milliseconds) in [
+        (Manifest::ConfigMap, 2000),
+        (Manifest::ConfigMap, 20_000),
+        (Manifest::Metallb, 20_000),
+    ] {
+        simulate(manifest, 3, async |cluster, api, owner| {
             assert!(interrupt(cluster, owner, milliseconds).await);
             let substitute = neighbour(cluster);
             cluster.wait(5).await;

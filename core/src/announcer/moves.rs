@@ -34,6 +34,7 @@ pub enum MoveCause {
     Drained,
     LinkDown,
     NoReadyPod,
+    PodReady,
     NodeReturned,
     ConfigurationChanged,
     #[default]
@@ -41,12 +42,13 @@ pub enum MoveCause {
 }
 
 impl MoveCause {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::NodeFailed,
         Self::SpeakerLeft,
         Self::Drained,
         Self::LinkDown,
         Self::NoReadyPod,
+        Self::PodReady,
         Self::NodeReturned,
         Self::ConfigurationChanged,
         Self::Unknown,
@@ -59,6 +61,7 @@ impl MoveCause {
             Self::Drained => "drained",
             Self::LinkDown => "link-down",
             Self::NoReadyPod => "no-ready-pod",
+            Self::PodReady => "pod-ready",
             Self::NodeReturned => "node-returned",
             Self::ConfigurationChanged => "configuration-changed",
             Self::Unknown => "unknown",
@@ -74,6 +77,9 @@ impl MoveCause {
             Self::Drained => format!("{from} was drained"),
             Self::LinkDown => format!("the link or the pod network of {from} went down"),
             Self::NoReadyPod => format!("{from} had no ready pod of the Service"),
+            Self::PodReady => {
+                format!("a pod of the Service became ready on {to}, which ranks first")
+            }
             Self::NodeReturned => format!("{to} became available, and ranks first"),
             Self::ConfigurationChanged => {
                 "the configuration, the Service or a Node changed".to_owned()
@@ -89,7 +95,8 @@ impl MoveCause {
             | Event::Revived
             | Event::Members(..)
             | Event::Drain(_)
-            | Event::Change(Change::Speakers(_) | Change::Endpoints(_)) => Self::NodeReturned,
+            | Event::Change(Change::Speakers(_)) => Self::NodeReturned,
+            Event::Change(Change::Endpoints(_)) => Self::PodReady,
             // A tick activates a configuration that had to wait.
             Event::Tick
             | Event::Change(Change::Config(_) | Change::Service(_) | Change::Node(_)) => {
@@ -124,7 +131,9 @@ impl Announcer {
     /// Finds the causes of the moves that an event has led to.
     pub(super) fn note_moves(&mut self, now: Instant, default: MoveCause, was_away: bool) {
         let default = match self.moves.configured_at {
-            Some(at) if now < at + SAME_CAUSE => MoveCause::ConfigurationChanged,
+            Some(at) if now < at + SAME_CAUSE && default != MoveCause::PodReady => {
+                MoveCause::ConfigurationChanged
+            }
             _ => default,
         };
         // A partitioned node takes all IPs, but no client follows it.
@@ -188,19 +197,22 @@ impl Announcer {
         self.moves.gained = gained;
     }
 
-    /// The node that has announced a Service while this speaker was away: the next candidate, unless its holdings disprove that.
+    /// The node that has announced a Service while this speaker was away, if there is evidence that the next candidate has taken over.
     fn substitute(&self, key: &ObjectKey) -> Option<Arc<str>> {
         let state = self.pools.state_of(self.services.get(key)?).ok()?;
         let mut candidates = self.election().candidates(state).into_iter();
         let next = candidates.find(|node| *node != self.params.node_name)?;
+        let has_just_started = state.service.moves.is_empty();
         // Speakers that start together take nothing over from each other.
-        if state.service.moves.is_empty() && !self.nodes.shared().has_ready_pod(&next) {
+        if has_just_started && !self.nodes.shared().has_ready_pod(&next) {
             return None;
         }
-        let holdings = self.nodes.row(&next).and_then(|row| row.holdings());
-        holdings
-            .is_none_or(|holdings| holdings.contains_key(&state.service.addresses[0]))
-            .then_some(next)
+        let has_taken_over = match self.nodes.row(&next).and_then(|row| row.holdings()) {
+            Some(holdings) => holdings.contains_key(&state.service.addresses[0]),
+            // A running speaker has heard that the others have declared it dead. A restarted one may be back before they have noticed.
+            None => !has_just_started,
+        };
+        has_taken_over.then_some(next)
     }
 
     /// Reports the moves since the last call.

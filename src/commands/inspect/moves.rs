@@ -35,17 +35,14 @@ impl Cluster {
         moves
     }
 
-    /// Since when a node announces the Service, and why.
+    /// Since when a node announces the Service, and why if that is known.
     pub(super) fn since_line(&self, node: &str) -> Option<String> {
         let last = self.moves.iter().find(|moved| moved.to == node)?;
         Some(match (&last.from, &last.why) {
             (Some(from), Some(why)) => {
                 format!("{}, when it took over from {from}: {why}", time(last))
             }
-            _ => format!(
-                "{}, when the Service or the speaker became ready",
-                time(last)
-            ),
+            _ => time(last),
         })
     }
 

@@ -104,6 +104,7 @@ fn speaker_metrics_match_0_12() {
             r#"ferrolb_layer2_moves_total{cause="no-ready-pod"} 0"#,
             r#"ferrolb_layer2_moves_total{cause="node-failed"} 0"#,
             r#"ferrolb_layer2_moves_total{cause="node-returned"} 0"#,
+            r#"ferrolb_layer2_moves_total{cause="pod-ready"} 0"#,
             r#"ferrolb_layer2_moves_total{cause="speaker-left"} 0"#,
             r#"ferrolb_layer2_moves_total{cause="unknown"} 0"#,
             r#"ferrolb_layer2_network{network="0.0.0.0/0"} 1"#,

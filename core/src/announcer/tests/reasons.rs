@@ -151,3 +151,15 @@ fn ipv4_mapped_address_is_ipv4() {
     host.handle(cluster("web", &["::ffff:10.0.1.1"]));
     assert_eq!(host.commands, [Command::Announce(ip("10.0.1.1"))]);
 }
+
+#[test]
+fn move_to_a_pod_that_became_ready_is_not_the_return_of_its_node() {
+    let mut host = Host::running();
+    host.handle(endpoints("web", &["!a", "b"]));
+    host.handle(local("web", &[&won_by("a", &["b"])]));
+    host.handle(endpoints("web", &["a", "b"]));
+    host.speaker.report_moves();
+    let (_, moves) = host.speaker.explain(&key("web")).unwrap().moves;
+    let (from, cause) = moves[0].from.clone().unwrap();
+    assert_eq!((&*from, cause.code()), ("b", "pod-ready"));
+}
