@@ -126,7 +126,8 @@ impl SharedView {
         let has_no_network = handicaps.has_no_network || self.has_no_network(node);
         Some(match (handicaps.reach, self.gossip.forwarding(node)) {
             _ if has_no_network => NodeReason::NoNetwork,
-            (Reach::No, _) => NodeReason::NoLink,
+            // No node has a link in the subnet of a routed IP.
+            (Reach::No, _) if best.reach != Reach::No => NodeReason::NoLink,
             (_, Some(Forwarding::Pending)) => NodeReason::Rebooted,
             (_, Some(Forwarding::Ready)) => NodeReason::NewLink,
             (_, None) => NodeReason::NewLinkOrReboot,

@@ -163,3 +163,31 @@ fn move_to_a_pod_that_became_ready_is_not_the_return_of_its_node() {
     let (from, cause) = moves[0].from.clone().unwrap();
     assert_eq!((&*from, cause.code()), ("b", "pod-ready"));
 }
+
+#[test]
+fn rebooted_node_lacks_a_link_only_if_another_node_has_one() {
+    use ferrolb_protocols::memberlist::{Forwarding, Networks, Reach};
+
+    use crate::reason::NodeReason;
+
+    for (networks_of_a, expected) in [
+        (Networks::default(), NodeReason::Rebooted),
+        (Networks::everywhere(Reach::Yes), NodeReason::NoLink),
+    ] {
+        let metadata = |networks, forwarding| Metadata {
+            networks: Some(networks),
+            forwarding: Some(forwarding),
+            ..Metadata::default()
+        };
+        let (mut host, _) = announced();
+        host.handle(member_list(Some(BTreeMap::from([
+            ("a".into(), metadata(networks_of_a, Forwarding::Ready)),
+            (
+                "b".into(),
+                metadata(Networks::default(), Forwarding::Pending),
+            ),
+        ]))));
+        let others = host.speaker.explain(&key("web")).unwrap().others;
+        assert_eq!(others, [("b".into(), expected)]);
+    }
+}
