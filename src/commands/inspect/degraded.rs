@@ -42,6 +42,12 @@ impl Cluster {
 
     fn unreachable_components(&self) -> impl Iterator<Item = Finding> {
         let down = self.nodes_down();
+        let config = self.controller.config();
+        let stale_routes = if config.is_some_and(|config| !config.peers.is_empty()) {
+            ". Routers can still send traffic there, until BFD or the BGP hold time ends its sessions"
+        } else {
+            ""
+        };
         let unreachable = self
             .components
             .iter()
@@ -50,7 +56,7 @@ impl Cluster {
             if down.contains(&*pod.node) {
                 let description = Description::warning(
                     "node-down",
-                    "seems to be down: its speaker has left memberlist and cannot be reached. Other nodes announce its IPs",
+                    format!("seems to be down: its speaker has left memberlist and cannot be reached{stale_routes}"),
                     "check the node's power and network, with `kubectl describe node`",
                 );
                 Finding::new(object("Node", "", &pod.node), description)

@@ -87,7 +87,7 @@ impl Cluster {
             announcers: announcers.collect(),
             knows_announcers: self.knows_announcers(),
         };
-        self.add_lines(&mut explanation, &layer2);
+        self.add_lines(&mut explanation, &layer2, &bgp);
         Some(explanation)
     }
 
@@ -133,8 +133,13 @@ impl Cluster {
             .collect()
     }
 
-    /// `announcers` are the nodes that announce the Service by layer 2.
-    fn add_lines(&self, explanation: &mut Explanation<'_>, announcers: &BTreeSet<Arc<str>>) {
+    /// `announcers` are the nodes that announce the Service by layer 2, and `advertisers` those that advertise it by BGP.
+    fn add_lines(
+        &self,
+        explanation: &mut Explanation<'_>,
+        announcers: &BTreeSet<Arc<str>>,
+        advertisers: &BTreeSet<Arc<str>>,
+    ) {
         let service = explanation.service;
         let mut add = |what: &str, text: String| explanation.lines.push((what.to_owned(), text));
         if !service.ingress.is_empty() {
@@ -273,10 +278,17 @@ impl Cluster {
         }
         if let Some(decision) = decision {
             for (peer, nodes) in decision.routers.iter().take(MAX_NODES) {
-                add(
-                    peer,
-                    format!("gets its route by BGP, from {}", names(nodes)),
-                );
+                // One speaker has derived this list from the sessions of the others. Only each node knows whether it has withdrawn the route.
+                let nodes: Vec<&String> = nodes
+                    .iter()
+                    .filter(|node| advertisers.contains(node.as_str()))
+                    .collect();
+                if !nodes.is_empty() {
+                    add(
+                        peer,
+                        format!("gets its route by BGP, from {}", names(&nodes)),
+                    );
+                }
             }
             if !decision.routers.is_empty() {
                 for text in BGP_UNKNOWNS {

@@ -325,3 +325,34 @@ fn advice_leaves_out_policies_that_are_ruled_out() {
     cluster.api_groups = vec!["cilium.io"];
     assert!(fix(&cluster).contains("policies"));
 }
+
+#[test]
+fn explain_lists_only_the_routes_that_nodes_advertise() {
+    let mut cluster = with_bgp("addresses: [198.51.100.0/24]");
+    let mut service = cluster.serve("default/web", None);
+    service["status"]["loadBalancer"]["ingress"] = json!([{"ip": "198.51.100.1"}]);
+    cluster.add(&service);
+    // The drained node-3 keeps its session, but has withdrawn the route.
+    for pod in ["speaker", "speaker-2"] {
+        cluster.announce(pod, "default/web", "198.51.100.1", "bgp");
+    }
+    let explanation = cluster.read(&["explain", "web"]);
+    let routes = details(&explanation, "10.0.0.9:179").concat();
+    assert!(routes.ends_with("from node-1, node-2"), "{routes}");
+}
+
+#[test]
+fn status_does_not_claim_that_traffic_has_left_a_dead_node() {
+    let mut cluster = three_speakers([Some(2), Some(2), None]);
+    for (peers, has_routers) in [("", false), (PEERS, true)] {
+        cluster.add(&config_map(
+            NAMESPACE,
+            "config",
+            &format!("{peers}{CONFIG}"),
+        ));
+        let status = cluster.read(&["status"]);
+        let message = message(&status, "node-down");
+        assert!(!message.contains("announce"), "{message}");
+        assert_eq!(message.contains("hold time"), has_routers, "{message}");
+    }
+}
