@@ -60,7 +60,7 @@ use events::Events;
 pub use events::events_dropped;
 pub use lease::Role;
 use objects::resource;
-pub(crate) use observe::{DEFAULT_NAMESPACE, why_not_ready};
+pub(crate) use observe::{DEFAULT_NAMESPACE, shell_word, why_not_ready};
 pub use observe::{DaemonSet, DryRun, LoggedError, Observer, Pod};
 use status::Pending;
 use watch::{FirstList, ObjectChanges, Watch};

@@ -159,6 +159,7 @@ impl Cluster {
             namespace: observer.namespace.clone(),
             connection: observer.flags.clone(),
         };
+        cluster.findings = cluster.remove_superseded_speakers();
         let changes = cluster.with_format_in_use(changes?);
         if with_our_manifest || !cluster.speakers_serve_decisions() {
             cluster.replay = Some(Replay::new(

@@ -463,7 +463,7 @@ fn reference(kind: &'static str, object: &Value) -> ObjectReference {
 }
 
 /// A text as one word of a shell command, in quotes if it needs them.
-fn shell_word(text: &str) -> String {
+pub(crate) fn shell_word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_./:@=-".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
         return text.to_owned();

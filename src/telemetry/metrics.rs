@@ -351,6 +351,7 @@ impl Speaker {
         let published = self.state.load_full();
         let (stats, announcements, _) = &*published;
         (state.has_config, state.is_config_stale) = (stats.config_loaded, stats.config_stale);
+        state.node = Some(self.node.to_string());
         state.is_drained = Some(stats.is_drained);
         state.handover = self.handover.load().as_deref().cloned();
         self.problems.fill(state);

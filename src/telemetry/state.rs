@@ -20,6 +20,8 @@ use serde::{Deserialize, Serialize};
 pub struct ComponentState {
     /// FerroLB's version. `None`: the component is MetalLB's.
     pub version: Option<String>,
+    /// The speaker's node. A request for the pod of another Node with the same IP reaches this speaker, too.
+    pub node: Option<String>,
     /// Whether a configuration is active, perhaps not the newest.
     pub has_config: bool,
     /// Whether the newest configuration is rejected or deleted.

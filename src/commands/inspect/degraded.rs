@@ -7,7 +7,7 @@ use ferrolb_core::reason::Description;
 use ferrolb_core::text::list;
 
 use super::{Cluster, Component, Finding, object};
-use crate::kubernetes::Pod;
+use crate::kubernetes::{Pod, shell_word};
 
 const DEFAULT_GOSSIP_PORT: &str = "7946";
 
@@ -16,6 +16,37 @@ impl Cluster {
         self.speakers()
             .flat_map(|speaker| speaker.pod.address.parse())
             .collect()
+    }
+
+    /// Removes the pods in whose place the speaker of another node has replied, and returns a finding for each.
+    pub(super) fn remove_superseded_speakers(&mut self) -> Vec<Finding> {
+        let nodes: BTreeSet<String> = self
+            .speakers()
+            .map(|speaker| speaker.pod.node.to_string())
+            .collect();
+        let mut findings = Vec::new();
+        self.components.retain(|Component { pod, state, .. }| {
+            let replying = state.node.as_ref();
+            let Some(other) = replying.filter(|node| **node != *pod.node && nodes.contains(*node))
+            else {
+                return true;
+            };
+            let description = Description::warning(
+                "duplicate-node-ip",
+                format!(
+                    "has the same IP {} as node {other}, whose speaker replies there",
+                    pod.address
+                ),
+                format!(
+                    "if the node was renamed, delete the old Node: kubectl delete{} node {}",
+                    self.connection,
+                    shell_word(&pod.node)
+                ),
+            );
+            findings.push(Finding::new(object("Node", "", &pod.node), description));
+            false
+        });
+        findings
     }
 
     /// How many members each reachable speaker sees.

@@ -34,7 +34,7 @@ impl Cluster {
             findings.append(&mut self.vips.findings);
             findings.extend(self.unread_settings(observer, config_map.key.name()).await);
         }
-        self.findings = findings;
+        self.findings.extend(findings);
         self.findings
             .extend(self.missing_components(observer, !is_preflight).await);
         self.findings.extend(self.problems_of_backends());

@@ -356,3 +356,33 @@ fn status_does_not_claim_that_traffic_has_left_a_dead_node() {
         assert_eq!(message.contains("hold time"), has_routers, "{message}");
     }
 }
+
+#[test]
+fn speaker_of_a_renamed_node_is_not_a_second_announcer() {
+    let announced = json!({"service": "default/web", "ip": "192.0.2.1", "protocol": "layer2", "isEffective": true});
+    let state =
+        json!({"version": "0.1.0", "node": "node-2", "hasConfig": true, "announced": [announced]});
+    let metric = r#"metallb_speaker_announced{ip="192.0.2.1",node="node-2",protocol="layer2",service="default/web"} 1"#;
+    for serves_state in [true, false] {
+        let mut cluster = three_speakers([Some(2); 3]);
+        let silent = cluster.metrics.clone();
+        cluster.serve("default/web", Some("192.0.2.1"));
+        cluster.metrics = silent;
+        // node-3 is the former name of node-2.
+        for pod in ["speaker-2", "speaker-3"] {
+            cluster.report(pod, "ferrolb_build_info{version=\"0.1.0\"} 1");
+            cluster.report(pod, metric);
+            if serves_state {
+                cluster.routes.insert(format!("{pod}/state"), state.clone());
+            }
+        }
+        let status = cluster.read(&["status"]);
+        assert_eq!(codes(&status), ["duplicate-node-ip"]);
+        let fix = status["problems"][0]["fix"].as_str().unwrap();
+        assert!(fix.ends_with("kubectl delete node node-3"), "{fix}");
+        assert_eq!(
+            cluster.read(&["explain", "web"])["announcedBy"],
+            json!(["node-2"])
+        );
+    }
+}

@@ -33,6 +33,9 @@ pub(super) fn parse(text: &str) -> (ComponentState, ElectionInputs) {
                 .filter(|vrf| !["", "default"].contains(&&**vrf))
                 .map(Into::into),
         };
+        if name == metric::SPEAKER_ANNOUNCED {
+            metrics.node = Some(label("node"));
+        }
         match name {
             metric::SPEAKER_ANNOUNCED => metrics.announced.push(Announced {
                 service: match label("service").split_once('/') {
