@@ -383,6 +383,10 @@ impl Controller {
                 ConfigLocation::Namespace(name, idle.unwrap_or_default())
             }),
         };
+        let finalizers_of = |key: &ObjectKey| {
+            let tracked = self.services.get(key);
+            tracked.map_or(&[][..], |tracked| &tracked.service.pending_finalizers)
+        };
         let mut problems = self.refusals();
         for tracked in self.services.values() {
             let is_ours = self.is_ours(&tracked.service);
@@ -390,9 +394,13 @@ impl Controller {
             let addresses = self.allocator.addresses(&tracked.service.key);
             let addresses = is_ours.then(|| addresses.unwrap_or_default());
             let reasons = general.chain(tracked.problems(addresses));
-            problems.extend(reasons.map(|reason| Problem {
-                about: tracked.service.reference(),
-                reason: reason.in_configuration(place.as_ref()),
+            problems.extend(reasons.map(|reason| {
+                Problem {
+                    about: tracked.service.reference(),
+                    reason: reason
+                        .in_configuration(place.as_ref())
+                        .with_deleted_holder(finalizers_of),
+                }
             }));
         }
         problems.into_iter()

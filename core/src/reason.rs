@@ -15,7 +15,8 @@ use std::time::Duration;
 use ferrolb_compat::go::quote::quote;
 use serde::{Deserialize, Serialize};
 
-use crate::view::{KubernetesEvent, ObjectReference};
+use crate::text::excerpt;
+use crate::view::{KubernetesEvent, ObjectKey, ObjectReference};
 
 mod allocation;
 mod annotations;
@@ -167,6 +168,11 @@ pub trait Describe: Any + fmt::Debug + Send + Sync + DynEq {
         String::new()
     }
 
+    /// The Services that have the IP which this Service waits for.
+    fn holders(&self) -> &[ObjectKey] {
+        &[]
+    }
+
     /// The reason without the details whose change deserves no new Event. For example, thousands of Services may wait for one IP, and
     /// its holder does not matter to them. `None`: every change does, because users follow the advice and need to see what is still wrong.
     fn without_details(&self) -> Option<Reason> {
@@ -205,11 +211,14 @@ pub enum ConfigLocation {
 pub struct Reason {
     inner: Arc<dyn Describe>,
     location: Option<Arc<ConfigLocation>>,
+    deleted_holder: Option<Arc<DeletedHolder>>,
 }
 
 impl PartialEq for Reason {
     fn eq(&self, other: &Self) -> bool {
-        self.is_same_problem(other) && self.location == other.location
+        self.is_same_problem(other)
+            && self.location == other.location
+            && self.deleted_holder == other.deleted_holder
     }
 }
 
@@ -220,6 +229,7 @@ impl Reason {
         Self {
             inner: Arc::new(reason),
             location: None,
+            deleted_holder: None,
         }
     }
 
@@ -264,6 +274,9 @@ impl Reason {
 
     /// How to correct the problem, or empty.
     pub fn fix(&self) -> String {
+        if let Some(holder) = &self.deleted_holder {
+            return holder.advice();
+        }
         let advice = self.inner.advice();
         match (self.location(), self.inner.classification().remedy) {
             (Some(ConfigLocation::Rejected(object)), _) => {
@@ -305,6 +318,27 @@ impl Reason {
         }
     }
 
+    /// Adds that only a pending deletion keeps the IP in use, if all its holders wait for finalizers.
+    pub(crate) fn with_deleted_holder<'a>(
+        self,
+        finalizers_of: impl Fn(&ObjectKey) -> &'a [String],
+    ) -> Self {
+        let holders = self.inner.holders();
+        let are_deleted = holders
+            .iter()
+            .all(|holder| !finalizers_of(holder).is_empty());
+        let deleted_holder = holders.first().filter(|_| are_deleted).map(|holder| {
+            Arc::new(DeletedHolder {
+                service: holder.clone(),
+                finalizer: excerpt(&finalizers_of(holder)[0]),
+            })
+        });
+        Self {
+            deleted_holder,
+            ..self
+        }
+    }
+
     /// Compares two reasons regardless of where the configuration is.
     fn is_same_problem(&self, other: &Self) -> bool {
         (*self.inner).equals(&*other.inner as &dyn Any)
@@ -321,7 +355,7 @@ impl Reason {
     fn replaced_by(&self, other: Option<Self>) -> Self {
         Self {
             inner: other.map_or_else(|| self.inner.clone(), |other| other.inner),
-            location: self.location.clone(),
+            ..self.clone()
         }
     }
 }
@@ -329,6 +363,9 @@ impl Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.inner.message())?;
+        if let Some(holder) = &self.deleted_holder {
+            write!(f, "; {holder}")?;
+        }
         if let Some(ConfigLocation::Namespace(_, idle)) = self.location() {
             for advertisement in idle {
                 write!(f, "; {advertisement}")?;

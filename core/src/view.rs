@@ -103,8 +103,8 @@ pub struct Service {
     pub allocated_from: Option<String>,
     /// Whether kube-vip has put the address on a node.
     pub is_on_kube_vip: bool,
-    /// Whether the Service is deleted, and still has the finalizer [`CLEANUP_FINALIZER`].
-    pub awaits_cleanup: bool,
+    /// The finalizers that the Service waits for. Empty unless it is being deleted.
+    pub pending_finalizers: Vec<String>,
     /// The first few unknown annotations that look like MetalLB's, and those in [`FOREIGN_ANNOTATIONS`] whose MetalLB equivalent is not set.
     pub unknown_annotations: Vec<String>,
     /// Whether `spec.ipFamilyPolicy` is `PreferDualStack`.

@@ -71,9 +71,8 @@ pub(crate) fn service(service: Service) -> view::Service {
     let load_balancer = service.status.unwrap_or_default().load_balancer;
     let ingress = load_balancer.unwrap_or_default().ingress;
     let ingress = ingress.into_iter().flatten();
-    let mut finalizers = service.metadata.finalizers.iter().flatten();
-    let awaits_cleanup = service.metadata.deletion_timestamp.is_some()
-        && finalizers.any(|name| name == view::CLEANUP_FINALIZER);
+    let is_deleted = service.metadata.deletion_timestamp.is_some();
+    let pending_finalizers = service.metadata.finalizers.filter(|_| is_deleted);
     let mut annotations = service.metadata.annotations.unwrap_or_default();
     let is_requested = |name: &str| {
         let has = |prefix| annotations.contains_key(&format!("{prefix}{name}"));
@@ -126,7 +125,7 @@ pub(crate) fn service(service: Service) -> view::Service {
         needs_no_endpoint: without_endpoints.is_some_and(|value| value == "true"),
         move_to: move_to.map(Into::into),
         is_on_kube_vip: annotations.contains_key("kube-vip.io/vipHost"),
-        awaits_cleanup,
+        pending_finalizers: pending_finalizers.unwrap_or_default(),
         allocated_from: shown.and_then(|name| annotations.remove(&name)),
         unknown_annotations: annotations
             .into_keys()

@@ -1213,7 +1213,7 @@ fn reads_services_of_all_api_versions() {
             move_to: Some("node-2".into()),
             allocated_from: Some("old".to_owned()),
             is_on_kube_vip: false,
-            awaits_cleanup: false,
+            pending_finalizers: Vec::new(),
             unknown_annotations: vec!["metallb.universe.tf/allow-share-ip".to_owned()],
             prefers_dual_stack: true,
             is_load_balancer: true,

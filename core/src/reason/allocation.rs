@@ -16,6 +16,7 @@ use crate::config::pool_index::PoolError;
 use crate::ip::{FamilyError, IpFamily, Quoted};
 use crate::ip_conflicts::IpOwner;
 use crate::text::{list, reasons_of_each};
+use crate::view::ObjectKey;
 
 const ONE_POOL_FOR_BOTH: &str =
     "put addresses of both families into one pool, or set ipFamilyPolicy: SingleStack";
@@ -63,10 +64,7 @@ impl Describe for NoFreeAddress {
         if self.pools.is_empty() {
             return "add an address pool".to_owned();
         }
-        let conflict = reasons().find_map(|why| match why {
-            PoolReason::InUse(conflict) => Some(conflict),
-            _ => None,
-        });
+        let conflict = self.conflict();
         // The sharing keys are the same, so the user wants to share.
         let wants_sharing = conflict
             .and_then(Reason::get::<AddressInUse>)
@@ -92,6 +90,11 @@ impl Describe for NoFreeAddress {
         }
     }
 
+    fn holders(&self) -> &[ObjectKey] {
+        self.conflict()
+            .map_or(&[], |conflict| conflict.inner.holders())
+    }
+
     fn without_details(&self) -> Option<Reason> {
         self.map_conflicts(Reason::without_details)
     }
@@ -102,6 +105,14 @@ impl Describe for NoFreeAddress {
 }
 
 impl NoFreeAddress {
+    /// The sharing conflict of the first pool that has one.
+    fn conflict(&self) -> Option<&Reason> {
+        self.pools.iter().find_map(|(_, why)| match why {
+            PoolReason::InUse(conflict) => Some(conflict),
+            _ => None,
+        })
+    }
+
     /// Replaces the sharing conflicts of all pools. `None`: there are none.
     fn map_conflicts(&self, replace: fn(&Reason) -> Reason) -> Option<Reason> {
         if !self

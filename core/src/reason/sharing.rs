@@ -49,6 +49,10 @@ impl Describe for AddressInUse {
         }
     }
 
+    fn holders(&self) -> &[ObjectKey] {
+        &self.holders
+    }
+
     fn without_details(&self) -> Option<Reason> {
         Some(Reason::new(Self {
             holders: Vec::new(),
@@ -130,10 +134,42 @@ impl Describe for PortInUse {
         "use another port or address".to_owned()
     }
 
+    fn holders(&self) -> &[ObjectKey] {
+        std::slice::from_ref(&self.by)
+    }
+
     fn without_details(&self) -> Option<Reason> {
         Some(Reason::new(Self {
             by: ObjectKey::default(),
             ..self.clone()
         }))
+    }
+}
+
+/// A Service that is being deleted, and keeps its IP until its finalizers are removed.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct DeletedHolder {
+    pub(super) service: ObjectKey,
+    /// The first of them.
+    pub(super) finalizer: String,
+}
+
+impl DeletedHolder {
+    pub(super) fn advice(&self) -> String {
+        format!(
+            "wait until Service {} is gone, or remove its finalizer if no controller handles that any more",
+            self.service
+        )
+    }
+}
+
+impl Display for DeletedHolder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { service, finalizer } = self;
+        write!(
+            f,
+            "{service} is being deleted, and waits for the finalizer {}",
+            quote(finalizer)
+        )
     }
 }

@@ -2,9 +2,10 @@
 
 use ferrolb_core::reason::{Description, Severity};
 use ferrolb_core::view::CLEANUP_FINALIZER;
+use serde_json::json;
 
 use super::{Cluster, Finding};
-use crate::kubernetes::DaemonSet;
+use crate::kubernetes::{DaemonSet, shell_word};
 
 /// The name prefix of the DaemonSets that k3s's ServiceLB creates, one for each Service.
 const SERVICELB: &str = "svclb-";
@@ -95,26 +96,29 @@ impl Cluster {
             .map(move |service| Finding::new(service.reference(), description.clone()))
     }
 
-    /// While ServiceLB runs, it removes the finalizer itself.
+    /// The Services that are being deleted. While ServiceLB runs, it removes its own finalizer.
     fn stuck_deletions(&self) -> impl Iterator<Item = Finding> {
-        let is_abandoned = !self.has_servicelb();
-        let patch = format!(
-            r#"{{"metadata":{{"$deleteFromPrimitiveList/finalizers":["{CLEANUP_FINALIZER}"]}}}}"#
-        );
-        self.services
-            .values()
-            .filter(move |service| is_abandoned && service.awaits_cleanup)
-            .map(move |service| {
-                let (namespace, name) = (service.key.namespace(), service.key.name());
-                let description = Description::warning(
-                    "stuck-finalizer",
-                    format!("is deleted, but keeps its IP while it waits for the finalizer {CLEANUP_FINALIZER} of another load balancer, such as k3s's ServiceLB"),
-                    format!(
-                        "if that load balancer is disabled, remove the finalizer: kubectl patch{} -n {namespace} service {name} -p '{patch}'",
-                        self.connection
-                    ),
-                );
-                Finding::new(service.reference(), description)
-            })
+        let has_servicelb = self.has_servicelb();
+        self.services.values().filter_map(move |service| {
+            let mut finalizers = service.pending_finalizers.iter();
+            let finalizer = finalizers.find(|name| !has_servicelb || *name != CLEANUP_FINALIZER)?;
+            let owner = if finalizer == CLEANUP_FINALIZER {
+                "the other load balancer, such as k3s's ServiceLB, is disabled"
+            } else {
+                "the controller that added it no longer runs"
+            };
+            let patch = json!({"metadata": {"$deleteFromPrimitiveList/finalizers": [finalizer]}});
+            let (namespace, name) = (service.key.namespace(), service.key.name());
+            let description = Description::warning(
+                "stuck-finalizer",
+                format!("is being deleted, and waits for the finalizer {finalizer}"),
+                format!(
+                    "if {owner}, remove the finalizer: kubectl patch{} -n {namespace} service {name} -p {}",
+                    self.connection,
+                    shell_word(&patch.to_string())
+                ),
+            );
+            Some(Finding::new(service.reference(), description))
+        })
     }
 }

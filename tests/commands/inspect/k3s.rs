@@ -71,7 +71,7 @@ fn deleted_service_that_waits_for_servicelb_is_named() {
     let mut service = cluster.serve("shop/web", Some("192.0.2.1"));
     for (finalizer, deleted_at, is_stuck) in [
         (FINALIZER, None, false),
-        ("example.com/backup", Some("2026-01-01T00:00:00Z"), false),
+        ("example.com/backup", Some("2026-01-01T00:00:00Z"), true),
         (FINALIZER, Some("2026-01-01T00:00:00Z"), true),
     ] {
         service["metadata"]["finalizers"] = json!([finalizer]);

@@ -386,3 +386,35 @@ fn speaker_of_a_renamed_node_is_not_a_second_announcer() {
         );
     }
 }
+
+#[test]
+fn successor_of_a_deleted_service_is_told_about_the_finalizer() {
+    let sharing = json!({"metallb.universe.tf/allow-shared-ip": "key"});
+    for (request, annotations, code) in [
+        (Some("192.0.2.1"), json!({}), "address-in-use"),
+        (Some("192.0.2.1"), sharing, "port-in-use"),
+        (None, json!({}), "no-free-address"),
+    ] {
+        let mut cluster = Cluster::new(NAMESPACE);
+        let config = CONFIG.replace("-192.0.2.9", "/32");
+        cluster.add(&config_map(NAMESPACE, "config", &config));
+        let mut new = cluster.serve("default/new", None);
+        new["spec"]["loadBalancerIP"] = json!(request);
+        new["metadata"]["annotations"] = annotations.clone();
+        cluster.add(&new);
+        let mut old = cluster.serve("default/old", Some("192.0.2.1"));
+        old["metadata"]["annotations"] = annotations;
+        old["metadata"]["finalizers"] = json!(["example.com/cleanup"]);
+        for deleted_at in [None, Some("2026-01-01T00:00:00Z")] {
+            old["metadata"]["deletionTimestamp"] = json!(deleted_at);
+            cluster.add(&old);
+            let explanation = cluster.read(&["explain", "new"]);
+            assert_eq!(codes(&explanation), [code]);
+            let problem = &explanation["problems"][0];
+            for (field, part) in [("message", "example.com/cleanup"), ("fix", "finalizer")] {
+                let has_part = problem[field].as_str().unwrap().contains(part);
+                assert_eq!(has_part, deleted_at.is_some(), "{problem}");
+            }
+        }
+    }
+}

@@ -616,3 +616,23 @@ fn reports_settings_of_later_releases() {
     fixture.configure(POOLS);
     assert_eq!(fixture.controller.problems().count(), 0);
 }
+
+#[test]
+fn deletion_of_the_holder_is_a_new_event() {
+    let mut fixture =
+        Fixture::running("address-pools: [{name: p, protocol: layer2, addresses: [10.0.0.0/24]}]");
+    let [mut old, mut new] = ["old", "new"].map(|name| Service {
+        load_balancer_ip: "10.0.0.7".to_owned(),
+        ..service(name)
+    });
+    fixture.put(&mut old);
+    fixture.put(&mut new);
+    assert_warning(&mut fixture, "address-in-use", &["use another address"]);
+    old.pending_finalizers = vec!["example.com/cleanup".to_owned()];
+    fixture.put(&mut old);
+    assert_warning(
+        &mut fixture,
+        "address-in-use",
+        &["default/old is being deleted", "example.com/cleanup"],
+    );
+}
