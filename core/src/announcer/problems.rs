@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ferrolb_compat::Format;
 use ferrolb_protocols::bgp::PeerKey;
 use ferrolb_protocols::layer2::Problem as Found;
 use ferrolb_protocols::memberlist::EVERYWHERE;
@@ -134,9 +135,11 @@ impl Announcer {
             return None;
         }
         if !has_endpoint {
+            let are_terminating = !endpoints.any && entry.endpoints.by(Format::Resources).any;
             return Some(Reason::new(reason::NoEndpoint {
                 addresses: addresses.to_vec(),
                 why: match (entry.endpoints.exist, service.has_selector) {
+                    (true, _) if are_terminating => EndpointReason::Terminating,
                     (true, _) => EndpointReason::NotReady,
                     (false, true) => EndpointReason::NoPod,
                     (false, false) => EndpointReason::NoSelector,

@@ -60,7 +60,11 @@ impl Describe for NoEndpoint {
     fn message(&self) -> String {
         let why = match self.why {
             EndpointReason::NotReady => "the pods are not ready",
-            EndpointReason::NoPod => "no pod has the labels of the selector",
+            EndpointReason::Terminating => "the only pods that still serve are terminating",
+            // Pods without an IP are no endpoints, and Endpoints objects omit terminating ones.
+            EndpointReason::NoPod => {
+                "the selector matches no pod, or only pending or terminating ones"
+            }
             EndpointReason::NoSelector => "the Service has no selector",
         };
         format!(
@@ -73,6 +77,9 @@ impl Describe for NoEndpoint {
         match self.why {
             EndpointReason::NotReady => {
                 "see the Events of the pods, and whether their nodes are ready"
+            }
+            EndpointReason::Terminating => {
+                "let a new pod become ready before the last one is deleted, or use custom resources, with which a terminating pod counts while it serves"
             }
             EndpointReason::NoPod => {
                 "compare the selector with the labels of the pods in this namespace"
@@ -89,6 +96,8 @@ impl Describe for NoEndpoint {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndpointReason {
     NotReady,
+    /// Only with the ConfigMap, as in MetalLB 0.12.
+    Terminating,
     NoPod,
     NoSelector,
 }

@@ -322,6 +322,9 @@ impl Backends {
             counts.or_else(|| closest_pods(&self.service, &self.pods, self.elsewhere.first()));
         let not_ready = pods.iter().filter_map(|pod| {
             let name = text(&pod["metadata"]["name"]);
+            if pod["metadata"]["deletionTimestamp"].is_string() {
+                return Some(format!("{name} is terminating"));
+            }
             Some(format!("{name} is not ready: {}", why_not_ready(pod)?))
         });
         let about_pods = counts.into_iter().chain(not_ready.take(MAX_PODS));

@@ -418,3 +418,17 @@ fn successor_of_a_deleted_service_is_told_about_the_finalizer() {
         }
     }
 }
+
+#[test]
+fn explain_names_a_terminating_pod() {
+    let mut cluster = never_answered(Outcome::Refused);
+    let mut backend = pod("default", "web");
+    backend["metadata"]["labels"] = json!({"app": "web"});
+    backend["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+    cluster.add(&backend);
+    let explanation = cluster.read(&["explain", "web"]);
+    assert_eq!(
+        details(&explanation, "pods"),
+        ["Pod web", "web is terminating"]
+    );
+}

@@ -155,3 +155,16 @@ fn status_that_the_configuration_does_not_allow_is_a_problem() {
     host.handle(cluster("web", &["10.0.1.1"]));
     assert_problems(&host, &[]);
 }
+
+#[test]
+fn terminating_pod_is_told_from_one_that_is_not_ready() {
+    for (pods, is_terminating) in [(&["!a"][..], false), (&["~a"], true), (&["!a", "~b"], true)] {
+        let mut host = Host::running();
+        host.handle(speakers(&["a"]));
+        host.handle(endpoints("web", pods));
+        host.handle(cluster("web", &["10.0.1.1"]));
+        assert_problems(&host, &["Service default/web no-endpoint"]);
+        let message = host.speaker.problems().next().unwrap().message();
+        assert_eq!(message.contains("terminating"), is_terminating, "{message}");
+    }
+}
