@@ -261,6 +261,14 @@ impl Cluster {
             .filter(|component| component.pod.is_speaker)
     }
 
+    /// Whether the speakers run without memberlist, as those of minikube's add-on do.
+    fn lacks_memberlist(&self) -> bool {
+        // The options can also come from `envFrom`, which the pod does not show.
+        let has_it =
+            |speaker: &Component| speaker.pod.uses_memberlist() || speaker.state.members.is_some();
+        self.speakers().next().is_some() && !self.speakers().any(has_it)
+    }
+
     fn speaker_on(&self, node: &str) -> anyhow::Result<&Component> {
         self.speakers()
             .find(|speaker| *speaker.pod.node == *node)

@@ -238,12 +238,17 @@ impl Programs {
         let host = node.unwrap_or(self.created % self.kubelets.len());
         let mut args = container.args.clone();
         args.extend(self.flags.iter().map(ToString::to_string));
+        let variable = |(name, value): &(String, Option<String>)| match value {
+            Some(value) => json!({"name": name, "value": value}),
+            None => json!({"name": name, "valueFrom": {}}),
+        };
+        let env: Vec<Value> = container.env.iter().map(variable).collect();
         let pod = json!({
             "metadata": {"labels": {"app": "metallb", "component": component}},
             "spec": {
                 "nodeName": super::node_name(host),
                 "serviceAccountName": component,
-                "containers": [{"name": component, "image": "ferrolb:test", "args": args}],
+                "containers": [{"name": component, "image": "ferrolb:test", "args": args, "env": env}],
             },
             "status": {"podIP": address, "conditions": [{"type": "Ready", "status": "False"}]},
         });

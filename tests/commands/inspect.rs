@@ -15,6 +15,7 @@ use ferrolb_protocols::layer2::client::Outcome;
 use serde_json::{Value, json};
 
 mod command_line;
+mod distributions;
 mod k3s;
 mod metallb;
 mod stalled;
@@ -374,13 +375,17 @@ fn config_map(namespace: &str, name: &str, config: &str) -> Value {
 }
 
 fn pod(namespace: &str, name: &str) -> Value {
+    let memberlist = json!([
+        {"name": "METALLB_ML_LABELS", "value": "component=speaker"},
+        {"name": "METALLB_ML_BIND_ADDR", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}},
+    ]);
     json!({
         "kind": "Pod",
         "metadata": {"namespace": namespace, "name": name},
         "spec": {
             "nodeName": "node-1",
             "serviceAccountName": name,
-            "containers": [{"name": name, "image": "ferrolb:v0.1.0", "args": ["--config=config"]}],
+            "containers": [{"name": name, "image": "ferrolb:v0.1.0", "args": ["--config=config"], "env": memberlist}],
         },
         "status": {"podIP": "192.0.2.100", "conditions": [{"type": "Ready", "status": "True"}]},
     })

@@ -114,9 +114,13 @@ impl Cluster {
             .speakers()
             .find_map(|speaker| speaker.pod.flag("ml-bindport"));
         let port = port.unwrap_or(DEFAULT_GOSSIP_PORT);
-        let advice = format!(
-            "allow TCP and UDP port {port} between the nodes; if that is so, restart all speakers, because their keys may differ"
-        );
+        let advice = if self.lacks_memberlist() {
+            "see in the logs of these speakers whether they reach the API server".to_owned()
+        } else {
+            format!(
+                "allow TCP and UDP port {port} between the nodes; if that is so, restart all speakers, because their keys may differ"
+            )
+        };
         let mut findings = Vec::new();
         let mut blamed = BTreeSet::new();
         for (key, ip, nodes) in self.announcers("layer2") {

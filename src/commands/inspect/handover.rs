@@ -15,6 +15,8 @@ const CAPABILITY: &str = "NET_ADMIN";
 
 const CHOOSE_FAST: &str = "for half a second, set `gossip.fast-detection: true`, with which a short outage resets connections";
 
+const WITHOUT_MEMBERLIST: &str = "failover        40 s or more, when Kubernetes has noticed the failure, because memberlist is disabled";
+
 pub(super) fn connections_text(count: u32) -> String {
     match count {
         1 => "1 open connection".to_owned(),
@@ -86,6 +88,9 @@ impl Cluster {
     }
 
     fn why_slow(&self) -> Option<&str> {
+        if self.lacks_memberlist() && self.handover_states().next().is_some() {
+            return Some("memberlist is disabled");
+        }
         let mut states = self.handover_states();
         states.find_map(|(_, state)| state.why_slow.as_deref())
     }
@@ -103,7 +108,9 @@ impl Cluster {
             None => format!("active, {} on former nodes", connections_text(remaining)),
         };
         writeln!(out, "handover        {text}")?;
-        if let Some(why) = self.why_slow() {
+        if self.lacks_memberlist() {
+            writeln!(out, "{WITHOUT_MEMBERLIST}")?;
+        } else if let Some(why) = self.why_slow() {
             let why = if inactive.is_some() {
                 "handover is inactive"
             } else {
@@ -165,7 +172,9 @@ impl Cluster {
         let runs_handover = self
             .speakers()
             .any(|speaker| speaker.state.handover.is_some());
-        if !runs_handover
+        if !runs_handover && self.lacks_memberlist() {
+            writeln!(text, "{WITHOUT_MEMBERLIST}")?;
+        } else if !runs_handover
             && wants_handover
             && config.is_none_or(|config| config.settings.fast_detection.is_none())
         {

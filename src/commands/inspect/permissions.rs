@@ -5,7 +5,7 @@ use ferrolb_core::config::Config;
 use ferrolb_core::reason::Description;
 
 use super::{Cluster, Finding, object};
-use crate::kubernetes::Observer;
+use crate::kubernetes::{Observer, Pod};
 
 /// The required permissions. Each entry has whether it is for the speaker, the verb, and the resources, of which any one is enough.
 const PERMISSIONS: [(bool, &str, &[&str]); 9] = [
@@ -28,6 +28,25 @@ const PERMISSIONS: [(bool, &str, &[&str]); 9] = [
 const NAMESPACED: [&str; 4] = ["pods", "configmaps", "ipaddresspools.metallb.io", "secrets"];
 
 impl Cluster {
+    /// Whether a component needs a resource with its options and the active configuration. The RBAC of MetalLB 0.12 has no namespaces, and
+    /// that of minikube's add-on no pods.
+    fn uses(&self, pod: &Pod, resource: &str) -> bool {
+        match resource {
+            "namespaces" => self
+                .controller
+                .config()
+                .is_some_and(Config::needs_namespaces),
+            "pods" => pod.lists_speakers(),
+            "secrets" => {
+                let source = self.controller.active_source();
+                let resources = source.and_then(|source| source.resources.as_deref());
+                let mut resources = resources.into_iter().flatten();
+                resources.any(|peer| peer["spec"]["passwordSecret"]["name"].is_string())
+            }
+            _ => true,
+        }
+    }
+
     /// # Errors
     /// The API server rejects the access review.
     pub(super) async fn missing_permissions(
@@ -35,8 +54,6 @@ impl Cluster {
         observer: &Observer,
     ) -> anyhow::Result<Vec<Finding>> {
         let config = self.controller.config();
-        // MetalLB 0.12's RBAC does not include namespaces.
-        let needs_namespaces = config.is_some_and(Config::needs_namespaces);
         let sources: &[&'static [&'static str]] = match config.map(|config| config.format) {
             Some(Format::Resources) => &[&["ipaddresspools.metallb.io"], &["secrets"]],
             Some(Format::ConfigMap) => &[&["configmaps"]],
@@ -52,7 +69,7 @@ impl Cluster {
         for (is_speaker, verb, resources) in needed {
             let mut pods = self.components.iter().map(|component| &component.pod);
             let pod = pods.find(|pod| pod.is_speaker == is_speaker);
-            let Some(pod) = pod.filter(|_| needs_namespaces || resources != ["namespaces"]) else {
+            let Some(pod) = pod.filter(|pod| self.uses(pod, resources[0])) else {
                 continue;
             };
             let mut is_permitted = false;

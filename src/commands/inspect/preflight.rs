@@ -126,7 +126,9 @@ impl Cluster {
     /// The first permission that the controller lacks to take the pods of a dead node out of their Services.
     async fn slow_failover(&self, observer: &Observer) -> anyhow::Result<Option<Finding>> {
         let config = self.controller.config();
-        let is_wanted = config.is_none_or(|config| config.settings.dead_nodes);
+        // Only memberlist tells that a node is dead.
+        let is_wanted =
+            config.is_none_or(|config| config.settings.dead_nodes) && !self.lacks_memberlist();
         let Some(Component { pod, .. }) = self.controllers().next().filter(|_| is_wanted) else {
             return Ok(None);
         };

@@ -16,6 +16,8 @@ pub struct Pod {
     pub why_not_ready: Option<String>,
     pub image: String,
     pub args: Vec<String>,
+    /// The names of the container's environment variables that are not empty.
+    pub(super) variables: Vec<String>,
     /// The name of its service account.
     pub account: String,
     pub address: String,
@@ -49,6 +51,13 @@ impl Pod {
             container: text(&container["name"]),
             image: text(&container["image"]),
             args: list(&container["args"]).iter().map(text).collect(),
+            variables: list(&container["env"])
+                .iter()
+                .filter(|variable| {
+                    !text(&variable["value"]).is_empty() || variable["valueFrom"].is_object()
+                })
+                .map(|variable| text(&variable["name"]))
+                .collect(),
             account: text(&pod["spec"]["serviceAccountName"]),
             address: text(&pod["status"]["podIP"]),
             port: port
@@ -70,6 +79,23 @@ impl Pod {
                 .unwrap_or((argument, next.map_or("", String::as_str)));
             (flag.starts_with('-') && flag.trim_start_matches('-') == name).then_some(value)
         })
+    }
+
+    /// Whether an option has a value, from its flag or else from its environment variable.
+    fn has_option(&self, flag: &str, variable: &str) -> bool {
+        match self.flag(flag) {
+            Some(value) => !value.is_empty(),
+            None => self.variables.iter().any(|name| name == variable),
+        }
+    }
+
+    /// Whether this speaker lists the pods of the other speakers.
+    pub fn lists_speakers(&self) -> bool {
+        self.has_option("ml-labels", "METALLB_ML_LABELS")
+    }
+
+    pub fn uses_memberlist(&self) -> bool {
+        self.lists_speakers() && self.has_option("ml-bindaddr", "METALLB_ML_BIND_ADDR")
     }
 
     /// The name of the ConfigMap that this pod reads.
