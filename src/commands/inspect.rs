@@ -41,6 +41,7 @@ mod report;
 mod stalled;
 pub mod status;
 pub mod vip;
+mod webhooks;
 
 use backends::Backends;
 use component::Component;

@@ -294,6 +294,9 @@ impl Cluster {
             Some("events") => "Event",
             Some("ingresses") => "Ingress",
             Some("networkpolicies") => "NetworkPolicy",
+            Some("validatingwebhookconfigurations") => "ValidatingWebhookConfiguration",
+            Some("mutatingwebhookconfigurations") => "MutatingWebhookConfiguration",
+            Some("customresourcedefinitions") => "CustomResourceDefinition",
             _ => return refuse(404),
         };
         // Such as `metadata.name=config,involvedObject.kind=Service`.
@@ -381,7 +384,7 @@ fn pod(namespace: &str, name: &str) -> Value {
     ]);
     json!({
         "kind": "Pod",
-        "metadata": {"namespace": namespace, "name": name},
+        "metadata": {"namespace": namespace, "name": name, "labels": {"component": name}},
         "spec": {
             "nodeName": "node-1",
             "serviceAccountName": name,

@@ -33,6 +33,7 @@ impl Cluster {
         if self.only.is_none() {
             findings.append(&mut self.vips.findings);
             findings.extend(self.unread_settings(observer, config_map.key.name()).await);
+            findings.extend(self.leftover_webhooks(observer, is_preflight).await);
         }
         self.findings.extend(findings);
         self.findings

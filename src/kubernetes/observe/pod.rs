@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ferrolb_compat::names::DEFAULT_CONFIG_MAP;
+use ferrolb_core::view::Labels;
 use serde_json::Value;
 
 /// A pod of the controller or of a speaker, of any release.
@@ -15,6 +16,7 @@ pub struct Pod {
     pub is_ready: bool,
     pub why_not_ready: Option<String>,
     pub image: String,
+    pub labels: Labels,
     pub args: Vec<String>,
     /// The names of the container's environment variables that are not empty.
     pub(super) variables: Vec<String>,
@@ -49,6 +51,7 @@ impl Pod {
             is_ready: why_not_ready.is_none(),
             why_not_ready,
             container: text(&container["name"]),
+            labels: serde_json::from_value(pod["metadata"]["labels"].clone()).unwrap_or_default(),
             image: text(&container["image"]),
             args: list(&container["args"]).iter().map(text).collect(),
             variables: list(&container["env"])

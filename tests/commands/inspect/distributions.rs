@@ -55,3 +55,127 @@ fn advice_on_memberlist_is_only_for_speakers_that_use_it() {
         }
     }
 }
+
+const VALIDATING: &str = "ValidatingWebhookConfiguration";
+
+fn webhook(group: &str, namespace: &str, service: &str) -> Value {
+    json!({
+        "name": format!("pools.{group}"),
+        "clientConfig": {"service": {"namespace": namespace, "name": service}},
+        "failurePolicy": "Fail",
+        "rules": [{"apiGroups": [group]}],
+    })
+}
+
+fn metallb_webhook() -> Value {
+    webhook("metallb.io", NAMESPACE, "controller")
+}
+
+/// A cluster with one webhook configuration, and Services for the components `controller` and `webhook-server`.
+fn with_webhooks(kind: &str, name: &str, webhooks: &[Value]) -> Cluster {
+    let mut cluster = Cluster::new(NAMESPACE);
+    cluster.add(&json!({"kind": kind, "metadata": {"name": name}, "webhooks": webhooks}));
+    for component in ["controller", "webhook-server"] {
+        let metadata = json!({"namespace": NAMESPACE, "name": component});
+        cluster.add(&json!({"kind": "Service", "metadata": metadata, "spec": {"selector": {"component": component}}}));
+    }
+    cluster
+}
+
+#[test]
+fn webhook_that_leads_to_the_controller_is_reported_whatever_its_name() {
+    let mut ignored = metallb_webhook();
+    ignored["failurePolicy"] = json!("Ignore");
+    for (kind, webhook, severity) in [
+        (VALIDATING, metallb_webhook(), Some("error")),
+        (
+            "MutatingWebhookConfiguration",
+            metallb_webhook(),
+            Some("error"),
+        ),
+        (
+            VALIDATING,
+            webhook("metallb.io", NAMESPACE, "deleted"),
+            Some("error"),
+        ),
+        (VALIDATING, ignored, Some("warning")),
+        (
+            VALIDATING,
+            webhook("metallb.io", NAMESPACE, "webhook-server"),
+            None,
+        ),
+        (
+            VALIDATING,
+            webhook("metallb.io", "policies", "controller"),
+            None,
+        ),
+        (
+            VALIDATING,
+            webhook("frrk8s.metallb.io", NAMESPACE, "deleted"),
+            None,
+        ),
+    ] {
+        let cluster = with_webhooks(kind, "any-name", &[webhook]);
+        let status = cluster.read(&["status"]);
+        assert_eq!(status["problems"][0]["severity"].as_str(), severity);
+        let (code, output) = preflight(&cluster);
+        assert_eq!(code == 1, severity == Some("error"));
+        let command = format!("kubectl delete {} any-name\n", kind.to_lowercase());
+        assert_eq!(output.contains(&command), severity.is_some());
+    }
+}
+
+#[test]
+fn webhooks_of_other_controllers_in_the_same_configuration_stay() {
+    let webhooks = [metallb_webhook(), webhook("example.com", "other", "other")];
+    let status = with_webhooks(VALIDATING, "shared", &webhooks).read(&["status"]);
+    let fix = status["problems"][0]["fix"].as_str().unwrap();
+    assert!(
+        fix.contains("kubectl patch")
+            && fix.contains("pools.metallb.io")
+            && !fix.contains("example.com"),
+        "{fix}"
+    );
+}
+
+#[test]
+fn webhook_of_a_running_metallb_blocks_preflight_only_if_our_manifest_leaves_it() {
+    for (name, expected) in [
+        ("validating-webhook-configuration", 1),
+        ("metallb-webhook-configuration", 0),
+    ] {
+        let mut cluster = with_webhooks(VALIDATING, name, &[metallb_webhook()]);
+        assert_eq!(cluster.read(&["status"])["healthy"], false);
+        for page in cluster.metrics.values_mut() {
+            *page = page.replace("ferrolb_build_info", "go_info");
+        }
+        assert_eq!(codes(&cluster.read(&["status"])), [""; 0]);
+        let (code, output) = preflight(&cluster);
+        assert!(
+            code == expected && output.contains("[leftover-webhook]"),
+            "{output}"
+        );
+    }
+}
+
+#[test]
+fn conversion_webhook_is_reported_and_unreadable_webhooks_are_not() {
+    let mut cluster = with_webhooks(VALIDATING, "any-name", &[metallb_webhook()]);
+    cluster.add(&json!({
+        "kind": "CustomResourceDefinition",
+        "metadata": {"name": "bgppeers.metallb.io"},
+        "spec": {"conversion": {"strategy": "Webhook", "webhook": metallb_webhook()}},
+    }));
+    cluster.forbidden = vec!["/admissionregistration.k8s.io/"];
+    let status = cluster.read(&["status"]);
+    assert_eq!(codes(&status), ["leftover-webhook"]);
+    let fix = status["problems"][0]["fix"].as_str().unwrap();
+    assert!(
+        fix.contains("kubectl patch crd bgppeers.metallb.io"),
+        "{fix}"
+    );
+
+    cluster.forbidden.push("/apiextensions.k8s.io/");
+    assert_eq!(codes(&cluster.read(&["status"])), [""; 0]);
+    assert_eq!(preflight(&cluster).0, 0);
+}
