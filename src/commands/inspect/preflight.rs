@@ -9,6 +9,7 @@ use super::other_load_balancers::possible_competitors;
 use super::{Cluster, Component, Finding, object, text_or};
 use crate::kubernetes::{DaemonSet, Observer};
 
+mod architectures;
 mod first_installation;
 mod kernels;
 mod nodes;
@@ -49,12 +50,17 @@ impl Preflight {
         let mut problems = cluster.excluded_nodes();
         problems.extend(cluster.missing_permissions(observer).await?);
         problems.extend(possible_competitors(&daemon_sets));
-        problems.extend(cluster.reapplied_manifest(&daemon_sets));
+        let daemon_set = daemon_sets.iter().find(|daemon_set| {
+            daemon_set.has_speaker && daemon_set.reference.key.namespace() == cluster.namespace
+        });
+        problems.extend(daemon_set.and_then(|speakers| cluster.reapplied_manifest(speakers)));
         let speakers = cluster
             .speakers()
             .map(|speaker| &*speaker.pod.node)
             .collect();
-        let mut outlook = nodes::outlook(observer, &speakers).await?;
+        let architecture = daemon_set.and_then(|speakers| speakers.architecture.as_deref());
+        let (mut outlook, of_nodes) = nodes::outlook(observer, &speakers, architecture).await?;
+        problems.extend(of_nodes);
         let (handover, rejection) = cluster.handover_outlook(observer).await?;
         outlook.push_str(&handover);
         match cluster.slow_failover(observer).await? {
@@ -152,10 +158,7 @@ impl Cluster {
     }
 
     /// k3s applies the files of its manifests folder at each start, which would undo a replacement with kubectl.
-    fn reapplied_manifest(&self, daemon_sets: &[DaemonSet]) -> Option<Finding> {
-        let speakers = daemon_sets.iter().find(|daemon_set| {
-            daemon_set.has_speaker && daemon_set.reference.key.namespace() == self.namespace
-        })?;
+    fn reapplied_manifest(&self, speakers: &DaemonSet) -> Option<Finding> {
         let addon = speakers.addon.as_ref()?;
         let description = Description::warning(
             "reapplied-manifest",

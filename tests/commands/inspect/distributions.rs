@@ -179,3 +179,62 @@ fn conversion_webhook_is_reported_and_unreadable_webhooks_are_not() {
     assert_eq!(codes(&cluster.read(&["status"])), [""; 0]);
     assert_eq!(preflight(&cluster).0, 0);
 }
+
+fn node(name: &str, architecture: &str) -> Value {
+    json!({"kind": "Node", "metadata": {"name": name}, "status": {"nodeInfo": {"architecture": architecture}}})
+}
+
+#[test]
+fn preflight_lists_the_architectures_and_fails_without_an_image() {
+    for is_installed in [true, false] {
+        let mut cluster = Cluster::new(NAMESPACE);
+        cluster
+            .objects
+            .retain(|object| is_installed || object["metadata"]["namespace"] != NAMESPACE);
+        cluster.add(&node("node-1", "amd64"));
+        for (architecture, expected, counts) in [
+            ("amd64", 0, "amd64 on 2 nodes"),
+            ("arm64", 0, "amd64 on 1 node, arm64 on 1 node"),
+            ("arm", 1, "amd64 on 1 node, arm on 1 node"),
+            ("s390x", 1, "amd64 on 1 node, s390x on 1 node"),
+        ] {
+            cluster.add(&node("node-2", architecture));
+            let (code, output) = preflight(&cluster);
+            assert!(code == expected && output.contains(counts), "{output}");
+            assert_eq!(output.contains("not enough"), architecture == "arm64");
+            assert_eq!(
+                output.contains("error[unsupported-architecture] Node node-2:"),
+                code == 1
+            );
+        }
+    }
+}
+
+#[test]
+fn architecture_of_a_node_without_our_pods_does_not_matter() {
+    let tainted = |name| {
+        let mut node = node(name, "s390x");
+        node["spec"] =
+            json!({"taints": [{"key": "example.com/mainframe", "effect": "NoSchedule"}]});
+        node
+    };
+    // node-1 has a speaker, which tolerates the taint.
+    for (name, expected) in [("node-2", 0), ("node-1", 1)] {
+        let mut cluster = Cluster::new(NAMESPACE);
+        cluster.add(&tainted(name));
+        assert_eq!(preflight(&cluster).0, expected);
+    }
+    let mut cluster = Cluster::new(NAMESPACE);
+    cluster.add(&node("node-1", "amd64"));
+    cluster.add(&node("node-2", "s390x"));
+    let mut objects = cluster.objects.iter_mut();
+    let speakers = objects
+        .find(|object| object["kind"] == "DaemonSet")
+        .unwrap();
+    speakers["spec"]["template"]["spec"]["nodeSelector"] = json!({"kubernetes.io/arch": "amd64"});
+    let (code, output) = preflight(&cluster);
+    assert!(
+        code == 0 && output.contains("kubernetes.io/arch=amd64"),
+        "{output}"
+    );
+}

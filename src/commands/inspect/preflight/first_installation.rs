@@ -23,12 +23,14 @@ impl FirstInstallation {
     /// The API server does not respond, or rejects a request.
     pub async fn read(observer: &Observer) -> anyhow::Result<Self> {
         let daemon_sets = observer.daemon_sets().await?;
+        let (outlook, of_nodes) = nodes::outlook(observer, &BTreeSet::new(), None).await?;
         let findings = servicelb(&daemon_sets, Severity::Error)
+            .chain(of_nodes)
             .chain(possible_competitors(&daemon_sets))
             .collect();
         Ok(Self {
             kubernetes: observer.version().await?,
-            outlook: nodes::outlook(observer, &BTreeSet::new()).await?,
+            outlook,
             findings,
         })
     }

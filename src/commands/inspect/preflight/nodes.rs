@@ -7,8 +7,8 @@ use anyhow::Context as _;
 use ferrolb_compat::names::LABELS_CONTROL_PLANE;
 use serde_json::Value;
 
-use super::kernels;
-use crate::commands::inspect::names;
+use super::{architectures, kernels};
+use crate::commands::inspect::{Finding, names};
 use crate::kubernetes::Observer;
 
 /// With fewer speakers, a broken link looks the same as a dead node.
@@ -33,11 +33,13 @@ fn blocking_taint(node: &Value) -> Option<String> {
     })
 }
 
-/// The lines of `preflight` about the kernels, and about nodes that gain or lose a speaker. `current` are the nodes that have one now.
+/// The lines and findings of `preflight` about architectures, kernels, and nodes that gain or lose a speaker. `current` are the nodes that
+/// have one now, and `architecture` is the one that their DaemonSet selects.
 pub(super) async fn outlook(
     observer: &Observer,
     current: &BTreeSet<&str>,
-) -> anyhow::Result<String> {
+    architecture: Option<&str>,
+) -> anyhow::Result<(String, Vec<Finding>)> {
     let nodes = observer.list("/api/v1/nodes?resourceVersion=0").await;
     let nodes = nodes.context("cannot list the nodes")?;
     let linux = nodes.iter().filter(|node| {
@@ -53,7 +55,13 @@ pub(super) async fn outlook(
         }
     }
     let are_too_few = speakers.len() < SPEAKERS_FOR_DEAD_NODES;
-    let mut text = kernels::outlook(linux);
+    // A node keeps its speaker despite a taint if only the images are replaced.
+    let with_pods = linux.clone().filter(|node| {
+        let name = node["metadata"]["name"].as_str().unwrap_or_default();
+        blocking_taint(node).is_none() || current.contains(name)
+    });
+    let (mut text, findings) = architectures::outlook(with_pods, architecture);
+    text.push_str(&kernels::outlook(linux));
     speakers.retain(|name| !current.contains(name));
     if !current.is_empty() && !speakers.is_empty() {
         writeln!(
@@ -80,7 +88,7 @@ pub(super) async fn outlook(
             names(&missed)
         )?;
     }
-    Ok(text)
+    Ok((text, findings))
 }
 
 #[cfg(test)]
