@@ -36,6 +36,13 @@ rules:
 - apiGroups: [""]
   resources: [pods]
   verbs: [get, list, watch]
+# For ServiceMonitors of your own, which kube-prometheus discovers by EndpointSlices.
+- apiGroups: [""]
+  resources: [services]
+  verbs: [get, list, watch]
+- apiGroups: [discovery.k8s.io]
+  resources: [endpointslices]
+  verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

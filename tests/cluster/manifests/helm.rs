@@ -705,3 +705,27 @@ fn two_releases_share_a_namespace() {
         assert_eq!(get(&shared)["data"], entries);
     }
 }
+
+#[test]
+#[ignore = "needs helm: tests/run release"]
+fn prometheus_may_discover_by_endpoint_slices() {
+    let values = "--set=prometheus.serviceMonitor.enabled=true,prometheus.namespace=monitoring,prometheus.serviceAccount=prometheus";
+    let manifest = objects(include_str!("../../../manifests/prometheus-operator.yaml"));
+    let chart = template(&[values]).unwrap();
+    for role in [
+        &chart["Role metallb-prometheus"],
+        &manifest["Role prometheus-k8s"],
+    ] {
+        let granted = permissions(role);
+        for (group, resource) in [
+            ("discovery.k8s.io", "endpointslices"),
+            ("", "services"),
+            ("", "pods"),
+        ] {
+            for verb in ["list", "watch"] {
+                let needed = [group, resource, verb].map(str::to_owned);
+                assert!(granted.contains(&needed), "{needed:?} in {role}");
+            }
+        }
+    }
+}

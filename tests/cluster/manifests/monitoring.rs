@@ -227,3 +227,35 @@ fn dashboard_asks_valid_questions_about_metrics_that_exist() {
         }
     }
 }
+
+#[test]
+#[ignore = "needs promtool: run by tests/run release"]
+fn dashboard_shows_the_pods_with_the_labels_that_the_manual_asks_for() {
+    let dashboard: Value = serde_json::from_str(&file("grafana-dashboard.json")).unwrap();
+    let mut panels = dashboard["panels"].as_array().unwrap().iter();
+    let panel = panels.find(|panel| panel["title"] == "Pods up").unwrap();
+    let job = "namespace='metallb-system', job='metallb-system/metallb-speaker'";
+    let series = [
+        (format!("ferrolb_build_info{{{job}, pod='speaker-1'}}"), 1),
+        (format!("up{{{job}, pod='speaker-1'}}"), 1),
+        (format!("up{{{job}, pod='speaker-2'}}"), 0),
+        (
+            format!("up{{{job}, pod='speaker-3', container='speaker'}}"),
+            1,
+        ),
+        (
+            format!("up{{{job}, pod='speaker-3', container='frr-metrics'}}"),
+            0,
+        ),
+        ("up{namespace='shop', job='web', pod='web-1'}".to_owned(), 1),
+    ];
+    let series =
+        series.map(|(series, value)| json!({"series": series, "values": format!("{value}x5")}));
+    let expected = [(1, 1), (2, 0), (3, 1)]
+        .map(|(pod, value)| json!({"labels": format!("{{pod='speaker-{pod}'}}"), "value": value}));
+    let query =
+        json!({"expr": panel["targets"][0]["expr"], "eval_time": "2m", "exp_samples": expected});
+    let test =
+        json!({"tests": [{"interval": "1m", "input_series": series, "promql_expr_test": [query]}]});
+    promtool(&["test", "rules", "test.yaml"], &[("test.yaml", &test)]);
+}
