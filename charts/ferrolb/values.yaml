@@ -169,6 +169,8 @@ speaker:
   readinessProbe: *probe
   # Announces also from nodes with the label node.kubernetes.io/exclude-from-external-load-balancers.
   ignoreExcludeLB: false
+  # Repeats gratuitous ARP and NDP after this many seconds, unless the setting layer2.refresh-interval is set. 0: off.
+  gratuitousARPInterval: 0
   excludeInterfaces:
     # Layer 2 does not use the interfaces in the ConfigMap metallb-excludel2. Default: true if it exists.
     enabled:

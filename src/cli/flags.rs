@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use ferrolb_compat::go::flag::{Flag, FlagSet, Parsed, Value};
@@ -19,6 +20,9 @@ use crate::telemetry::logging::{self, Log};
 pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 const MEMBERLIST_PORT: u16 = 7946;
+
+/// The limit of MetalLB's flag.
+const MAX_GRATUITOUS_ARP_SECONDS: i64 = i32::MAX as i64;
 
 pub(super) fn port_flag(name: &'static str, default: u16) -> Flag {
     flag(name, Value::Int(default.into()))
@@ -109,6 +113,8 @@ pub fn speaker_flags(program: &str, env: Environment<'_>) -> FlagSet {
             .usage("`folder` of the memberlist Secret, instead of its key"),
         text("frrk8s-namespace", from("FRRK8S_NAMESPACE"))
             .usage("namespace of frr-k8s, whose BGP sessions end (default: -namespace)"),
+        flag("gratuitous-arp-interval", Value::Int(0))
+            .usage("`seconds` between repeated gratuitous ARP and NDP packets, unless layer2.refresh-interval is set; 0: none"),
         switch("ignore-exclude-lb")
             .usage("also announce from nodes with the label node.kubernetes.io/exclude-from-external-load-balancers"),
     ];
@@ -223,7 +229,20 @@ pub fn speaker_options(
         bgp_type,
         frr_namespace: optional(flags, "frrk8s-namespace"),
         ignore_exclude_label: flags.bool("ignore-exclude-lb"),
+        refresh_interval: refresh_interval(flags)?,
     })
+}
+
+fn refresh_interval(flags: &Parsed) -> anyhow::Result<Option<Duration>> {
+    match flags.int("gratuitous-arp-interval") {
+        0 => Ok(None),
+        seconds @ 1..=MAX_GRATUITOUS_ARP_SECONDS => {
+            Ok(Some(Duration::from_secs(seconds.unsigned_abs())))
+        }
+        seconds => bail!(
+            "invalid -gratuitous-arp-interval {seconds}: must be between 0 and {MAX_GRATUITOUS_ARP_SECONDS} seconds"
+        ),
+    }
 }
 
 fn optional(flags: &Parsed, name: &str) -> Option<String> {

@@ -109,6 +109,21 @@ fn reads_the_options_of_0_16() {
 }
 
 #[test]
+fn gratuitous_arp_interval_is_in_seconds() {
+    let with = |value: &str| {
+        let flag = format!("--gratuitous-arp-interval={value}");
+        speaker(&[&flag], &[("METALLB_NODE_NAME", "node-1")])
+    };
+    for (value, seconds) in [("0", None), ("1", Some(1)), ("7200", Some(7200))] {
+        let interval = with(value).unwrap().refresh_interval;
+        assert_eq!(interval.map(|interval| interval.as_secs()), seconds);
+    }
+    for value in ["-1", "2147483648"] {
+        refuses("-gratuitous-arp-interval", with(value));
+    }
+}
+
+#[test]
 fn reads_the_speaker_environment_of_0_12() {
     let options = speaker(
         &["--port=7472", "--config=config", "--log-level=debug"],
@@ -262,6 +277,7 @@ fn usage_shows_defaults_but_no_secret() {
             "config",
             "disable-epslices",
             "frrk8s-namespace",
+            "gratuitous-arp-interval",
             "health-probe-port",
             "host",
             "https-port",

@@ -1,6 +1,7 @@
 //! Options from the command line and the environment.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use ferrolb_core::classes::Classes;
 use ferrolb_core::config::BgpType;
@@ -57,6 +58,8 @@ pub struct Speaker {
     pub frr_namespace: Option<String>,
     /// Announce also from nodes that are excluded from external load balancers.
     pub ignore_exclude_label: bool,
+    /// The default of the setting `layer2.refresh-interval`.
+    pub refresh_interval: Option<Duration>,
 }
 
 #[derive(Debug, Clone)]

@@ -219,6 +219,7 @@ pub async fn prepare(options: &Options, cluster: &Kubernetes, has_just_booted: b
         bgp_type: options.bgp_type,
         classes: common.classes.clone(),
         ignore_exclude_label: options.ignore_exclude_label,
+        refresh_interval: options.refresh_interval,
     });
     if has_just_booted {
         speaker.after_reboot()

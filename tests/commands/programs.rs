@@ -80,7 +80,7 @@ fn invalid_flag_exits_with_2() {
 
 /// Release, program and the flags that are new or different in it, as far as MetalLB's manifests and charts pass them or its programs
 /// have them.
-const FLAGS: [(&str, &str, &str); 20] = [
+const FLAGS: [(&str, &str, &str); 21] = [
     (
         "0.12",
         "controller",
@@ -149,6 +149,7 @@ const FLAGS: [(&str, &str, &str); 20] = [
     ("0.16.1", "speaker", "--health-probe-port=17472"),
     ("main", "controller", "--port=0"),
     ("main", "speaker", "--port=0 --frrk8s-secret-passthrough"),
+    ("main", "speaker", "--gratuitous-arp-interval=30"),
 ];
 
 #[test]

@@ -133,6 +133,9 @@ args:
 {{- if $values.ignoreExcludeLB }}
 - --ignore-exclude-lb
 {{- end }}
+{{- with eq (last .) "speaker" | ternary $values.gratuitousARPInterval 0 }}
+- --gratuitous-arp-interval={{ int64 . }}
+{{- end }}
 {{- if (eq (last .) "speaker") | and ($root.Values.frrk8s).external }}
 - --frrk8s-namespace={{ $root.Values.frrk8s.namespace | required "frrk8s.external needs frrk8s.namespace" }}
 {{- end }}

@@ -38,10 +38,12 @@ impl Announcer {
         if !self.config.decide_with_error(answer, peer_error) {
             return;
         }
-        let before = previous
-            .as_ref()
-            .map(|config| config.settings.layer2.clone());
-        let before = before.unwrap_or_default();
+        let layer2 = |config: &Config| {
+            let mut settings = config.settings.layer2.clone();
+            settings.refresh_interval = settings.refresh_interval.or(self.params.refresh_interval);
+            settings
+        };
+        let before = previous.as_deref().map(layer2).unwrap_or_default();
         self.bgp.keep_invalid_peers(previous.as_ref(), &config);
         let commands = |settings: &Layer2Settings| {
             [
@@ -50,7 +52,7 @@ impl Announcer {
                 Command::AnswerPing(settings.answers_ping),
             ]
         };
-        let now = commands(&config.settings.layer2).into_iter();
+        let now = commands(&layer2(&config)).into_iter();
         let changed = now
             .zip(commands(&before))
             .filter(|(command, old)| command != old);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ferrolb_protocols::memberlist::{Hosts, Metadata};
 use ferrolb_protocols::{bfd, bgp, layer2 as l2};
@@ -23,6 +24,8 @@ pub struct Params {
     pub classes: Classes,
     /// Announce also from nodes with [`LABEL_EXCLUDED_NODE`](ferrolb_compat::names::LABEL_EXCLUDED_NODE).
     pub ignore_exclude_label: bool,
+    /// The default of the setting `layer2.refresh-interval`.
+    pub refresh_interval: Option<Duration>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -47,7 +47,8 @@ const UNUSED: [&str; 26] = [
 ];
 
 /// Flags of controller and speaker that users mistake for Helm values, and the values that set those flags.
-const FLAGS: [(&str, &str); 5] = [
+const FLAGS: [(&str, &str); 6] = [
+    ("gratuitous-arp-interval", "speaker.gratuitousARPInterval"),
     ("ignore-exclude-lb", "speaker.ignoreExcludeLB"),
     ("lb-class", "loadBalancerClass"),
     ("log-level", "speaker.logLevel"),

@@ -92,6 +92,7 @@ fn speaker_options() -> Speaker {
         bgp_type: BgpType::default(),
         frr_namespace: None,
         ignore_exclude_label: false,
+        refresh_interval: None,
     }
 }
 

@@ -308,6 +308,7 @@ speaker:
   updateStrategy: {rollingUpdate: {maxUnavailable: 2}}
   extraContainers: [{name: more, image: busybox}]
   ignoreExcludeLB: true
+  gratuitousARPInterval: 1000000
   excludeInterfaces: {enabled: true}
   securityContext: {runAsUser: 0}
   memberlist: {mlBindAddrOverride: 192.0.2.1}
@@ -334,6 +335,7 @@ fn values_of_later_charts_keep_their_meaning() {
         "DaemonSet metallb-speaker.spec.updateStrategy.rollingUpdate.maxUnavailable 2",
         "DaemonSet metallb-speaker.spec.template.spec.containers[speaker].args[] \"--lb-class=example.com/lb\"",
         "DaemonSet metallb-speaker.spec.template.spec.containers[speaker].args[] \"--ignore-exclude-lb\"",
+        "DaemonSet metallb-speaker.spec.template.spec.containers[speaker].args[] \"--gratuitous-arp-interval=1000000\"",
         "DaemonSet metallb-speaker.spec.template.spec.containers[speaker].args[] \"--frrk8s-namespace=frr-k8s-system\"",
         "DaemonSet metallb-speaker.spec.template.spec.containers[speaker].env[METALLB_ML_BIND_ADDR].value \"192.0.2.1\"",
         "DaemonSet metallb-speaker.spec.template.spec.containers[speaker].env[METALLB_BGP_TYPE].value \"frr\"",

@@ -221,4 +221,19 @@ fn settings_change_layer2() {
     assert_eq!(host.refresh_interval, Some(Duration::from_secs(60)));
     host.handle(with(None));
     assert_eq!(host.refresh_interval, None);
+
+    let mut host = Host::with(Params {
+        node_name: "a".into(),
+        refresh_interval: Some(Duration::from_secs(5)),
+        ..Params::default()
+    });
+    host.handle(Event::Start);
+    for (settings, seconds) in [
+        (None, 5),
+        (Some("layer2: {refresh-interval: 1m}"), 60),
+        (None, 5),
+    ] {
+        host.handle(with(settings));
+        assert_eq!(host.refresh_interval, Some(Duration::from_secs(seconds)));
+    }
 }
