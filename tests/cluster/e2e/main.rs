@@ -9,6 +9,7 @@ mod acceptance;
 mod alerts;
 mod chaos;
 mod compare;
+mod distributions;
 mod failover;
 mod hosts;
 mod ip_conflicts;
