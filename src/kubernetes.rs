@@ -71,6 +71,10 @@ const CHANGES: usize = 1024;
 /// How long a starting controller waits for the IPs of nodes and of the control plane, which it must not assign to Services.
 const OWNERS_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// After an outage of the API server, each speaker lists all objects again at a random time within this period. A controller does so at
+/// once, because it assigns no IP until then.
+const LIST_SPREAD: Duration = Duration::from_secs(10);
+
 /// Selects the objects that a speaker watches besides Services.
 pub struct SpeakerParams<'a> {
     pub options: &'a Speaker,
@@ -139,11 +143,14 @@ impl Kubernetes {
     }
 
     fn with(
-        server: Server,
+        mut server: Server,
         options: &Common,
         component: &str,
         speaker: Option<SpeakerParams<'_>>,
     ) -> (Self, mpsc::Receiver<Change>) {
+        if speaker.is_some() {
+            server.list_delay = LIST_SPREAD.mul_f64(system::random(0.0..1.0));
+        }
         let (sender, changes) = mpsc::channel(CHANGES);
         let tasks = Tasks { server, sender };
         let node = speaker
@@ -347,7 +354,12 @@ impl Tasks {
         self.spawn(async move {
             let all = join_all(owners.iter().map(|known| known.wait()));
             let _ = timeout(OWNERS_TIMEOUT, all).await;
+            let mut is_listed = false;
             let handle = |event, changes: &mut Vec<Change>| {
+                if matches!(event, Event::Init) && std::mem::take(&mut is_listed) {
+                    changes.push(Change::ServicesOutdated);
+                }
+                is_listed |= matches!(event, Event::InitDone);
                 pending.observe(&event);
                 services.handle(event, service_changed, changes);
                 specs.send_modify(|specs| changes.iter().for_each(|change| specs.apply(change)));

@@ -240,6 +240,7 @@ impl Announcer {
             Change::IpConflicts(records) => self.set_conflict_records(now, records),
             // Only the controller needs these.
             Change::ProbesForbidden
+            | Change::ServicesOutdated
             | Change::ApiServers(_)
             | Change::ControlPlaneEndpoint(_)
             | Change::Namespace { .. }

@@ -85,7 +85,7 @@ pub struct Controller {
     /// See [`Controller::with_probes`].
     uses_probes: bool,
     probes: Probes,
-    /// Whether the initial list of Services is complete.
+    /// Whether the list of Services is complete, and not outdated.
     is_synced: bool,
     /// Whether another controller is the leader.
     is_follower: bool,
@@ -126,6 +126,8 @@ impl Controller {
                     tracing::info!(event = "serviceDeleted", service = %key, "deleted service");
                 }
             }
+            // The controller starts again after the next list. Until then, the metrics show the last assignments.
+            Change::ServicesOutdated => (self.is_synced, self.is_running) = (false, false),
             Change::Synced(Kind::Services) => {
                 if !self.is_synced && !self.config.loaded() {
                     tracing::info!(
@@ -265,12 +267,17 @@ impl Controller {
     /// Makes this controller a follower or the leader. After such a change, only the statuses of Services count, not earlier local decisions.
     pub fn set_follower(&mut self, is_follower: bool) {
         self.is_follower = is_follower;
-        if !std::mem::take(&mut self.is_running) {
-            return;
+        self.is_running = false;
+        for tracked in self.services.values_mut() {
+            tracked.written = None;
         }
+        self.forget_assignments();
+    }
+
+    /// Discards all assignments, reservations and results of probes.
+    fn forget_assignments(&mut self) {
         for (key, tracked) in &mut self.services {
             self.allocator.unassign(key);
-            tracked.written = None;
             tracked.reserved = None;
         }
         self.probes.reset();
@@ -279,9 +286,10 @@ impl Controller {
         self.allocator.take_released();
     }
 
-    /// The status that a Service should have, unless it already has it.
+    /// The status that a Service should have, unless it already has it or the Services are outdated.
     pub fn wanted_status(&self, service: &ObjectKey) -> Option<&StatusWrite> {
-        self.services.get(service)?.written.as_deref()
+        let tracked = self.services.get(service).filter(|_| self.is_running)?;
+        tracked.written.as_deref()
     }
 
     /// Writes all statuses again that the API server does not show yet.
@@ -407,14 +415,14 @@ impl Controller {
     }
 
     fn start(&mut self) {
-        // While another controller was the leader, that one has kept the entries fresh.
-        self.probes.reset();
-        self.update_owners();
+        // Another leader, or a restore of etcd, may have changed the statuses and the entries of IP conflicts.
+        self.forget_assignments();
         self.is_running = true;
         self.must_process_all = true;
         let mut allocator = std::mem::take(&mut self.allocator);
         self.adopt_addresses(&mut allocator);
         self.allocator = allocator;
+        self.write_all_again();
         tracing::info!(
             event = "stateSynced",
             "controller synced, can allocate IPs now"
@@ -425,14 +433,14 @@ impl Controller {
     fn adopt_addresses(&self, allocator: &mut Allocator) {
         let format = self.config.format();
         let is_changing = format.reassign_addresses() && !self.config.is_settled();
-        // If a Service of another class has the same address in its status as a Service of our class, ours gets the address.
-        for is_ours in [true, false] {
-            for tracked in self.services.values() {
-                let service = request::interpret(&tracked.service, format);
-                if self.classes.contains(&service) == is_ours {
-                    decision::adopt(allocator, &service, is_ours, is_changing, &tracked.status());
-                }
-            }
+        // If several Services have the same address, ours take precedence over those of another class, and a status over a pending write.
+        let mut services: Vec<&TrackedService> = self.services.values().collect();
+        let is_ours = |tracked: &TrackedService| self.classes.contains(&tracked.service);
+        services.sort_by_key(|tracked| (!is_ours(tracked), tracked.written.is_some()));
+        for tracked in services {
+            let service = request::interpret(&tracked.service, format);
+            let status = tracked.status();
+            decision::adopt(allocator, &service, is_ours(tracked), is_changing, &status);
         }
     }
 

@@ -448,6 +448,8 @@ pub enum Change {
     /// A Service of any type.
     Service(Box<Service>),
     ServiceDeleted(ObjectKey),
+    /// The reported Services may be wrong until the next [`Change::Synced`], for example because etcd was restored from a snapshot.
+    ServicesOutdated,
     /// All endpoints of a Service, merged from its slices or subsets.
     Endpoints(Endpoints),
     EndpointsDeleted(ObjectKey),

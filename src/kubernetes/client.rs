@@ -65,6 +65,8 @@ pub(super) struct Server {
     pub(super) client: kube::Client,
     /// Has a connection of its own, which is replaced quickly if the API server dies. See [`Server::for_failover`].
     failover_client: kube::Client,
+    /// How long after an outage the watches of this process list their objects again.
+    pub(super) list_delay: Duration,
     link: Arc<Link>,
 }
 
@@ -107,6 +109,7 @@ impl Server {
         Self {
             client: kube::Client::new(observed(http.clone(), &link), namespace),
             failover_client: kube::Client::new(with_limits(http), namespace),
+            list_delay: Duration::ZERO,
             link,
         }
     }
@@ -148,6 +151,7 @@ impl Server {
         let server = Self {
             client,
             failover_client,
+            list_delay: Duration::ZERO,
             link,
         };
         Ok((server, endpoint))

@@ -191,6 +191,7 @@ impl Reader<'_> {
             if let Ok(event) = &event {
                 store.apply_watcher_event(event);
             }
+            self.set_outdated(&resource.plural, watch.is_outdated);
             if matches!(event, Ok(Event::Init | Event::InitApply(_))) {
                 continue;
             }
@@ -213,9 +214,27 @@ impl Reader<'_> {
         let api = Api::all(self.server.client.clone());
         let deleted = |key: ObjectKey| Change::NamespaceDeleted(key.name().into());
         let mut known = watch::ObjectChanges::new(None, deleted);
-        let watch = Watch::new(self.server, api, watch::config());
-        let handle = |event, changes: &mut Vec<Change>| known.handle(event, namespace, changes);
-        watch.send(self.changes, handle).await;
+        let mut watch = Watch::new(self.server, api, watch::config());
+        loop {
+            let mut batch = Vec::new();
+            // Keep the cached namespaces while they cannot be read.
+            if let Ok(event) = watch.next().await {
+                known.handle(event, namespace, &mut batch);
+            }
+            watch::send_all(self.changes, batch, false).await;
+            self.set_outdated("namespaces", watch.is_outdated);
+        }
+    }
+
+    /// Records whether a kind has to be listed again after an outage. Only the controller waits for that, because a speaker assigns nothing.
+    fn set_outdated(self, plural: &str, is_outdated: bool) {
+        self.known.send_if_modified(|known| {
+            if is_outdated && self.place.is_controller {
+                known.outdated.insert(plural.to_owned())
+            } else {
+                known.outdated.remove(plural)
+            }
+        });
     }
 
     fn api(self, resource: &ApiResource) -> Api<DynamicObject> {
@@ -244,10 +263,10 @@ impl Reader<'_> {
         let _ = self.changes.send(Change::Synced(Kind::Config)).await;
         loop {
             let _ = timeout(SEARCH, known.changed()).await;
-            let mut newest = self.read(&mut known).await;
-            if newest != sent {
-                newest.is_changing = true;
-                self.send(newest).await;
+            let is_outdated = !known.borrow().outdated.is_empty();
+            if is_outdated || self.read(&mut known).await != sent {
+                sent.is_changing = true;
+                self.send(sent).await;
                 let end = Instant::now() + MAX_PAUSE;
                 let next = || end.min(Instant::now() + PAUSE);
                 while timeout_at(next(), known.changed()).await.is_ok() {}
@@ -356,6 +375,8 @@ struct ConfigObjects {
     definitions: Option<HashSet<String>>,
     /// The plural names of deleted CRDs. As soon as one of these CRDs is back, all of them are read again.
     missing: HashSet<String>,
+    /// The plural names of the kinds that have not been listed since an outage of the API server.
+    outdated: HashSet<String>,
     evidence: Evidence,
 }
 
@@ -415,8 +436,11 @@ impl ConfigObjects {
         Some(Some([all, used].concat()))
     }
 
-    /// Returns `None` until all objects have been read.
+    /// Returns `None` until all objects have been read, at startup and after an outage.
     fn snapshot(&self, place: &ConfigOrigin) -> Option<ConfigSnapshot> {
+        if !self.outdated.is_empty() {
+            return None;
+        }
         let map = self.objects.get(CONFIG_MAPS)?.values().next();
         let map = map.and_then(|map| ConfigMap::deserialize(map).ok());
         let map = map.map(objects::config_source);

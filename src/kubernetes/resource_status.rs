@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::client::{Server, status_code};
 use super::objects::resource;
 use super::retry::{Backoff, Limits};
-use super::watch::{Watch, config};
+use super::watch::{Watch, config, is_outage};
 use crate::process::system;
 
 /// Changes within this time are written together.
@@ -119,6 +119,9 @@ impl Writer {
                         // The object was deleted externally, so create it again.
                         known.objects.remove(key);
                     }
+                    if is_outage(&error) {
+                        check_at = Instant::now();
+                    }
                     if !self.server.is_permanent(&error) || matches!(code, Some(404 | 409)) {
                         self.server.pause(&mut backoff, &error).await;
                     } else if let Some(status) = wanted.get(key) {
@@ -149,7 +152,7 @@ impl Writer {
         }
     }
 
-    /// Waits until the ConfigurationState is deleted. Other objects are only found by the next check.
+    /// Waits until the ConfigurationState is deleted, or any object may have been in an outage. Other deletions are only found by the next check.
     async fn configuration_deleted(&self, known: &Discovered) {
         let mut objects = known.objects.iter();
         if !objects.any(|((kind, _), object)| *kind == CONFIGURATION && !object.uid.is_empty()) {
@@ -161,6 +164,7 @@ impl Writer {
         let mut exists = false;
         loop {
             match watch.next().await {
+                Ok(Event::Init) if watch.is_outdated => return,
                 Ok(Event::Init) => exists = false,
                 Ok(Event::InitApply(_)) => exists = true,
                 Ok(Event::InitDone) if !exists => return,

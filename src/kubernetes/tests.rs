@@ -48,6 +48,14 @@ fn watch_services(answers: Vec<Answer>) -> Running {
     })
 }
 
+fn watch_as_speaker(list_delay: Duration, answers: Vec<Answer>) -> Running {
+    run(answers, |tasks| {
+        let mut tasks = tasks.clone();
+        tasks.server.list_delay = list_delay;
+        tasks.watch_load_balancers();
+    })
+}
+
 impl Running {
     async fn next(&mut self) -> String {
         let change = tokio::time::timeout(Duration::from_secs(1200), self.changes.recv()).await;
@@ -125,10 +133,10 @@ async fn resumes_a_watch_without_a_list_or_a_log_line() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn resumes_an_established_watch_at_once_when_its_connection_breaks() {
+async fn speaker_resumes_an_established_watch_at_once_when_its_connection_breaks() {
     let (senders, watches): (Vec<_>, Vec<_>) = (0..3).map(|_| stream(&[])).unzip();
     let answers = [list(9, &[], "")].into_iter().chain(watches);
-    let mut running = watch_services(answers.collect());
+    let mut running = watch_as_speaker(Duration::from_secs(60), answers.collect());
     running.expect(&["Synced(Services)"]).await;
     // The last watch breaks right after its start, and has to back off.
     for (sender, (lifetime, requests)) in senders.iter().zip([(5, 3), (5, 4), (0, 4)]) {
@@ -181,7 +189,7 @@ async fn lists_again_when_the_version_has_expired() {
         ]);
         running.expect(&["a@1", "b@1", "Synced(Services)"]).await;
         running
-            .expect(&["b@1", "c@15", "-a", "Synced(Services)"])
+            .expect(&["ServicesOutdated", "b@1", "c@15", "-a", "Synced(Services)"])
             .await;
         assert!(running.log().is_empty());
     }
@@ -237,21 +245,53 @@ async fn reports_services_deleted_during_interrupted_lists() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keeps_state_while_the_server_is_unreachable() {
+async fn keeps_state_while_the_server_is_unreachable_and_then_lists_again() {
     let (first, watch) = stream(&[]);
-    let (_open, resumed) = stream(&[("ADDED", service("b", 41))]);
     let mut running = watch_services(vec![
-        list(9, &[service("a", 1)], ""),
+        list(40, &[service("kept", 1), service("later", 40)], ""),
         watch,
         Answer::ConnectionRefused,
         Answer::Silence,
         Answer::ConnectionRefused,
-        resumed,
+        list(9, &[service("back", 2), service("kept", 1)], ""),
     ]);
-    running.expect(&["a@1", "Synced(Services)"]).await;
+    running
+        .expect(&["kept@1", "later@40", "Synced(Services)"])
+        .await;
     drop(first);
-    running.expect(&["b@41"]).await;
+    running.expect(&["ServicesOutdated"]).await;
+    assert!(running.requests().len() < 6, "before the outage is over");
+    running
+        .expect(&["back@2", "kept@1", "-later", "Synced(Services)"])
+        .await;
     assert_eq!(running.log(), ["apiRequest", "connected"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lists_again_after_a_gateway_error_but_not_after_a_rejection() {
+    for (code, lists) in [(502, 2), (503, 2), (504, 2), (403, 1), (429, 1), (500, 1)] {
+        let running = watch_services(vec![list(9, &[], ""), error(code, "no")]);
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let mut requests = running.requests();
+        assert_eq!(requests.len(), 3, "{code}");
+        requests.retain(|request| !request.contains("watch=true"));
+        assert_eq!(requests.len(), lists, "{code}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn speaker_resumes_after_an_outage_and_lists_after_its_delay() {
+    let delay = Duration::from_secs(7);
+    let (_open, resumed) = stream(&[("ADDED", service("b", 41))]);
+    // The outage lasts longer than the delay.
+    let outage = [Answer::Silence, Answer::ConnectionRefused];
+    let answers = [list(9, &[service("a", 1)], "")].into_iter().chain(outage);
+    let answers = answers.chain([resumed, list(50, &[service("b", 41)], "")]);
+    let mut running = watch_as_speaker(delay, answers.collect());
+    running.expect(&["a@1", "Synced(Services)", "b@41"]).await;
+    let resumed_at = tokio::time::Instant::now();
+    running.expect(&["b@41", "-a", "Synced(Services)"]).await;
+    assert_eq!(resumed_at.elapsed().as_secs(), delay.as_secs());
 }
 
 #[tokio::test(start_paused = true)]

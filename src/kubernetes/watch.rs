@@ -1,4 +1,8 @@
 //! Watches one kind of object and reports its changes.
+//!
+//! A watch that an outage of the API server has interrupted is followed by a new list, because etcd may have been restored from a snapshot.
+//! A resumed watch reports none of the differences: it stays silent until etcd has reached the watch's resource version again, and then
+//! continues as if nothing had happened. A watch that only reaches its timeout is resumed without a list.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -11,7 +15,7 @@ use kube::runtime::watcher::{self, Config, Event, watcher};
 use kube::{Api, Resource};
 use serde::de::DeserializeOwned;
 use tokio::sync::{SetOnce, mpsc};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::client::{Server, status_code};
 use super::objects::key;
@@ -20,7 +24,7 @@ use crate::cluster::{Change, Kind};
 use crate::process::system;
 use ferrolb_core::view::ObjectKey;
 
-/// A watch that has lasted this long counts as a success. It is resumed without a backoff when its connection breaks, as in client-go.
+/// A watch that has lasted this long counts as a success. It continues without a backoff when its connection breaks, as in client-go.
 const ESTABLISHED: Duration = Duration::from_secs(1);
 
 /// client-go's watch timeout: five to ten minutes, so that the watches of many speakers do not end together.
@@ -41,6 +45,10 @@ pub(super) struct Watch<K> {
     /// Whether FerroLB works without these objects, so that a missing RBAC permission is expected.
     pub(super) is_optional: bool,
     pub(super) known: FirstList,
+    /// Whether no list has been completed or rejected since an outage.
+    pub(super) is_outdated: bool,
+    /// When to list again after an outage. Until then, the watch is resumed.
+    list_at: Option<Instant>,
     events: BoxStream<'static, watcher::Result<Event<K>>>,
     backoff: Backoff,
 }
@@ -58,11 +66,14 @@ where
             is_selector_optional: false,
             is_optional: false,
             known: FirstList::default(),
+            is_outdated: false,
+            list_at: None,
             backoff: Backoff::new(Limits::DEFAULT),
         }
     }
 
     pub(super) fn list_again(&mut self) {
+        self.list_at = None;
         self.events = watcher(self.api.clone(), self.config.clone()).boxed();
     }
 
@@ -71,7 +82,15 @@ where
     pub(super) async fn next(&mut self) -> kube::Result<Event<K>> {
         loop {
             let start = Instant::now();
-            let error = match self.events.try_next().await {
+            if self.list_at.is_some_and(|at| at <= start) {
+                self.list_again();
+            }
+            let next = tokio::select! {
+                biased;
+                () = sleep_until(self.list_at.unwrap_or(start)), if self.list_at.is_some() => continue,
+                next = self.events.try_next() => next,
+            };
+            let error = match next {
                 Ok(Some(event)) => {
                     // `Init` comes before the first request.
                     if !matches!(event, Event::Init) {
@@ -81,13 +100,15 @@ where
                     if matches!(event, Event::Apply(_) | Event::Delete(_)) {
                         self.backoff.reset();
                     }
+                    self.is_outdated &= !matches!(event, Event::InitDone);
                     return Ok(event);
                 }
                 // A watcher never ends.
                 Ok(None) => std::future::pending().await,
                 Err(error) => error,
             };
-            let was_established = start.elapsed() >= ESTABLISHED
+            let has_lasted = start.elapsed() >= ESTABLISHED;
+            let was_established = has_lasted
                 && matches!(
                     error,
                     watcher::Error::WatchFailed(_) | watcher::Error::WatchError(_)
@@ -95,19 +116,16 @@ where
             if was_established {
                 self.backoff.reset();
             }
-            let (verb, error) = match error {
-                watcher::Error::WatchFailed(kube::Error::ReadEvents(_)) if was_established => {
+            let (verb, error) = request_error(error);
+            self.is_outdated |= is_outage(&error);
+            if verb == "watch" && is_outage(&error) {
+                let is_first_failure = self.list_at.is_none();
+                self.list_at
+                    .get_or_insert(Instant::now() + self.server.list_delay);
+                if was_established || has_lasted && is_first_failure {
                     continue;
                 }
-                watcher::Error::InitialListFailed(error) => ("list", error),
-                watcher::Error::WatchStartFailed(error) | watcher::Error::WatchFailed(error) => {
-                    ("watch", error)
-                }
-                watcher::Error::WatchError(status) => ("watch", kube::Error::Api(status)),
-                error @ watcher::Error::NoResourceVersion => {
-                    ("list", kube::Error::Service(error.into()))
-                }
-            };
+            }
             let code = status_code(&error);
             match code {
                 // The resource version has expired (410), or the CRD was deleted (404).
@@ -131,7 +149,14 @@ where
                 let _ = self.known.set(());
             }
             self.server.pause(&mut self.backoff, &error).await;
+            if code.is_none()
+                && let Some(at) = &mut self.list_at
+            {
+                // The delay counts from the end of the outage, which can be now.
+                *at = Instant::now() + self.server.list_delay;
+            }
             if is_refused {
+                self.is_outdated = false;
                 return Err(error);
             }
         }
@@ -157,6 +182,27 @@ where
                 let _ = self.known.set(());
             }
         }
+    }
+}
+
+/// The verb of the request that has failed, and its error.
+fn request_error(error: watcher::Error) -> (&'static str, kube::Error) {
+    match error {
+        watcher::Error::InitialListFailed(error) => ("list", error),
+        watcher::Error::WatchStartFailed(error) | watcher::Error::WatchFailed(error) => {
+            ("watch", error)
+        }
+        watcher::Error::WatchError(status) => ("watch", kube::Error::Api(status)),
+        error @ watcher::Error::NoResourceVersion => ("list", kube::Error::Service(error.into())),
+    }
+}
+
+/// Whether the API server may have stopped. A proxy in front of it reports that with HTTP 502 to 504.
+pub(super) fn is_outage(error: &kube::Error) -> bool {
+    match error {
+        kube::Error::Api(status) => (502..=504).contains(&status.code),
+        kube::Error::SerdeError(_) => false,
+        _ => true,
     }
 }
 

@@ -14,6 +14,7 @@ mod many_ports;
 mod problems;
 mod remembered;
 mod resources;
+mod restore;
 mod shared_ports;
 
 /// Two pools with auto-assign and two IPv4 addresses each, and one without.
