@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -14,16 +14,17 @@ use crate::histories::{Comparison, History, Manifest, Operation, RecordedEvent, 
 use crate::lab;
 use crate::lab::{FERROLB, kubectl, lab as lab_command, try_run, wait_for};
 
-/// A controller with its service account and flags, as in its pod.
-struct Controller {
+mod restore;
+
+/// A controller or speaker with its service account and flags, as in its pod.
+struct Component {
     child: Child,
     port: u16,
     log: PathBuf,
 }
 
-impl Controller {
-    fn start(folder: &std::path::Path, port: u16, extra: &[&str]) -> Self {
-        let token = lab_command("token", &["metallb-system", "controller"]);
+impl Component {
+    fn controller(folder: &Path, port: u16) -> Self {
         // The last controller was killed, and holds it for some seconds.
         let lease = [
             "delete",
@@ -32,20 +33,25 @@ impl Controller {
             "--ignore-not-found",
         ];
         kubectl(&[&lease[..], &["-n", "metallb-system"]].concat());
-        let kubeconfig = folder.join("controller.kubeconfig");
+        Self::start("controller", folder, port, &[])
+    }
+
+    fn start(name: &str, folder: &Path, port: u16, extra: &[&str]) -> Self {
+        let token = lab_command("token", &["metallb-system", name]);
+        let kubeconfig = folder.join(format!("{name}.kubeconfig"));
         let config = json!({"apiVersion": "v1", "kind": "Config", "current-context": "lab",
             "clusters": [{"name": "lab", "cluster": {"server": "https://127.0.0.1:6443", "insecure-skip-tls-verify": true}}],
-            "users": [{"name": "controller", "user": {"token": token.trim()}}],
-            "contexts": [{"name": "lab", "context": {"cluster": "lab", "user": "controller"}}]});
+            "users": [{"name": name, "user": {"token": token.trim()}}],
+            "contexts": [{"name": "lab", "context": {"cluster": "lab", "user": name}}]});
         std::fs::write(&kubeconfig, config.to_string()).unwrap();
-        let log = folder.join("controller.log");
+        let log = folder.join(format!("{name}.log"));
         let out = File::options()
             .create(true)
             .append(true)
             .open(&log)
             .unwrap();
         let child = Command::new(FERROLB)
-            .arg("controller")
+            .arg(name)
             .args(["--kubeconfig".as_ref(), kubeconfig.as_os_str()])
             .args([
                 "--namespace=metallb-system",
@@ -82,7 +88,7 @@ impl Controller {
     }
 }
 
-impl Drop for Controller {
+impl Drop for Component {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -268,7 +274,7 @@ fn events(api: &Api, counts: &mut EventCounts) -> Vec<RecordedEvent> {
     events
 }
 
-fn state(api: &Api, controller: &Controller, counts: &mut EventCounts) -> Option<State> {
+fn state(api: &Api, controller: &Component, counts: &mut EventCounts) -> Option<State> {
     let mut state = State::default();
     let metrics = controller.metrics()?;
     for line in metrics.lines().filter(|l| !l.starts_with('#')) {
@@ -305,7 +311,7 @@ fn state(api: &Api, controller: &Controller, counts: &mut EventCounts) -> Option
 /// The state some time after it matches the recorded one, or after two seconds.
 fn settled_state(
     api: &Api,
-    controller: &Controller,
+    controller: &Component,
     counts: &mut EventCounts,
     step: &Step,
     comparison: &Comparison,
@@ -359,7 +365,7 @@ fn replay(histories: &[History]) -> usize {
     'histories: for history in histories {
         clear(&api);
         configure(&api, &history.start);
-        let mut controller = Controller::start(folder.path(), 17600, &[]);
+        let mut controller = Component::controller(folder.path(), 17600);
         wait_for("the configuration is loaded", TIMEOUT, || {
             controller
                 .metrics()?
@@ -372,7 +378,7 @@ fn replay(histories: &[History]) -> usize {
         for step in &history.steps {
             if matches!(step.operation, Operation::Restart) {
                 drop(controller);
-                controller = Controller::start(folder.path(), 17600, &[]);
+                controller = Component::controller(folder.path(), 17600);
             } else if !operate(&api, &step.operation) {
                 cut_short += 1;
                 differences.extend(comparison.differences);
@@ -399,7 +405,7 @@ fn invalid_services_do_not_delay_others() {
     clear(&api);
     configure(&api, ONE_POOL);
     let folder = tempfile::tempdir().unwrap();
-    let controller = Controller::start(folder.path(), 17601, &[]);
+    let controller = Component::controller(folder.path(), 17601);
     let invalid: Vec<Value> = (0..500)
         .map(|i| {
             json!({"apiVersion": "v1", "kind": "Service", "metadata": {"namespace": "other", "name": format!("invalid{i}"), "labels": {"kept": "yes"},
