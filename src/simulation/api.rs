@@ -24,11 +24,13 @@ mod account;
 mod admission;
 mod rate;
 mod requests;
+mod restore;
 mod retries;
 
 pub(super) use account::Account;
 use rate::RequestRates;
 use requests::is_defined;
+pub(super) use restore::Snapshot;
 use retries::FailedRequests;
 
 pub(super) const NAMESPACE: &str = "metallb-system";
@@ -123,6 +125,8 @@ pub(super) struct Faults {
 struct Watch {
     client: String,
     query: Query,
+    /// The watch reports only later versions. After a restore of etcd, this one can lie in the future.
+    since: usize,
     until: Instant,
     bookmarks: Option<Instant>,
     lines: mpsc::UnboundedSender<String>,
@@ -362,7 +366,7 @@ impl Api {
         let mut state = self.lock();
         let (now, version) = (Instant::now(), state.version);
         state.watches.retain_mut(|watch| {
-            if watch.bookmarks.is_some_and(|at| at <= now) {
+            if watch.bookmarks.is_some_and(|at| at <= now) && watch.since <= version {
                 watch.bookmarks = Some(now + Duration::from_secs(60));
                 // The client requires a type, but does not compare it.
 let object = json!({"apiVersion": "v1", "kind": "Object", "metadata": {"resourceVersion": version.to_string()}});

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::api::{Api, NAMESPACE};
+use super::api::{Api, NAMESPACE, Snapshot};
 use super::checks::{Format, Model, Source};
 use super::event::{Deletion, Event};
 use super::history::History;
@@ -98,6 +98,28 @@ impl Cluster {
     fn add_layer2_service(&mut self, requested: Option<IpAddr>) {
         self.services += 1 + self.services % 2;
         create_service_with(&self.programs.api, self.services, requested);
+    }
+
+    /// The API server is down for these seconds, and returns with the snapshot, if there is one.
+    pub(super) async fn restart_api(&mut self, seconds: u64, snapshot: Option<Snapshot>) {
+        let api = self.programs.api.clone();
+        let clients: Vec<String> = self.programs.pods().map(|pod| pod.client.clone()).collect();
+        let set = |is_cut, is_forbidden| {
+            for client in &clients {
+                api.change_faults(client, |faults| {
+                    (faults.is_cut, faults.is_forbidden) = (is_cut, is_forbidden);
+                });
+            }
+        };
+        set(true, false);
+        self.wait(seconds).await;
+        api.compact();
+        if let Some(snapshot) = snapshot {
+            api.restore(snapshot);
+        }
+        set(false, true);
+        self.wait(2).await;
+        set(false, false);
     }
 
     pub(super) async fn play(&mut self, event: &Event) {
@@ -286,21 +308,14 @@ impl Cluster {
                 self.wait(*seconds).await;
                 api.change_faults(&client, |faults| faults.is_cut = false);
             }
-            Event::RestartApi(seconds) => {
-                let clients: Vec<String> = (0..count).map(client).collect();
-                let set = |is_cut, is_forbidden| {
-                    for client in &clients {
-                        api.change_faults(client, |faults| {
-                            (faults.is_cut, faults.is_forbidden) = (is_cut, is_forbidden);
-                        });
-                    }
-                };
-                set(true, false);
-                self.wait(*seconds).await;
-                api.compact();
-                set(false, true);
-                self.wait(2).await;
-                set(false, false);
+            Event::RestartApi(seconds) => self.restart_api(*seconds, None).await,
+            Event::RestoreEtcd(seconds) => {
+                let snapshot = api.snapshot();
+                api.skip_versions(5000);
+                Box::pin(self.play(&Event::DeleteService(0))).await;
+                self.add_layer2_service(None);
+                self.wait(3).await;
+                self.restart_api(*seconds, Some(snapshot)).await;
             }
             Event::Refuse(index, codes) => {
                 api.change_faults(&client(*index), |faults| faults.refuse.clone_from(codes));

@@ -93,6 +93,8 @@ pub(super) enum Event {
     CutProgram(usize, u64),
     /// The API server is down for these seconds. Then it has forgotten the last changes, and forbids everything until it has loaded its roles.
     RestartApi(u64),
+    /// After a snapshot of etcd, one Service is deleted and one created. Then the API server is down for these seconds, and returns with the snapshot.
+    RestoreEtcd(u64),
     /// The next requests of a program get these answers.
     Refuse(usize, Vec<u16>),
     /// Answers to a program take these milliseconds, until the end.
@@ -179,6 +181,7 @@ impl Event {
             | Self::AddService
             | Self::DeleteService(_)
             | Self::Delete(_)
+            | Self::RestoreEtcd(_)
             | Self::BlockUplink(..) => false,
             Self::Replace(.., Some(meanwhile)) => meanwhile.is_survived(),
             _ => true,
@@ -256,7 +259,8 @@ impl Event {
             6 => Self::BreakControllerUpdate,
             7 => Self::CutNode(program, seconds),
             8 => Self::CutProgram(program, seconds),
-            9 | 10 => Self::RestartApi(seconds),
+            9 => Self::RestartApi(seconds),
+            10 => Self::RestoreEtcd(seconds),
             11 => {
                 let codes = [403, 429, 500, 503];
                 let some = 1 + random.index(4);

@@ -35,6 +35,7 @@ mod nodes;
 mod objects;
 mod programs;
 mod regressions;
+mod restore;
 mod routine;
 mod status;
 

@@ -349,15 +349,14 @@ impl State {
         let watch = Watch {
             client: client.to_owned(),
             query: call.query.clone(),
+            since,
             until: now + Duration::from_secs(number("timeoutSeconds").unwrap_or(300) as u64),
             bookmarks: (call.parameters.contains_key("allowWatchBookmarks"))
                 .then(|| now + Duration::from_secs(60)),
             lines,
         };
         for (version, key, change) in &self.changes {
-            if *version > since {
-                watch.send(key, change);
-            }
+            watch.send(*version, key, change);
         }
         self.watches.push(watch);
         Answer::Watch(answer)
@@ -477,7 +476,7 @@ impl State {
         }
         let change = [before, object];
         for watch in &self.watches {
-            watch.send(&key, &change);
+            watch.send(self.version, &key, &change);
         }
         self.changes.push((self.version, key, change));
         if self.changes.len() > 2 * CHANGES {
@@ -491,7 +490,10 @@ impl State {
 }
 
 impl Watch {
-    fn send(&self, key: &Key, [before, after]: &[Option<Value>; 2]) {
+    fn send(&self, version: usize, key: &Key, [before, after]: &[Option<Value>; 2]) {
+        if version <= self.since {
+            return;
+        }
         let of_interest = |object: &&Value| self.query.matches(key, object);
         let before = before.as_ref().filter(of_interest);
         let (kind, object) = match (before, after.as_ref().filter(of_interest)) {
