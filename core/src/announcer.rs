@@ -29,6 +29,7 @@ pub use self::problems::Explanation;
 use self::reboot::RebootHoldDown;
 use self::service::{Announced, Endpoints, Entry, LoadBalancer};
 use self::service_state::Pools;
+use self::shared_ips::{Freedom, Winners};
 use crate::config::live::LiveConfig;
 pub use crate::ip_conflicts::ProbeResult;
 use crate::ip_conflicts::late::LateConflicts;
@@ -56,6 +57,7 @@ mod queries;
 mod reboot;
 mod service;
 mod service_state;
+mod shared_ips;
 #[cfg(test)]
 mod tests;
 mod weights;
@@ -76,6 +78,7 @@ pub struct Announcer {
     pools: Pools,
     services: BTreeMap<ObjectKey, Entry>,
     election: ElectionRules,
+    winners: Winners,
     pub(crate) nodes: NodeTable,
     /// This speaker's Node. The election must not read it, because the other speakers may not watch it.
     own_node: Option<Node>,
@@ -284,6 +287,7 @@ impl Announcer {
             known.is_local = service.local_traffic_policy && !service.needs_no_endpoint;
             known.invalid_address = addresses.as_ref().err().map(|text| (*text).into());
             let addresses = addresses.unwrap_or_default();
+            known.set_winner(None, None, &mut self.winners);
             let before = std::mem::replace(&mut known.addresses, addresses.clone());
             if before.first() != addresses.first() {
                 // The new IP has no former node.
@@ -315,7 +319,9 @@ impl Announcer {
             self.services.remove(key);
         }
         if let Some(mut service) = service {
-            service.set_owner(None, &mut self.election);
+            service.set_winner(None, None, &mut self.winners);
+            service.update_owner(&self.winners, &mut self.election);
+            self.follow_winners(None);
             let before = (&*service.addresses, service.is_moved);
             let changed = self.election.ownership.set_request(before, (&[], false));
             self.track_new_ips(&service.addresses, &[]);
@@ -409,10 +415,23 @@ impl Announcer {
             && let Some(entry) = self.services.get_mut(key)
         {
             let state = self.pools.state_of(entry).ok();
-            let owner =
+            let winner =
                 state.and_then(|state| self.election.among(self.nodes.shared()).owner(state));
+            let freedom = state.and_then(Freedom::of);
             if let Some(service) = &mut entry.service {
-                service.set_owner(owner, &mut self.election);
+                service.set_winner(winner, freedom, &mut self.winners);
+            }
+            self.follow_winners(Some(key));
+        }
+    }
+
+    /// Updates the owner of a Service, and of those whose shared IP has got another announcer. Then announces or withdraws them.
+    fn follow_winners(&mut self, key: Option<&ObjectKey>) {
+        let moved = self.elect_for_shared_ips();
+        for key in key.into_iter().chain(&self.services_with(&moved)) {
+            let entry = self.services.get_mut(key);
+            if let Some(service) = entry.and_then(|entry| entry.service.as_mut()) {
+                service.update_owner(&self.winners, &mut self.election);
             }
             self.process(key);
         }
@@ -420,6 +439,9 @@ impl Announcer {
 
     /// Elects the owners of Services with these addresses.
     fn elect_addresses(&mut self, addresses: &[IpAddr]) {
+        for ip in addresses {
+            self.winners.touch(*ip);
+        }
         for key in self.services_with(addresses) {
             self.elect(&key);
         }
@@ -473,21 +495,29 @@ impl Announcer {
         let mut affected = Vec::new();
         for (key, entry) in &mut self.services {
             let state = self.pools.state_of(entry).ok();
-            let owner = state.and_then(|state| {
-                let before = state.service.owner.clone();
+            let winner = state.and_then(|state| {
+                let before = state.service.winner.clone();
                 self.election
                     .among(self.nodes.shared())
                     .next_owner(state, before, change)
             });
+            let freedom = state.and_then(Freedom::of);
             let Some(service) = &mut entry.service else {
                 continue;
             };
-            let was_ours = service.owner.as_ref() == Some(this_node);
-            service.set_owner(owner, &mut self.election);
-            let is_ours = service.owner.as_ref() == Some(this_node);
+            let [was_ours, is_ours] =
+                [&service.winner, &winner].map(|node| node.as_ref().map(|node| node == this_node));
+            service.set_winner(winner, freedom, &mut self.winners);
             if was_ours != is_ours || scope == Scope::AllServices {
                 affected.push(key.clone());
             }
+        }
+        self.winners.touch_sent();
+        let moved = self.elect_for_shared_ips();
+        affected.extend(self.services_with(&moved));
+        let entries = self.services.values_mut();
+        for service in entries.flat_map(|entry| &mut entry.service) {
+            service.update_owner(&self.winners, &mut self.election);
         }
         for key in affected {
             self.process(&key);

@@ -46,7 +46,11 @@ impl Announcer {
             if plan.is_ok() && waits_for_probes && self.new_ips.are_pending(&addresses, before) {
                 return (protocol, None, None);
             }
-            let addresses = self.without_conflicts(&addresses, before, protocol);
+            let mut addresses = self.without_conflicts(&addresses, before, protocol);
+            let is_elected = |ip: &IpAddr| self.is_elected_for(service, *ip);
+            if plan.is_ok() && protocol == Protocol::Layer2 && !addresses.iter().all(is_elected) {
+                addresses = addresses.iter().copied().filter(is_elected).collect();
+            }
             if plan.is_ok() && addresses.is_empty() {
                 plan = Err("addressOfHost");
             }
@@ -96,12 +100,13 @@ impl Announcer {
         }
         if protocol == Protocol::Layer2 {
             let selected: Vec<_> = pool.layer2_for(&service.labels).collect();
+            let is_elected = |ip: &IpAddr| self.is_elected_for(service, *ip);
             // MetalLB calls it notOwner also if no endpoint is ready.
             return if !endpoints.any {
                 Err("noEndpoints")
             } else if selected.is_empty() {
                 Err("noMatchingAdvertisement")
-            } else if service.owner.as_ref() != Some(this_node) {
+            } else if !service.addresses.iter().any(is_elected) {
                 Err("notOwner")
             } else if self.drain == Drain::Begun && service.announced[protocol as usize].is_none() {
                 // The other speakers already elect without this node. Two new announcers would not know of each other's connections.

@@ -48,6 +48,20 @@ impl<K: Ord + Copy, V: Ord + Clone, S: PartialEq + Clone> Claims<K, V, S> {
         }
     }
 
+    /// The result for a key, as of the last [`Claims::take_changes`].
+    pub(super) fn sent(&self, key: K) -> Option<&S> {
+        self.sent.get(&key)
+    }
+
+    pub(super) fn touch(&mut self, key: K) {
+        self.touched.insert(key);
+    }
+
+    /// Has the keys that have a result calculated again.
+    pub(super) fn touch_sent(&mut self) {
+        self.touched.extend(self.sent.keys());
+    }
+
     pub(super) fn touch_all(&mut self) {
         self.touched.extend(self.needed.keys());
     }

@@ -37,8 +37,8 @@
 //! This speaker always counts as live, although its own pod becomes Ready only after its start.
 //!
 //! While a change propagates, two nodes may announce the same address. Both forward the traffic, and clients keep using the one in their
-//! neighbour cache. As in 0.12, the first IP of a dual-stack Service decides for both. If another Service shares only the second IP, two
-//! nodes may announce it.
+//! neighbour cache. As in 0.12, the first IP of a dual-stack Service decides for both. If Services that share an IP have different
+//! winners, see [`super::shared_ips`].
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,9 +63,9 @@ type Preference = (bool, Reverse<u32>);
 
 /// The election criteria of a node for a Service, the most important first. The node with the lowest rank announces.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
+pub(super) struct Rank<P = Preference> {
     handicaps: Handicaps,
-    preference: Preference,
+    preference: P,
     claim: u32,
     hash: Option<[u8; 32]>,
 }
@@ -143,9 +143,12 @@ impl<'a> Election<'a> {
 
     /// The names of all interfaces on which this node announces a Service with these advertisements.
     pub(super) fn interfaces(&self, advertisements: &[&L2Advertisement]) -> Interfaces {
+        let selects = |advertisement| self.selects(advertisement, &self.rules.this_node);
+        // This node can announce a shared IP because it has won another Service.
+        let is_selected = advertisements.iter().copied().any(selects);
         let selected = advertisements
             .iter()
-            .filter(|advertisement| self.selects(advertisement, &self.rules.this_node))
+            .filter(|advertisement| !is_selected || selects(advertisement))
             .map(|advertisement| &advertisement.interfaces);
         if selected.clone().any(Vec::is_empty) {
             return Interfaces::default();
@@ -236,8 +239,7 @@ impl<'a> Election<'a> {
     /// The rank of a node in the election for a Service, or why the node cannot announce the Service.
     fn rank(&self, node: &Arc<str>, state: ServiceState<'_>) -> Result<Rank, NodeReason> {
         let addresses = &state.service.addresses;
-        let ip = addresses[0];
-        let health = self.health.of(node, ip);
+        let health = self.health.of(node, addresses[0]);
         if health.has_speaker == Some(false) {
             return Err(NodeReason::NoSpeaker);
         }
@@ -250,6 +252,22 @@ impl<'a> Election<'a> {
             return Err(NodeReason::OtherHost);
         }
         let preference = self.preference(node, state)?;
+        Ok(self.rank_with(node, addresses, health.handicaps, preference))
+    }
+
+    /// The rank of a node for one IP. The lowest `preference` wins among equally healthy nodes.
+    pub(super) fn rank_by<P>(&self, node: &Arc<str>, ip: IpAddr, preference: P) -> Rank<P> {
+        self.rank_with(node, &[ip], self.health.of(node, ip).handicaps, preference)
+    }
+
+    fn rank_with<P>(
+        &self,
+        node: &Arc<str>,
+        addresses: &[IpAddr],
+        handicaps: Handicaps,
+        preference: P,
+    ) -> Rank<P> {
+        let ip = addresses[0];
         let claim = if *node == self.rules.this_node {
             self.rules.ownership.own_claim(ip, addresses)
         } else {
@@ -257,12 +275,12 @@ impl<'a> Election<'a> {
         };
         // Go and Rust both format addresses as in RFC 5952.
         let hash = digest(&SHA256, format!("{node}#{ip}").as_bytes());
-        Ok(Rank {
-            handicaps: health.handicaps,
+        Rank {
+            handicaps,
             preference,
             claim,
             hash: hash.as_ref().first_chunk::<32>().copied(),
-        })
+        }
     }
 
     /// The given nodes that can announce a Service, with their ranks. The lowest rank wins.

@@ -181,7 +181,10 @@ impl Announcer {
             is_local: state.service.is_local,
             endpoints: endpoints.nodes.to_vec(),
             candidates: if uses_layer2 && endpoints.any {
-                self.election().candidates(state)
+                let announcer = self.winners.sent(state.service.addresses[0]);
+                let others = self.election().candidates(state).into_iter();
+                let others = others.filter(|node| Some(node) != announcer);
+                announcer.cloned().into_iter().chain(others).collect()
             } else {
                 Vec::new()
             },

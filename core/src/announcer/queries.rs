@@ -46,23 +46,19 @@ impl Announcer {
     /// The addresses that this or another node announces by layer 2. Excludes IPs with a conflict, for which a reply would prove nothing.
     pub fn targets(&self) -> impl Iterator<Item = (IpAddr, Target)> + '_ {
         let is_running = self.phase == Phase::Running && self.config.loaded();
-        let services = self.services.iter().filter(move |_| is_running);
-        let targets = services.filter_map(|(key, entry)| {
-            let state = self.pools.state_of(entry).ok()?;
-            let is_selected = state
-                .pool
-                .layer2_for(&state.service.labels)
-                .next()
-                .is_some();
-            let target = Target {
-                service: state.service.reference(key),
-                node: state.service.owner.clone()?,
-                port: state.service.open_port,
-            };
-            (state.endpoints.any && is_selected).then_some((&state.service.addresses, target))
-        });
-        let targets =
-            targets.flat_map(|(all, target)| all.iter().map(move |ip| (*ip, target.clone())));
+        let targets = self
+            .load_balancers()
+            .filter(move |(_, service)| is_running && service.freedom.is_some())
+            .flat_map(move |(key, service)| {
+                service.addresses.iter().filter_map(move |ip| {
+                    let target = Target {
+                        service: service.reference(key),
+                        node: service.announcer_of(*ip, &self.winners)?.clone(),
+                        port: service.open_port,
+                    };
+                    Some((*ip, target))
+                })
+            });
         targets.filter(|(ip, _)| self.new_ips.owner(*ip).is_none() && !self.reporter.is_taken(*ip))
     }
 

@@ -11,6 +11,7 @@ use super::bgp::routes::Advertisement;
 use super::claims::Interfaces;
 use super::election::ElectionRules;
 use super::moves::Move;
+use super::shared_ips::Freedom;
 use crate::config::Protocol;
 use crate::view::{Endpoint, Labels, ObjectKey, ObjectReference, PortNames};
 
@@ -48,7 +49,11 @@ pub(super) struct LoadBalancer {
     pub(super) labels: Labels,
     /// Whether the Service requests that its addresses move to this node.
     pub(super) is_moved: bool,
-    /// The node that announces the Service by layer 2.
+    /// The node that has won the Service's election.
+    pub(super) winner: Option<Arc<str>>,
+    /// Set while the Service has a layer 2 advertisement and a ready endpoint. Only then does its winner count for a shared IP.
+    pub(super) freedom: Option<Freedom>,
+    /// The node that announces the Service's first IP by layer 2: the winner, or that of another Service with this IP.
     pub(super) owner: Option<Arc<str>>,
     /// The node that was elected before `owner`, until this node has taken over from it.
     pub(super) former_owner: Option<Arc<str>>,

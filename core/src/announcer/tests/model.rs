@@ -376,11 +376,32 @@ impl Expected {
         }
         self.services
             .iter()
-            .filter(|(name, _)| {
-                self.candidates(name, me).first() == Some(&me) || self.by_bgp(name, me)
+            .flat_map(|(name, (_, ingress))| ingress.iter().map(move |text| (*name, *text)))
+            .filter(|(name, text)| {
+                let has_winner = !self.candidates(name, me).is_empty();
+                has_winner && self.announcer(text, me) == Some(me) || self.by_bgp(name, me)
             })
-            .flat_map(|(name, (_, ingress))| ingress.iter().map(|text| (key(name), ip(text))))
+            .map(|(name, text)| (key(name), ip(text)))
             .collect()
+    }
+
+    /// Which of the winners of the Services with an address announces it.
+    fn announcer(&self, address: &str, me: &str) -> Option<&'static str> {
+        let sharing = self.services.iter();
+        let sharing = sharing.filter(|(_, (_, ingress))| ingress.contains(&address));
+        let winners = sharing.filter_map(|(name, (local, ingress))| {
+            let node = *self.candidates(name, me).first()?;
+            let is_served = |node: &&&str| self.endpoints[name].iter().any(|one| is_on(one, node));
+            let serving_nodes = NODES.iter().filter(is_served).count();
+            Some((
+                !self.has_memberlist && self.unready.contains(node),
+                if *local { serving_nodes } else { usize::MAX },
+                ingress.len() == 1,
+                plain_hash(node, address),
+                node,
+            ))
+        });
+        winners.min().map(|(.., node)| node)
     }
 }
 
@@ -498,13 +519,10 @@ proptest! {
                 continue;
             }
             let mut want: BTreeMap<IpAddr, BTreeSet<&str>> = BTreeMap::new();
-            for (name, (_, ingress)) in &expected.services {
+            for text in expected.services.values().flat_map(|(_, ingress)| *ingress) {
                 // `d` has the word if it is first, and is not simulated.
-                if let Some(&first) = expected.candidates(name, "a").first() && first != "d" {
-                    // If live speakers are unknown, Services on one address may have different owners.
-                    for text in *ingress {
-                        want.entry(ip(text)).or_default().insert(first);
-                    }
+                if let Some(node) = expected.announcer(text, "a") && node != "d" {
+                    want.insert(ip(text), [node].into());
                 }
             }
             prop_assert_eq!(owners, want, "after {:?}", step);

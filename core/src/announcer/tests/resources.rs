@@ -915,3 +915,78 @@ fn multihop_bfd_ignores_minimum_ttl() {
     let mut sessions = host.bfd_sessions.values();
     assert_eq!(sessions.next().unwrap().minimum_ttl, 1);
 }
+
+/// Advertisements `red` and `blue` for the Services of these names, with these node selectors.
+fn by_colour(node: &str, nodes: [&str; 2]) -> Host {
+    let specs = [("red", nodes[0]), ("blue", nodes[1])].map(|(name, nodes)| {
+        format!("serviceSelectors: [{{matchLabels: {{name: {name}}}}}], nodeSelectors: [{nodes}]")
+    });
+    let mut host = Host::new(node);
+    let advertisement = |name, spec| ("L2Advertisement", name, spec);
+    configure(
+        &mut host,
+        &[
+            advertisement("red", &*specs[0]),
+            advertisement("blue", &*specs[1]),
+        ],
+    );
+    host.handle(speakers(&["a", "b"]));
+    host.handle(labelled_node("a", "a"));
+    host.handle(labelled_node("b", "b"));
+    host.handle(Event::Start);
+    host
+}
+
+#[test]
+fn shared_ip_has_one_announcer_although_its_advertisements_select_different_nodes() {
+    let (only_a, only_b) = ("{matchLabels: {name: a}}", "{matchLabels: {name: b}}");
+    for (nodes, hash_winner, expected) in [
+        ([only_a, only_b], ["a", "b"], "a"),
+        ([only_a, only_b], ["b", "a"], "b"),
+        // Node `a` suits both Services.
+        ([only_a, ""], ["b", "a"], "a"),
+    ] {
+        let address = won_by(hash_winner[0], &hash_winner[1..]);
+        for node in ["a", "b"] {
+            let mut host = by_colour(node, nodes);
+            serve(&mut host, "red", &address);
+            serve(&mut host, "blue", &address);
+            let services = if node == expected { 2 } else { 0 };
+            assert_eq!(host.speaker.announcements().count(), services, "{nodes:?}");
+            for name in ["red", "blue"] {
+                let explanation = host.speaker.explain(&key(name)).unwrap();
+                assert_eq!(&*explanation.candidates[0], expected);
+            }
+            assert!(host.speaker.targets().all(|(_, to)| *to.node == *expected));
+        }
+    }
+}
+
+#[test]
+fn other_winner_announces_a_shared_ip_when_the_first_cannot() {
+    let address = won_by("b", &["a"]);
+    for (loss, repair) in [
+        (endpoints("blue", &["!b"]), endpoints("blue", &["b"])),
+        (speakers(&["a"]), speakers(&["a", "b"])),
+        (node("b", false), labelled_node("b", "b")),
+        (
+            Event::Change(Change::ServiceDeleted(key("blue"))),
+            Event::Change(Change::Service(Box::new(Service {
+                labels: labels("blue"),
+                ..service("blue", &[&address])
+            }))),
+        ),
+    ] {
+        let mut host = by_colour(
+            "a",
+            ["{matchLabels: {name: a}}", "{matchLabels: {name: b}}"],
+        );
+        serve(&mut host, "blue", &address);
+        serve(&mut host, "red", &address);
+        assert_eq!(host.addresses, BTreeSet::new());
+        host.handle(loss);
+        assert_eq!(host.addresses, [ip(&address)].into());
+        host.handle(repair);
+        assert_eq!(host.addresses, BTreeSet::new());
+    }
+}

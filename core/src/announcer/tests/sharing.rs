@@ -107,3 +107,21 @@ fn backends_are_known_only_from_the_slices_of_all_services_and_without_bgp() {
         [(ip("10.0.1.1"), pods)].into()
     );
 }
+
+#[test]
+fn node_of_a_dual_stack_service_announces_its_shared_second_ip() {
+    let candidates = (1..100).map(|last| format!("fd00:1::{last}"));
+    let mut won_by_b = candidates.filter(|ip| plain_hash("b", ip) < plain_hash("a", ip));
+    let (first, second) = (won_by("a", &["b"]), won_by_b.next().unwrap());
+    for (node, expected) in [("a", 2), ("b", 0)] {
+        let mut host = Host::new(node);
+        for event in [config(POOLS), members(&["a", "b"]), Event::Start] {
+            host.handle(event);
+        }
+        for (name, addresses) in [("six", &[&*second][..]), ("both", &[&*first, &*second])] {
+            host.handle(endpoints(name, &["a"]));
+            host.handle(cluster(name, addresses));
+        }
+        assert_eq!(host.addresses.len(), expected, "{node}");
+    }
+}
