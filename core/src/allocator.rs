@@ -317,6 +317,12 @@ impl Allocator {
         Some(&self.services.get(service)?.addresses)
     }
 
+    /// The addresses that several Services have, each with these Services.
+    pub(crate) fn shared(&self) -> impl Iterator<Item = (IpAddr, &[ObjectKey])> {
+        let shared = self.holders.iter().filter(|(_, holders)| holders.len() > 1);
+        shared.map(|(ip, holders)| (*ip, &holders[..]))
+    }
+
     /// The pool of a Service's addresses.
     pub(crate) fn pool(&self, service: &ObjectKey) -> Option<&str> {
         let pool = self.pools.find(self.addresses(service)?).ok()?;

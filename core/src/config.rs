@@ -209,6 +209,8 @@ impl Pool {
 /// Announces the addresses of pools by ARP and NDP.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct L2Advertisement {
+    /// For messages: the name of the custom resource, or of the pool whose `protocol` stands for this advertisement.
+    pub name: String,
     /// Names of the pools.
     pub pools: Vec<String>,
     /// The nodes that may announce; see [`Selector::any`].

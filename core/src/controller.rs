@@ -11,6 +11,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -396,12 +397,17 @@ impl Controller {
             tracked.map_or(&[][..], |tracked| &tracked.service.pending_finalizers)
         };
         let mut problems = self.refusals();
+        let of_shared_ips = self.problems_of_shared_ips();
         for tracked in self.services.values() {
             let is_ours = self.is_ours(&tracked.service);
             let general = no_configuration.iter().filter(|_| is_ours).cloned();
             let addresses = self.allocator.addresses(&tracked.service.key);
             let addresses = is_ours.then(|| addresses.unwrap_or_default());
-            let reasons = general.chain(tracked.problems(addresses));
+            let of_shared_ip = addresses.into_iter().flatten();
+            let of_shared_ip = of_shared_ip.filter_map(|ip| of_shared_ips.get(ip));
+            let reasons = general
+                .chain(tracked.problems(addresses))
+                .chain(of_shared_ip.take(1).cloned());
             problems.extend(reasons.map(|reason| {
                 Problem {
                     about: tracked.service.reference(),
@@ -412,6 +418,24 @@ impl Controller {
             }));
         }
         problems.into_iter()
+    }
+
+    /// These problems depend on several Services, so none of them stores the result.
+    fn problems_of_shared_ips(&self) -> BTreeMap<IpAddr, Reason> {
+        let config = self.config();
+        let Some(config) = config.filter(|config| config.l2_advertisements.len() > 1) else {
+            return BTreeMap::new();
+        };
+        let problems = self.allocator.shared().filter_map(|(ip, holders)| {
+            let services = holders
+                .iter()
+                .filter_map(|key| Some(&*self.services.get(key)?.service))
+                .filter(|service| self.is_ours(service));
+            let pool = self.allocator.pool_of(ip)?;
+            let reason = warnings::different_advertisements(config, (ip, pool), services)?;
+            Some((ip, reason))
+        });
+        problems.collect()
     }
 
     fn start(&mut self) {

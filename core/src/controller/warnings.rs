@@ -1,5 +1,6 @@
 //! What is wrong with a Service, apart from whether it gets an address.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ferrolb_compat::Format;
@@ -8,7 +9,7 @@ use ferrolb_compat::names::{
 };
 
 use super::request;
-use crate::config::{Config, Selector};
+use crate::config::{Config, L2Advertisement, Pool, Selector};
 use crate::ip::IpFamily;
 use crate::reason::{self, Reason};
 use crate::text::{MAX_NAMES, excerpt};
@@ -33,6 +34,43 @@ pub(super) fn why_not_announced(config: &Config, pool: &str, service: &Labels) -
     } else {
         Some(Reason::new(reason::NoAdvertisement { pool, selects_pool }))
     }
+}
+
+/// The warning for the Services that share an IP, if their L2Advertisements make them elect among different nodes.
+pub(super) fn different_advertisements<'a>(
+    config: &Config,
+    (address, pool): (IpAddr, &Pool),
+    services: impl Iterator<Item = &'a Service>,
+) -> Option<Reason> {
+    let (mut elections, mut names) = (BTreeSet::new(), BTreeSet::new());
+    for service in services {
+        let matching: Vec<&L2Advertisement> = config
+            .l2_advertisements_of(pool)
+            .filter(|advertisement| {
+                Selector::any(&advertisement.service_selectors, &service.labels)
+            })
+            .collect();
+        if matching.is_empty() {
+            continue;
+        }
+        let all = || matching.iter();
+        let allows_all_nodes = all().any(|advertisement| advertisement.node_selectors.is_empty());
+        let selected: BTreeSet<_> = all()
+            .flat_map(|advertisement| &advertisement.node_selectors)
+            .filter(|_| !allows_all_nodes)
+            .collect();
+        let preferred: BTreeSet<_> = all()
+            .flat_map(|advertisement| &advertisement.preferred_nodes)
+            .collect();
+        elections.insert((selected, preferred));
+        names.extend(all().map(|advertisement| &advertisement.name));
+    }
+    (elections.len() > 1).then(|| {
+        Reason::new(reason::AdvertisementsDiffer {
+            address,
+            advertisements: names.into_iter().take(MAX_NAMES + 1).cloned().collect(),
+        })
+    })
 }
 
 /// Annotations of a Service without an effect. With the ConfigMap, only MetalLB 0.12's prefix counts. `is_misread`: the user has taken

@@ -1,4 +1,4 @@
-//! Why a Service cannot share an IP with the Services that have it.
+//! Why a Service cannot share an IP with the Services that have it, or not as configured.
 
 use std::fmt::{self, Display};
 use std::net::IpAddr;
@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ferrolb_compat::go::quote::quote;
 use ferrolb_compat::names::ANNOTATION_ALLOW_SHARED_IP;
 
-use super::{ALLOCATION_FAILED, Classification, Describe, Reason};
+use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, APPLY_TIME, Classification, Describe, Reason};
 use crate::text::list;
 use crate::view::{ObjectKey, Port};
 
@@ -171,5 +171,30 @@ impl Display for DeletedHolder {
             "{service} is being deleted, and waits for the finalizer {}",
             quote(finalizer)
         )
+    }
+}
+
+/// The Services that share an IP match L2Advertisements that select or prefer different nodes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AdvertisementsDiffer {
+    pub address: IpAddr,
+    pub advertisements: Vec<String>,
+}
+
+impl Describe for AdvertisementsDiffer {
+    fn classification(&self) -> Classification {
+        Classification::warning("advertisements-differ", ANNOUNCE_FAILED).event_after(APPLY_TIME)
+    }
+
+    fn message(&self) -> String {
+        format!(
+            "the Services that share {} match the L2Advertisements {}, which select different nodes: one node announces the IP for all of them",
+            self.address,
+            list(&self.advertisements)
+        )
+    }
+
+    fn advice(&self) -> String {
+        "label these Services so that the same L2Advertisements select them, or give them separate IPs".to_owned()
     }
 }

@@ -558,6 +558,57 @@ fn addresses() -> Vec<Vec<String>> {
 
 #[test]
 #[ignore = "needs the lab: tests/run cluster"]
+fn one_node_announces_a_shared_ip_with_different_advertisements() {
+    fresh();
+    install_manifest(NATIVE);
+    delete_services();
+    let shared = "172.30.0.146";
+    apply_resources(
+        "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {name: lan}\nspec: {addresses: [172.30.0.128/26]}\n",
+    );
+    let teams = [("red", 1, 80), ("blue", 2, 81)];
+    for (team, node, port) in teams {
+        apply_resources(&format!(
+            "apiVersion: metallb.io/v1beta1
+kind: L2Advertisement
+metadata: {{name: {team}}}
+spec:
+  serviceSelectors: [{{matchLabels: {{team: {team}}}}}]
+  nodeSelectors: [{{matchLabels: {{kubernetes.io/hostname: node-{node}}}}}]
+"
+        ));
+        apply(&format!(
+            "apiVersion: v1
+kind: Service
+metadata: {{name: {team}, labels: {{team: {team}}}, annotations: {{metallb.universe.tf/allow-shared-ip: key}}}}
+spec: {{type: LoadBalancer, selector: {{app: nginx}}, ports: [{{port: {port}, targetPort: 80}}], loadBalancerIP: {shared}}}
+"
+        ));
+    }
+    delete_config_map();
+    wait_for("all speakers use the custom resources", LATER, || {
+        let states = get(&["configurationstates", "-n", "metallb-system"]);
+        (states["items"].as_array()?.len() > stack::nodes().count()).then_some(())
+    });
+    let announcer = wait_for("one node replies", SOON, || owner(shared));
+    for (team, _, port) in teams {
+        wait_for("the client is served", LATER, || {
+            curl(&format!("{shared}:{port}"))
+        });
+        problems::assert_explained(team, "advertisements-differ");
+        problems::assert_described("service", team, "advertisements-differ");
+    }
+    assert_eq!(owner(shared), Some(announcer));
+
+    let (team, ..) = teams[announcer - 1];
+    kubectl(&["delete", "service", team]);
+    wait_for("the other Service's node replies", SOON, || {
+        owner(shared).filter(|node| *node == 3 - announcer)
+    });
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run cluster"]
 fn dual_stack_service_is_reachable_until_deleted() {
     fresh();
     apply(

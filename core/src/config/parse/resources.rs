@@ -76,13 +76,13 @@ pub(super) fn read(objects: &[NodeRef<'_>], validation: &mut Validation) {
         rules.errors.extend(added.err());
     }
     let pools = PoolNames::new(&all.pools);
-    for Resource { place, spec, .. } in &all.l2_advertisements {
+    for Resource { place, name, spec } in &all.l2_advertisements {
         let interfaces = spec.interfaces.value.iter();
         let patterns = interfaces.filter_map(|entry| interface_pattern(place, entry));
         rules.warnings.extend(patterns);
         let selected = (&spec.ip_address_pools, &spec.ip_address_pool_selectors);
         let pools = pools.select(place, selected, &mut rules.warnings);
-        let advertisement = pools.and_then(|pools| l2_advertisement(place, spec, pools));
+        let advertisement = pools.and_then(|pools| l2_advertisement(place, name, spec, pools));
         let advertisement = valid(advertisement, &mut rules.errors);
         rules.config.l2_advertisements.extend(advertisement);
     }
@@ -136,6 +136,7 @@ pub(super) fn read(objects: &[NodeRef<'_>], validation: &mut Validation) {
 
 fn l2_advertisement(
     place: &Scope<'_>,
+    name: &str,
     raw: &L2Advertisement,
     pools: Vec<String>,
 ) -> Result<config::L2Advertisement, Diagnostic> {
@@ -149,6 +150,7 @@ fn l2_advertisement(
         Ok((weight, selector))
     });
     Ok(config::L2Advertisement {
+        name: name.to_owned(),
         pools,
         node_selectors: selectors::parse_all(place, &raw.node_selectors)?,
         preferred_nodes: preferred.collect::<Result<_, _>>()?,

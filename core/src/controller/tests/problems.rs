@@ -636,3 +636,41 @@ fn deletion_of_the_holder_is_a_new_event() {
         &["default/old is being deleted", "example.com/cleanup"],
     );
 }
+
+#[test]
+fn names_the_advertisements_of_a_shared_ip_if_they_select_different_nodes() {
+    let rack = |rack: &str| json!([{"matchLabels": {"rack": rack}}]);
+    for (blue_nodes, expected) in [(rack("east"), 2), (json!([]), 2), (rack("west"), 0)] {
+        let of_team = |team: &str, nodes: Value| {
+            let services = json!([{"matchLabels": {"team": team}}]);
+            let spec = json!({"serviceSelectors": services, "nodeSelectors": nodes});
+            let mut advertisement = advertisement("L2Advertisement", spec);
+            advertisement["metadata"]["name"] = json!(team);
+            advertisement
+        };
+        let mut fixture = with_resources(&[
+            pool("lan", "10.0.0.0/32"),
+            of_team("red", rack("west")),
+            of_team("blue", blue_nodes),
+        ]);
+        let [_, mut blue] = [("red", 80), ("blue", 81)].map(|(team, number)| {
+            let mut service = Service {
+                labels: [("team".to_owned(), team.to_owned())].into(),
+                sharing_key: "key".to_owned(),
+                ports: vec![port(number)],
+                ..service(team)
+            };
+            fixture.put(&mut service);
+            service
+        });
+        let problems: Vec<Problem> = fixture.controller.problems().collect();
+        assert_eq!(problems.len(), expected);
+        for problem in problems {
+            assert_eq!(problem.reason.code(), "advertisements-differ");
+            assert!(problem.message().contains("blue,red"));
+        }
+        blue.labels.insert("team".to_owned(), "red".to_owned());
+        fixture.put(&mut blue);
+        assert_eq!(fixture.controller.problems().count(), 0);
+    }
+}
