@@ -459,12 +459,13 @@ impl Controller {
         let is_changing = format.reassign_addresses() && !self.config.is_settled();
         // If several Services have the same address, ours take precedence over those of another class, and a status over a pending write.
         let mut services: Vec<&TrackedService> = self.services.values().collect();
-        let is_ours = |tracked: &TrackedService| self.classes.contains(&tracked.service);
-        services.sort_by_key(|tracked| (!is_ours(tracked), tracked.written.is_some()));
+        services.sort_by_key(|tracked| {
+            let is_ours = self.classes.contains(&tracked.service);
+            (!is_ours, tracked.written.is_some())
+        });
         for tracked in services {
             let service = request::interpret(&tracked.service, format);
-            let status = tracked.status();
-            decision::adopt(allocator, &service, is_ours(tracked), is_changing, &status);
+            decision::adopt(allocator, &service, is_changing, &tracked.status());
         }
     }
 

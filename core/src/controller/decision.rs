@@ -33,7 +33,6 @@ pub(super) struct Decision {
 pub(super) fn adopt(
     allocator: &mut Allocator,
     service: &Service,
-    is_ours: bool,
     is_changing: bool,
     status: &[Option<IpAddr>],
 ) {
@@ -41,11 +40,7 @@ pub(super) fn adopt(
     let Some(addresses) = addresses.filter(|_| service.is_load_balancer) else {
         return;
     };
-    let Ok(family) = IpFamily::of_all(&addresses) else {
-        return;
-    };
-    let has_family = || request::families(service).is_ok_and(|all| all.contains(&family));
-    if !is_ours || has_family() {
+    if IpFamily::of_all(&addresses).is_ok() {
         // An error is reported when the Service is processed.
         let _ = assign_again(allocator, service, &addresses, is_changing);
     }
@@ -78,6 +73,8 @@ pub(super) struct Decider<'a> {
     pub(super) is_ours: bool,
     /// Whether the configuration is still changing, so that the pool of the Service's address may come back.
     pub(super) is_changing: bool,
+    /// Whether another process has just written the status.
+    pub(super) has_foreign_status: bool,
     pub(super) decision: Decision,
 }
 
@@ -134,8 +131,7 @@ impl Decider<'_> {
             }
         };
         let families = match request::families(self.service) {
-            Ok(families) if families.contains(&family) => families,
-            Ok(_) => return self.replace("differentIPFamily", None),
+            Ok(families) => families,
             Err(why) => {
                 self.decision
                     .problems
@@ -146,6 +142,17 @@ impl Decider<'_> {
                 return None;
             }
         };
+        // A Service that prefers dual-stack accepts one family, but gets the other one as soon as its pool has an address.
+        let is_acceptable = families.contains(&family);
+        // No client uses an address yet that another process has just written, so it is replaced as in MetalLB.
+        let adjusted = Some(families[0])
+            .filter(|best| *best != family && (is_acceptable || !self.has_foreign_status))
+            .and_then(|best| self.with_family(&addresses, best));
+        if adjusted.is_none() && !is_acceptable {
+            return self.replace("differentIPFamily", None);
+        }
+        let is_adjusted = adjusted.is_some();
+        let addresses = adjusted.unwrap_or(addresses);
         let pool = addresses.first().and_then(|ip| self.allocator.pool_of(*ip));
         if let Err(error) = self.check_reservation(pool) {
             return self.replace("notAllowedByConfig", Some(error.to_string()));
@@ -160,7 +167,8 @@ impl Decider<'_> {
         }
         let conflict = self.taken(&addresses, Taken::Kept);
         self.decision.problems.extend(conflict);
-        Some(self.add_family(addresses, &families))
+        self.decision.has_new_ips = is_adjusted;
+        Some(addresses)
     }
 
     /// The IP conflict with an external device or with `ferrolb vip`, if either uses one of these IPs.
@@ -174,24 +182,31 @@ impl Decider<'_> {
         })
     }
 
-    /// Adds an address of the other family if the Service prefers dual-stack, has only one address, and its pool has one available.
-    fn add_family(&mut self, addresses: Vec<IpAddr>, families: &[IpFamily]) -> Vec<IpAddr> {
-        let ([ip], [_, others @ ..]) = (&addresses[..], families) else {
-            return addresses;
-        };
-        let missing = others.iter().find(|family| **family != IpFamily::of(*ip));
-        let (Some(missing), Ok(None)) = (missing, request::addresses(self.service)) else {
-            return addresses;
-        };
-        let sharing = request::sharing(self.service);
-        let pool = self.allocator.pool_of(*ip);
-        let other = pool.and_then(|pool| self.allocator.find(&[pool], *missing, &sharing));
-        let both = [&addresses[..], &other.unwrap_or_default()].concat();
-        if both.len() < 2 || self.allocator.assign(&both, &sharing).is_err() {
-            return addresses;
+    /// Removes an IP family from the addresses, or adds one from the same pool. `None`: no address would stay, the pool has none to add, or
+    /// the Service requests particular addresses.
+    fn with_family(&self, addresses: &[IpAddr], family: IpFamily) -> Option<Vec<IpAddr>> {
+        if !matches!(request::addresses(self.service), Ok(None)) {
+            return None;
         }
-        self.decision.has_new_ips = true;
-        both
+        let mut families = family.each().iter().copied();
+        let kept = *addresses
+            .iter()
+            .find(|ip| family.each().contains(&IpFamily::of(**ip)))?;
+        let Some(missing) = families.find(|family| *family != IpFamily::of(kept)) else {
+            return Some(vec![kept]);
+        };
+        let pool = self.allocator.pool_of(kept)?;
+        // The Service already holds an address of that family if its last status write has failed.
+        let held = self.allocator.addresses(&self.service.key);
+        let is_usable = |ip: &&IpAddr| IpFamily::of(**ip) == missing && pool.contains(**ip);
+        let added = match held.into_iter().flatten().find(is_usable) {
+            Some(ip) => vec![*ip],
+            None => self
+                .allocator
+                .find(&[pool], missing, &request::sharing(self.service))?,
+        };
+        // The first address decides which node announces the Service, so the kept one stays first.
+        Some([vec![kept], added].concat())
     }
 
     /// Checks whether the Service has the requested addresses. Returns the reason if not.

@@ -76,6 +76,7 @@ impl Controller {
             format,
             is_ours,
             is_changing: format.reassign_addresses() && !self.config.is_settled(),
+            has_foreign_status: tracked.has_foreign_status,
             decision: Decision::default(),
         };
         // A reservation stays for the same reasons as IPs in the status.

@@ -245,7 +245,7 @@ impl Controller {
         }
         self.allocator.unassign(key);
         let service = request::interpret(&tracked.service, self.config.format());
-        decision::adopt(&mut self.allocator, &service, true, true, &tracked.status());
+        decision::adopt(&mut self.allocator, &service, true, &tracked.status());
         true
     }
 }

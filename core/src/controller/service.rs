@@ -22,7 +22,7 @@ pub(super) struct TrackedService {
     /// The pool in the informational annotation `ip-allocated-from-pool`, if a user has set that annotation.
     pub(super) claimed_pool: Option<String>,
     /// Whether the newest version of the Service has changed the status to something that this controller has not written.
-    has_foreign_status: bool,
+    pub(super) has_foreign_status: bool,
     pub(super) overwrites: Overwrites,
 }
 

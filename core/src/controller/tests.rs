@@ -9,6 +9,7 @@ use crate::reason::report::Reporter;
 use crate::test_log::Log;
 use crate::view::{ConfigSnapshot, ConfigSource, Port};
 
+mod families;
 mod ip_conflicts;
 mod many_ports;
 mod problems;

@@ -629,6 +629,33 @@ fn dual_stack_service_is_reachable_until_deleted() {
 
 #[test]
 #[ignore = "needs the lab: tests/run cluster"]
+fn service_keeps_its_ip_when_it_gains_or_loses_a_family() {
+    fresh();
+    let kept = "172.30.0.129";
+    apply(&service("second"));
+    wait_for("it has an IP", SOON, || {
+        (ingress("default", "second") == [kept]).then_some(())
+    });
+    // A lower IP is free from now on.
+    kubectl(&["delete", "service", "nginx"]);
+    for (policy, expected) in [
+        ("PreferDualStack", &[kept, "fd30::1000"][..]),
+        ("SingleStack", &[kept]),
+        ("RequireDualStack", &[kept, "fd30::1000"]),
+        ("SingleStack", &[kept]),
+    ] {
+        let patch = format!(r#"{{"spec": {{"ipFamilyPolicy": "{policy}"}}}}"#);
+        kubectl(&["patch", "service", "second", "-p", &patch]);
+        let addresses = wait_for(policy, SOON, || {
+            Some(ingress("default", "second")).filter(|found| found.len() == expected.len())
+        });
+        assert_eq!(addresses, expected);
+        wait_for("the client is served", LATER, || curl(kept));
+    }
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run cluster"]
 fn waiting_service_gets_an_address_when_the_pool_grows() {
     fresh();
     apply(&layer2_pool("172.30.0.128/32"));
