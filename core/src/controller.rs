@@ -280,6 +280,8 @@ impl Controller {
         for (key, tracked) in &mut self.services {
             self.allocator.unassign(key);
             tracked.reserved = None;
+            // The writes of another leader are no overwrites.
+            tracked.has_foreign_status = false;
         }
         self.probes.reset();
         self.update_owners();

@@ -423,8 +423,8 @@ pub struct StatusWrite {
     pub pool: Option<String>,
     /// How often another controller has overwritten our addresses in quick succession, beyond the tolerated number. Such writes are delayed.
     pub replaced: u32,
-    /// The Event to record once the addresses are written. Until then, another controller may still decide differently.
-    pub event: Option<KubernetesEvent>,
+    /// The Events to record once the addresses are written. Until then, another controller may still decide differently.
+    pub events: Vec<KubernetesEvent>,
 }
 
 /// A kind of object that is watched.

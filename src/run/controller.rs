@@ -250,7 +250,7 @@ impl<C: Cluster> Driver<C> {
         let service = &write.key;
         match result {
             Ok(()) => {
-                if let Some(event) = write.event {
+                for event in write.events {
                     self.cluster.record(event);
                 }
                 self.finish_write(service);

@@ -134,7 +134,7 @@ impl Model {
         {
             service.resource_version = version;
             service.ingress = write.addresses.iter().map(ToString::to_string).collect();
-            self.events.extend(write.event);
+            self.events.extend(write.events);
             self.changes
                 .push_back(Change::Service(Box::new(service.clone())));
         }

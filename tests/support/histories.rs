@@ -116,6 +116,7 @@ const fn deleted_pool(step: u64) -> Deviation {
 const OURS: &[&str] = &[
     "AnnotationIgnored",
     "ConfigRefused",
+    "IPChanged",
     "IPReleased",
     "announceFailed",
 ];

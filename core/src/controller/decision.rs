@@ -1,6 +1,7 @@
 //! Decides which addresses a Service gets, in the order of `convergeBalancer` of MetalLB 0.12.1.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::net::IpAddr;
 
 use ferrolb_compat::Format;
@@ -20,6 +21,8 @@ pub(super) struct Decision {
     pub(super) waits_for: Option<WaitsFor>,
     /// The Event about released IPs.
     pub(super) event: Option<KubernetesEvent>,
+    /// Why the Service cannot keep its IPs, in words for the user.
+    pub(super) why_replaced: Option<String>,
     /// Whether the Service got new IPs.
     pub(super) has_new_ips: bool,
     /// Whether the Service lost IPs.
@@ -101,7 +104,7 @@ impl Decider<'_> {
                 );
                 self.event("IPReleased", message);
             }
-            self.clear(cause, None);
+            self.clear(cause);
         }
         Some(Vec::new())
     }
@@ -113,8 +116,7 @@ impl Decider<'_> {
             return Some(self.allocate());
         }
         let Some(addresses) = status.iter().copied().collect::<Option<Vec<IpAddr>>>() else {
-            let error = "the status has an invalid address".to_owned();
-            return self.replace("notAllowedByConfig", Some(error));
+            return self.replace("notAllowedByConfig", "the status has an invalid address");
         };
         let family = match IpFamily::of_all(&addresses) {
             Ok(family) => family,
@@ -122,7 +124,7 @@ impl Decider<'_> {
                 let mut pools = addresses.iter().map(|ip| self.allocator.pool_of(*ip));
                 // The addresses come from another load balancer, for example one that lists the IPs of all nodes.
                 if !self.is_changing && pools.all(|pool| pool.is_none()) {
-                    return self.replace("notAllowedByConfig", Some(error.to_string()));
+                    return self.replace("notAllowedByConfig", error);
                 }
                 self.decision
                     .problems
@@ -149,21 +151,21 @@ impl Decider<'_> {
             .filter(|best| *best != family && (is_acceptable || !self.has_foreign_status))
             .and_then(|best| self.with_family(&addresses, best));
         if adjusted.is_none() && !is_acceptable {
-            return self.replace("differentIPFamily", None);
+            return self.replace("differentIPFamily", "the Service has other IP families");
         }
         let is_adjusted = adjusted.is_some();
         let addresses = adjusted.unwrap_or(addresses);
         let pool = addresses.first().and_then(|ip| self.allocator.pool_of(*ip));
         if let Err(error) = self.check_reservation(pool) {
-            return self.replace("notAllowedByConfig", Some(error.to_string()));
+            return self.replace("notAllowedByConfig", error);
         }
         match assign_again(self.allocator, self.service, &addresses, self.is_changing) {
             Ok(true) => {}
             Ok(false) => return Some(addresses),
-            Err(error) => return self.replace("notAllowedByConfig", Some(error.to_string())),
+            Err(error) => return self.replace("notAllowedByConfig", error),
         }
-        if let Some(reason) = self.mismatch(&addresses) {
-            return self.replace(reason, None);
+        if let Some((reason, why)) = self.mismatch(&addresses) {
+            return self.replace(reason, why);
         }
         let conflict = self.taken(&addresses, Taken::Kept);
         self.decision.problems.extend(conflict);
@@ -209,14 +211,17 @@ impl Decider<'_> {
         Some([vec![kept], added].concat())
     }
 
-    /// Checks whether the Service has the requested addresses. Returns the reason if not.
-    fn mismatch(&mut self, addresses: &[IpAddr]) -> Option<&'static str> {
+    /// Checks whether the Service has the requested addresses. If not, returns the reason as MetalLB logs it, and in words.
+    fn mismatch(&mut self, addresses: &[IpAddr]) -> Option<(&'static str, &'static str)> {
         let requested = request::addresses(self.service);
         // In 0.12, requested addresses take precedence over the pool. MetalLB releases them if the pool differs, and assigns them again.
         let pool_counts = self.format.match_requested_pool() || !matches!(requested, Ok(Some(_)));
         let pool = request::pool(self.service).filter(|_| pool_counts);
         if pool.is_some() && self.allocator.pool(&self.service.key) != pool {
-            return Some("differentPoolRequested");
+            return Some((
+                "differentPoolRequested",
+                "the Service requests another pool",
+            ));
         }
         let wanted = requested.unwrap_or_else(|why| {
             self.decision
@@ -231,7 +236,7 @@ impl Decider<'_> {
             |ips: Vec<IpAddr>| BTreeSet::from_iter(&ips) != BTreeSet::from_iter(addresses);
         wanted
             .is_some_and(is_other)
-            .then_some("differentIPRequested")
+            .then_some(("differentIPRequested", "the Service requests another IP"))
     }
 
     fn allocate(&mut self) -> Vec<IpAddr> {
@@ -473,19 +478,20 @@ impl Decider<'_> {
         })
     }
 
-    fn replace(&mut self, reason: &'static str, error: Option<String>) -> Option<Vec<IpAddr>> {
-        self.clear(reason, error);
+    fn replace(&mut self, reason: &'static str, why: impl Display) -> Option<Vec<IpAddr>> {
+        self.decision.why_replaced = Some(why.to_string());
+        self.clear(reason);
         Some(self.allocate())
     }
 
-    fn clear(&mut self, reason: &'static str, error: Option<String>) {
+    fn clear(&mut self, reason: &'static str) {
         self.allocator.release(&self.service.key);
         self.decision.has_changed = true;
         tracing::info!(
             event = "clearAssignment",
             service = %self.service.key,
             reason,
-            error,
+            error = self.decision.why_replaced,
             "released the addresses of a service"
         );
     }

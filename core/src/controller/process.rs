@@ -88,6 +88,11 @@ impl Controller {
         let mut decision = decider.decision;
         decision.has_new_ips |=
             reserved.is_some() && addresses.as_ref().is_some_and(|ips| !ips.is_empty());
+        // A decision about reserved or unwritten IPs does not see why the status is being replaced.
+        let is_about_status = reserved.is_none() && tracked.written.is_none();
+        if is_about_status || tracked.why_replaced.is_none() {
+            tracked.why_replaced = decision.why_replaced.take().map(Into::into);
+        }
         let pool = self.allocator.pool(key).unwrap_or_default();
         tracked.claimed_pool.take_if(|claimed| *claimed == pool);
         Some((addresses, decision))

@@ -1,10 +1,15 @@
 use std::net::IpAddr;
 
 use ferrolb_compat::go::ip::parse_ip;
+use ferrolb_compat::shorten;
 
 use super::overwrites::Overwrites;
 use crate::reason::{self, Reason};
+use crate::text::list;
 use crate::view::{KubernetesEvent, Service, StatusWrite};
+
+/// Leaves room for the IPs in the 1,024 bytes of an Event's message.
+const MAX_REASON: usize = 600;
 
 #[derive(Debug, Default)]
 pub(super) struct TrackedService {
@@ -13,6 +18,8 @@ pub(super) struct TrackedService {
     pub(super) written: Option<Box<StatusWrite>>,
     /// The IPs for the next status write, while some of them wait for a probe.
     pub(super) reserved: Option<Box<[IpAddr]>>,
+    /// Why the IPs in the status are being replaced. The replacement can wait for a probe, or be decided again before it is written.
+    pub(super) why_replaced: Option<Box<str>>,
     /// Whether this leader has assigned the Service's IPs, as opposed to finding them in the status.
     pub(super) was_assigned_here: bool,
     /// The problems that the user needs to fix.
@@ -61,7 +68,8 @@ impl TrackedService {
         }
     }
 
-    /// Returns the status write for these addresses, unless the status contains them or the write is pending. The write takes the Event.
+    /// Returns the status write for these addresses, unless the status contains them or the write is pending. The write takes the Event,
+    /// and has a Warning if it replaces an IP.
     pub(super) fn write(
         &mut self,
         addresses: Vec<IpAddr>,
@@ -75,23 +83,47 @@ impl TrackedService {
                 .into_iter()
                 .eq(addresses.iter().copied().map(Some)),
         };
+        // A foreign status that needs no correction is no conflict.
+        let is_foreign = std::mem::take(&mut self.has_foreign_status);
         if is_shown {
             return None;
         }
-        // A foreign status that needs no correction is no conflict: a standby controller sees every write of the leader as one.
-        if std::mem::take(&mut self.has_foreign_status) {
+        // The correction of an overwrite replaces no IP that has worked, and has a problem report of its own.
+        let mut events = Vec::new();
+        if is_foreign {
             self.overwrites.record(&self.service.ingress);
+        } else {
+            events.extend(self.replacement(&addresses));
         }
+        events.extend(event.take());
         let write = StatusWrite {
             key: self.service.key.clone(),
             resource_version: self.service.resource_version.clone(),
             addresses,
             pool,
             replaced: self.overwrites.backoff_steps(),
-            event: event.take(),
+            events,
         };
         self.written = Some(Box::new(write.clone()));
         Some(write)
+    }
+
+    /// The Warning for a status with these addresses, if it lacks an IP that the Service has now.
+    fn replacement(&self, addresses: &[IpAddr]) -> Option<KubernetesEvent> {
+        let why = shorten(self.why_replaced.as_deref()?, MAX_REASON);
+        let former = self.service.ingress.iter().filter_map(|ip| parse_ip(ip));
+        let lost: Vec<IpAddr> = former.filter(|ip| !addresses.contains(ip)).collect();
+        let message = match addresses {
+            _ if lost.is_empty() => return None,
+            [] => format!("Removed IP {} without a replacement: {why}", list(&lost)),
+            _ => format!("Replaced IP {} by {}: {why}", list(&lost), list(addresses)),
+        };
+        Some(KubernetesEvent {
+            about: self.service.reference(),
+            warning: true,
+            reason: "IPChanged",
+            message,
+        })
     }
 
     /// All problems; `ours` are the addresses that the Service should have, or `None` if another load balancer handles it.

@@ -14,6 +14,7 @@ mod ip_conflicts;
 mod many_ports;
 mod problems;
 mod remembered;
+mod replacements;
 mod resources;
 mod restore;
 mod shared_ports;
@@ -93,7 +94,7 @@ impl Fixture {
         while let Some(effect) = self.controller.poll_effect() {
             match effect {
                 Effect::WriteStatus(write) => {
-                    self.events.extend(write.event.clone());
+                    self.events.extend(write.events.clone());
                     self.writes.push(write);
                 }
                 Effect::Event(event) => self.events.push(event),

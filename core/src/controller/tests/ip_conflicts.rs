@@ -122,6 +122,22 @@ fn both_families_go_into_one_write_whatever_the_order_of_the_reports() {
 }
 
 #[test]
+fn warning_about_a_replaced_ip_waits_for_the_probe_of_the_new_one() {
+    let mut probing = Probing::new(POOLS);
+    probing.create([Service {
+        annotation_pool: Some("second".to_owned()),
+        ..with_status("web", &["10.0.0.0"])
+    }]);
+    assert_eq!(probing.fixture.events(), NONE);
+    probing.report(V4, &[]);
+    assert_eq!(probing.fixture.writes(), ["web: 10.0.1.0"]);
+    assert_eq!(
+        probing.fixture.events(),
+        ["web IPChanged", "web IPAllocated"]
+    );
+}
+
+#[test]
 fn reservation_stays_when_a_lower_ip_becomes_free() {
     let mut probing = Probing::new(POOLS);
     let old = with_status("old", &["10.0.0.0"]);

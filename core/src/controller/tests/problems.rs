@@ -371,7 +371,7 @@ fn replaces_the_addresses_of_all_nodes() {
         &["192.168.1.11", "192.168.1.12", "192.168.1.13"],
     ));
     assert_eq!(fixture.writes(), ["a: 10.0.0.0"]);
-    assert_eq!(fixture.events(), ["a IPAllocated"]);
+    assert_eq!(fixture.events(), ["a IPChanged", "a IPAllocated"]);
 }
 
 #[test]
