@@ -104,9 +104,7 @@ impl ElectionRules {
         let needs_control_plane = health.objects.selects_nodes
             && match health.live() {
                 Some(live) => live.iter().all(|node| election.has_exclude_label(node)),
-                None => (health.objects.names())
-                    .filter(|node| health.objects.get(node).is_some())
-                    .all(|node| election.has_exclude_label(node)),
+                None => (health.objects.names()).all(|node| election.has_exclude_label(node)),
             };
         std::mem::replace(&mut self.needs_control_plane, needs_control_plane) != needs_control_plane
     }

@@ -76,13 +76,11 @@ impl Host {
         })
     }
 
-    /// All Nodes exist, but the one of this speaker is not known yet.
+    /// The Nodes `a` to `d` exist.
     pub(super) fn with(params: Params) -> Self {
-        let mut speaker = Announcer::new(params.clone());
+        let mut speaker = Announcer::new(params);
         for name in ["a", "b", "c", "d"] {
-            if name != &*params.node_name {
-                speaker.handle(start_of_time(), node(name, true));
-            }
+            speaker.handle(start_of_time(), node(name, true));
         }
         Self {
             speaker,

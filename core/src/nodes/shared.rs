@@ -267,10 +267,9 @@ impl SharedView {
         self.members.as_ref().or(self.ready_pods.as_ref())
     }
 
+    /// A node without a Node object is not Ready, unless the speakers do not watch each other's Nodes.
     pub(crate) fn is_ready(&self, node: &str) -> bool {
-        self.objects.is_ready(node).unwrap_or_else(|| {
-            self.objects.has_memberlist || self.ready_pods.is_some() || *node == *self.this_node
-        })
+        !self.objects.are_shared() || self.objects.get(node).is_some_and(|node| node.ready)
     }
 
     fn with_this_node(&self, mut nodes: Nodes) -> Nodes {

@@ -143,8 +143,7 @@ impl Gossip {
 /// ignores all Nodes, because the speakers know different ones.
 #[derive(Debug, Default)]
 pub(crate) struct NodeObjects {
-    /// `None`: the Node was deleted.
-    received: ByNode<Option<Node>>,
+    received: ByNode<Node>,
     ip_owners: IpOwners,
     pub(crate) has_memberlist: bool,
     /// See [`Format::select_nodes`](ferrolb_compat::Format::select_nodes).
@@ -158,7 +157,7 @@ impl NodeObjects {
 
     /// Replaces a Node. `None`: it was deleted.
     pub(super) fn set(&mut self, name: &Arc<str>, node: Option<Node>) {
-        let before = self.received.remove(name).flatten();
+        let before = self.received.remove(name);
         for ip in before.iter().flat_map(|node| &node.addresses) {
             if let Some(owners) = self.ip_owners.get_mut(ip) {
                 owners.remove(name);
@@ -170,19 +169,14 @@ impl NodeObjects {
         for ip in node.iter().flat_map(|node| &node.addresses) {
             self.ip_owners.entry(*ip).or_default().insert(name.clone());
         }
-        self.received.insert(name.clone(), node);
+        self.received.extend(node.map(|node| (name.clone(), node)));
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&Node> {
-        self.entry(name)?.as_ref()
+        self.received.get(name).filter(|_| self.are_shared())
     }
 
-    /// Whether a Node is Ready. A deleted one is not. `None`: the Node is unknown.
-    pub(crate) fn is_ready(&self, name: &str) -> Option<bool> {
-        Some(self.entry(name)?.as_ref().is_some_and(|node| node.ready))
-    }
-
-    /// The names of all Nodes, including deleted ones.
+    /// The names of all Nodes.
     pub(crate) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
         self.received.keys().filter(|_| self.are_shared())
     }
@@ -190,9 +184,5 @@ impl NodeObjects {
     /// The Nodes that have an IP.
     pub(crate) fn owners_of(&self, ip: IpAddr) -> Option<&Nodes> {
         self.ip_owners.get(&ip).filter(|_| self.are_shared())
-    }
-
-    fn entry(&self, name: &str) -> Option<&Option<Node>> {
-        self.received.get(name).filter(|_| self.are_shared())
     }
 }

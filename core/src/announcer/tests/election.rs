@@ -243,6 +243,18 @@ fn without_members_nodes_count_only_with_custom_resources() {
 }
 
 #[test]
+fn deleted_nodes_are_forgotten() {
+    let mut host = Host::running();
+    for number in 0..10 {
+        let name = format!("spot-{number}");
+        host.handle(node(&name, true));
+        host.handle(Event::Change(Change::NodeDeleted(name.into())));
+    }
+    let names = host.speaker.nodes.shared().objects.names();
+    assert!(names.map(|name| &**name).eq(["a", "b", "c", "d"]));
+}
+
+#[test]
 fn deleted_node_does_not_win_again() {
     let theirs = won_by("b", &["a"]);
     let mut host = Host::running();

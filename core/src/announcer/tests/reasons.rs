@@ -62,6 +62,7 @@ fn withdraw_reasons_match_0_12() {
     ];
     for (event, reason) in cases {
         let (mut host, address) = announced();
+        host.handle(node(&other_node(&address), true));
         host.handle(event.clone());
         assert!(!host.addresses.contains(&ip(&address)), "{event:?}");
         let withdrawn: Vec<_> = host.logged("serviceWithdrawn").collect();
