@@ -145,6 +145,7 @@ impl Announcer {
             }
             Event::Tick => {
                 self.config.pass_time(now);
+                self.election.ownership.pass_time(now);
                 self.update_config();
                 let settings = self.config().map(|config| &config.settings);
                 if let Some(length) = settings.and_then(|settings| settings.network_hold_down) {

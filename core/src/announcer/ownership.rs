@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ferrolb_protocols::memberlist::Held;
 
@@ -19,8 +20,8 @@ const CUT_OFF: u32 = 1 << 31;
 /// Comes after all numbers, for a node without one.
 const NO_CLAIM: u32 = u32::MAX;
 
-/// Seconds after which a node that was partitioned knows what the others hold. It then keeps its remaining addresses like any other node.
-const RECOVERY: u32 = 5;
+/// After this time, a node that was partitioned knows what the others hold. It then keeps its remaining addresses like any other node.
+const RECOVERY: Duration = Duration::from_secs(5);
 
 /// The first number. Lower numbers are left for addresses that are moved on request.
 const FIRST: u32 = 1 << 20;
@@ -33,11 +34,11 @@ pub(super) struct Ownership {
     others: BTreeMap<Arc<str>, Arc<Held>>,
     requests: BTreeMap<IpAddr, Requests>,
     highest: u32,
-    /// The current time in seconds.
+    /// The time of day in seconds. It only raises new numbers, so a step of the clock changes no order.
     time: u32,
     is_partitioned: bool,
-    /// When this node was last partitioned.
-    cut_off_at: u32,
+    /// When the last partition stops counting. `None` until the first tick after its end.
+    recovers_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -85,9 +86,11 @@ impl Ownership {
 
     pub(super) fn set_time(&mut self, seconds: u32) {
         self.time = seconds;
-        if self.is_partitioned {
-            self.cut_off_at = seconds;
-        } else if seconds > self.cut_off_at.saturating_add(RECOVERY) {
+    }
+
+    /// Call this every second.
+    pub(super) fn pass_time(&mut self, now: Instant) {
+        if !self.is_partitioned && *self.recovers_at.get_or_insert(now + RECOVERY) <= now {
             for own in self.own.values_mut() {
                 own.number &= !CUT_OFF;
             }
@@ -97,6 +100,7 @@ impl Ownership {
     pub(super) fn set_partitioned(&mut self, is_partitioned: bool) {
         self.is_partitioned = is_partitioned;
         if is_partitioned {
+            self.recovers_at = None;
             for own in self.own.values_mut() {
                 own.number |= CUT_OFF;
             }

@@ -163,6 +163,9 @@ impl Cluster {
             speaker.set_time(self.steps / 20);
         }
         for node in self.nodes() {
+            if self.steps.is_multiple_of(20) && self.network.is_running(node) {
+                self.handle(node, Event::Tick);
+            }
             if !self.network.is_running(node) || *self.network.status(node) == self.statuses[node] {
                 continue;
             }

@@ -93,6 +93,26 @@ fn node_that_was_cut_off_loses_its_addresses() {
 }
 
 #[test]
+fn partition_stops_counting_after_five_seconds_whatever_the_time_of_day() {
+    for time_of_day in [0, 2000] {
+        let (mut host, address) = preferred();
+        let number = |host: &Host| host.speaker.held().unwrap()[&ip(&address)];
+        host.handle(speakers(&["a", "b", "c"]));
+        host.handle(holding(&[("a", NOTHING)]));
+        host.speaker.set_time(1000);
+        host.handle(cluster("web", &[&address]));
+        let while_partitioned = number(&host);
+        let all = [("a", NOTHING), ("b", NOTHING), ("c", NOTHING)];
+        host.handle(holding(&all));
+        host.speaker.set_time(time_of_day);
+        host.pass(4);
+        assert_eq!(number(&host), while_partitioned, "{time_of_day}");
+        host.pass(1);
+        assert!(number(&host) < while_partitioned, "{time_of_day}");
+    }
+}
+
+#[test]
 fn hash_decides_if_one_speaker_does_not_keep_addresses() {
     for (setting, b) in [("sticky", None), ("hash", NOTHING)] {
         let (mut host, address) = preferred();
