@@ -84,18 +84,19 @@ impl Memberlist {
             Some(member) => member.trusted_until,
             None => now,
         };
-        if let Some(dead) = known.as_ref().filter(|member| member.state == State::Dead) {
-            // A node whose metadata has changed returns without a refutation, and would not know that its addresses had moved. The claim is
-            // outdated, so it has no other effect.
-            let claim = self.members.claim_about(&dead.node);
+        let death = self.members.take_death_of(&node);
+        let was_dead = death.is_some();
+        if let Some(claim) = death {
+            // A node returns without a refutation if its metadata has changed or it was forgotten, and would not know that its addresses had
+            // moved.
             self.members.send(node.address(), &[Message::Dead(claim)]);
             // After a partition, this node has to withdraw that node's addresses before it announces the rest again.
             self.revived_at = self.revived_at.map(|_| now + REVIVAL);
         }
         let visible_at = match &known {
             Some(member) if member.is_live() => member.visible_at,
-            Some(_) => now + TAKEOVER,
-            None => self.next_group_of_joins(),
+            None if !was_dead => self.next_group_of_joins(),
+            _ => now + TAKEOVER,
         };
         let live = known.filter(Member::is_live);
         if live.is_some() {

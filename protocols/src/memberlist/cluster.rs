@@ -84,6 +84,7 @@ impl Memberlist {
                 random,
                 own,
                 others: BTreeMap::new(),
+                forgotten: VecDeque::new(),
                 is_leaving: false,
                 outputs: VecDeque::new(),
             },

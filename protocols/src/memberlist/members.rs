@@ -18,6 +18,9 @@ pub const MAX_MEMBERS: usize = 4096;
 /// How long a dead node is kept and receives gossip, so that it can refute.
 const REMEMBER_DEAD: Duration = Duration::from_secs(30);
 
+/// How many forgotten nodes still learn of their death when they return. The others are the oldest, which are the least likely to return.
+const MAX_FORGOTTEN: usize = 256;
+
 #[derive(Debug, Clone)]
 pub struct Member {
     pub node: Node,
@@ -67,6 +70,8 @@ pub(super) struct Members {
     pub(super) own: Node,
     /// All others, including dead ones.
     pub(super) others: BTreeMap<Name, Member>,
+    /// The claims about the dead nodes that were forgotten, the oldest first.
+    pub(super) forgotten: VecDeque<Claim>,
     pub(super) is_leaving: bool,
     pub(super) outputs: VecDeque<Output>,
 }
@@ -109,8 +114,30 @@ impl Members {
     /// Forgets nodes that have left or died a while ago.
     pub(super) fn forget_dead(&mut self) {
         let now = self.now;
-        self.others
-            .retain(|_, member| member.is_live() || now - member.changed <= REMEMBER_DEAD);
+        let is_old = |_: &Name, member: &mut Member| {
+            !member.is_live() && now - member.changed > REMEMBER_DEAD
+        };
+        let old: Vec<(Name, Member)> = self.others.extract_if(.., is_old).collect();
+        for (_, member) in old {
+            if member.state == State::Dead {
+                self.forgotten.push_back(self.claim_about(&member.node));
+                if self.forgotten.len() > MAX_FORGOTTEN {
+                    self.forgotten.pop_front();
+                }
+            }
+        }
+    }
+
+    /// The claim that a returning node was dead, if it was. A node that was forgotten gets it only if its process has kept running, as in a
+    /// paused VM. A new process has started counting its incarnations again.
+    pub(super) fn take_death_of(&mut self, node: &Node) -> Option<Claim> {
+        if let Some(member) = self.others.get(&node.name) {
+            return (member.state == State::Dead).then(|| self.claim_about(&member.node));
+        }
+        let mut claims = self.forgotten.iter();
+        let index = claims.position(|claim| claim.node == node.name)?;
+        let claim = self.forgotten.remove(index)?;
+        (node.incarnation >= claim.incarnation).then_some(claim)
     }
 
     /// Sends messages in one datagram.

@@ -159,6 +159,24 @@ fn node_learns_that_it_was_declared_dead() {
     }
 }
 
+#[test]
+fn paused_node_learns_that_it_was_declared_dead_although_it_was_forgotten() {
+    for nodes in [2, 3, 20] {
+        let mut network = Network::new(nodes, 75, true).settled();
+        network.stall(0);
+        network.partition[0] = 1;
+        network.run_for(secs(90));
+        assert_eq!(network.list(1).members().count(), nodes - 2);
+        network.partition[0] = 0;
+        network.resume(0);
+        network.run_until(secs(10), Network::agrees);
+        network.revived.clear();
+        // By now, the other nodes have withdrawn its addresses.
+        network.run_for(secs(1));
+        assert_eq!(network.revived, [0], "{nodes} nodes");
+    }
+}
+
 fn loss(nodes: usize, seed: u64, fast: bool, time: Duration) {
     let mut network = Network::new(nodes, seed, fast).settled();
     network.loss = FIVE_PERCENT;
