@@ -307,6 +307,36 @@ metadata: {name: all}
 }
 
 #[test]
+fn warns_of_a_shared_ip_whose_advertisements_select_different_nodes() {
+    let mut text = "\
+apiVersion: metallb.io/v1beta1
+kind: IPAddressPool
+metadata: {name: lan}
+spec: {addresses: [192.0.2.10/32]}
+"
+    .to_owned();
+    for (team, port) in [("red", 80), ("blue", 81)] {
+        text.push_str(&format!(
+            "---
+apiVersion: metallb.io/v1beta1
+kind: L2Advertisement
+metadata: {{name: {team}}}
+spec:
+  serviceSelectors: [{{matchLabels: {{team: {team}}}}}]
+  nodeSelectors: [{{matchLabels: {{rack: {team}}}}}]
+---
+kind: Service
+metadata: {{name: {team}, labels: {{team: {team}}}, annotations: {{metallb.io/allow-shared-ip: key}}}}
+spec: {{type: LoadBalancer, ports: [{{port: {port}}}]}}
+"
+        ));
+    }
+    let codes = diagnostics(&text).into_iter().map(|(.., code)| code);
+    assert_eq!(Vec::from_iter(codes), ["advertisements-differ"; 2]);
+    assert_eq!(diagnostics(&text.replace("rack: blue", "rack: red")), []);
+}
+
+#[test]
 fn agrees_with_the_controller_about_services() {
     let pools = "\
 apiVersion: metallb.io/v1beta1
