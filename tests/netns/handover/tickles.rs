@@ -83,7 +83,6 @@ fn slab_memory() -> u64 {
 /// Run it alone for the figures in `docs/handover.md`.
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
-#[expect(clippy::print_stdout, reason = "the figures are of interest")]
 fn slow_two_hundred_thousand_connections_are_tickled_and_a_full_set_still_passes_packets() {
     const CONNECTIONS: u32 = 200_000;
 
