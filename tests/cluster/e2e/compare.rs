@@ -26,7 +26,7 @@ use self::rule::{Chance, Exception, Harm};
 use self::workload::{OWNER, POD_NODE, POOL, SUBSTITUTE};
 use crate::acceptance::echo::wait_for_handover;
 use crate::acceptance::{install, on_node};
-use crate::metallb::{load_programs, run_one_controller, set_images};
+use crate::metallb::{load_programs, run_one_controller, set_images, use_options_of_0_12};
 use crate::{
     LATER, apply, delete_services, kubectl, layer2_pool, owner, repair_nodes, stack, wait_for,
     wait_for_rollout,
@@ -167,6 +167,7 @@ fn install_control() -> &'static str {
     };
     METALLB_LOADED.call_once(|| load_programs(&folder, "docker.io/metallb", "v0.12.1"));
     run_one_controller();
+    use_options_of_0_12();
     set_images("docker.io/metallb", "v0.12.1");
     // All at once is faster than a rolling update.
     kubectl(&["delete", "pods", "--all", "-n", "metallb-system"]);

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Instant;
 
+use serde_json::json;
+
 use super::problems::{assert_healthy, ferrolb};
 use super::{
     ADDRESS, LATER, NATIVE, SOON, addresses, apply, apply_file, config_map, curl,
@@ -47,6 +49,22 @@ pub(crate) fn run_one_controller() {
     wait_for_rollout();
 }
 
+/// Gives controller and speaker the arguments and probes of MetalLB 0.12, which knows neither `--https-port` nor `/healthz`.
+pub(crate) fn use_options_of_0_12() {
+    for (object, name) in [("deployment", "controller"), ("daemonset", "speaker")] {
+        let probe = json!({"httpGet": {"path": "/metrics"}});
+        let container = json!({
+            "name": name,
+            "args": ["--port=7472", "--config=config", "--log-level=info"],
+            "livenessProbe": probe,
+            "readinessProbe": probe,
+        });
+        let patch = json!({"spec": {"template": {"spec": {"containers": [container]}}}});
+        let patch = patch.to_string();
+        kubectl(&["patch", "-n", "metallb-system", object, name, "-p", &patch]);
+    }
+}
+
 /// Creates Services and returns the addresses of all when each has one.
 fn assign_addresses(services: usize) -> Vec<Vec<String>> {
     let names = (0..services).map(|number| format!("m{number}"));
@@ -87,6 +105,7 @@ fn upgrade_from_metallb_and_back_keeps_addresses() {
     load_programs(&folder, "docker.io/metallb", "v0.12.1");
     fresh();
     run_one_controller();
+    use_options_of_0_12();
     set_images("docker.io/metallb", "v0.12.1");
     wait_for_rollout();
     let before = assign_addresses(20);
@@ -237,6 +256,7 @@ fn upgrade_from_metallb_gives_no_address_twice() {
     let folder = std::env::var("METALLB").expect("METALLB: a folder with controller and speaker");
     load_programs(&folder, "docker.io/metallb", "v0.12.1");
     fresh();
+    use_options_of_0_12();
     run_one_controller();
     let set_image = |registry: &str| {
         let image = format!("controller={registry}/controller:v0.12.1");
