@@ -218,7 +218,8 @@ fn source_guard_without_a_speaker_leaves_no_client_hanging() {
 
 #[test]
 fn exit_counts_as_a_shutdown_if_the_api_server_is_down_but_not_if_it_is_busy() {
-    let cases: [(fn(&mut Faults), bool); 5] = [
+    type Fault = fn(&mut Faults);
+    let cases: [(Fault, bool); 5] = [
         (|faults| faults.is_cut = true, true),
         (|faults| faults.refuse = vec![503; 9], true),
         (|faults| faults.refuse = vec![503], false),
