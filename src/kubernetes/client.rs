@@ -400,6 +400,14 @@ pub(super) fn status_code(error: &kube::Error) -> Option<u16> {
     }
 }
 
+/// Whether no connection to the API server could be established.
+pub(super) fn is_connect_error(error: &kube::Error) -> bool {
+    let first: &dyn std::error::Error = error;
+    std::iter::successors(Some(first), |cause| cause.source())
+        .filter_map(|cause| cause.downcast_ref::<hyper_util::client::legacy::Error>())
+        .any(|error| error.is_connect())
+}
+
 /// An error with its causes.
 pub(super) fn describe(error: &kube::Error) -> String {
     match error {

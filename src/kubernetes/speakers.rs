@@ -14,7 +14,7 @@ use kube::api::ListParams;
 use tokio::sync::watch as value;
 use tokio::time::{Instant, timeout};
 
-use super::client::{Server, status_code};
+use super::client::{Server, is_connect_error, status_code};
 use super::{Tasks, objects};
 use crate::cluster::{Change, Kind};
 
@@ -24,8 +24,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// MetalLB's interval. With gossip the list is only needed to find members after a partition.
 const INTERVAL_WITH_GOSSIP: Duration = Duration::from_secs(300);
 
-/// How often a speaker that stops tries to read its pod, and the pause in between. One of several API servers may be down, and a
-/// connection may just have been closed.
+/// How often a speaker that stops tries to read its pod, and the pause in between. A single request can fail, for example on a
+/// connection that has just been closed.
 const POD_ATTEMPTS: u32 = 3;
 const POD_RETRY: Duration = Duration::from_millis(50);
 
@@ -103,6 +103,8 @@ pub(super) async fn pod_stays(server: &Server, own_pod: &ListParams) -> bool {
         match pods.list(own_pod).await {
             Ok(pods) => return !pods.items.is_empty() && pods.iter().all(stays),
             Err(error) if status_code(&error).is_some_and(|code| code < 500) => return false,
+            // The client has already made several attempts to connect, which leaves no time for more.
+            Err(error) if is_connect_error(&error) => return true,
             Err(_) => {}
         }
     }

@@ -20,8 +20,9 @@ use crate::view::Kind;
 /// How long the forwarding check may delay the start. That is enough for the timeout of one broken Service, and a reply from the next.
 const FIRST_FORWARDING_CHECKS: Duration = Duration::from_millis(800);
 
-/// How long the API server may take to show the speaker's own pod. Without a reply, the exit counts as a restart.
-const POD_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the API server may take to show the speaker's own pod. Without a reply, the exit counts as a restart. If the server is
+/// down, the client's attempts to connect take 0.4 s to fail.
+const POD_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// How long the other speakers get to learn that this node has left the rings. That is enough to repeat lost datagrams.
 const RING_EXIT_TIME: Duration = Duration::from_millis(700);

@@ -54,6 +54,8 @@ struct Comparison {
     start: Start,
     chance: Chance,
     exceptions: &'static [Exception],
+    /// Whether no client may hang with FerroLB's defaults, even if some do in the control.
+    forbids_hangs: bool,
 }
 
 impl Default for Comparison {
@@ -63,6 +65,7 @@ impl Default for Comparison {
             start: Start::OnOwner,
             chance: Chance::IpMoves,
             exceptions: &[],
+            forbids_hangs: false,
         }
     }
 }
@@ -76,6 +79,15 @@ impl Comparison {
         let control = self.observe(&event);
         print_table(&ours, &control, control_name);
 
+        for (kind, experience) in &ours.by_kind {
+            let Experience {
+                hung, incidents, ..
+            } = experience;
+            assert!(
+                !self.forbids_hangs || *hung == 0,
+                "{kind:?}: {incidents:#?}"
+            );
+        }
         let mut violations = Vec::new();
         for harm in rule::additional_harm(&ours, &control, self.chance) {
             if let Some(exception) = self

@@ -21,6 +21,7 @@ const FALSE_ALARM: Comparison = Comparison {
     start: Start::OnOwner,
     chance: Chance::None,
     exceptions: &[FALSE_ALARM_HANDSHAKE, FALSE_ALARM_UDP],
+    forbids_hangs: false,
 };
 
 const HOLDER_GOES_DOWN: Comparison = Comparison {
@@ -28,6 +29,13 @@ const HOLDER_GOES_DOWN: Comparison = Comparison {
     start: Start::OnSubstitute,
     chance: Chance::IpMoves,
     exceptions: &[HOLDER_CRASHES],
+    forbids_hangs: true,
+};
+
+const SHUTDOWN: Comparison = Comparison {
+    start: Start::OnOwner,
+    exceptions: &[],
+    ..HOLDER_GOES_DOWN
 };
 
 fn reboot_node(node: usize, ip: &str) {
@@ -94,7 +102,7 @@ fn local_rollout() {
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn reboot() {
-    Comparison::default().run(|ip| reboot_node(OWNER, ip));
+    SHUTDOWN.run(|ip| reboot_node(OWNER, ip));
 }
 
 /// When its turn comes, the substitute announces nothing, but has the connections from the owner's reboot.
@@ -146,7 +154,7 @@ fn holder_reboot() {
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn shutdown_with_api_server() {
-    Comparison::default().run(|ip| {
+    SHUTDOWN.run(|ip| {
         nodes::drain(OWNER);
         lab_command("apiserver", &["kill"]);
         nodes::shut_down(OWNER);
