@@ -9,7 +9,7 @@ use super::api::{Api, Faults, NAMESPACE};
 use super::checks::Format;
 use super::event::Event;
 use super::history::{Cluster, History, in_virtual_time};
-use super::invariants::Client;
+use super::invariants::{Client, LONG_ABSENCE};
 use super::lan::{Site, address};
 use super::objects::set_drained;
 use super::programs::Manifest;
@@ -164,7 +164,9 @@ fn node_without_a_speaker_keeps_its_connections_only_briefly() {
             assert_ne!(neighbour(cluster), owner);
             assert_nothing_lost(cluster);
             cluster.wait(lost_after - kept_for).await;
-            assert_ne!(cluster.programs.lan.take_lost_connections(), [""; 0]);
+            let clients = &cluster.programs.lan.take_experience()[&IP];
+            assert_eq!(clients.losses, [""; 0]);
+            assert!(clients.excuses.contains(&LONG_ABSENCE));
         });
     }
 }

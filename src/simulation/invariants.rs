@@ -32,6 +32,8 @@ exceptions![
     SOURCE_GUARD,
     POD_UNLISTED,
     API_SERVER_DOWN,
+    LONG_ABSENCE,
+    UNSHARED_CONFLICT,
     NO_CANDIDATE,
     SILENT_UPLINK,
 ];
@@ -56,6 +58,7 @@ macro_rules! time_limits {
 time_limits![
     FAST_FAILOVER = 1,
     SLOW_FAILOVER = 12,
+    SECOND_FAILOVER = 27,
     RESET_AFTER_CRASH = 10,
     RESET_AFTER_POD_EXIT = 15,
     RESET_WITHOUT_UPLINK = 20,
@@ -104,6 +107,8 @@ pub(super) struct Experience {
     pauses: [Duration; 8],
     /// The connections that were reset although their node and their pod were alive.
     pub(super) losses: Vec<String>,
+    /// The exceptions that have applied to other resets.
+    pub(super) excuses: Vec<Exception>,
 }
 
 impl Experience {

@@ -115,6 +115,10 @@ struct Faults {
     link_returned_at: Option<Instant>,
     /// The last time at which the node had a reason to give its IPs up.
     unfit_at: Option<Instant>,
+    /// Until when a speaker has to join again if the node is to keep its connections.
+    awaited_until: Option<Instant>,
+    /// The last time at which its speaker was cut off from the only other one. A false alarm is then mutual.
+    cut_from_only_peer_at: Option<Instant>,
     /// Whether its processes have stopped, as after the failure of a disk. Its kernel still replies, and acknowledges data.
     is_frozen: bool,
     is_shutting_down: bool,
@@ -165,6 +169,8 @@ struct State {
     violation: Option<String>,
     /// The last time at which a running speaker had been partitioned for so long that MetalLB's can declare the others dead.
     long_partition_at: Option<Instant>,
+    /// With it, speakers cannot tell each other of an IP conflict.
+    has_rbac_of_metallb: bool,
 }
 
 /// What a speaker advertises to each peer.
@@ -265,6 +271,7 @@ impl Lan {
             hijacked: BTreeSet::new(),
             violation: None,
             long_partition_at: None,
+            has_rbac_of_metallb: false,
         };
         let lan = Self(Arc::new((Mutex::new(state), Notify::new())));
         tokio::spawn(lan.clone().run());
@@ -473,6 +480,10 @@ impl Lan {
     /// The other hosts whose address a node has announced.
     pub(super) fn stolen(&self) -> BTreeSet<IpAddr> {
         self.lock().stolen.clone()
+    }
+
+    pub(super) fn set_rbac_of_metallb(&self, is_used: bool) {
+        self.lock().has_rbac_of_metallb = is_used;
     }
 
     pub(super) fn set_loss(&self, loss: usize) {

@@ -189,6 +189,7 @@ fn replica_set(revision: usize) -> String {
 
 impl Programs {
     pub(super) fn new(api: Api, lan: Lan, manifest: Manifest, nodes: usize) -> Self {
+        lan.set_rbac_of_metallb(manifest == Manifest::Metallb);
         let mut programs = Self {
             api,
             lan,

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use super::kernel::Fate;
 use super::{Host, Lan, State, now};
 use crate::invariants::{
-    Client, Exception, Experience, FALSE_ALARM_HANDSHAKE, HOLDER_CRASHES, POD_UNLISTED,
-    RESET_AFTER_CRASH, RESET_AFTER_FREEZE, RESET_AFTER_POD_EXIT, RESET_BEHIND_GUARD,
+    Client, Exception, Experience, FALSE_ALARM_HANDSHAKE, HOLDER_CRASHES, LONG_ABSENCE,
+    POD_UNLISTED, RESET_AFTER_CRASH, RESET_AFTER_FREEZE, RESET_AFTER_POD_EXIT, RESET_BEHIND_GUARD,
     RESET_WITHOUT_SPEAKER, RESET_WITHOUT_UPLINK, TimeLimit,
 };
 
@@ -215,6 +215,21 @@ impl State {
                     self.long_partition_at = Some(now());
                 }
             }
+            let host = &mut self.hosts[node];
+            if host.list.is_some() {
+                host.faults.awaited_until = None;
+            }
+            if host
+                .faults
+                .awaited_until
+                .is_some_and(|until| now() >= until)
+            {
+                for (connection, progress) in &mut self.clients.open {
+                    if connection.node == Some(node) {
+                        progress.exception.get_or_insert(LONG_ABSENCE);
+                    }
+                }
+            }
             let faults = &self.hosts[node].faults;
             if faults.is_shutting_down || faults.is_frozen {
                 self.clients
@@ -350,6 +365,7 @@ impl State {
                     self.api.log(|| reset.clone());
                     experience.losses.push(reset.clone());
                 }
+                experience.excuses.extend(progress.exception);
                 let has_crashed = progress.exception == Some(HOLDER_CRASHES);
                 if !progress.has_moved && !is_half_closed && !has_crashed {
                     self.violate(format!("{reset}, although its IP has not moved"));

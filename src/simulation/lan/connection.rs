@@ -23,6 +23,10 @@ use ferrolb::run::speaker::driver::ProbeFn;
 use ferrolb::run::speaker::driver::{Membership, Protocol};
 use ferrolb::run::speaker::netfilter::Netfilter;
 
+/// How soon a speaker has to be back for its node's connections to survive. After an exit, the time has begun a moment earlier.
+const AFTER_EXIT: Duration = Duration::from_secs(59);
+const AFTER_CRASH: Duration = Duration::from_secs(15);
+
 /// The process of a speaker in the network.
 pub(super) struct Plug {
     pub(super) lan: Lan,
@@ -182,6 +186,12 @@ impl Drop for Plug {
             state.log(self.node, || "speaker exits".to_owned());
             state.clients.faults_changed();
             let host = &mut state.hosts[self.node];
+            let absence = if host.is_leaving {
+                AFTER_EXIT
+            } else {
+                AFTER_CRASH
+            };
+            host.faults.awaited_until.get_or_insert(now() + absence);
             *host = Host {
                 life: host.life + 1,
                 faults: host.faults.clone(),

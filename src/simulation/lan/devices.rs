@@ -16,8 +16,9 @@ const MAX_PROBES_PER_SECOND: usize = 8;
 #[derive(Default)]
 pub(super) struct SentProbes {
     ips: BTreeSet<IpAddr>,
-    /// The IPs for which a device has replied before any node announced them, and that it still has.
-    pub(super) answered: BTreeSet<IpAddr>,
+    /// The IPs for which a device has replied before any node announced them, and that it still has. With each, the node and the life
+    /// of the speakers that have got the reply.
+    pub(super) answered: BTreeMap<IpAddr, BTreeSet<(usize, u32)>>,
     /// The times of the requests within the last second, by node.
     recent: BTreeMap<usize, VecDeque<Instant>>,
     /// The most requests that any node has sent within a second.
@@ -72,7 +73,12 @@ impl State {
         };
         let answered: Vec<IpAddr> = replies.keys().filter(is_of_device).copied().collect();
         let sent = &mut self.probes;
-        sent.answered.extend(answered);
+        for ip in answered {
+            sent.answered
+                .entry(ip)
+                .or_default()
+                .insert((node, self.hosts[node].life));
+        }
         sent.ips.extend(ips);
         let recent = sent.recent.entry(node).or_default();
         recent.retain(|time| now() - *time < Duration::from_secs(1));

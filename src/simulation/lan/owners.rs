@@ -6,7 +6,10 @@ use std::time::{Duration, Instant};
 use ring::digest::{SHA256, digest};
 
 use super::{State, address, now};
-use crate::invariants::{Exception, IP_IN_USE, NO_CANDIDATE, SILENT_UPLINK, SLOW_FAILOVER};
+use crate::invariants::{
+    Exception, IP_IN_USE, NO_CANDIDATE, SECOND_FAILOVER, SILENT_UPLINK, SLOW_FAILOVER,
+    UNSHARED_CONFLICT,
+};
 use crate::node_name;
 
 /// As in `announcer::networks`: IPs avoid a node for this long after its link has returned.
@@ -30,6 +33,7 @@ impl State {
 
     /// Records which nodes have a reason to give their IPs up.
     pub(super) fn follow_fitness(&mut self) {
+        let speakers = self.hosts.iter().filter(|host| host.list.is_some()).count();
         for node in 0..self.hosts.len() {
             let host = &self.hosts[node];
             let is_avoided = host
@@ -45,6 +49,10 @@ impl State {
             {
                 self.hosts[node].faults.unfit_at = Some(now());
             }
+            let host = &mut self.hosts[node];
+            if speakers == 2 && host.faults.is_cut && host.list.is_some() {
+                host.faults.cut_from_only_peer_at = Some(now());
+            }
         }
     }
 
@@ -54,6 +62,7 @@ impl State {
         let is_recent = |at: Option<Instant>| at.is_some_and(|at| now() <= at + SLOW_FAILOVER.time);
         let has_reason = ranks_before(to, from, ip)
             || is_recent(self.hosts[from].faults.unfit_at)
+            || is_recent(self.hosts[to].faults.cut_from_only_peer_at)
             // As with MetalLB, the speaker that returns has taken all IPs, and tells the others that they are dead.
             || is_recent(self.long_partition_at)
             || self.only_candidate(ip) == Some(to);
@@ -88,14 +97,26 @@ impl State {
     /// Checks for how long the clients of an IP have been unserved.
     pub(super) fn check_outage(&mut self, ip: IpAddr, node: usize, since: Instant) {
         let waited = now() - since.max(self.clients.changed_at(ip));
-        if waited > SLOW_FAILOVER.time && self.why_unserved(ip, node).is_none() {
+        let mut hosts = self.hosts.iter().enumerate();
+        let is_second_failure = hosts.any(|(other, host)| other != node && host.list.is_none());
+        let limit = if is_second_failure {
+            SECOND_FAILOVER
+        } else {
+            SLOW_FAILOVER
+        };
+        if waited > limit.time && self.why_unserved(ip, node).is_none() {
             self.violate(format!("{ip} is unserved on {node} for {waited:?}"));
         }
     }
 
     /// Checks a new announcement.
     pub(super) fn check_conflict(&mut self, node: usize, ip: IpAddr) {
-        if self.probes.answered.contains(&ip) {
+        let Some(probers) = self.probes.answered.get(&ip) else {
+            return;
+        };
+        let has_probed = probers.contains(&(node, self.hosts[node].life));
+        let exception = (self.has_rbac_of_metallb && !has_probed).then_some(UNSHARED_CONFLICT);
+        if exception.is_none() {
             self.violate(format!(
                 "{node} has taken {ip} from a device that had replied"
             ));
