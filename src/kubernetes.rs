@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_core::dead_nodes::ServiceSpecs;
+use ferrolb_core::controller::dead_nodes::ServiceSpecs;
 use ferrolb_core::ip_conflicts::Update;
 use ferrolb_core::status::ResourceStatus;
 use ferrolb_core::view::{ConfigSource, KubernetesEvent, ObjectKey, StatusWrite};

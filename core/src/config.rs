@@ -55,6 +55,24 @@ impl Config {
         all.filter(|advertisement| advertisement.pools.contains(&pool.name))
     }
 
+    /// Whether a pool overlaps a subnet.
+    pub(crate) fn has_pool_in(&self, subnet: &IpNet) -> bool {
+        self.pools_in(subnet).next().is_some()
+    }
+
+    /// Whether layer 2 announces addresses of a subnet.
+    pub(crate) fn has_layer2_pool_in(&self, subnet: &IpNet) -> bool {
+        self.pools_in(subnet)
+            .any(|pool| self.l2_advertisements_of(pool).next().is_some())
+    }
+
+    fn pools_in(&self, subnet: &IpNet) -> impl Iterator<Item = &Pool> {
+        let overlaps = move |cidr: &IpNet| cidr.contains(subnet) || subnet.contains(cidr);
+        self.pools
+            .iter()
+            .filter(move |pool| pool.addresses.iter().any(overlaps))
+    }
+
     pub fn bgp_advertisements_of(&self, pool: &Pool) -> impl Iterator<Item = &BgpAdvertisement> {
         let all = self.bgp_advertisements.iter();
         all.filter(|advertisement| advertisement.pools.contains(&pool.name))

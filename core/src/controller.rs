@@ -17,20 +17,23 @@ use std::time::Instant;
 
 use ipnet::IpNet;
 
-use crate::allocator::{Allocator, PoolUsage};
 use crate::classes::Classes;
 use crate::config::Config;
 use crate::config::live::{LiveConfig, State};
-use crate::ip_conflicts::owners::Infrastructure;
-use crate::ip_conflicts::requests::Probes;
+use crate::controller::allocator::Allocator;
+use crate::controller::conflicts::owners::Infrastructure;
+use crate::controller::conflicts::requests::Probes;
 use crate::reason::{self, ConfigLocation, Problem, Reason};
-use crate::status::ResourceStatus;
+use crate::status::{PoolUsage, ResourceStatus};
 use crate::view::{
     Change, ConfigSource, Kind, KubernetesEvent, Labels, ObjectKey, ObjectReference, Service,
     StatusWrite,
 };
 
+pub mod allocator;
 mod configuration;
+mod conflicts;
+pub mod dead_nodes;
 mod decision;
 mod overwrites;
 mod process;

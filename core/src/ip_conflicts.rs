@@ -2,18 +2,18 @@
 //!
 //! The order is that of a DHCP server, because kube-proxy acts on an IP as soon as it is in a Service's status:
 //!
-//! 1. For each subnet, one speaker writes a [`Registration`] ([`reporter`]).
-//! 2. The controller reserves an IP in memory, and publishes a [`ProbeRequest`] ([`requests`]).
-//! 3. That speaker's [`prober`] sends ARP requests or neighbour solicitations, and the speaker publishes each [`ProbeResult`].
-//! 4. The controller writes the status, or reserves another IP if this one has an owner ([`owners`]).
+//! 1. For each subnet, one speaker writes a [`Registration`].
+//! 2. The controller reserves an IP in memory, and publishes a [`ProbeRequest`].
+//! 3. That speaker's prober sends ARP requests or neighbour solicitations, and the speaker publishes each [`ProbeResult`].
+//! 4. The controller writes the status, or reserves another IP if this one has an owner.
 //!
 //! All of this is stored in one ConfigMap. Each component receives its content as [`Records`], and returns the [`Update`] that the
 //! ConfigMap still lacks. Where the controller cannot take part, as with MetalLB's RBAC, the announcing speaker uses the same prober after
-//! the assignment ([`new_ips`]). A device that appears after the first announcement is only reported ([`late`]).
+//! the assignment. A device that appears after the first announcement is only reported.
 //!
-//! Whatever keeps a Service waiting needs fresh evidence ([`devices`]). Without that, the Service gets its IP, as with MetalLB.
+//! Whatever keeps a Service waiting needs fresh evidence. Without that, the Service gets its IP, as with MetalLB.
 //!
-//! These modules know no Services. `controller/reservations.rs` and `announcer/probing.rs` apply their results to Services.
+//! This module has the data that both components use. Their decisions are in `controller/conflicts` and `speaker/conflicts`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,14 +23,6 @@ use std::time::{Duration, Instant};
 
 use ferrolb_protocols::layer2::MacAddr;
 use ipnet::IpNet;
-
-mod devices;
-pub(crate) mod late;
-pub(crate) mod new_ips;
-pub(crate) mod owners;
-pub mod prober;
-pub(crate) mod reporter;
-pub(crate) mod requests;
 
 /// How long a device is remembered after its last reply. A router that reboots is away for minutes.
 pub(crate) const DEVICE_MEMORY: Duration = Duration::from_secs(300);

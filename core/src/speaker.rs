@@ -1,36 +1,52 @@
-//! The speaker: one state machine, with one clock and one [table of nodes](crate::nodes).
+//! The speaker: one state machine, with one clock and one [table of nodes](crate::speaker::nodes).
 //!
 //! Pass each [`Input`] to [`Speaker::handle`], carry out what [`Speaker::poll_output`] returns in that order, and send [`Input::Tick`] at
 //! [`Speaker::next_deadline`].
 //!
-//! The speaker routes the inputs to its parts. The [`Announcer`] does what MetalLB's speaker does. The other parts are additions with a state
-//! of their own: [`Handover`], the [`Prober`] of IP conflicts, [`Reachability`] probes, the [`Checks`] of other nodes, and [`DrainSteps`].
+//! The speaker owns the table and the parts, routes the inputs to them, and lends each part what it reads. The [`Announcer`] elects and
+//! announces, as MetalLB's speaker does. The other parts are additions with a state of their own: [`Handover`], [`Conflicts`] with its
+//! [`Prober`], the [`RebootHoldDown`], [`Reachability`] probes, the [`Checks`] of other nodes, and [`DrainSteps`].
 
 use std::collections::{BTreeSet, VecDeque};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use ferrolb_protocols::memberlist::{Hosts, Metadata, Status};
+use ferrolb_protocols::layer2;
+use ferrolb_protocols::memberlist::Metadata;
 use ferrolb_protocols::random::Random;
+use ipnet::IpNet;
 
-pub use self::contract::{Input, Output};
-use self::drain::DrainSteps;
+use self::announcer::{Announcer, Context, Trigger};
+pub use self::announcer::{Explanation, MOVE_EVENT, Move, MoveCause};
+use self::conflicts::Conflicts;
+use self::conflicts::prober::Prober;
+pub use self::contract::{Announcement, Input, Output, Params};
+use self::drain::{Drain, DrainSteps};
+use self::handover::Handover;
 pub use self::lifecycle::{LEAVE_TIMEOUT, LINGER_TIME};
 use self::lifecycle::{Lifecycle, Phase};
+use self::nodes::{CandidateChange, Checks, Interest, NodeTable};
+use self::own_node::OwnNode;
+use self::reachability::Reachability;
+use self::reboot::RebootHoldDown;
+pub use self::replay::Replay;
 use self::reporting::Reporting;
-pub use crate::announcer::{
-    Announcement, Announcer, Drain, Effect, Event, Explanation, MOVE_EVENT, Move, MoveCause,
-    Params, ProbeResult, Stats,
-};
-use crate::handover::{self, Handover};
-use crate::ip_conflicts::prober::{self, Prober};
-use crate::nodes::{Checks, Interest};
-use crate::reachability::Reachability;
-use crate::view::Change;
+pub use self::reporting::Stats;
 
+mod announcer;
+mod changes;
+pub mod conflicts;
 mod contract;
 mod drain;
+pub mod handover;
 mod lifecycle;
+mod members;
+pub mod nodes;
+mod own_node;
+mod probing;
+mod reachability;
+mod reboot;
+mod replay;
 mod reporting;
 
 /// The maximum age of the metrics, and of the gossip that is not urgent.
@@ -38,10 +54,6 @@ pub const PUBLISH_DELAY: Duration = Duration::from_millis(100);
 
 /// The interval of the work that needs no exact time: expiry, hold-downs, renewals and problem reports.
 const HOUSEKEEPING: Duration = Duration::from_secs(1);
-
-/// The minimum delay of the gratuitous packets after a failed node has returned; the next housekeeping sends them. The speaker needs some
-/// rounds of gossip to learn which nodes have connections to its IPs, and would reset those connections until then.
-const REJOINING: Duration = Duration::from_secs(1);
 
 /// Seconds from 1970 to 2026, the beginning of [`Announcer::set_time`].
 const EPOCH: u64 = 1_767_225_600;
@@ -63,9 +75,13 @@ pub struct Speaker {
     now: Instant,
     unix_time: u64,
     lifecycle: Lifecycle,
+    nodes: NodeTable,
+    own: OwnNode,
     announcer: Announcer,
     handover: Handover,
+    conflicts: Conflicts,
     prober: Prober,
+    reboot: RebootHoldDown,
     reachability: Reachability,
     checks: Checks,
     drain: DrainSteps,
@@ -75,19 +91,18 @@ pub struct Speaker {
 }
 
 impl Speaker {
-    pub fn new(
-        now: Instant,
-        announcer: Announcer,
-        has_memberlist: bool,
-        mut random: Random,
-    ) -> Self {
-        let node = announcer.node_name().clone();
+    pub fn new(now: Instant, params: Params, has_memberlist: bool, mut random: Random) -> Self {
+        let node = params.node_name.clone();
         Self {
             now,
             unix_time: 0,
             lifecycle: Lifecycle::new(has_memberlist),
-            announcer,
+            nodes: NodeTable::new(node.clone()),
+            own: OwnNode::default(),
+            reboot: RebootHoldDown::new(params.has_just_booted),
+            announcer: Announcer::new(params),
             handover: Handover::new(node.clone()),
+            conflicts: Conflicts::new(node.clone()),
             prober: Prober::new(Random::seeded(random.next_u64())),
             reachability: Reachability::new(node, now),
             checks: Checks::new(random),
@@ -102,10 +117,6 @@ impl Speaker {
             },
             outputs: VecDeque::new(),
         }
-    }
-
-    pub fn announcer(&self) -> &Announcer {
-        &self.announcer
     }
 
     /// Takes one input. `now` never goes back.
@@ -127,27 +138,24 @@ impl Speaker {
                     self.apply(now, change);
                 }
             }
-            Input::Members(status, hosts) => self.set_members(now, status, hosts),
-            Input::Revived => self.announce(now, Event::Revived),
-            Input::Networks(networks) => {
-                self.announce(now, Event::Networks(networks));
-                // The other speakers take over at once.
-                self.due.gossip = true;
+            Input::Members(status, hosts) => self.set_memberlist_status(now, status, &hosts),
+            Input::Revived => self.revived(now),
+            Input::Networks(networks) => self.set_networks(now, &networks),
+            Input::LocalNetwork(local) => self.set_local_network(now, local),
+            Input::Layer2(problems) => self.set_layer2_problems(now, problems),
+            Input::Bgp(report) => {
+                self.announcer.bgp_report(report);
+                self.settle(now, Trigger::Other);
             }
-            Input::LocalNetwork(local) => {
-                self.handover.set_links(local.links.clone());
-                self.announce(now, Event::LocalNetwork(local));
+            Input::Bfd(report) => {
+                self.announcer.bfd_report(&report);
+                self.settle(now, Trigger::Other);
             }
-            Input::Layer2(problems) => self.announce(now, Event::Layer2(problems)),
-            Input::Bgp(report) => self.announce(now, Event::Bgp(report)),
-            Input::Bfd(report) => self.announce(now, Event::Bfd(report)),
             Input::ForwardingChecked(works) => self.forwarding_checked(now, works),
-            Input::MissingInterfaces(names) => {
-                self.announcer.handle(now, Event::MissingInterfaces(names))
-            }
+            Input::MissingInterfaces(names) => self.own.missing_interfaces = names,
             Input::Unrequested(ips) => self.reporting.unrequested = ips,
             Input::Netfilter(handover::Reply::Traffic(traffic)) => {
-                self.handover.observe(now, traffic, &self.announcer.nodes);
+                self.handover.observe(now, traffic, &self.nodes);
             }
             Input::Netfilter(reply) => {
                 if self.handover.is_activating() {
@@ -156,16 +164,16 @@ impl Speaker {
                 self.handover.handle(now, reply, &self.announcer);
             }
             Input::KernelProbed(probe, has_replied) => {
-                self.announcer.nodes.kernel_probed(now, probe, has_replied);
+                self.nodes.kernel_probed(now, probe, has_replied);
                 self.check_nodes(now);
             }
             Input::LinkProbed(ip, has_replied) => {
-                if self.announcer.nodes.link_probed(now, ip, has_replied) {
+                if self.nodes.link_probed(now, ip, has_replied) {
                     self.handover.invalidate();
                 }
             }
             Input::NodeIsGone(name) => {
-                self.announcer.nodes.node_is_gone(&name);
+                self.nodes.node_is_gone(&name);
                 self.handover.invalidate();
             }
             Input::ReachabilityProbed(ip, outcome) => {
@@ -175,11 +183,7 @@ impl Speaker {
             Input::ConflictsProbed(batch, replies) => self.prober.finish_batch(batch, replies),
             Input::NodesListed(subnet, mut nodes) => {
                 // The members are known even if the API server is unreachable.
-                let rows = self
-                    .announcer
-                    .nodes
-                    .rows()
-                    .filter(|(_, row)| row.is_member());
+                let rows = self.nodes.rows().filter(|(_, row)| row.is_member());
                 nodes.extend(rows.filter_map(|(name, row)| Some((row.gossip_ip()?, name.clone()))));
                 self.prober.set_nodes(subnet, nodes);
             }
@@ -200,7 +204,7 @@ impl Speaker {
             return (self.lifecycle.phase == Phase::Exited).then_some(Output::Exit);
         }
         if std::mem::take(&mut self.due.gossip)
-            && let Some(metadata) = self.announcer.metadata(self.now)
+            && let Some(metadata) = self.metadata(self.now)
         {
             return Some(Output::Gossip(Box::new(Metadata {
                 silent: self.reachability.listed(self.now),
@@ -238,8 +242,8 @@ impl Speaker {
         let seconds = unix_time.saturating_sub(EPOCH).try_into();
         self.announcer.set_time(seconds.unwrap_or_default());
         let is_due = |deadline: Option<Instant>| deadline.is_some_and(|at| at <= now);
-        if let Some(step) = self.drain.poll(now) {
-            self.announce(now, Event::Drain(step));
+        if self.drain.poll(now).is_some() {
+            self.follow_drain_step(now);
         }
         if is_due(self.handover.next_deadline()) {
             self.handover.stop_waiting_for_count(&self.announcer);
@@ -252,7 +256,7 @@ impl Speaker {
             self.keep_house(now);
         }
         if is_due(self.reachability.next_deadline()) {
-            while let Some(test) = self.reachability.poll(now, self.announcer.nodes.speakers()) {
+            while let Some(test) = self.reachability.poll(now, self.nodes.speakers()) {
                 self.outputs.push_back(Output::ProbeReachability(test));
             }
         }
@@ -262,16 +266,12 @@ impl Speaker {
     fn keep_house(&mut self, now: Instant) {
         let config = self.announcer.config();
         let timeout = config.and_then(|config| config.settings.layer2.handover_timeout);
-        if self
-            .announcer
-            .nodes
-            .expire(now, timeout.unwrap_or_default())
-        {
+        if self.nodes.expire(now, timeout.unwrap_or_default()) {
             self.handover.invalidate();
         }
-        let stats = self.announcer.stats();
-        self.announcer.handle(now, Event::Tick);
-        if self.announcer.stats() != stats {
+        let stats = self.stats();
+        self.pass_time(now);
+        if self.stats() != stats {
             self.publish_soon(now);
         }
         if self
@@ -285,154 +285,111 @@ impl Speaker {
         self.flush(now);
         self.update_reachability(now);
         if self.announcer.has_started() {
-            self.handover
-                .tick(now, &self.announcer.nodes, &self.announcer);
+            self.handover.tick(now, &self.nodes, &self.announcer);
         }
         self.update_settings(now);
         self.report_problems(now);
     }
 
-    fn apply(&mut self, now: Instant, change: Change) {
-        let this_node = self.announcer.node_name().clone();
-        match &change {
-            Change::Synced(kind) => {
-                if self.lifecycle.missing.remove(kind) {
-                    self.outputs.push_back(Output::Known(*kind));
-                }
-                return self.continue_start(now);
-            }
-            Change::SpeakerAddresses(addresses) => {
-                if let Some(ips) = addresses {
-                    self.announcer.nodes.set_pod_ips(ips);
-                }
-                self.lifecycle.speaker_addresses = Some(addresses.clone());
-                return self.join();
-            }
-            Change::Node(node) => {
-                if node.name == this_node && self.lifecycle.phase <= Phase::Running {
-                    self.handover.set_leaving(false);
-                    self.set_drained(now, node.is_drained);
-                }
-                // As in MetalLB, a changed Node may be one that has recovered.
-                self.join();
-            }
-            Change::NodeDeleted(name) if *name == this_node => self.handover.set_leaving(true),
-            Change::NodeDeleted(_) => self.handover.invalidate(),
-            // With memberlist, the live speakers are known only from its first status on.
-            Change::Speakers(_) => self.lifecycle.knows_speakers |= !self.lifecycle.has_memberlist,
-            _ => {}
+    /// Lets the hold-downs and delays run out on which announcements depend.
+    fn pass_time(&mut self, now: Instant) {
+        self.announcer.pass_time(now);
+        self.update_config();
+        let config = self.announcer.config();
+        if let Some(length) = config.and_then(|config| config.settings.network_hold_down) {
+            self.own.network_condition.tick(now, length);
         }
-        self.announce(now, Event::Change(change));
-        self.continue_start(now);
+        let target = self.reboot.tick(now, &self.announcer);
+        self.check_forwarding(target);
+        self.own.networks.expire(now);
+        let protected = self.update_protected_ips();
+        self.with_announcer(|announcer, context| announcer.elect_addresses(context, &protected));
+        self.announcer.update_weights(now);
+        self.tick_conflict_detection(now);
+        self.settle(now, Trigger::Time);
     }
 
-    fn set_drained(&mut self, now: Instant, is_drained: bool) {
-        let Some(step) = self
-            .drain
-            .set(now, is_drained, self.announcer.has_started())
-        else {
-            return;
-        };
-        if step == Drain::No {
-            // If the drain had only just begun, other nodes have announced IPs that this one never withdrew.
-            self.announcer.announce_again();
-        }
-        self.announce(now, Event::Drain(step));
+    fn set_networks(&mut self, now: Instant, networks: &BTreeSet<IpNet>) {
+        let holds_down = self.is_slow_by_default();
+        self.own
+            .networks
+            .set(now, networks, holds_down, self.nodes.shared());
+        self.publish_soon(now);
+        // The other speakers take over at once.
         self.due.gossip = true;
     }
 
-    fn set_members(&mut self, now: Instant, status: Status, hosts: Hosts) {
-        let members = match status {
-            Status::Joining => return,
-            Status::Isolated => None,
-            Status::Members(members) => Some(members),
-        };
-        let mut names = members.iter().flat_map(|members| members.keys());
-        let nodes = &self.announcer.nodes;
-        let is_failed_node_back =
-            names.any(|name| nodes.row(name).is_some_and(|row| row.has_failed()));
-        self.announce(now, Event::Members(members, hosts));
-        if is_failed_node_back {
-            // During a partition, the other speaker may have announced this node's IPs. `Input::Revived` covers that case too, but
-            // depends on one memberlist datagram, which can be lost.
-            self.due.announce_again_at = Some(now + REJOINING);
-        }
-        self.lifecycle.knows_speakers = true;
-        self.handover.invalidate();
-        // The new next hops decide which links are probed.
-        self.flush(now);
-        self.check_nodes(now);
+    fn set_layer2_problems(&mut self, now: Instant, problems: Vec<layer2::Problem>) {
+        self.conflicts
+            .identify_devices(&self.own.layer2_problems, &problems, &self.nodes);
+        self.own.layer2_problems = problems;
+        self.publish_soon(now);
     }
 
-    /// A successful check ends the reboot hold-down only when handover is ready. Until then, the announcer repeats its checks.
+    fn check_forwarding(&mut self, target: Option<SocketAddr>) {
+        self.outputs.extend(target.map(Output::CheckForwarding));
+    }
+
+    /// A successful check ends the reboot hold-down only when handover is ready. Until then, the checks are repeated.
     fn forwarding_checked(&mut self, now: Instant, works: bool) {
         // The start itself waits for handover, and for the holdings of the other speakers.
         let is_starting = self.lifecycle.phase < Phase::Running;
         let may_return =
-            works && (is_starting || self.handover.prepare_for_return(now, &self.announcer.nodes));
-        self.announce(now, Event::ForwardingChecked(may_return));
+            works && (is_starting || self.handover.prepare_for_return(now, &self.nodes));
+        let next = self.reboot.checked(may_return, &self.announcer);
+        self.check_forwarding(next);
+        self.settle(now, Trigger::Other);
     }
 
-    /// Passes an event to the announcer. Its effects wait for [`Speaker::flush`].
-    fn announce(&mut self, now: Instant, event: Event) {
-        self.announcer.handle(now, event);
-        self.publish_soon(now);
+    /// Lends the announcer the parts on which its decisions depend. [`Speaker::settle`] has to follow.
+    fn with_announcer(&mut self, change: impl FnOnce(&mut Announcer, &mut Context<'_>)) {
+        let mut context = Context {
+            nodes: &self.nodes,
+            conflicts: &mut self.conflicts,
+            drain: self.drain.step,
+        };
+        change(&mut self.announcer, &mut context);
+    }
+
+    fn elect_all(&mut self, change: &CandidateChange) {
+        self.with_announcer(|announcer, context| announcer.elect_all(context, change));
+    }
+
+    /// Completes a change of what the announcer reads. Its outputs wait for [`Speaker::flush`].
+    fn settle(&mut self, now: Instant, trigger: Trigger) {
+        let is_last_choice = self.drain.step != Drain::No || self.reboot.is_active(&self.announcer);
+        self.announcer.set_last_choice_of_routers(is_last_choice);
+        self.with_announcer(|announcer, context| announcer.settle(context, now, trigger));
+        // An idle speaker publishes nothing.
+        if trigger != Trigger::Time {
+            self.publish_soon(now);
+        }
     }
 
     fn publish_soon(&mut self, now: Instant) {
         self.due.publish_at.get_or_insert(now + PUBLISH_DELAY);
     }
 
-    /// Turns the announcer's effects into outputs. The kernel must pass unknown packets on before gratuitous packets draw them here.
+    /// Takes the outputs of handover and of the announcer. The kernel must pass unknown packets on before gratuitous packets draw them here.
     fn flush(&mut self, now: Instant) {
         for command in self.announcer.layer2_commands() {
-            self.handover.follow(now, command, &self.announcer.nodes);
+            self.handover.follow(now, command, &self.nodes);
         }
         if self.announcer.has_started() {
             // Until the other holders know of this one, they reset its connections if the IP moves again.
-            self.due.gossip |= self.handover.update_next_hops(now, &self.announcer.nodes);
+            self.due.gossip |= self.handover.update_next_hops(now, &self.nodes);
         }
         let requests = self.handover.take_requests();
         self.outputs
             .extend(requests.into_iter().map(Output::Netfilter));
-        while let Some(effect) = self.announcer.poll_effect() {
+        while let Some(output) = self.announcer.poll_output() {
             self.publish_soon(now);
-            self.outputs.push_back(match effect {
-                Effect::Layer2(command) => Output::Layer2(command),
-                Effect::Bgp(command) => Output::Bgp(command),
-                Effect::Bfd(command) => Output::Bfd(command),
-                Effect::Record(event) => Output::Record(event),
-                Effect::CheckForwarding(target) => Output::CheckForwarding(target),
-                Effect::Probe(ip) => {
-                    self.prober.start(now, ip);
-                    continue;
-                }
-            });
+            self.outputs.push_back(output);
         }
-    }
-
-    /// Starts the queued IP conflict probes, and publishes the results of earlier ones.
-    fn continue_conflict_detection(&mut self, now: Instant) {
-        while let Some(output) = self.prober.poll(now, &self.announcer) {
-            match output {
-                prober::Output::Send(batch) => {
-                    self.outputs.push_back(Output::ProbeConflicts(batch))
-                }
-                prober::Output::ListNodes(subnet) => {
-                    self.outputs.push_back(Output::ListNodes(subnet))
-                }
-                prober::Output::Event(event) => {
-                    self.announce(now, event);
-                    self.flush(now);
-                }
-            }
-        }
-        self.outputs
-            .push_back(Output::UpdateConflicts(self.announcer.conflict_update()));
     }
 
     fn check_nodes(&mut self, now: Instant) {
-        let nodes = &self.announcer.nodes;
+        let nodes = &self.nodes;
         let checks = self
             .checks
             .poll(now, nodes, &(&self.announcer, &self.handover));
@@ -446,20 +403,17 @@ impl Speaker {
     fn update_settings(&mut self, now: Instant) {
         self.due.gossip = true;
         if self.lifecycle.phase != Phase::Reading {
-            let fault = self.announcer.layer2_outage().map(str::to_owned);
+            let fault = self.layer2_outage().map(str::to_owned);
             self.outputs.push_back(Output::Fault(fault));
         }
         let Some(config) = self.announcer.config() else {
             return;
         };
         if self.lifecycle.phase != Phase::Reading {
-            let gossip = self
-                .announcer
-                .metadata(now)
-                .filter(|_| self.lifecycle.has_memberlist);
+            let gossip = self.metadata(now).filter(|_| self.lifecycle.has_memberlist);
             self.handover.configure(now, config, gossip);
         }
-        let (settings, nodes) = (&config.settings.layer2, &self.announcer.nodes);
+        let (settings, nodes) = (&config.settings.layer2, &self.nodes);
         self.reachability
             .set_enabled(now, settings.tests_addresses, nodes.speakers());
         let interfaces: BTreeSet<String> = config
@@ -471,8 +425,7 @@ impl Speaker {
             .collect();
         self.outputs
             .push_back(Output::FindMissingInterfaces(interfaces));
-        let has_gap = self.handover.gap(now, nodes).is_some();
-        self.announcer.set_handover_gap(has_gap);
+        self.own.has_handover_gap = self.handover.gap(now, nodes).is_some();
     }
 }
 

@@ -309,6 +309,11 @@ pub struct ObjectReference {
 }
 
 impl ObjectReference {
+    /// `kubectl describe` finds Events about a Node by its name in the UID, as the kubelet writes them.
+    pub(crate) fn node(name: &Arc<str>) -> Self {
+        Self::new("Node", &ObjectKey::new("", name), name)
+    }
+
     pub fn new(kind: &'static str, key: &ObjectKey, uid: &Arc<str>) -> Self {
         let (key, uid) = (key.clone(), uid.clone());
         Self { kind, key, uid }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ferrolb_compat::names::DEFAULT_METRICS_PORT;
 use ferrolb_core::controller::Controller;
-use ferrolb_core::speaker::{self, Announcer};
+use ferrolb_core::speaker;
 use regex::RegexSet;
 use tokio::sync::watch as value;
 use tokio_util::sync::CancellationToken;
@@ -111,10 +111,10 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
         controller_context,
     ));
     if let Some(protocols) = protocols {
-        let speaker = Announcer::new(speaker::Params {
+        let speaker = speaker::Params {
             node_name: node.clone(),
             ..speaker::Params::default()
-        });
+        };
         protocols
             .drive(speaker, speaker_changes, folder, None, speaker_context)
             .await;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_core::dead_nodes::{DeadNodes, HoldDowns, Leader, Pod, Services};
+use ferrolb_core::controller::dead_nodes::{DeadNodes, HoldDowns, Leader, Pod, Services};
 use ferrolb_core::view::{KubernetesEvent, ObjectKey, ObjectReference};
 use futures::StreamExt as _;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use ferrolb_compat::names;
-use ferrolb_core::dead_nodes;
+use ferrolb_core::controller::dead_nodes;
 use ferrolb_core::text::MAX_NAMES;
 use ferrolb_core::view::{self, ObjectKey};
 use k8s_openapi::api::core::v1::{

@@ -1,4 +1,4 @@
-//! The kernel's side of connection handover. [`ferrolb_core::handover`] decides where packets go.
+//! The kernel's side of connection handover. [`ferrolb_core::speaker::handover`] decides where packets go.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,8 +6,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use ferrolb_core::handover::{ConnectionCounts, Count, Inactive};
 use ferrolb_core::kernel::KernelVersion;
+use ferrolb_core::speaker::handover::{ConnectionCounts, Count, Inactive};
 use netlink_bindings::conntrack::NfCtTcpState;
 use socket2::{Domain, Socket, Type};
 

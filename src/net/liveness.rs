@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_core::ip_conflicts::prober::Timing;
-use ferrolb_core::nodes::{KernelProbe, LinkProbe};
+use ferrolb_core::speaker::conflicts::prober::Timing;
+use ferrolb_core::speaker::nodes::{KernelProbe, LinkProbe};
 use ferrolb_protocols::layer2::echo;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;

@@ -23,8 +23,8 @@ use crate::net::layer2::tester::Tester;
 use crate::net::{self, memberlist};
 use crate::process::options::{Memberlist, Speaker as Options};
 use crate::telemetry::metrics::{self, Exposition, Registry};
-use ferrolb_core::ip_conflicts::prober::{Replies, Timing};
-use ferrolb_core::speaker::{Announcer, Params};
+use ferrolb_core::speaker::Params;
+use ferrolb_core::speaker::conflicts::prober::{Replies, Timing};
 use ferrolb_protocols::layer2::client::Outcome;
 use ferrolb_protocols::memberlist::{Key, valid_name};
 use ferrolb_protocols::{bfd, bgp};
@@ -95,14 +95,14 @@ impl Protocols {
     /// Runs a speaker until it is stopped, then shuts down the protocols.
     pub async fn drive<C: Cluster>(
         self,
-        speaker: Announcer,
+        params: Params,
         changes: mpsc::Receiver<Change>,
         cluster: C,
         members: Option<Arc<memberlist::Handle>>,
         context: TaskContext<Arc<metrics::Speaker>>,
     ) {
         let (layer2, tester, bgp, bfd) = (self.layer2, self.tester, self.bgp, self.bfd);
-        let class = speaker.classes().class_in_names();
+        let class = params.classes.class_in_names();
         let kernel = netfilter::Linux::start(net::handover::api_service(), class).inspect_err(
             |error| tracing::error!(op = "startHandover", %error, "cannot start a thread, continuing without connection handover"),
         );
@@ -131,7 +131,7 @@ impl Protocols {
             check_forwarding: Box::new(|target| Box::pin(net::forwarding::check(target))),
             probe_node: net::liveness::by_sockets(),
         };
-        drive(speaker, changes, connections, context).await;
+        drive(params, changes, connections, context).await;
         drop(layer2);
         // Close BGP first: FRR treats a BFD session going down as a failure, and would not read our NOTIFICATION.
         bgp.shutdown().await;
@@ -207,24 +207,20 @@ pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<(
     }
 }
 
-/// Takes over from frr-k8s, and returns the state of a new speaker.
-pub async fn prepare(options: &Options, cluster: &Kubernetes, has_just_booted: bool) -> Announcer {
+/// Takes over from frr-k8s, and returns the parameters of a new speaker.
+pub async fn prepare(options: &Options, cluster: &Kubernetes, has_just_booted: bool) -> Params {
     let common = &options.common;
     let frr_namespace = options.frr_namespace.as_ref().unwrap_or(&common.namespace);
     cluster
         .delete_frr_configuration(frr_namespace, &options.node_name)
         .await;
-    let speaker = Announcer::new(Params {
+    Params {
         node_name: options.node_name.as_str().into(),
         bgp_type: options.bgp_type,
         classes: common.classes.clone(),
         ignore_exclude_label: options.ignore_exclude_label,
         refresh_interval: options.refresh_interval,
-    });
-    if has_just_booted {
-        speaker.after_reboot()
-    } else {
-        speaker
+        has_just_booted,
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use ferrolb_core::ip_conflicts::prober::{Replies, Timing};
+use ferrolb_core::speaker::conflicts::prober::{Replies, Timing};
 use ferrolb_protocols::interface::Interface;
 use ferrolb_protocols::layer2::MacAddr;
 use ferrolb_protocols::memberlist::Status;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb::net::handover::{Job, Rules, Tickler, check};
-use ferrolb_core::handover::{
+use ferrolb_core::speaker::handover::{
     ConnectionCounts, Count, ENOUGH_PASSES, Inactive, Ingress, MAX_PASSES, NextHop, NextHops,
 };
 use socket2::{Domain, Protocol, Socket, Type};

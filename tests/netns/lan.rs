@@ -17,7 +17,6 @@ use ferrolb::run::speaker::driver::{Connections, Protocol, drive};
 use ferrolb::run::speaker::netfilter::Linux;
 use ferrolb::run::speaker::probe;
 use ferrolb::telemetry::metrics;
-use ferrolb_core::speaker::Announcer;
 use ferrolb_core::view::{
     ConfigSource, Endpoint, Endpoints, KubernetesEvent, ObjectKey, Port, Service, StatusWrite,
 };
@@ -221,10 +220,10 @@ impl Lan {
             health: Arc::new(Health::new(&[])),
             stop: stop.clone(),
         };
-        let speaker = Announcer::new(ferrolb_core::speaker::Params {
+        let speaker = ferrolb_core::speaker::Params {
             node_name: name.clone(),
             ..ferrolb_core::speaker::Params::default()
-        });
+        };
         let start_kernel = |service| Linux::start(Some(service), None).unwrap();
         let api_service = self.api_service;
         let kernel = node.namespace.enter(|| api_service.map(start_kernel));

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ferrolb::net::layer2::probe::probe;
-use ferrolb_core::ip_conflicts::prober::Timing;
+use ferrolb_core::speaker::conflicts::prober::Timing;
 use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
 use tokio_rustls::rustls::crypto::ring::default_provider;

@@ -1,9 +1,9 @@
 //! The configuration of the controller.
 
 use super::Controller;
-use crate::allocator::Allocator;
 use crate::config::Config;
 use crate::config::live::Rejection;
+use crate::controller::allocator::Allocator;
 use crate::reason::{self, Problem, Reason};
 use crate::view::ObjectKey;
 

@@ -8,8 +8,8 @@ use ferrolb_compat::Format;
 
 use super::request;
 use super::waiting::WaitsFor;
-use crate::allocator::{Allocator, Sharing};
 use crate::config::{Pool, ServiceAllocation};
+use crate::controller::allocator::{Allocator, Sharing};
 use crate::ip::{IpFamily, Quoted};
 use crate::reason::{self, Offer, PoolReason, Reason, Taken};
 use crate::text::{MAX_NAMES, excerpt};

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use ferrolb_compat::go::ip::parse_ip;
 
-use crate::allocator::Sharing;
+use crate::controller::allocator::Sharing;
 
 use crate::ip::{FamilyError, IpFamily};
 use crate::reason::RequestError;

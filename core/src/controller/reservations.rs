@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use super::{Controller, Effect, decision, request};
-use crate::ip_conflicts::owners::owners;
-use crate::ip_conflicts::requests::Probe;
+use crate::controller::conflicts::owners::owners;
+use crate::controller::conflicts::requests::Probe;
 use crate::ip_conflicts::{IpOwner, Records, Update};
 use crate::reason::{self, Problem, Reason, Taken};
 use crate::view::{Node, ObjectKey};

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::allocator::Usage;
 use crate::reason::report::Reporter;
+use crate::status::Usage;
 use crate::test_log::Log;
 use crate::view::{ConfigSnapshot, ConfigSource, Port};
 

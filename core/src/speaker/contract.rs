@@ -1,7 +1,8 @@
-//! The inputs and outputs of a [`Speaker`](super::Speaker).
+//! The parameters, inputs and outputs of a [`Speaker`](super::Speaker).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use ferrolb_protocols::layer2::client::{Outcome, Test};
 use ferrolb_protocols::layer2::interfaces::LocalNetwork;
@@ -9,12 +10,28 @@ use ferrolb_protocols::memberlist::{Hosts, Metadata, Name, Status};
 use ferrolb_protocols::{bfd, bgp, layer2};
 use ipnet::IpNet;
 
-use crate::announcer::Announcement;
-use crate::handover;
+use crate::classes::Classes;
+use crate::config::{BgpType, Protocol};
 use crate::ip_conflicts::Update;
-use crate::ip_conflicts::prober::{Batch, Replies};
-use crate::nodes::{Check, KernelProbe};
-use crate::view::{Change, Kind, KubernetesEvent};
+use crate::speaker::conflicts::prober::{Batch, Replies};
+use crate::speaker::handover;
+use crate::speaker::nodes::{Check, KernelProbe};
+use crate::view::{Change, Kind, KubernetesEvent, ObjectKey};
+
+#[derive(Debug, Clone, Default)]
+pub struct Params {
+    /// This node, as in `spec.nodeName`. Empty for a [`Replay`](super::Replay).
+    pub node_name: Name,
+    pub bgp_type: BgpType,
+    /// The Services to announce. Without a class in it, Services with a class are ignored only if the configuration says so.
+    pub classes: Classes,
+    /// Announce also from nodes with [`LABEL_EXCLUDED_NODE`](ferrolb_compat::names::LABEL_EXCLUDED_NODE).
+    pub ignore_exclude_label: bool,
+    /// The default of the setting `layer2.refresh-interval`.
+    pub refresh_interval: Option<Duration>,
+    /// Whether the node has just booted, so that it ranks last until it passes an [`Output::CheckForwarding`].
+    pub has_just_booted: bool,
+}
 
 #[derive(Debug)]
 pub enum Input {
@@ -40,7 +57,7 @@ pub enum Input {
     Netfilter(handover::Reply),
     /// Whether the kernel has replied.
     KernelProbed(KernelProbe, bool),
-    /// Whether the node with this IP has replied to a [`LinkProbe`](crate::nodes::LinkProbe).
+    /// Whether the node with this IP has replied to a [`LinkProbe`](crate::speaker::nodes::LinkProbe).
     LinkProbed(IpAddr, bool),
     NodeIsGone(Name),
     ForwardingChecked(bool),
@@ -96,4 +113,13 @@ pub enum Output {
     ReadOwnPod,
     /// Leave memberlist.
     Leave,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Announcement {
+    pub service: ObjectKey,
+    pub ip: IpAddr,
+    pub protocol: Protocol,
+    /// False for BGP while no established session of this node carries the route.
+    pub is_effective: bool,
 }

@@ -2,17 +2,28 @@
 
 use std::time::{Duration, Instant};
 
-use crate::announcer::Drain;
-
 /// When a drained node stops replying to ARP and NDP. The other speakers learn of the drain within 200 ms.
 const LAYER2_DELAY: Duration = Duration::from_millis(500);
 
 /// How much later it withdraws its routes. Routers need a moment to change to other routes.
 const BGP_DELAY: Duration = Duration::from_millis(4500);
 
+/// How far this node has handed over its addresses before maintenance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) enum Drain {
+    #[default]
+    No,
+    /// Routers prefer other nodes, and the other speakers start replying to ARP and NDP.
+    Begun,
+    /// This node no longer replies for addresses that other nodes have taken over.
+    Layer2,
+    /// This node has withdrawn all routes that other nodes announce.
+    Done,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct DrainSteps {
-    step: Drain,
+    pub(super) step: Drain,
     next_at: Option<Instant>,
 }
 

@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 
 use ferrolb_protocols::layer2::Command;
 
+use super::announcer::Trigger;
+use super::nodes::CandidateChange;
 use super::{Output, Speaker};
-use crate::announcer::Event;
 use crate::config::Protocol;
 use crate::view::Kind;
 
@@ -100,14 +101,14 @@ impl Speaker {
             && self.lifecycle.missing.is_empty()
             && self.announcer.config_state().may_start()
         {
-            if self.announcer.can_announce_nothing() {
+            if self.can_announce_nothing() {
                 // Only an exit stops a rollout with MetalLB's probes.
                 return self.lifecycle.enter(Phase::Exited, None);
             }
             self.outputs.push_back(Output::Known(Kind::Config));
             self.lifecycle
                 .enter(Phase::Checking, Some(now + FIRST_FORWARDING_CHECKS));
-            self.announcer.start_forwarding_checks();
+            self.start_forwarding_checks();
             self.update_settings(now);
         }
         if self.lifecycle.phase == Phase::Checking && !self.is_checking() {
@@ -118,13 +119,46 @@ impl Speaker {
         if self.lifecycle.phase == Phase::Joining && self.lifecycle.knows_speakers {
             self.outputs.push_back(Output::Known(Kind::Speakers));
             self.lifecycle.phase = Phase::Running;
-            self.announce(now, Event::Start);
+            self.start_announcing(now);
         }
+    }
+
+    /// Whether a speaker that starts should exit. With a BGP peer, an exit would also cost the routes.
+    fn can_announce_nothing(&self) -> bool {
+        self.announcer.newest_config().is_some_and(|config| {
+            self.own.layer2_outage(Some(&config)).is_some() && !self.announcer.has_bgp_peer(&config)
+        })
+    }
+
+    fn start_forwarding_checks(&mut self) {
+        let target = self.reboot.start(&self.announcer);
+        self.check_forwarding(target);
+    }
+
+    /// Call this when all objects were received.
+    pub(super) fn start_announcing(&mut self, now: Instant) {
+        if self.announcer.has_started() {
+            return;
+        }
+        self.announcer.start();
+        self.update_config();
+        tracing::info!(
+            event = "stateSynced",
+            "speaker synced, can announce IPs now"
+        );
+        if self.nodes.shared().live().is_none() {
+            self.log_speakers(&CandidateChange::All);
+        }
+        self.conflicts
+            .probe_withheld_ips(self.announcer.requested_ips());
+        self.start_forwarding_checks();
+        self.elect_all(&CandidateChange::All);
+        self.settle(now, Trigger::OwnReturn);
     }
 
     fn is_checking(&self) -> bool {
         self.handover.is_activating()
-            || self.announcer.is_checking_forwarding() && self.lifecycle.phase_until.is_some()
+            || self.reboot.is_checking() && self.lifecycle.phase_until.is_some()
     }
 
     /// Joins memberlist, but not before the speaker can announce.
@@ -135,12 +169,12 @@ impl Speaker {
     }
 
     fn has_other_members(&self) -> bool {
-        self.announcer.nodes.rows().any(|(_, row)| row.is_member())
+        self.nodes.rows().any(|(_, row)| row.is_member())
     }
 
     /// Whether other speakers are about to announce this node's layer 2 IPs.
     fn must_linger(&self) -> bool {
-        let mut announcements = self.announcer.announcements();
+        let mut announcements = self.announcements();
         self.has_other_members() && announcements.any(|one| one.protocol == Protocol::Layer2)
     }
 
@@ -157,7 +191,7 @@ impl Speaker {
         let has_graceful_restart = self.announcer.has_graceful_restart();
         if !has_graceful_restart {
             // Routers use the other nodes' routes at once.
-            self.announce(now, Event::CloseBgp { is_restart: false });
+            self.announcer.close_bgp(false);
         }
         if has_graceful_restart || self.is_in_rings() {
             self.lifecycle
@@ -174,7 +208,7 @@ impl Speaker {
             return;
         }
         let is_restart = !pod_stays;
-        self.announce(now, Event::CloseBgp { is_restart });
+        self.announcer.close_bgp(is_restart);
         if is_restart || !self.is_in_rings() {
             return self.leave(now);
         }
@@ -228,7 +262,7 @@ impl Speaker {
     }
 
     fn withdraw(&mut self, now: Instant) {
-        self.announce(now, Event::Shutdown);
+        self.announcer.shut_down();
         let is_tickling = self.handover.tickle_before_shutdown();
         self.publish(now);
         if is_tickling {

@@ -5,19 +5,39 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use ferrolb_protocols::layer2::Command;
+use ferrolb_protocols::memberlist::{Name, Networks};
 
-use super::{Output, Speaker};
-use crate::announcer::Announcement;
+use super::announcer::{Announcer, Diagnosis};
+use super::conflicts::Conflicts;
+use super::drain::Drain;
+use super::reachability::Target;
+use super::{Announcement, Explanation, MoveCause, Output, Speaker};
 use crate::config::Protocol;
-use crate::handover::{Inactive, MovedIp};
 use crate::reason::causes::remove_symptoms;
 use crate::reason::report::Reporter;
 use crate::reason::{self, Problem, Reason};
+use crate::speaker::handover::{Inactive, MovedIp};
+use crate::status::ResourceStatus;
 use crate::view::{ObjectKey, ObjectReference};
+
+/// Values for the metrics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Stats {
+    pub config_loaded: bool,
+    /// The newest ConfigMap is invalid, deleted, or cannot be applied until addresses are released.
+    pub config_stale: bool,
+    pub updates: u64,
+    pub update_errors: u64,
+    pub is_drained: bool,
+    /// The layer 2 IPs that this node has taken over, by [`MoveCause`].
+    pub moves: [u64; MoveCause::ALL.len()],
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Reporting {
     reporter: Reporter,
+    /// How many changes of objects the speaker has applied.
+    pub(super) updates: u64,
     /// The IPs outside the node's subnets for which no device has sent ARP or NDP requests. One that does has an on-link route to the IP.
     pub(super) unrequested: BTreeSet<IpAddr>,
     /// The addresses of the last [`Command::Routed`].
@@ -34,14 +54,59 @@ impl Speaker {
         &self.reporting.reporter
     }
 
+    pub fn stats(&self) -> Stats {
+        let config = self.announcer.live_config();
+        Stats {
+            config_loaded: config.loaded(),
+            config_stale: config.error().is_some(),
+            updates: self.reporting.updates,
+            update_errors: config.errors,
+            is_drained: self.drain.step != Drain::No,
+            moves: self.announcer.move_counts(),
+        }
+    }
+
+    /// The addresses that this node announces, ordered by Service.
+    pub fn announcements(&self) -> impl Iterator<Item = Announcement> + '_ {
+        self.announcer.announcements(self.layer2_outage().is_none())
+    }
+
+    /// The status of the configuration and of all announced Services. Empty with the ConfigMap, `None` while not running.
+    pub fn resource_statuses(&self) -> Option<Vec<ResourceStatus>> {
+        self.announcer.resource_statuses()
+    }
+
+    /// The subnets of this node as all speakers know them. `None`: the election ignores subnets.
+    pub fn known_networks(&self) -> Option<&Networks> {
+        self.nodes.shared().networks_of(self.announcer.node_name())
+    }
+
+    /// What decides where a Service is announced. `None`: the Service has no address, or the configuration does not allow its address.
+    pub fn explain(&self, service: &ObjectKey) -> Option<Explanation> {
+        self.diagnosis().explain(service)
+    }
+
+    pub(super) fn diagnosis(&self) -> Diagnosis<'_> {
+        Diagnosis {
+            announcer: &self.announcer,
+            nodes: &self.nodes,
+            own: &self.own,
+            conflicts: &self.conflicts,
+        }
+    }
+
+    pub(super) fn layer2_outage(&self) -> Option<&str> {
+        self.own.layer2_outage(self.announcer.config())
+    }
+
     pub fn why_no_handover(&self) -> Option<&Inactive> {
         self.handover.why_inactive()
     }
 
     /// Why the speaker does without fast detection, although no setting turns that off.
     pub fn why_slow(&self) -> Option<String> {
-        let gap = self.handover.gap(self.now, &self.announcer.nodes);
-        gap.filter(|_| self.announcer.is_slow_by_default())
+        let gap = self.handover.gap(self.now, &self.nodes);
+        gap.filter(|_| self.is_slow_by_default())
     }
 
     pub fn moved_ips(&self) -> impl Iterator<Item = MovedIp> {
@@ -49,12 +114,12 @@ impl Speaker {
     }
 
     pub(super) fn publish(&mut self, now: Instant) {
-        self.announcer.report_moves();
+        self.announcer.report_moves(&self.nodes);
         self.flush(now);
         self.due.publish_at = None;
         self.reporting.has_new_targets = true;
         self.update_settings(now);
-        let announcements: Vec<Announcement> = self.announcer.announcements().collect();
+        let announcements: Vec<Announcement> = self.announcements().collect();
         // Layer 2 replies to ping for the addresses that BGP announces, too.
         let routed: BTreeSet<IpAddr> = announcements
             .iter()
@@ -73,9 +138,12 @@ impl Speaker {
     pub(super) fn update_reachability(&mut self, now: Instant) {
         let reporting = &mut self.reporting;
         if std::mem::take(&mut reporting.has_new_targets) {
-            let speakers = self.announcer.nodes.speakers();
-            self.reachability
-                .set_targets(now, self.announcer.targets(), speakers);
+            let speakers = self.nodes.speakers();
+            self.reachability.set_targets(
+                now,
+                reachability_targets(&self.announcer, &self.conflicts),
+                speakers,
+            );
             // An IP may now belong to a different Service.
             reporting.has_new_replies = true;
             let elsewhere = self.reachability.elsewhere();
@@ -95,7 +163,7 @@ impl Speaker {
     pub(super) fn report_problems(&mut self, now: Instant) {
         let mut outside = BTreeSet::new();
         let mut problems: Vec<Problem> = self
-            .announcer
+            .diagnosis()
             .problems()
             .chain(self.reachability.problems())
             .collect();
@@ -106,8 +174,8 @@ impl Speaker {
         });
         self.outputs.push_back(Output::FindUnrequested(outside));
 
-        let about_node = |node: &str, reason| Problem {
-            about: ObjectReference::new("Node", &ObjectKey::new("", node), &node.into()),
+        let about_node = |node: &Name, reason| Problem {
+            about: ObjectReference::node(node),
             reason,
         };
         if let Some(Inactive::Dropped(to)) = self.handover.why_inactive() {
@@ -115,8 +183,8 @@ impl Speaker {
             problems.push(about_node(self.announcer.node_name(), reason));
         }
         // Without fast detection, failover is slow anyway.
-        if self.announcer.detects_fast() {
-            let nodes = self.checks.nodes_without_ping(now, &self.announcer.nodes);
+        if self.detects_fast() {
+            let nodes = self.checks.nodes_without_ping(now, &self.nodes);
             problems.extend(
                 nodes
                     .iter()
@@ -134,4 +202,14 @@ impl Speaker {
         self.outputs.extend(events.into_iter().map(Output::Record));
         self.outputs.push_back(Output::PublishProblems);
     }
+}
+
+/// Excludes IPs with a conflict, for which a reply would prove nothing.
+pub(super) fn reachability_targets<'a>(
+    announcer: &'a Announcer,
+    conflicts: &'a Conflicts,
+) -> impl Iterator<Item = (IpAddr, Target)> + 'a {
+    announcer
+        .layer2_targets()
+        .filter(|(ip, _)| !conflicts.is_taken(*ip))
 }

@@ -11,9 +11,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ferrolb_core::rebalance::{self, Placement};
-use ferrolb_core::speaker::{Announcer, Effect, Event, Params, ProbeResult};
-use ferrolb_core::view::{Change, ConfigSource, Endpoint, Endpoints, ObjectKey, Service};
-use ferrolb_protocols::memberlist::{Input, Metadata, Networks, Reach, Status};
+use ferrolb_core::speaker::{self, Output, Params, Speaker};
+use ferrolb_core::view::{Change, ConfigSource, Endpoint, Endpoints, Kind, ObjectKey, Service};
+use ferrolb_protocols::memberlist::{Held, Input, Metadata, Networks, Reach, Status};
+use ferrolb_protocols::random::Random;
 
 use crate::network::{Network, millis, name, secs};
 
@@ -25,12 +26,17 @@ const LOCAL: usize = 0;
 
 const STEP: Duration = millis(50);
 
+/// The time of day at the first step, in seconds since 1970.
+const START: u64 = 1_800_000_000;
+
 /// Steps without a change: 6 s.
 const CALM: usize = 120;
 
 struct Cluster {
     network: Network,
-    speakers: Vec<Announcer>,
+    speakers: Vec<Speaker>,
+    /// What each speaker has last gossiped about the addresses that it holds.
+    held: Vec<Option<Arc<Held>>>,
     statuses: Vec<Status>,
     /// What each node announces.
     announced: Vec<BTreeSet<usize>>,
@@ -61,15 +67,23 @@ fn service(number: usize) -> Service {
     }
 }
 
+fn new_speaker(network: &Network, node: usize) -> Speaker {
+    let params = Params {
+        node_name: name(node),
+        ..Params::default()
+    };
+    Speaker::new(network.now, params, true, Random::seeded(0))
+}
+
 impl Cluster {
     fn new(nodes: usize, seed: u64, fast: bool) -> Self {
         let mut network = Network::new(nodes, seed, fast);
         network.sticky = vec![true; nodes];
+        let speakers = (0..nodes).map(|node| new_speaker(&network, node)).collect();
         let mut cluster = Self {
             network,
-            speakers: (0..nodes)
-                .map(|_| Announcer::new(Params::default()))
-                .collect(),
+            speakers,
+            held: vec![None; nodes],
             statuses: vec![Status::Joining; nodes],
             announced: vec![BTreeSet::new(); nodes],
             unplugged: None,
@@ -92,14 +106,10 @@ impl Cluster {
             self.network.sticky[node] = self.network.random.index(3) > 0;
         }
         let settings = if self.network.sticky[node] {
-            "layer2: {ownership: sticky}"
+            "layer2: {ownership: sticky, handover: false, test-addresses: false}"
         } else {
-            "layer2: {ownership: hash}"
+            "layer2: {ownership: hash, handover: false, test-addresses: false}"
         };
-        let mut speaker = Announcer::new(Params {
-            node_name: name(node),
-            ..Params::default()
-        });
         let config = ConfigSource {
             resources: None,
             key: ObjectKey::new("metallb-system", "config"),
@@ -108,15 +118,8 @@ impl Cluster {
             settings: Some(settings.into()),
             ..ConfigSource::default()
         };
-        speaker.handle(
-            self.network.now,
-            Event::Change(Change::Config(config.into())),
-        );
         let pods = self.nodes().map(name).collect();
-        speaker.handle(
-            self.network.now,
-            Event::Change(Change::Speakers(Some(pods))),
-        );
+        let mut changes = vec![Change::Config(config.into()), Change::Speakers(Some(pods))];
         for number in 0..ADDRESSES {
             let nodes = if number == LOCAL { 0..2 } else { self.nodes() };
             let endpoint = |node| Endpoint {
@@ -126,23 +129,25 @@ impl Cluster {
                 serving: true,
                 pods: 1,
             };
-            speaker.handle(
-                self.network.now,
-                Event::Change(Change::Endpoints(Endpoints {
-                    ips: None,
-                    port_names: None,
-                    service: key(number),
-                    endpoints: nodes.map(endpoint).collect(),
-                })),
-            );
-            speaker.handle(
-                self.network.now,
-                Event::Change(Change::Service(Box::new(service(number)))),
-            );
+            changes.push(Change::Endpoints(Endpoints {
+                ips: None,
+                port_names: None,
+                service: key(number),
+                endpoints: nodes.map(endpoint).collect(),
+            }));
+            changes.push(Change::Service(Box::new(service(number))));
         }
-        self.speakers[node] = speaker;
+        changes.extend([Kind::Services, Kind::Endpoints, Kind::Nodes].map(Change::Synced));
+        self.speakers[node] = new_speaker(&self.network, node);
         self.statuses[node] = Status::Joining;
         self.network.start(node);
+        self.tick(node);
+        self.handle(node, speaker::Input::Changes(changes));
+    }
+
+    fn tick(&mut self, node: usize) {
+        let unix_time = START + u64::from(self.steps / 20);
+        self.handle(node, speaker::Input::Tick { unix_time });
     }
 
     fn stop(&mut self, node: usize, gracefully: bool) {
@@ -159,24 +164,17 @@ impl Cluster {
     fn step(&mut self) {
         self.network.run_for(STEP);
         self.steps += 1;
-        for speaker in &mut self.speakers {
-            speaker.set_time(self.steps / 20);
-        }
         for node in self.nodes() {
-            if self.steps.is_multiple_of(20) && self.network.is_running(node) {
-                self.handle(node, Event::Tick);
+            let deadline = self.speakers[node].next_deadline();
+            if self.network.is_running(node) && deadline.is_some_and(|at| at <= self.network.now) {
+                self.tick(node);
             }
             if !self.network.is_running(node) || *self.network.status(node) == self.statuses[node] {
                 continue;
             }
             self.statuses[node] = self.network.status(node).clone();
-            let members = match &self.statuses[node] {
-                Status::Joining => continue,
-                Status::Isolated => None,
-                Status::Members(members) => Some(members.clone()),
-            };
-            self.handle(node, Event::Members(members, Default::default()));
-            self.handle(node, Event::Start);
+            let status = self.statuses[node].clone();
+            self.handle(node, speaker::Input::Members(status, Default::default()));
         }
         for (address, owner) in &self.settled {
             let stays = self.disturbed.contains(owner) || self.announced[*owner].contains(address);
@@ -184,15 +182,12 @@ impl Cluster {
         }
     }
 
-    fn handle(&mut self, node: usize, event: Event) {
+    fn handle(&mut self, node: usize, input: speaker::Input) {
         let speaker = &mut self.speakers[node];
-        speaker.handle(self.network.now, event);
-        while let Some(effect) = speaker.poll_effect() {
-            if let Effect::Probe(ip) = effect {
-                speaker.handle(
-                    self.network.now,
-                    Event::Probed(vec![(ip, ProbeResult::NoReply)]),
-                );
+        speaker.handle(self.network.now, input);
+        while let Some(output) = speaker.poll_output() {
+            if let Output::Gossip(metadata) = output {
+                self.held[node] = metadata.held;
             }
         }
         let announcements = speaker.announcements();
@@ -210,7 +205,6 @@ impl Cluster {
     }
 
     fn set_metadata(&mut self, node: usize) {
-        let speaker = &self.speakers[node];
         let networks = if self.unplugged == Some(node) {
             Networks::default()
         } else {
@@ -218,7 +212,7 @@ impl Cluster {
         };
         let metadata = Metadata {
             fast_detection: self.network.fast[node],
-            held: speaker.held().map(Arc::new),
+            held: self.held[node].clone(),
             // As if a release without sticky ownership could not tell.
             networks: self.network.sticky[node].then_some(networks),
             ..Metadata::default()
@@ -315,7 +309,10 @@ impl Cluster {
         let running: Vec<usize> = running.collect();
         let pods: BTreeSet<_> = running.iter().map(|node| name(*node)).collect();
         for node in running {
-            self.handle(node, Event::Change(Change::Speakers(Some(pods.clone()))));
+            self.handle(
+                node,
+                speaker::Input::Changes(vec![Change::Speakers(Some(pods.clone()))]),
+            );
         }
     }
 
@@ -401,7 +398,10 @@ impl Cluster {
                         move_to: move_to.clone(),
                         ..service(number)
                     };
-                    self.handle(node, Event::Change(Change::Service(Box::new(service))));
+                    self.handle(
+                        node,
+                        speaker::Input::Changes(vec![Change::Service(Box::new(service))]),
+                    );
                     self.step();
                     let owners = self
                         .announced

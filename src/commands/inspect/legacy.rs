@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ferrolb_core::classes::Classes;
 use ferrolb_core::reason::{NodeReason, Problem};
-use ferrolb_core::speaker::{Announcer, Event, Params};
+use ferrolb_core::speaker::{self, Params};
 use ferrolb_core::view::{Change, ObjectKey};
 use ferrolb_protocols::bgp::Families;
 use ferrolb_protocols::memberlist::{Metadata, Networks, PodNetwork, Reach};
@@ -46,7 +46,7 @@ pub(super) async fn read(
 }
 
 /// A speaker that belongs to no node, and only observes.
-pub(super) struct Replay(Announcer);
+pub(super) struct Replay(speaker::Replay);
 
 impl Replay {
     pub(super) fn new(components: &[Component], classes: Classes, changes: &[Change]) -> Self {
@@ -56,34 +56,29 @@ impl Replay {
                 .filter(|component| component.pod.is_speaker)
         };
         let now = std::time::Instant::now();
-        let mut speaker = Announcer::new(Params {
+        let params = Params {
             classes,
             ignore_exclude_label: components
                 .iter()
                 .any(|component| component.pod.flag("ignore-exclude-lb").is_some()),
             ..Params::default()
-        });
+        };
         let ready = speakers()
             .filter(|speaker| speaker.pod.is_ready)
             .map(|speaker| speaker.pod.node.clone())
             .collect();
-        speaker.handle(now, Event::Change(Change::Speakers(Some(ready))));
-        for change in changes {
-            speaker.handle(now, Event::Change(change.clone()));
-        }
+        let changes = std::iter::once(Change::Speakers(Some(ready))).chain(changes.iter().cloned());
         let gossip: BTreeMap<_, _> = speakers()
             .map(|speaker| (speaker.pod.node.clone(), metadata(speaker)))
             .collect();
-        speaker.handle(now, Event::Observed(gossip));
-        speaker.handle(now, Event::Start);
-        Self(speaker)
+        Self(speaker::Replay::new(now, params, changes, gossip))
     }
 
     pub(super) fn decision(&self, service: &ObjectKey) -> Option<ServiceDecision> {
         self.0.explain(service).map(ServiceDecision::from)
     }
 
-    /// The problems of Services. The observer has no node and no BGP sessions that could have any.
+    /// The problems of Services. The replay has no node and no BGP sessions that could have any.
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
         self.0
             .problems()
@@ -142,7 +137,7 @@ fn metadata(Component { state, source, .. }: &Component) -> Metadata {
         (session.peer.clone(), families)
     });
     Metadata {
-        // A speaker that still announces something has not given up on its node.
+        // A speaker whose hold-down for NetworkUnavailable has expired announces nothing, so any announcement shows that it has not.
         pod_network: Some(if state.announced.is_empty() {
             PodNetwork::Down
         } else {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ferrolb_core::allocator::IncompatiblePools;
 use ferrolb_core::config::parse;
+use ferrolb_core::controller::allocator::IncompatiblePools;
 use ferrolb_core::reason::causes::remove_symptoms;
 use ferrolb_core::reason::{self, Description, Problem, Reason};
 use ferrolb_core::view::{ObjectKey, ObjectReference};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_core::dead_nodes::{REPORT_INTERVAL, REPORT_VALIDITY};
+use ferrolb_core::controller::dead_nodes::{REPORT_INTERVAL, REPORT_VALIDITY};
 use futures::future::select_all;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;

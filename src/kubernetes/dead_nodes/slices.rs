@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ferrolb_core::dead_nodes::{Endpoint, ServiceSpecs, Services, Slice};
+use ferrolb_core::controller::dead_nodes::{Endpoint, ServiceSpecs, Services, Slice};
 use ferrolb_core::view::ObjectKey;
 use futures::StreamExt as _;
 use k8s_openapi::api::discovery::v1::{Endpoint as SliceEndpoint, EndpointSlice};

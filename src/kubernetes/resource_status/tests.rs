@@ -2,7 +2,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ferrolb_core::allocator::{PoolUsage, Usage};
+use ferrolb_core::status::{PoolUsage, Usage};
 
 use super::super::fake::{self, Answer, Requests};
 use super::*;

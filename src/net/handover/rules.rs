@@ -6,7 +6,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ferrolb_core::handover::{Inactive, Ingress, NextHops, RULE_RENEWAL, RULE_TIMEOUT, Traffic};
+use ferrolb_core::speaker::handover::{
+    Inactive, Ingress, NextHops, RULE_RENEWAL, RULE_TIMEOUT, Traffic,
+};
 use netlink_bindings::nftables::{Chained, Nfgenmsg};
 
 use super::table::{MOVED, NEXT, Table, WITHDRAWN, declare, families};

@@ -50,7 +50,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::time::Duration;
 
-use ferrolb_core::handover::{ENOUGH_PASSES, MAX_PASSES, Traffic};
+use ferrolb_core::speaker::handover::{ENOUGH_PASSES, MAX_PASSES, Traffic};
 use netlink_bindings::nftables::{Chained, Nfgenmsg, Request, SetFlags};
 use netlink_bindings::traits::Pusher as _;
 use ring::digest::{SHA256, digest};

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::time::Instant;
 
-use ferrolb_core::handover::{Passed, TICKLE_PAUSES};
+use ferrolb_core::speaker::handover::{Passed, TICKLE_PAUSES};
 use tokio::sync::oneshot;
 
 use super::table::Table;

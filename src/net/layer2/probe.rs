@@ -8,7 +8,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ferrolb_core::ip_conflicts::prober::{Replies, Timing};
+use ferrolb_core::speaker::conflicts::prober::{Replies, Timing};
 use ferrolb_protocols::layer2::packet::{Packet, is_from_vip};
 use ferrolb_protocols::layer2::{MacAddr, Protocol};
 

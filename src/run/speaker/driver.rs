@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use ferrolb_core::ip_conflicts::prober::{Replies, Timing};
-use ferrolb_core::speaker::{Announcer, Input, Speaker};
+use ferrolb_core::speaker::conflicts::prober::{Replies, Timing};
+use ferrolb_core::speaker::{Input, Params, Speaker};
 use ferrolb_protocols::layer2::client::{Outcome, Test};
 use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use ferrolb_protocols::layer2::{Command, Problem};
@@ -102,12 +102,12 @@ struct Driver<'a, C, M> {
 
 /// Runs a speaker until it is stopped, or no more changes can follow. Then it withdraws all addresses.
 pub async fn drive<C: Cluster, M: Membership>(
-    announcer: Announcer,
+    params: Params,
     changes: mpsc::Receiver<Change>,
     connections: Connections<'_, C, M>,
     context: TaskContext<Arc<metrics::Speaker>>,
 ) {
-    let (mut driver, mut urgent) = Driver::new(announcer, connections, context);
+    let (mut driver, mut urgent) = Driver::new(params, connections, context);
     let mut changes = batches(changes).fuse();
     while driver.carry_out_all().is_continue() {
         driver.context.health.beat();
@@ -120,7 +120,7 @@ pub async fn drive<C: Cluster, M: Membership>(
             Some(input) = changes.next() => Some(input),
             // This branch has the lowest priority, because anyone in the cluster can send queries.
             Some(query) = driver.context.metrics.next_query() => {
-                let _ = query.reply.send(driver.speaker.announcer().explain(&query.service));
+                let _ = query.reply.send(driver.speaker.explain(&query.service));
                 None
             }
         };
@@ -133,7 +133,7 @@ pub async fn drive<C: Cluster, M: Membership>(
 impl<'a, C: Cluster, M: Membership> Driver<'a, C, M> {
     /// Also returns the inputs from this node and its network.
     fn new(
-        announcer: Announcer,
+        params: Params,
         connections: Connections<'a, C, M>,
         context: TaskContext<Arc<metrics::Speaker>>,
     ) -> (Self, BoxStream<'static, Input>) {
@@ -174,7 +174,7 @@ impl<'a, C: Cluster, M: Membership> Driver<'a, C, M> {
         let has_memberlist = connections.members.is_some();
         let random = Random::seeded(system::random(0..=u64::MAX));
         let driver = Self {
-            speaker: Speaker::new(Instant::now().into_std(), announcer, has_memberlist, random),
+            speaker: Speaker::new(Instant::now().into_std(), params, has_memberlist, random),
             context,
             tasks: JoinSet::new(),
             cluster: connections.cluster,

@@ -5,8 +5,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use ferrolb_core::handover::{ConnectionCounts, Count, Inactive, NextHops, Passed, Traffic};
-use ferrolb_core::nodes::LinkProbe;
+use ferrolb_core::speaker::handover::{
+    ConnectionCounts, Count, Inactive, NextHops, Passed, Traffic,
+};
+use ferrolb_core::speaker::nodes::LinkProbe;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
@@ -29,7 +31,7 @@ pub trait Netfilter: Send {
     /// See [`Rules::install`].
     fn install(&mut self) -> Result<(), Inactive>;
 
-    /// See [`Request::Remove`](ferrolb_core::handover::Request::Remove).
+    /// See [`Request::Remove`](ferrolb_core::speaker::handover::Request::Remove).
     fn remove(&mut self);
 
     /// # Errors

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use ferrolb_core::ip_conflicts::prober::Replies;
+use ferrolb_core::speaker::conflicts::prober::Replies;
 
 use super::state::mac_of;
 use super::{Lan, Occupant, ROUTER, State, address, now};

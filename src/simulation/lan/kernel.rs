@@ -5,11 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ferrolb_core::handover::{
+use ferrolb_core::speaker::handover::{
     ConnectionCounts, Count, ENOUGH_PASSES, Inactive, Ingress, MAX_PASSES, NextHops, Passed,
     RULE_TIMEOUT, TICKLE_PAUSES, Traffic,
 };
-use ferrolb_core::nodes::LinkProbe;
+use ferrolb_core::speaker::nodes::LinkProbe;
 use ferrolb_protocols::layer2::MacAddr;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;

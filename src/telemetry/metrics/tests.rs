@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
-use ferrolb_core::allocator::{PoolUsage, Usage};
 use ferrolb_core::config::Protocol;
+use ferrolb_core::status::{PoolUsage, Usage};
 use ferrolb_core::view::ObjectKey;
 use ferrolb_protocols::layer2::Counters;
 

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use ferrolb_core::handover::{Passed, TICKLE_PAUSES};
+use ferrolb_core::speaker::handover::{Passed, TICKLE_PAUSES};
 
 use super::*;
 

@@ -3,8 +3,8 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use ferrolb_core::handover::{Inactive, Reply, Request};
-use ferrolb_core::nodes::Check;
+use ferrolb_core::speaker::handover::{Inactive, Reply, Request};
+use ferrolb_core::speaker::nodes::Check;
 use ferrolb_core::speaker::{Input, Output};
 use futures::FutureExt as _;
 use nix::net::if_::if_nametoindex;
@@ -49,9 +49,9 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             Output::Publish(announcements) => {
                 // `ferrolb drain` must not see a withdrawal before the state of its connections.
                 metrics.publish_handover(self.handover_state());
-                let announcer = self.speaker.announcer();
-                metrics.publish(announcer.stats(), announcements, announcer.known_networks());
-                if let Some(statuses) = announcer.resource_statuses() {
+                let speaker = &self.speaker;
+                metrics.publish(speaker.stats(), announcements, speaker.known_networks());
+                if let Some(statuses) = speaker.resource_statuses() {
                     cluster.show(statuses);
                 }
             }

@@ -119,16 +119,16 @@ struct Driven {
     task: tokio::task::JoinHandle<()>,
 }
 
-fn speaker_of(node: &Arc<str>) -> (TaskContext<Arc<metrics::Speaker>>, Announcer) {
+fn speaker_of(node: &Arc<str>) -> (TaskContext<Arc<metrics::Speaker>>, Params) {
     let context = TaskContext {
         metrics: Arc::new(metrics::Speaker::new(node.clone())),
         health: Arc::new(Health::new(&REQUIRED)),
         stop: CancellationToken::new(),
     };
-    let speaker = Announcer::new(Params {
+    let speaker = Params {
         node_name: node.clone(),
         ..Params::default()
-    });
+    };
     (context, speaker)
 }
 

@@ -1,7 +1,7 @@
 //! The status resources of MetalLB 0.16.
 
-use ferrolb_core::allocator::{PoolUsage, Usage};
 use ferrolb_core::status::ResourceStatus;
+use ferrolb_core::status::{PoolUsage, Usage};
 
 use super::*;
 

@@ -1,0 +1,141 @@
+//! Passes the changes of the cluster's objects to the parts of the speaker.
+
+use std::time::Instant;
+
+use ferrolb_protocols::memberlist::Name;
+
+use super::announcer::Trigger;
+use super::drain::Drain;
+use super::lifecycle::Phase;
+use super::nodes::CandidateChange;
+use super::{Output, Speaker};
+use crate::view::{Change, Endpoints, Node};
+
+impl Speaker {
+    pub(super) fn apply(&mut self, now: Instant, change: Change) {
+        let this_node = self.announcer.node_name().clone();
+        match &change {
+            Change::Synced(kind) => {
+                if self.lifecycle.missing.remove(kind) {
+                    self.outputs.push_back(Output::Known(*kind));
+                }
+                return self.continue_start(now);
+            }
+            Change::SpeakerAddresses(addresses) => {
+                if let Some(ips) = addresses {
+                    self.nodes.set_pod_ips(ips);
+                }
+                self.lifecycle.speaker_addresses = Some(addresses.clone());
+                return self.join();
+            }
+            Change::Node(node) => {
+                if node.name == this_node && self.lifecycle.phase <= Phase::Running {
+                    self.handover.set_leaving(false);
+                    self.set_drained(now, node.is_drained);
+                }
+                // As in MetalLB, a changed Node may be one that has recovered.
+                self.join();
+            }
+            Change::NodeDeleted(name) if *name == this_node => self.handover.set_leaving(true),
+            Change::NodeDeleted(_) => self.handover.invalidate(),
+            // With memberlist, the live speakers are known only from its first status on.
+            Change::Speakers(_) => self.lifecycle.knows_speakers |= !self.lifecycle.has_memberlist,
+            _ => {}
+        }
+        self.update_announcements(now, change);
+        self.continue_start(now);
+    }
+
+    /// Applies a change to what decides the announcements.
+    pub(super) fn update_announcements(&mut self, now: Instant, change: Change) {
+        self.reporting.updates += 1;
+        let trigger = Trigger::of(&change);
+        match change {
+            Change::Config(snapshot) => {
+                self.announcer.set_config_snapshot(now, &snapshot);
+                self.update_config();
+            }
+            Change::Service(service) => {
+                self.reboot.add_target(&service);
+                self.with_announcer(|announcer, context| announcer.set_service(context, *service));
+            }
+            Change::ServiceDeleted(key) => self.with_announcer(|announcer, context| {
+                announcer.remove_service(context, &key, "serviceDeleted");
+            }),
+            Change::Endpoints(endpoints) => self.set_endpoints(endpoints),
+            Change::EndpointsDeleted(service) => self.set_endpoints(Endpoints {
+                service,
+                ..Endpoints::default()
+            }),
+            Change::Node(node) => self.set_node(now, &node.name.clone(), Some(node)),
+            Change::NodeDeleted(name) => self.set_node(now, &name, None),
+            Change::Speakers(speakers) => {
+                let change = self.nodes.set_ready_pods(speakers);
+                self.speakers_changed(&change);
+                self.elect_all(&change);
+            }
+            Change::IpConflicts(records) => self.conflicts.set_records(now, records),
+            // No announcement depends on these.
+            Change::ProbesForbidden
+            | Change::ServicesOutdated
+            | Change::ApiServers(_)
+            | Change::ControlPlaneEndpoint(_)
+            | Change::Namespace { .. }
+            | Change::NamespaceDeleted(_)
+            | Change::SpeakerAddresses(_)
+            | Change::Synced(_) => {}
+        }
+        self.settle(now, trigger);
+    }
+
+    /// Activates the newest valid configuration, if it may replace the active one.
+    pub(super) fn update_config(&mut self) {
+        let Some(config) = self.announcer.update_config() else {
+            return;
+        };
+        self.nodes.set_selects_nodes(config.format.select_nodes());
+        self.conflicts.is_off = !config.settings.detects_conflicts;
+        self.elect_all(&CandidateChange::All);
+    }
+
+    fn set_endpoints(&mut self, endpoints: Endpoints) {
+        self.with_announcer(|announcer, context| announcer.set_endpoints(context, endpoints));
+    }
+
+    /// `None`: the Node was deleted.
+    fn set_node(&mut self, now: Instant, name: &Name, node: Option<Node>) {
+        if name == self.announcer.node_name() {
+            if let Some(node) = &node {
+                let is_starting = !self.announcer.has_started();
+                self.own
+                    .network_condition
+                    .set_condition(now, node.network, is_starting);
+                if self.announcer.set_node_labels(&node.labels) {
+                    self.update_config();
+                }
+            }
+            self.own.object.clone_from(&node);
+        }
+        let change = self.nodes.set_node(name, node);
+        self.elect_all(&change);
+    }
+
+    fn set_drained(&mut self, now: Instant, is_drained: bool) {
+        let has_started = self.announcer.has_started();
+        let Some(step) = self.drain.set(now, is_drained, has_started) else {
+            return;
+        };
+        if step == Drain::No {
+            // If the drain had only just begun, other nodes have announced IPs that this one never withdrew.
+            self.announcer.announce_again();
+        }
+        self.follow_drain_step(now);
+        self.due.gossip = true;
+    }
+
+    pub(super) fn follow_drain_step(&mut self, now: Instant) {
+        self.update_drained();
+        self.elect_all(&CandidateChange::All);
+        self.settle(now, Trigger::Speakers);
+    }
+}

@@ -1,0 +1,593 @@
+//! Connection handover: decides to which node the kernel passes TCP packets that belong to none of this node's connections.
+//!
+//! A node is a *holder* of an IP while it announces the IP, and afterwards while it has connections to it. The speakers gossip their
+//! holdings. The holders of an IP form a [`ring`], and each passes unknown packets to its successor.
+//!
+//! The speaker calls [`Handover::follow`] for each layer 2 command, and carries out [`Handover::take_requests`] before it sends the command
+//! on.
+//!
+//! Whoever gives a connection up tells its client, because a client that only reads would hang. The kernel records each connection whose
+//! packet it passes on, and the speaker sends these clients *tickle ACKs* when the IP's successor changes. Their replies are reset, or are
+//! passed on and thereby recorded by the new predecessor of their holder. A needless tickle therefore does no harm.
+//!
+//! The kernel's entries outlast a restart of the speaker, but a node without a speaker cannot update them: if the IP moves twice meanwhile,
+//! or another speaker restarts, some connections can be reset. An unreachable holder delays the connections of the holders behind it, until
+//! it returns or leaves the ring.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ferrolb_protocols::layer2::Command;
+use ferrolb_protocols::layer2::interfaces::Link;
+use ferrolb_protocols::memberlist::{HandoverReport, Metadata, Name};
+use ipnet::IpNet;
+
+use self::holdings::{Holdings, RECEIVED};
+pub use self::inactive::Inactive;
+pub use self::kernel::{
+    ConnectionCounts, Count, ENOUGH_PASSES, Ingress, MAX_PASSES, NextHop, NextHops, Passed,
+    RULE_RENEWAL, RULE_TIMEOUT, Reply, Request, TICKLE_PAUSES, Traffic,
+};
+use self::ring::{Rings, announces, has_flag};
+use crate::config::Config;
+use crate::speaker::nodes::NodeTable;
+
+mod holdings;
+mod inactive;
+mod kernel;
+mod ring;
+#[cfg(test)]
+mod tests;
+
+/// In how many seconds this node may pass packets on before its live successor reports any. That is longer than memberlist's timeout,
+/// because a paused speaker reports nothing. The seconds need not follow each other, because a client's retransmissions grow apart.
+const MAX_UNCONFIRMED: u32 = 10;
+
+/// After so many of these seconds, the clients are tickled. Their replies bring the verdict sooner than their retransmissions would.
+const TICKLE_UNCONFIRMED: u32 = 4;
+
+/// The range of the backoff between attempts to activate handover. kube-proxy or a kernel module may come later than the speaker.
+const FIRST_RETRY: Duration = Duration::from_secs(2);
+const LAST_RETRY: Duration = Duration::from_secs(600);
+
+/// How long handover stays off after the network has dropped its packets. Only another move can show whether that has been corrected.
+const RETRY_AFTER_DROPS: Duration = Duration::from_secs(3600);
+
+/// How long the first count may delay the start of the speaker. With the check before it, that is less than a second.
+const FIRST_COUNT: Duration = Duration::from_millis(800);
+
+/// What handover has to know about the Services.
+pub(crate) trait Services {
+    /// The IPs of all Services in pools that use layer 2.
+    fn layer2_ips(&self) -> BTreeSet<IpAddr>;
+
+    fn is_assigned(&self, ip: IpAddr) -> bool;
+
+    /// The endpoints of those wanted IPs that BGP does not announce, and whose Services all have EndpointSlices. See [`Count::backends`].
+    fn backends(&self, is_wanted: impl Fn(IpAddr) -> bool) -> BTreeMap<IpAddr, Arc<[IpAddr]>>;
+}
+
+/// An IP whose connections are spread over several nodes, or that this node no longer announces.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MovedIp {
+    pub ip: IpAddr,
+    /// The node to which this one passes unknown packets.
+    pub next: Option<Name>,
+    /// The connections that still go through this node. `None`: it announces the IP, or has not counted them yet.
+    pub connections: Option<u32>,
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// The configuration needs no handover, or there is none yet.
+    Unwanted(Inactive),
+    /// Handover is wanted, and the next attempt is due at this time.
+    Failed(Inactive, Instant),
+    /// An attempt is running. The reason stays until it succeeds.
+    Activating(Inactive),
+    Active,
+}
+
+/// Where this node passes packets, as calculated from the rings.
+#[derive(Debug, Default)]
+struct Successors {
+    names: BTreeMap<IpAddr, Name>,
+    /// Shared with the rules, which remember what the kernel has. With 10,000 IPs, a copy would take a megabyte.
+    next_hops: Arc<NextHops>,
+    /// The addresses of the next hops, and of the holders that are not in the ring because they are silent.
+    links: BTreeSet<IpAddr>,
+    /// Whether handover was active. If not, the kernel may have had the next hops of the previous process.
+    were_installed: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Handover {
+    this_node: Name,
+    phase: Phase,
+    backoff: Duration,
+    /// Whether [`Handover::prepare_for_return`] has already cut the backoff short.
+    has_retried_early: bool,
+    /// See [`Layer2Settings::handover_timeout`](crate::config::settings::Layer2Settings::handover_timeout).
+    timeout: Option<Duration>,
+    /// The addresses of the pools that layer 2 announces.
+    pools: Vec<IpNet>,
+    /// Whether this node may stop forwarding at any time, because it shuts down or its Node is deleted.
+    is_leaving: bool,
+    links: BTreeMap<IpNet, Link>,
+    own: Holdings,
+    /// When the running count began.
+    counting_since: Option<Instant>,
+    successors: Successors,
+    /// When the next hops were calculated. `None`: they are outdated.
+    calculated_at: Option<Instant>,
+    /// For each IP, the successor that reports no passed packets, and in how many seconds this node has passed some on.
+    unconfirmed: BTreeMap<IpAddr, (Name, u32)>,
+    requests: Vec<Request>,
+}
+
+impl Handover {
+    pub(crate) fn new(this_node: Name) -> Self {
+        Self {
+            this_node,
+            phase: Phase::Unwanted(Inactive::Starting),
+            backoff: FIRST_RETRY,
+            has_retried_early: false,
+            timeout: None,
+            pools: Vec::new(),
+            is_leaving: false,
+            links: BTreeMap::new(),
+            own: Holdings::default(),
+            counting_since: None,
+            successors: Successors::default(),
+            calculated_at: None,
+            unconfirmed: BTreeMap::new(),
+            requests: Vec::new(),
+        }
+    }
+
+    pub(crate) fn why_inactive(&self) -> Option<&Inactive> {
+        match &self.phase {
+            Phase::Active => None,
+            Phase::Unwanted(why) | Phase::Failed(why, _) | Phase::Activating(why) => Some(why),
+        }
+    }
+
+    fn is_active(&self) -> bool {
+        matches!(self.phase, Phase::Active)
+    }
+
+    pub(crate) fn is_activating(&self) -> bool {
+        matches!(self.phase, Phase::Activating(_))
+    }
+
+    /// Follows the configuration, and begins an attempt to activate handover if one is due. The speaker must know all Services.
+    ///
+    /// `gossip` is the rest of the speaker's metadata, or `None` if memberlist is disabled.
+    pub(crate) fn configure(&mut self, now: Instant, config: &Config, gossip: Option<Metadata>) {
+        self.timeout = config.settings.layer2.handover_timeout;
+        self.pools = config
+            .pools
+            .iter()
+            .filter(|pool| config.l2_advertisements_of(pool).next().is_some())
+            .flat_map(|pool| pool.addresses.iter().copied())
+            .collect();
+        let addresses = self
+            .links
+            .keys()
+            .copied()
+            .filter(|own| self.pools.iter().any(|pool| overlaps(own, pool)));
+        let has_room = gossip.map(|gossip| gossip.has_room_for_handover(addresses.collect()));
+        let obstacles = [
+            (self.pools.is_empty(), Inactive::NoLayer2),
+            (self.timeout.is_none(), Inactive::TurnedOff),
+            (has_room.is_none(), Inactive::NoMemberlist),
+            (has_room == Some(false), Inactive::MetadataFull),
+        ];
+        if let Some((_, why)) = obstacles.into_iter().find(|(applies, _)| *applies) {
+            return self.deactivate(Phase::Unwanted(why));
+        }
+        self.phase = Phase::Activating(match &self.phase {
+            Phase::Unwanted(_) => Inactive::Starting,
+            Phase::Failed(why, retry_at) if *retry_at <= now => why.clone(),
+            _ => return,
+        });
+        self.requests.push(Request::Check);
+    }
+
+    /// Returns whether a rebooted node that forwards again may take its IPs back, because waiting would save no further connections.
+    ///
+    /// In IPVS mode, the speaker can reach the API server before conntrack sees cluster IPs, so the first attempts to activate handover
+    /// fail. Working forwarding shows that this is over, and the next attempt becomes due at once. If it fails too, handover cannot work.
+    pub(crate) fn prepare_for_return(&mut self, now: Instant, nodes: &NodeTable) -> bool {
+        match &mut self.phase {
+            Phase::Failed(Inactive::NoTranslation, retry_at) if !self.has_retried_early => {
+                (*retry_at, self.has_retried_early) = (now, true);
+                false
+            }
+            // An attempt that is due begins within a second.
+            Phase::Failed(_, retry_at) => *retry_at > now,
+            Phase::Unwanted(_) => true,
+            Phase::Activating(_) => false,
+            // The other speakers send their holdings only to one whose handover is active.
+            Phase::Active => nodes.has_all_holdings(),
+        }
+    }
+
+    /// Takes a reply of the kernel, except for the traffic: see [`Handover::observe`].
+    pub(crate) fn handle(&mut self, now: Instant, reply: Reply, services: &impl Services) {
+        match (reply, &self.phase) {
+            (Reply::Checked, Phase::Activating(_)) => self.requests.push(Request::Install),
+            (Reply::Installed, Phase::Activating(_)) => {
+                // The other speakers are not known yet, so no open connection is given up.
+                self.count(now, services.layer2_ips(), BTreeMap::new());
+            }
+            (Reply::Failed(why), Phase::Activating(_) | Phase::Active) => self.fail(now, why),
+            (Reply::Counted(started, result), _) if self.counting_since == Some(started) => {
+                self.counting_since = None;
+                match (result, self.is_active()) {
+                    (Ok(counts), true) => self.own.counted(now, started, &counts),
+                    (Ok(counts), false) => {
+                        self.own.adopt(now, &counts);
+                        self.activate();
+                    }
+                    // The holdings stay until the next count.
+                    (Err(error), true) => {
+                        tracing::warn!(op = "countConnections", %error, "cannot count open connections");
+                    }
+                    (Err(why), false) => self.fail(now, why),
+                }
+            }
+            // The configuration has changed since the request.
+            _ => {}
+        }
+    }
+
+    /// When to call [`Handover::stop_waiting_for_count`].
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        let since = self.counting_since.filter(|_| self.is_activating());
+        since.map(|since| since + FIRST_COUNT)
+    }
+
+    /// Activates handover although the conntrack table is still being read. Until then, the node may have connections to any IP.
+    pub(crate) fn stop_waiting_for_count(&mut self, services: &impl Services) {
+        if let Some(started) = self.counting_since {
+            self.own.assume(started, services.layer2_ips());
+            self.activate();
+        }
+    }
+
+    fn activate(&mut self) {
+        tracing::info!(event = "handoverActive", "connection handover is active");
+        self.phase = Phase::Active;
+        self.backoff = FIRST_RETRY;
+        self.invalidate();
+    }
+
+    fn fail(&mut self, now: Instant, why: Inactive) {
+        let delay = match why {
+            Inactive::Dropped(_) => RETRY_AFTER_DROPS,
+            _ => self.backoff,
+        };
+        self.backoff = (2 * self.backoff).min(LAST_RETRY);
+        self.deactivate(Phase::Failed(why, now + delay));
+    }
+
+    fn deactivate(&mut self, phase: Phase) {
+        let before = self.why_inactive().cloned();
+        self.phase = phase;
+        self.counting_since = None;
+        let Some(why) = self
+            .why_inactive()
+            .filter(|why| Some(*why) != before.as_ref())
+        else {
+            return;
+        };
+        tracing::info!(event = "handoverInactive", reason = %why, "connection handover is not active");
+        self.invalidate();
+        self.unconfirmed.clear();
+        self.own.forget_former();
+        self.requests.push(Request::Remove);
+    }
+
+    /// Has the next hops calculated again. Call this when the table of nodes has changed.
+    pub(crate) fn invalidate(&mut self) {
+        self.calculated_at = None;
+    }
+
+    pub(crate) fn set_links(&mut self, links: BTreeMap<IpNet, Link>) {
+        self.links = links;
+        self.invalidate();
+    }
+
+    /// A leaving node gossips no holdings, so that its clients are reset while it still forwards. It keeps its rules for the other holders.
+    pub(crate) fn set_leaving(&mut self, is_leaving: bool) {
+        self.is_leaving = is_leaving;
+    }
+
+    /// If the node shuts down, tickles all clients that depend on it, and returns `true`. Call this once the other nodes have taken over.
+    pub(crate) fn tickle_before_shutdown(&mut self) -> bool {
+        let is_needed = self.is_leaving && self.is_active();
+        if is_needed {
+            // The next announcing node has to record these connections anew.
+            self.requests.push(Request::TicklePassed(Passed::All));
+            self.requests
+                .push(Request::TickleOwn(self.own.ips().collect()));
+        }
+        is_needed
+    }
+
+    /// Follows which IPs this node announces.
+    pub(crate) fn follow(&mut self, now: Instant, command: &Command, nodes: &NodeTable) {
+        let ip = match *command {
+            Command::Announce(ip) | Command::AnnounceOn(ip, _) => {
+                self.own.announce(ip);
+                ip
+            }
+            Command::Withdraw(ip) => {
+                self.own.withdraw(now, ip);
+                if !self.is_active() {
+                    self.own.forget(ip);
+                }
+                ip
+            }
+            // Other nodes have got connections although this one has never withdrawn the IPs, as in a false alarm.
+            Command::AnnounceAgain => {
+                for ip in self.successors.names.keys() {
+                    self.own.request_cleanup(now, *ip);
+                }
+                return;
+            }
+            _ => return,
+        };
+        if self.successors.names.contains_key(&ip) {
+            self.own.request_cleanup(now, ip);
+        }
+        // Most IPs are new and have no other holder. Thousands of those must not cause a calculation each.
+        if self.calculated_at.is_some() && Rings::new(nodes, now).holders(ip).next().is_some() {
+            self.invalidate();
+        }
+    }
+
+    /// Lets holdings expire, renews the rules, and starts a count if one is due. Call this every second once the speaker announces.
+    pub(crate) fn tick(&mut self, now: Instant, nodes: &NodeTable, services: &impl Services) {
+        if !self.is_active() {
+            return;
+        }
+        let rings = Rings::new(nodes, now);
+        if self.own.expire(now, self.timeout.unwrap_or_default())
+            || self
+                .calculated_at
+                .is_some_and(|at| rings.have_changed_since(at))
+        {
+            self.invalidate();
+        }
+        if !self.update_next_hops(now, nodes) {
+            self.requests
+                .push(Request::SetNextHops(self.successors.next_hops.clone()));
+        }
+        if self.counting_since.is_none()
+            && let Some(mut ips) = self.own.take_ips_to_count(now)
+        {
+            // The conntrack entries of a deleted Service can stay for a day.
+            ips.retain(|ip| services.is_assigned(*ip));
+            let has_moved_away = |ip| {
+                ips.contains(&ip)
+                    && !self.own.announces(ip)
+                    && nodes.rows().any(|(_, row)| announces(row, ip))
+            };
+            let backends = services.backends(has_moved_away);
+            self.count(now, ips, backends);
+        }
+        if self.successors.next_hops.is_empty() {
+            self.own.set_received(BTreeSet::new());
+            self.unconfirmed.clear();
+        } else {
+            self.requests.push(Request::ReadTraffic);
+        }
+    }
+
+    fn count(
+        &mut self,
+        now: Instant,
+        ips: BTreeSet<IpAddr>,
+        backends: BTreeMap<IpAddr, Arc<[IpAddr]>>,
+    ) {
+        self.counting_since = Some(now);
+        self.requests
+            .push(Request::Count(now, Count { ips, backends }));
+    }
+
+    /// Compares what this node has passed on with what its successors report. If the packets do not arrive, connections hang, which is
+    /// worse than a reset. A successor that does not even reply to probes is no evidence of a filter, and leaves the ring instead.
+    pub(crate) fn observe(&mut self, now: Instant, traffic: Traffic, nodes: &NodeTable) {
+        self.own.set_received(traffic.received);
+        let unconfirming_successor = |ip: &IpAddr| {
+            let name = self.successors.names.get(ip)?;
+            let row = nodes.row(name)?;
+            let has_carrier = self
+                .links
+                .iter()
+                .any(|(own, link)| own.contains(ip) && link.has_carrier);
+            (has_carrier && row.is_present_for(*ip) && !has_flag(row, *ip, RECEIVED))
+                .then_some((name, row))
+        };
+        self.unconfirmed.retain(|ip, (before, _)| {
+            unconfirming_successor(ip).is_some_and(|(name, _)| name == before)
+        });
+        let (mut to_tickle, mut dropped_for) = (BTreeSet::new(), None);
+        for ip in traffic.passed {
+            let Some((name, _)) =
+                unconfirming_successor(&ip).filter(|(_, row)| row.replies_for(ip))
+            else {
+                continue;
+            };
+            let (_, seconds) = self.unconfirmed.entry(ip).or_insert((name.clone(), 0));
+            *seconds += 1;
+            if *seconds == TICKLE_UNCONFIRMED {
+                to_tickle.insert(ip);
+            } else if *seconds > MAX_UNCONFIRMED {
+                dropped_for = Some(name.clone());
+            }
+        }
+        if let Some(name) = dropped_for {
+            self.fail(now, Inactive::Dropped(name));
+        } else if !to_tickle.is_empty() {
+            self.requests
+                .push(Request::TicklePassed(Passed::To(to_tickle)));
+        }
+    }
+
+    /// Gives the kernel new next hops if they are outdated, and returns whether they were. Until the first call, the kernel keeps those of
+    /// the previous process.
+    pub(crate) fn update_next_hops(&mut self, now: Instant, nodes: &NodeTable) -> bool {
+        if self.calculated_at.is_some() {
+            return false;
+        }
+        self.calculated_at = Some(now);
+        if !self.is_active() {
+            self.successors = Successors::default();
+            return true;
+        }
+        let successors = self.calculate_successors(&Rings::new(nodes, now));
+        let before = std::mem::replace(&mut self.successors, successors);
+        let names = &self.successors.names;
+        for (ip, name) in names {
+            if before.names.get(ip) != Some(name) {
+                self.own.request_cleanup(now, *ip);
+            }
+        }
+        let replaced: BTreeSet<IpAddr> = before
+            .names
+            .iter()
+            .filter(|(ip, name)| names.get(ip) != Some(name))
+            .map(|(ip, _)| *ip)
+            .collect();
+        let to_tickle = if before.were_installed && replaced.is_empty() {
+            None
+        } else if names.is_empty() {
+            Some(Passed::AllForTheLastTime)
+        } else if before.were_installed {
+            Some(Passed::To(replaced))
+        } else {
+            Some(Passed::All)
+        };
+        // The replies to the tickles must meet the new rules.
+        self.requests
+            .push(Request::SetNextHops(self.successors.next_hops.clone()));
+        self.requests.extend(to_tickle.map(Request::TicklePassed));
+        true
+    }
+
+    fn calculate_successors(&self, rings: &Rings<'_>) -> Successors {
+        let (mut names, mut next_hops) = (BTreeMap::new(), NextHops::new());
+        let mut links = BTreeSet::new();
+        for ip in self.own.ips() {
+            let is_withdrawn = !self.own.announces(ip);
+            let successor = rings.successor(&self.this_node, ip, !is_withdrawn);
+            for (own, link) in self.links.iter().filter(|(own, _)| own.contains(&ip)) {
+                let silent = rings.holders(ip).filter(|(_, row)| !row.may_forward(ip));
+                links.extend(silent.filter_map(|(_, row)| row.address_in(own)));
+                if let Some((name, row)) = successor
+                    && let Some(address) = row.address_in(own)
+                {
+                    let interface = link.index;
+                    next_hops.insert(
+                        Ingress { ip, interface },
+                        NextHop {
+                            address,
+                            is_withdrawn,
+                        },
+                    );
+                    names.insert(ip, name.clone());
+                    links.insert(address);
+                }
+            }
+        }
+        Successors {
+            names,
+            next_hops: Arc::new(next_hops),
+            links,
+            were_installed: true,
+        }
+    }
+
+    pub(crate) fn take_requests(&mut self) -> Vec<Request> {
+        std::mem::take(&mut self.requests)
+    }
+
+    /// See [`Interest::depends_on_link`](crate::speaker::nodes::Interest::depends_on_link).
+    pub(crate) fn depends_on_link(&self, ip: IpAddr) -> bool {
+        self.successors.links.contains(&ip)
+    }
+
+    /// Whether connections may depend on this node's place in a ring.
+    pub(crate) fn is_holder(&self) -> bool {
+        self.is_active() && self.own.ips().next().is_some()
+    }
+
+    /// What this speaker gossips.
+    pub(crate) fn report(&self) -> Option<HandoverReport> {
+        let addresses = self
+            .links
+            .iter()
+            .filter(|(own, link)| {
+                link.has_carrier && self.pools.iter().any(|pool| overlaps(own, pool))
+            })
+            .map(|(own, _)| *own);
+        self.is_active().then(|| HandoverReport {
+            addresses: addresses.collect(),
+            holdings: Some(match self.is_leaving {
+                true => Arc::default(),
+                false => Arc::new(self.own.flags(|ip| self.successors.names.contains_key(ip))),
+            }),
+        })
+    }
+
+    /// Why a false alarm would reset connections, if it would. The default of `fast-detection` depends on this.
+    pub(crate) fn gap(&self, now: Instant, nodes: &NodeTable) -> Option<String> {
+        if self.pools.is_empty() {
+            return None;
+        }
+        // A speaker without handover still counts while it restarts.
+        let inactive = nodes
+            .rows()
+            .find(|(_, row)| row.is_current(now) && row.holdings().is_none())
+            .map(|(name, _)| name);
+        if let Some(node) = Some(&self.this_node)
+            .filter(|_| !self.is_active())
+            .or(inactive)
+        {
+            return Some(format!("connection handover is not active on {node}"));
+        }
+        let subnets = self.links.keys();
+        let is_outside = |pool: &&IpNet| {
+            let others = nodes.rows().flat_map(|(_, row)| row.links());
+            !subnets
+                .clone()
+                .chain(others)
+                .any(|subnet| overlaps(subnet, pool))
+        };
+        let outside = self.pools.iter().find(is_outside)?;
+        Some(format!(
+            "connection handover needs node IPs in the subnet of {}",
+            outside.addr()
+        ))
+    }
+
+    pub(crate) fn moved_ips(&self) -> impl Iterator<Item = MovedIp> {
+        self.own.ips().filter_map(|ip| {
+            let next = self.successors.names.get(&ip).cloned();
+            (next.is_some() || !self.own.announces(ip)).then(|| MovedIp {
+                ip,
+                next,
+                connections: self.own.connections(ip),
+            })
+        })
+    }
+}
+
+fn overlaps(one: &IpNet, other: &IpNet) -> bool {
+    one.contains(other) || other.contains(one)
+}
