@@ -1,9 +1,7 @@
-//! The command line.
+//! Selects what runs: a component in [`crate::run`], or one of the [`crate::commands`].
 //!
 //! Called as `controller`, `speaker`, `frr-metrics`, `cp-tool` or `configmaptocrs`, or with that as the first argument, the binary acts as
 //! MetalLB's binary of that name and takes Go's flags. Everything else is `ferrolb`'s own command line.
-
-#![expect(clippy::print_stderr, reason = "command line")]
 
 use std::io::{IsTerminal as _, Write as _};
 use std::path::Path;
@@ -12,29 +10,21 @@ use std::{io, iter};
 
 use clap::builder::styling::{AnsiColor, Styles};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
-use ferrolb_compat::go::flag::{Flag, FlagSet, Parsed, Stop, Value};
 
-pub mod check;
 mod cluster_options;
 mod examples;
-#[cfg(target_os = "linux")]
-pub mod flags;
-#[cfg(target_os = "linux")]
-pub mod frr_metrics;
-pub mod inspect;
-pub mod migrate;
 #[cfg(not(target_os = "linux"))]
 mod needs_linux;
-#[cfg(target_os = "linux")]
-pub mod standalone;
-mod status;
-#[cfg(target_os = "linux")]
-pub mod vip;
 
 #[cfg(not(target_os = "linux"))]
-use needs_linux::{flags, frr_metrics, standalone, vip};
-
+use self::needs_linux::{cp_tool, flags, frr_metrics, standalone, vip};
 use crate::VERSION;
+use crate::commands::shared::cluster::options::ClusterOptions;
+use crate::commands::{check, drain, explain, migrate, preflight, rebalance, status};
+#[cfg(target_os = "linux")]
+use crate::commands::{standalone, vip};
+#[cfg(target_os = "linux")]
+use crate::run::{cp_tool, flags, frr_metrics};
 use crate::terminal::color;
 use crate::terminal::output::{Output, println};
 use crate::terminal::plain::Plain;
@@ -50,8 +40,8 @@ fn program(name: &str) -> Option<fn(&str, &[String]) -> ExitCode> {
         "controller" => Some(flags::run_controller),
         "speaker" => Some(flags::run_speaker),
         "configmaptocrs" => Some(migrate::configmaptocrs),
-        "frr-metrics" => Some(frr_metrics::main),
-        "cp-tool" => Some(copy_file),
+        "frr-metrics" => Some(frr_metrics::flags::main),
+        "cp-tool" => Some(cp_tool::main),
         _ => None,
     }
 }
@@ -71,16 +61,16 @@ enum Cli {
     /// Announce addresses from this node (see `ferrolb speaker -h` for its flags)
     Speaker,
     Standalone(standalone::Args),
-    Check(check::CheckArgs),
+    Check(check::Args),
     /// Convert between MetalLB 0.12's ConfigMap and the custom resources of 0.13 and later
     #[command(subcommand)]
     Migrate(migrate::MigrateCommand),
-    Status(status::StatusArgs),
-    Explain(inspect::ExplainArgs),
+    Status(status::Args),
+    Explain(explain::Args),
     /// Show what would change if FerroLB replaced the load balancer of a cluster
-    Preflight(inspect::PlaceArgs),
-    Drain(inspect::DrainArgs),
-    Rebalance(inspect::RebalanceArgs),
+    Preflight(ClusterOptions),
+    Drain(drain::Args),
+    Rebalance(rebalance::Args),
     Vip(Box<vip::Args>),
     /// Print the script that completes commands and flags in a shell
     Completion {
@@ -117,21 +107,6 @@ pub fn run(args: &[String]) -> ExitCode {
     }
 }
 
-/// The init containers of MetalLB 0.14.6 and later copy files out of the speaker's image with this.
-fn copy_file(name: &str, args: &[String]) -> ExitCode {
-    let [source, target] = args else {
-        eprintln!("Usage: {name} SOURCE TARGET");
-        return ExitCode::from(2);
-    };
-    match std::fs::copy(source, target) {
-        Ok(_) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("cannot copy {source} to {target}: {error}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
 /// The definition of the command line, with the complete help.
 fn command() -> clap::Command {
     examples::add(Cli::command(), "ferrolb")
@@ -161,11 +136,11 @@ fn run_ferrolb(args: &[String]) -> ExitCode {
             code.unwrap_or(check::USAGE).into()
         }
         Cli::Migrate(args) => migrate::run(&args, stdin, &mut Output, stderr).into(),
-        Cli::Status(args) => inspected(status::run(&args, out, stderr)),
-        Cli::Explain(args) => inspected(inspect::explain(&args, out)),
-        Cli::Preflight(args) => inspected(inspect::preflight(&args, out)),
-        Cli::Drain(args) => inspected(inspect::drain(&args, out)),
-        Cli::Rebalance(args) => inspected(inspect::rebalance(&args, out)),
+        Cli::Status(args) => exit_code(status::run(&args, out, stderr)),
+        Cli::Explain(args) => exit_code(explain::run(&args, out)),
+        Cli::Preflight(args) => exit_code(preflight::run(&args, out)),
+        Cli::Drain(args) => exit_code(drain::run(&args, out)),
+        Cli::Rebalance(args) => exit_code(rebalance::run(&args, out)),
         Cli::Vip(args) => vip::run(*args),
         Cli::Completion { shell } => completion(shell),
         Cli::Version => version(),
@@ -173,7 +148,7 @@ fn run_ferrolb(args: &[String]) -> ExitCode {
 }
 
 /// Converts a command's result to an exit code. `Ok(false)` means that the command has found problems or left some unresolved.
-fn inspected(result: anyhow::Result<bool>) -> ExitCode {
+fn exit_code(result: anyhow::Result<bool>) -> ExitCode {
     match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
@@ -202,34 +177,12 @@ fn version() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn text(name: &'static str, default: impl Into<String>) -> Flag {
-    flag(name, Value::Text(default.into()))
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn switch(name: &'static str) -> Flag {
-    flag(name, Value::Bool(false))
-}
-
-/// Without a usage text, a flag is accepted but not shown.
-fn flag(name: &'static str, default: Value) -> Flag {
-    Flag {
-        name,
-        default,
-        usage: "",
+    #[test]
+    fn clap_definition_is_valid() {
+        Cli::command().debug_assert();
     }
 }
-
-/// Parses flags as Go does. Exits after `-h` or an error.
-fn parse_flags(flags: &FlagSet, args: &[String]) -> Parsed {
-    flags.parse(args).unwrap_or_else(|stop| {
-        let (text, code) = match stop {
-            Stop::Help(text) => (text, 0),
-            Stop::Usage(text) => (text, 2),
-        };
-        eprint!("{text}");
-        std::process::exit(code)
-    })
-}
-
-#[cfg(test)]
-mod tests;

@@ -1,8 +1,16 @@
-//! The work behind the commands that an operator runs. [`crate::cli`] parses their arguments.
+//! The commands that an operator runs: one module for each, with its options, its work and its output.
 //!
-//! None of this runs in a controller, a speaker or `ferrolb vip`. `tests/run lint` fails if their code imports it.
+//! Nothing that runs in a pod imports these. `tests/run lint` checks that.
 
-pub mod input;
-pub mod inspect;
+pub mod check;
+pub mod drain;
+pub mod explain;
+pub mod migrate;
+pub mod preflight;
+pub mod rebalance;
+pub mod shared;
 #[cfg(target_os = "linux")]
 pub mod standalone;
+pub mod status;
+#[cfg(target_os = "linux")]
+pub mod vip;

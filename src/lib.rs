@@ -17,8 +17,6 @@ pub mod run;
 pub mod telemetry;
 mod terminal;
 mod tls;
-#[cfg(target_os = "linux")]
-pub mod vip;
 
 #[cfg(test)]
 #[path = "../tests/support/log.rs"]

@@ -2,5 +2,6 @@
 
 #[cfg(target_os = "linux")]
 pub mod clone3;
+pub(crate) mod go_flags;
 pub mod options;
 pub mod system;

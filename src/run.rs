@@ -1,4 +1,4 @@
-//! Runs the components: logging, runtime, signals, and the tasks of controller and speaker.
+//! What runs in pods: flags, logging, runtime, signals, and the tasks of controller, speaker and VIP.
 //!
 //! A panic in any thread stops the process. Otherwise a speaker without one of its threads could announce addresses that it does not serve.
 
@@ -20,8 +20,11 @@ use crate::telemetry::logging::{self, Log};
 use crate::telemetry::metrics::{self, Exposition, Registry, Type};
 
 pub mod controller;
+pub mod cp_tool;
+pub mod flags;
 pub mod frr_metrics;
 pub mod speaker;
+pub mod vip;
 
 /// The number of tokio worker threads. The component's main task never blocks for long, and the other tasks are mostly idle.
 const WORKERS: usize = 2;

@@ -27,7 +27,7 @@ has_required_crates() {
 
 # What runs in pods must not depend on the operator's commands.
 components_import_no_commands() {
-  ! git grep --untracked -nE '\b(cli|commands)::' -- src ':!src/cli*' ':!src/commands*' ':!src/main.rs' ':!src/simulation'
+  ! git grep --untracked -nE '\b(cli|commands)::' -- src ':!src/cli*' ':!src/commands*' ':!src/main.rs'
 }
 
 lint_dependencies() {

@@ -55,6 +55,12 @@ impl Config {
         all.filter(|advertisement| advertisement.pools.contains(&pool.name))
     }
 
+    pub(crate) fn has_layer2_pool(&self) -> bool {
+        self.pools
+            .iter()
+            .any(|pool| self.l2_advertisements_of(pool).next().is_some())
+    }
+
     /// Whether a pool overlaps a subnet.
     pub(crate) fn has_pool_in(&self, subnet: &IpNet) -> bool {
         self.pools_in(subnet).next().is_some()

@@ -12,6 +12,7 @@ pub mod compare;
 pub mod convert;
 pub mod names;
 pub mod nodes;
+mod old_fields;
 pub mod reverse;
 pub mod services;
 mod write;

@@ -1,11 +1,14 @@
 //! Why something does not work. Decisions return reasons, which Events, logs, metrics and commands show.
 //!
 //! Each kind of reason is a struct in the submodule for its topic. Its [`Describe`] implementation has everything else: the code, the
-//! severity, the Event, the message and the advice. Messages begin like those of MetalLB 0.12.1, where MetalLB has one.
+//! severity, the Event, the message, the advice, and in its doc comment the entry in the manual.
+//! Messages begin like those of MetalLB 0.12.1, where MetalLB has one.
 //! [`report`] decides when to show a reason, and [`causes`] which reasons explain others.
 //!
 //! A problem that only a command can find needs no Event, so the command builds a [`Description`] where it finds the problem.
-//! Each code also needs an explanation in `docs/tools/problems.toml`.
+//!
+//! `docs/tools/generate.py` collects the entries for `docs/problems.md`, and fails if a code has none. An entry has the heading
+//! ``Manual: `CODE` (SECTION)``, a paragraph that begins with `Cause:`, and one that begins with `Fix:`. Its links are relative to `docs/`.
 
 use std::any::Any;
 use std::fmt::{self, Write as _};

@@ -155,7 +155,7 @@ impl Speaker {
             Input::MissingInterfaces(names) => self.own.missing_interfaces = names,
             Input::Unrequested(ips) => self.reporting.unrequested = ips,
             Input::Netfilter(handover::Reply::Traffic(traffic)) => {
-                self.handover.observe(now, traffic, &self.nodes);
+                self.handover.compare_traffic(now, traffic, &self.nodes);
             }
             Input::Netfilter(reply) => {
                 if self.handover.is_activating() {

@@ -186,13 +186,64 @@ def alerts_page() -> Iterator[str]:
         yield f"```promql\n{expression}\n```"
 
 
+class Section(NamedTuple):
+    title: str
+    introduction: str = ""
+
+
+PROBLEM_SECTIONS = {
+    "assignment": Section(
+        "The Service has no address",
+        "While the newest configuration is rejected, the Event also names the invalid object, because that configuration may contain "
+        "what the Service needs.",
+    ),
+    "status": Section("The status of the Service is wrong"),
+    "announcement": Section(
+        "The address is not announced",
+        "Most of these Events wait for 10 to 30 seconds, because every rollout causes the problems briefly.",
+    ),
+    "reachability": Section("Clients get no reply"),
+    "backends": Section(
+        "Behind the Service",
+        "Controller and speakers may not read the pods and NetworkPolicies of applications. `ferrolb explain` finds these problems "
+        "with your own credentials, and `ferrolb check` finds the first three in files.",
+    ),
+    "settings": Section("A setting has no effect"),
+    "installation": Section(
+        "The installation",
+        "`ferrolb status`, `explain` and `preflight` find these problems.",
+    ),
+}
+PROBLEM_SOURCES = ("core/src/reason.rs", "core/src/reason/**/*.rs", "src/commands/**/*.rs")
+PROBLEM_CODE = r'(?:Classification|Description)::(error|warning)\(\s*"([\w-]+)"'
+
+
+class ManualEntry(NamedTuple):
+    code: str
+    section: str
+    cause: str
+    fix: str
+
+
+def manual_entries() -> Iterator[ManualEntry]:
+    """The doc comments in which the sources explain their problems. `core/src/reason.rs` describes the form."""
+    for source in rust_sources(*PROBLEM_SOURCES):
+        defined = {code for _, code in re.findall(PROBLEM_CODE, source)}
+        for code, section, comment in re.findall(r"/// # Manual: `([\w-]+)` \((\w+)\)\n((?: *///(?! #).*\n)+)", source):
+            if code not in defined or section not in PROBLEM_SECTIONS:
+                raise SourceError(f"the entry of {code} must be in a file that defines it, and name one of {list(PROBLEM_SECTIONS)}")
+            text = " ".join(re.sub(r"(?m)^ *///", "", comment).split())
+            cause, fix = find(r"^Cause: (.+?) Fix: (.+)", text, f"cause and fix of {code}").groups()
+            yield ManualEntry(code, section, cause, fix)
+
+
 def problem_classes() -> tuple[dict[str, set[str]], dict[str, set[str]]]:
     """The severities and the Event reasons of each problem code."""
-    source = "\n".join(rust_sources("core/src/reason.rs", "core/src/reason/**/*.rs", "src/commands/inspect.rs", "src/commands/inspect/**/*.rs"))
+    source = "\n".join(rust_sources(*PROBLEM_SOURCES))
     constants = string_constants(source)
     severities: dict[str, set[str]] = defaultdict(set)
     events: dict[str, set[str]] = defaultdict(set)
-    for severity, code in re.findall(r'(?:Classification|Description)::(error|warning)\(\s*"([\w-]+)"', source):
+    for severity, code in re.findall(PROBLEM_CODE, source):
         severities[code].add(severity)
     for match in re.finditer(r'Classification::\w+\(\s*"([\w-]+)",\s*([\w"]+)', source):
         code, event = match.groups()
@@ -207,20 +258,19 @@ def problem_classes() -> tuple[dict[str, set[str]], dict[str, set[str]]]:
 
 def diagnostics_table(entries: list[dict[str, Any]]) -> str:
     """The codes of errors in a configuration. An entry's codes are patterns, because each field has its own."""
-    source = "\n".join(rust_sources("compat/src/**/*.rs", "core/src/config/**/*.rs", "src/commands/input/**/*.rs", "src/cli/check/**/*.rs"))
+    source = "\n".join(rust_sources("compat/src/**/*.rs", "core/src/config/**/*.rs", "src/commands/shared/files/**/*.rs", "src/commands/check/**/*.rs"))
     codes = set(re.findall(r'(?:Diagnostic::new|\berror|\bwarning)\(\s*"([a-z0-9-]+)",', source)) - set(problem_classes()[0])
     patterns = [pattern for entry in entries for pattern in entry["codes"]]
     if missing := sorted(code for code in codes if not any(fnmatch(code, pattern) for pattern in patterns)):
-        raise SourceError(f"docs/tools/problems.toml lacks the diagnostics {missing}")
+        raise SourceError(f"docs/tools/diagnostics.toml lacks the diagnostics {missing}")
     return table(["code", "cause"], ([code_list(entry["codes"]), entry["cause"]] for entry in entries))
 
 
 def problems_page() -> Iterator[str]:
-    texts = tomllib.loads((ROOT / "docs/tools/problems.toml").read_text())
+    entries = sorted(manual_entries())
     severities, events = problem_classes()
-    explained = {code for section in texts["sections"] for code in section["codes"]}
-    if different := explained ^ set(severities):
-        raise SourceError(f"these codes are only in the sources, or only in docs/tools/problems.toml: {sorted(different)}")
+    if missing := set(severities) - {entry.code for entry in entries}:
+        raise SourceError(f"these problems have no entry for the manual, see core/src/reason.rs: {sorted(missing)}")
     yield "# Problems"
     yield (
         "Each problem has a code, which the commands print in brackets. A problem with an Event is also in the log field `code` and in the metric `ferrolb_problem`.\n"
@@ -228,18 +278,19 @@ def problems_page() -> Iterator[str]:
         "An Event is repeated when the cause changes, and every 45 minutes, because Kubernetes deletes Events after an hour.\n"
         "Problems without an Event are found only by the commands, which can also adjust a severity to what they see in the cluster."
     )
-    for section in texts["sections"]:
-        yield f"## {section['title']}"
-        if "introduction" in section:
-            yield section["introduction"]
+    for name, section in PROBLEM_SECTIONS.items():
+        yield f"## {section.title}"
+        if section.introduction:
+            yield section.introduction
         rows = (
-            [f"`{code}`", " or ".join(sorted(severities[code])), code_list(sorted(events[code])) or "none", text["cause"], text["fix"]]
-            for code, text in section["codes"].items()
+            [f"`{code}`", " or ".join(sorted(severities[code])), code_list(sorted(events[code])) or "none", cause, fix]
+            for code, section_name, cause, fix in entries
+            if section_name == name
         )
         yield table(["code", "severity", "Event", "cause", "what to do"], rows)
     yield "## The configuration is rejected"
     yield "The Event `ConfigRefused` and [`ferrolb check`](check.md) report these codes, each with the position and the fix."
-    yield diagnostics_table(texts["diagnostics"])
+    yield diagnostics_table(tomllib.loads((ROOT / "docs/tools/diagnostics.toml").read_text())["diagnostics"])
 
 
 def main() -> int:

@@ -13,8 +13,12 @@ pub(super) mod flags {
     pub(in crate::cli) use super::{fail as run_controller, fail as run_speaker};
 }
 
-pub(super) mod frr_metrics {
+pub(super) mod cp_tool {
     pub(in crate::cli) use super::fail as main;
+}
+
+pub(super) mod frr_metrics {
+    pub(in crate::cli) use super::cp_tool as flags;
 }
 
 pub(super) mod standalone {

@@ -1,128 +1,116 @@
-//! `ferrolb standalone`: controller and speaker in one process, with a folder of manifests in place of Kubernetes.
+//! `ferrolb standalone`: controller and speaker in one process, with a folder of manifests in place of Kubernetes. By default, they announce
+//! in a private network.
 
-use std::path::PathBuf;
-use std::sync::Arc;
+#![expect(clippy::print_stderr, reason = "command line")]
 
-use ferrolb_compat::names::DEFAULT_METRICS_PORT;
-use ferrolb_core::controller::Controller;
-use ferrolb_core::speaker;
-use regex::RegexSet;
-use tokio::sync::watch as value;
-use tokio_util::sync::CancellationToken;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
-use self::folder::Folder;
-use crate::cluster::Kind;
-use crate::http::server::Health;
-use crate::kubernetes::Role;
-use crate::net::layer2::Layer2;
-use crate::net::namespace::Client;
-use crate::run::speaker::Protocols;
-use crate::run::{self, TaskContext};
-use crate::telemetry::metrics::{self, Registry};
+use nix::net::if_::if_nametoindex;
+use tracing_subscriber::filter::LevelFilter;
 
+use self::components::{Network, Options};
+use crate::net::namespace;
+use crate::run;
+use crate::telemetry::logging::{self, Format, Log};
+use crate::terminal::output::println;
+
+mod components;
 mod demo;
 mod folder;
 mod manifests;
 
-#[derive(Debug)]
-pub struct Options {
-    /// The folder of manifests.
-    pub folder: PathBuf,
-    pub node_name: String,
-    pub network: Network,
+/// For systems where users cannot create namespaces: Ubuntu 24.04, most containers.
+const HELP: &str = "\
+To see a client find and open each address in a private network, run the same command
+  as root:         sudo ferrolb standalone DIR
+  in a container:  docker run --cap-add SYS_ADMIN --cap-add NET_ADMIN ...
+To announce on a real network: ferrolb standalone DIR --interface eth0";
+
+/// Try FerroLB without Kubernetes, on a folder of manifests
+///
+/// Reads the ConfigMap `config` and the Services in DIR, assigns addresses, and announces them in a private network on this
+/// machine, where a client connects to each of them. Use --interface to announce on a real interface instead. Where the user may not
+/// create network namespaces, it only assigns addresses. Changes in DIR take effect at once.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Args {
+    /// Folder with manifests (*.yaml, *.yml, *.json)
+    #[arg(value_name = "DIR")]
+    folder: PathBuf,
+    /// Announce on this interface of the host; can be repeated
+    #[arg(long = "interface", value_name = "NAME")]
+    interfaces: Vec<String>,
+    /// Name of this host in Nodes and Endpoints [default: host name]
+    #[arg(long, value_name = "NAME")]
+    node_name: Option<String>,
+    /// all, debug, info, warn, error or none [default: warn; info with --interface]
+    #[arg(long, value_name = "LEVEL", value_parser = logging::parse_level)]
+    log_level: Option<LevelFilter>,
 }
 
-/// Where addresses are announced.
-#[derive(Debug)]
-pub enum Network {
-    /// On these interfaces of the host.
-    Interfaces(Vec<String>),
-    /// To this client in a private network.
-    Private(Client),
-    /// Nowhere: addresses are only assigned.
-    None,
-}
-
-/// The log targets of controller and speaker. Their Events are logged as well, so these lines are optional.
-pub const DETAILS: [&str; 5] = [
-    "ferrolb_core",
-    "ferrolb_protocols",
-    "ferrolb::net",
-    "ferrolb::run::controller",
-    "ferrolb::run::speaker",
-];
-
-/// Runs until `stop` is cancelled.
-///
-/// # Errors
-///
-/// The folder cannot be watched, or a capability is missing.
-pub async fn main(options: Options, stop: CancellationToken) -> anyhow::Result<()> {
-    let node: Arc<str> = Arc::from(options.node_name);
-    let (folder, controller_changes, speaker_changes) =
-        Folder::open(&options.folder, node.clone())?;
-
-    let needs = [Kind::Config, Kind::Services, Kind::Endpoints];
-    let health = Arc::new(Health::new(&needs));
-    let controller_context = TaskContext {
-        metrics: Arc::new(metrics::Controller::default()),
-        health: health.clone(),
-        stop: stop.clone(),
-    };
-    let speaker_context = TaskContext {
-        metrics: Arc::new(metrics::Speaker::new(node.clone())),
-        health,
-        stop,
-    };
-    let start = |interfaces| {
-        let layer2 = Layer2::start(interfaces, RegexSet::empty())?;
-        Protocols::start(Ok(layer2))
-    };
-    let protocols = match options.network {
-        Network::None => {
-            tokio::spawn(demo::print_assigned(folder.clone()));
-            None
-        }
-        Network::Private(client) => {
-            let protocols = start(Vec::new())?;
-            demo::start(client, folder.clone(), speaker_context.metrics.clone())?;
-            Some(protocols)
-        }
-        Network::Interfaces(names) => {
-            let protocols = start(names)?;
-            let mut registry = Registry::of_process("standalone");
-            speaker_context.metrics.register(&mut registry);
-            controller_context.metrics.register(&mut registry);
-            protocols.register(&mut registry);
-            let address = ("127.0.0.1", DEFAULT_METRICS_PORT);
-            run::serve_http(&[address], registry, speaker_context.health.clone())?;
-            Some(protocols)
-        }
-    };
-
-    // The folder task is stopped last, to save the last status writes.
-    let stop_folder = CancellationToken::new();
-    let following = tokio::spawn(folder.clone().follow(stop_folder.clone()));
-    let controller = tokio::spawn(run::controller::drive(
-        Controller::default(),
-        controller_changes,
-        folder.clone(),
-        value::channel(Role::ALONE).1,
-        controller_context,
-    ));
-    if let Some(protocols) = protocols {
-        let speaker = speaker::Params {
-            node_name: node.clone(),
-            ..speaker::Params::default()
-        };
-        protocols
-            .drive(speaker, speaker_changes, folder, None, speaker_context)
-            .await;
-    } else {
-        drop(speaker_changes);
+pub fn run(args: Args) -> ExitCode {
+    let node_name = args.node_name.unwrap_or_else(|| {
+        let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        name.trim().to_owned()
+    });
+    let folder = args.folder;
+    if let Err(error) = std::fs::read_dir(&folder) {
+        eprintln!(
+            "ferrolb standalone: cannot read {}: {error}",
+            folder.display()
+        );
+        return ExitCode::FAILURE;
     }
-    let _ = controller.await;
-    stop_folder.cancel();
-    let _ = following.await;
-    Ok(())
+    for name in &args.interfaces {
+        if if_nametoindex(name.as_str()).is_err() {
+            eprintln!("ferrolb standalone: no interface {name:?} found");
+            return ExitCode::FAILURE;
+        }
+    }
+    let (network, log, filter) = if args.interfaces.is_empty() {
+        let network = create_network(&folder);
+        println!("Edit the manifests to see what changes. Press Ctrl-C to stop.");
+        let filter = match args.log_level {
+            Some(level) => logging::filter(level),
+            None => logging::filter(LevelFilter::WARN)
+                .with_targets(components::DETAILS.map(|target| (target, LevelFilter::OFF))),
+        };
+        let stderr = std::io::stderr();
+        (network, Log::start(Format::text(&stderr), stderr), filter)
+    } else {
+        let filter = logging::filter(args.log_level.unwrap_or(LevelFilter::INFO));
+        let network = Network::Interfaces(args.interfaces);
+        (network, Log::on_stdout(), filter)
+    };
+    let options = Options {
+        folder,
+        node_name,
+        network,
+    };
+    run::program(log, filter, async |stop| {
+        components::run(options, stop).await
+    })
+}
+
+/// Creates the private network. This must run before any thread starts, because the kernel moves only single-threaded processes into a user
+/// namespace.
+fn create_network(folder: &Path) -> Network {
+    let folder = folder.display();
+    match namespace::create() {
+        Ok(client) => {
+            println!(
+                "Announcing the Services in {folder} in a private network.\n\
+                 Nothing is sent on this machine's interfaces. Use --interface for that."
+            );
+            Network::Private(client)
+        }
+        Err(error) => {
+            println!(
+                "Assigning addresses to the Services in {folder}.\n\
+                 Nothing is announced, because this user cannot create a private network here: {error:#}\n\
+                 {HELP}"
+            );
+            Network::None
+        }
+    }
 }

@@ -240,7 +240,7 @@ impl Marker<'_> {
         };
         let time = u64::try_from(system::time().as_second()).unwrap_or_default();
         self.state
-            .observe(time, leader, lease.as_ref().map(hold_downs));
+            .set_lease(time, leader, lease.as_ref().map(hold_downs));
         let mut marked = BTreeSet::new();
         let result = match self.state.current(Instant::now().into_std()) {
             Some(node) => self.compare(&node, &mut marked).await,

@@ -56,7 +56,7 @@ enum Route {
 }
 
 impl Route {
-    fn to(&self, peer: PeerId) -> Option<&Arc<Attributes>> {
+    fn attributes_for(&self, peer: PeerId) -> Option<&Arc<Attributes>> {
         match self {
             Self::ToAll(attributes) => Some(attributes),
             Self::ByPeer(attributes) => attributes.get(&peer),
@@ -74,7 +74,7 @@ struct Wanted {
 impl Wanted {
     fn set_route(&mut self, prefix: IpNet, route: Option<Route>) {
         for (id, inputs) in &self.peers {
-            let attributes = route.as_ref().and_then(|route| route.to(*id));
+            let attributes = route.as_ref().and_then(|route| route.attributes_for(*id));
             let _ = inputs.send(Input::Route(prefix, attributes.cloned()));
         }
         match route {
@@ -146,7 +146,7 @@ impl Bgp {
         let (sender, inputs) = mpsc::unbounded_channel();
         wanted.peers.insert(id, sender);
         for (prefix, route) in &wanted.routes {
-            if let Some(attributes) = route.to(id) {
+            if let Some(attributes) = route.attributes_for(id) {
                 wanted.send(id, Input::Route(*prefix, Some(attributes.clone())));
             }
         }

@@ -14,6 +14,8 @@ use tokio_util::sync::CancellationToken;
 use crate::http;
 use crate::http::server::{self, Response};
 
+pub mod flags;
+
 /// The timeout for reading the speaker's metrics. It is shorter than Prometheus' scrape timeout of 10 s.
 const TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -23,7 +23,7 @@ pub use services::{Endpoint, ServiceSpecs, Services, Slice};
 const MIN_REPORTS: usize = 2;
 
 /// How long to wait for reports of other nodes: if the network fails, speakers find several nodes dead, one after the other.
-const SETTLE: Duration = Duration::from_millis(100);
+const OTHER_REPORTS_DELAY: Duration = Duration::from_millis(100);
 
 /// How long a node must have counted as dead before a pod behind a `Local` BGP Service is marked. A node that was only paused would withdraw
 /// its route for the marked pod, and the router's rehash would reset connections to all nodes. The delay costs clients of the route nothing,
@@ -130,7 +130,7 @@ pub struct DeadNodes {
     /// The nodes that each speaker reports as dead, and when that report expires.
     reports: BTreeMap<Arc<str>, (BTreeSet<Arc<str>>, Instant)>,
     leader: Leader,
-    /// The next failover, until its reports have lasted for [`SETTLE`].
+    /// The next failover, until its reports have lasted for [`OTHER_REPORTS_DELAY`].
     suspect: Option<Failover>,
     current: Option<Failover>,
     /// Reported nodes whose failure Kubernetes has confirmed. Kubernetes has marked their pods NotReady.
@@ -157,7 +157,7 @@ impl DeadNodes {
     }
 
     /// Records the content of the controllers' Lease. `hold_downs` holds the hold-downs, or `None` if there is no Lease.
-    pub fn observe(&mut self, time: u64, leader: Leader, hold_downs: Option<HoldDowns>) {
+    pub fn set_lease(&mut self, time: u64, leader: Leader, hold_downs: Option<HoldDowns>) {
         self.time = time;
         self.leader = leader;
         if let Some(hold_downs) = hold_downs {
@@ -188,7 +188,7 @@ impl DeadNodes {
     /// The delay until the next check, if there is something to do.
     pub fn next_check(&self, now: Instant) -> Option<Duration> {
         if let (None, Some(suspect)) = (&self.current, &self.suspect) {
-            return Some((suspect.since + SETTLE).saturating_duration_since(now));
+            return Some((suspect.since + OTHER_REPORTS_DELAY).saturating_duration_since(now));
         }
         let is_active = self.current.is_some() || !self.reports.is_empty();
         is_active.then_some(CHECK_INTERVAL)
@@ -218,7 +218,7 @@ impl DeadNodes {
             } else if self.suspect.as_ref().map(|suspect| &suspect.node) != found.as_ref() {
                 self.suspect = found.map(|node| failover(node, None));
             }
-            let has_settled = |suspect: &mut Failover| now >= suspect.since + SETTLE;
+            let has_settled = |suspect: &mut Failover| now >= suspect.since + OTHER_REPORTS_DELAY;
             self.current = self
                 .current
                 .take()

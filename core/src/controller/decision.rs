@@ -104,7 +104,7 @@ impl Decider<'_> {
                 );
                 self.event("IPReleased", message);
             }
-            self.clear(cause);
+            self.release_ips(cause);
         }
         Some(Vec::new())
     }
@@ -480,11 +480,11 @@ impl Decider<'_> {
 
     fn replace(&mut self, reason: &'static str, why: impl Display) -> Option<Vec<IpAddr>> {
         self.decision.why_replaced = Some(why.to_string());
-        self.clear(reason);
+        self.release_ips(reason);
         Some(self.allocate())
     }
 
-    fn clear(&mut self, reason: &'static str) {
+    fn release_ips(&mut self, reason: &'static str) {
         self.allocator.release(&self.service.key);
         self.decision.has_changed = true;
         tracing::info!(

@@ -111,7 +111,7 @@ impl Controller {
             .is_none_or(|config| config.settings.detects_conflicts)
     }
 
-    /// Passes the owners of IPs to the allocator, and moves the affected reservations to other IPs.
+    /// Tells the allocator which IPs other devices or nodes use, and moves the affected reservations to other IPs.
     pub(super) fn update_owners(&mut self) {
         let nodes = &self.infrastructure.nodes;
         let records = self.probes.records.as_ref();

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use serde_json::json;
 
 use super::MigrationProblem;
-use super::reverse::old_fields;
+use super::old_fields::old_fields;
 use super::write::{address_entries, community_text, has_family};
 use crate::config::{BfdProfile, BgpType, Config, Peer, Pool, Requirement, Selector};
 

@@ -30,6 +30,11 @@ pub struct NoFreeAddress {
     pub pools: Vec<(String, PoolReason)>,
 }
 
+/// # Manual: `no-free-address` (assignment)
+/// Cause: no pool has an address for this Service; the Event has the reason for each pool
+///
+/// Fix: if the pool is full, add addresses. If it has `auto-assign: false`, request it with `metallb.universe.tf/address-pool`. If it
+/// is reserved, correct the labels of the Service or `serviceAllocation`. For dual-stack, put both IP families into one pool
 impl Describe for NoFreeAddress {
     fn classification(&self) -> Classification {
         let needs_pool = self
@@ -189,6 +194,10 @@ pub struct UnknownPool {
     pub known: Vec<String>,
 }
 
+/// # Manual: `unknown-pool` (assignment)
+/// Cause: the annotation `address-pool` names a pool that does not exist
+///
+/// Fix: use one of the pools in the Event, or add the pool to the configuration that the Event names
 impl Describe for UnknownPool {
     fn classification(&self) -> Classification {
         Classification::error("unknown-pool", ALLOCATION_FAILED).remedy(Remedy::AddToConfig)
@@ -244,6 +253,11 @@ pub struct AddressNotAllowed {
     pub offer: Option<Offer>,
 }
 
+/// # Manual: `address-not-allowed` (assignment)
+/// Cause: the requested address is in no pool, in another pool than the requested one, or ends in .0 or .255 in a pool with
+/// `avoid-buggy-ips`
+///
+/// Fix: request another address, or add it to the pool
 impl Describe for AddressNotAllowed {
     fn classification(&self) -> Classification {
         Classification::error("address-not-allowed", ALLOCATION_FAILED).remedy(Remedy::AddToConfig)
@@ -324,6 +338,10 @@ pub struct PoolReserved {
     pub offer: Option<Offer>,
 }
 
+/// # Manual: `pool-reserved` (assignment)
+/// Cause: `serviceAllocation` reserves the pool for other Services, which the Event describes
+///
+/// Fix: request another pool, correct the labels of the Service, or change `serviceAllocation`
 impl Describe for PoolReserved {
     fn classification(&self) -> Classification {
         Classification::error("pool-reserved", ALLOCATION_FAILED).remedy(Remedy::EditConfig)
@@ -366,6 +384,11 @@ pub struct InvalidRequest {
     pub keeps_address: bool,
 }
 
+/// # Manual: `invalid-request` (assignment)
+/// Cause: the requested address cannot be parsed, or the Service requests addresses in two places
+///
+/// Fix: write IP addresses, separated by commas, in one place. The Event `LoadBalancerFailed` means that the Service keeps the
+/// address that it has
 impl Describe for InvalidRequest {
     fn classification(&self) -> Classification {
         let event = if self.keeps_address {
@@ -427,6 +450,10 @@ pub struct WrongFamily {
     pub family: IpFamily,
 }
 
+/// # Manual: `wrong-family` (assignment)
+/// Cause: the requested addresses do not match the IP families of the Service
+///
+/// Fix: for dual-stack, request one IPv4 and one IPv6 address, or set `ipFamilyPolicy: SingleStack`
 impl Describe for WrongFamily {
     fn classification(&self) -> Classification {
         Classification::error("wrong-family", ALLOCATION_FAILED)
@@ -467,6 +494,10 @@ pub struct OneFamily {
     pub other: String,
 }
 
+/// # Manual: `one-family` (settings)
+/// Cause: a Service with `PreferDualStack` has one address, because IPv4 and IPv6 addresses are in different pools
+///
+/// Fix: put both families into one pool, or set `ipFamilyPolicy: SingleStack`
 impl Describe for OneFamily {
     fn classification(&self) -> Classification {
         Classification::warning("one-family", "LoadBalancerFailed")
@@ -495,6 +526,10 @@ pub struct InvalidClusterIps {
     pub keeps_address: bool,
 }
 
+/// # Manual: `invalid-cluster-ips` (assignment)
+/// Cause: `spec.clusterIPs` does not contain exactly one address per IP family
+///
+/// Fix: recreate the Service
 impl Describe for InvalidClusterIps {
     fn classification(&self) -> Classification {
         let event = if self.keeps_address {
@@ -518,6 +553,10 @@ impl Describe for InvalidClusterIps {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownNamespace;
 
+/// # Manual: `unknown-namespace` (assignment)
+/// Cause: a pool has `namespaceSelectors`, and the controller has no RBAC permission to read Namespaces
+///
+/// Fix: allow the controller to list and watch `namespaces`, as the RBAC rules in FerroLB's manifest do
 impl Describe for UnknownNamespace {
     fn classification(&self) -> Classification {
         Classification::error("unknown-namespace", ALLOCATION_FAILED).event_after(APPLY_TIME)

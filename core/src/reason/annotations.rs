@@ -11,6 +11,12 @@ use super::{ANNOUNCE_FAILED, Classification, Describe};
 use crate::text::{MAX_NAMES, list};
 use crate::view::{FOREIGN_ANNOTATIONS, REQUESTS};
 
+/// # Manual: `annotation-ignored` (settings)
+/// Cause: the annotation is unknown; belongs to another load balancer; begins with `metallb.io/`, which is not supported with MetalLB
+/// 0.12's ConfigMap; or is `ip-allocated-from-pool`, which only reports the pool. Or it was set as a label instead of an annotation.
+/// `ferrolb explain` also finds annotations that were put by mistake on the pods, Deployment, Namespace, Ingress or Gateway
+///
+/// Fix: use the name in the Event
 const IGNORED: Classification = Classification::warning("annotation-ignored", "AnnotationIgnored");
 
 /// The names of annotations without an effect.
@@ -102,6 +108,10 @@ impl Describe for OtherType {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExternalIp(pub IpAddr);
 
+/// # Manual: `external-ip` (settings)
+/// Cause: `spec.externalIPs` has an address of a pool. kube-proxy accepts connections to it, but no node announces it
+///
+/// Fix: request the address with the annotation in the Event
 impl Describe for ExternalIp {
     fn classification(&self) -> Classification {
         Classification::warning("external-ip", ANNOUNCE_FAILED)

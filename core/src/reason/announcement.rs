@@ -21,6 +21,11 @@ pub struct NoAdvertisement {
     pub selects_pool: bool,
 }
 
+/// # Manual: `no-advertisement` (announcement)
+/// Cause: no L2Advertisement or BGPAdvertisement selects the pool, or the advertisements that select the pool do not select the
+/// Service
+///
+/// Fix: create an advertisement, or correct its `ipAddressPools` or `serviceSelectors`
 impl Describe for NoAdvertisement {
     fn classification(&self) -> Classification {
         Classification::error("no-advertisement", ANNOUNCE_FAILED)
@@ -52,6 +57,12 @@ pub struct NoEndpoint {
     pub why: EndpointReason,
 }
 
+/// # Manual: `no-endpoint` (announcement)
+/// Cause: the pods of the Service are not ready or are terminating, no pod matches its selector, or the Service has no selector: the
+/// Event says which
+///
+/// Fix: check the pods and the Service's `selector`. If the Service has no endpoints by design, [announce it
+/// without](reference.md#annotations-and-labels)
 impl Describe for NoEndpoint {
     fn classification(&self) -> Classification {
         Classification::error("no-endpoint", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
@@ -106,6 +117,11 @@ pub enum EndpointReason {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoPort(pub String);
 
+/// # Manual: `no-port` (announcement)
+/// Cause: the Service has a port that none of its endpoints has: `targetPort` names no port of the containers, or the port names in a
+/// manually managed EndpointSlice differ from the Service's
+///
+/// Fix: correct `targetPort`, or use the same port names
 impl Describe for NoPort {
     fn classification(&self) -> Classification {
         Classification::error("no-port", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
@@ -134,6 +150,11 @@ pub struct NoNode {
     pub selected: String,
 }
 
+/// # Manual: `no-node` (announcement)
+/// Cause: no node can announce the address; the Event has the reason for each node
+///
+/// Fix: start a speaker on an eligible node; use `externalTrafficPolicy: Cluster`; correct the advertisement's `nodeSelectors`; or
+/// remove the label `node.kubernetes.io/exclude-from-external-load-balancers`
 impl Describe for NoNode {
     fn classification(&self) -> Classification {
         Classification::error("no-node", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
@@ -249,6 +270,11 @@ impl Display for NodeReason {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoPing;
 
+/// # Manual: `no-ping` (reachability)
+/// Cause: the node has not replied to other nodes' pings for 90 s, so its [pods would not be marked NotReady](dead-nodes.md) if it
+/// failed
+///
+/// Fix: allow ICMP echo between the nodes
 impl Describe for NoPing {
     fn classification(&self) -> Classification {
         // After a stall of the speaker, the next ping is up to 20 s away.
@@ -268,6 +294,11 @@ impl Describe for NoPing {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HandoverDropped(pub Arc<str>);
 
+/// # Manual: `handover-dropped` (reachability)
+/// Cause: the packets that the node passes on for [connection handover](handover.md#networks-that-check-source-ips) do not arrive, so
+/// handover is off there for an hour
+///
+/// Fix: let the nodes send packets with the clients' source IPs, replace the qdisc `fq`, or set `layer2.handover: false`
 impl Describe for HandoverDropped {
     fn classification(&self) -> Classification {
         Classification::warning("handover-dropped", "HandoverFailed")

@@ -23,6 +23,10 @@ const SETUP_TIME: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoBgpPeer(pub String);
 
+/// # Manual: `no-bgp-peer` (announcement)
+/// Cause: the pool is only announced by BGP, and there is no peer
+///
+/// Fix: add a peer
 impl Describe for NoBgpPeer {
     fn classification(&self) -> Classification {
         Classification::error("no-bgp-peer", ANNOUNCE_FAILED)
@@ -52,6 +56,12 @@ pub struct NoRoute {
     pub peers: Vec<(String, PeerReason)>,
 }
 
+/// # Manual: `no-route` (announcement)
+/// Cause: the Service uses BGP, and no router has its route; the Event has the reason for each peer
+///
+/// Fix: check that the [session is up](bgp.md#the-session-does-not-come-up) and [carries the IP
+/// family](bgp.md#the-session-is-up-but-the-router-has-no-route), that the peer is valid and enabled, and that its `nodeSelectors`
+/// match. `spec.peers` of a BGPAdvertisement takes names, not IPs
 impl Describe for NoRoute {
     fn classification(&self) -> Classification {
         Classification::error("no-route", ANNOUNCE_FAILED)
@@ -165,6 +175,12 @@ pub struct AggregateRoute {
     pub nodes: Vec<Arc<str>>,
 }
 
+/// # Manual: `aggregate-route` (reachability)
+/// Cause: the Service has `externalTrafficPolicy: Local`, and the most specific route to its IP is an aggregate. Nodes without its
+/// pods advertise that aggregate for other Services, and drop the connections that they attract
+///
+/// Fix: add a BGP advertisement with `aggregationLength: 32` (`aggregationLengthV6: 128`) to the pool; the community `no-advertise`
+/// keeps these routes in the peer. Or set `externalTrafficPolicy: Cluster`
 impl Describe for AggregateRoute {
     fn classification(&self) -> Classification {
         Classification::error("aggregate-route", ANNOUNCE_FAILED)
@@ -208,6 +224,11 @@ pub struct RoutedInNetwork {
     pub network: IpNet,
 }
 
+/// # Manual: `routed-in-network` (reachability)
+/// Cause: the address is in a subnet of the nodes, but is announced only by BGP. Hosts in that subnet look for it by ARP or NDP
+/// instead of using the router
+///
+/// Fix: use another subnet for the pool, or add an L2Advertisement
 impl Describe for RoutedInNetwork {
     fn classification(&self) -> Classification {
         // Tools create one advertisement after the other.
@@ -235,6 +256,10 @@ pub struct BgpSessionDown {
     pub why: SessionError,
 }
 
+/// # Manual: `bgp-session-down` (reachability)
+/// Cause: a session was lost, or has not come up within a minute
+///
+/// Fix: follow the advice in the Event, which depends on the error, or see [BGP](bgp.md#the-session-does-not-come-up)
 impl Describe for BgpSessionDown {
     fn classification(&self) -> Classification {
         let delay = if self.was_up {
@@ -290,6 +315,10 @@ fn session_advice(error: &SessionError) -> String {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BfdSessionDown(pub PeerKey);
 
+/// # Manual: `bfd-session-down` (reachability)
+/// Cause: the BGP session is established, but BFD has been down for a minute. Failures are detected only after the hold time
+///
+/// Fix: see [BFD](bgp.md#bfd)
 impl Describe for BfdSessionDown {
     fn classification(&self) -> Classification {
         Classification::warning("bfd-session-down", "BFDSessionDown").confirmed_after(SETUP_TIME)

@@ -10,6 +10,11 @@ use crate::view::ObjectReference;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoConfiguration(pub Option<ObjectReference>);
 
+/// # Manual: `no-configuration` (assignment)
+/// Cause: there is no configuration, or the controller has not seen a valid one since it started
+///
+/// Fix: correct the object that the Event names. The ConfigMap is called `config`, or with Helm like the release, and needs the key
+/// `config`; a ConfigMap with another name gets an Event. `ferrolb status` finds configurations in other namespaces
 impl Describe for NoConfiguration {
     fn classification(&self) -> Classification {
         let remedy = match self.0 {
@@ -44,6 +49,10 @@ pub struct ConfigRefused {
     pub result: &'static str,
 }
 
+/// # Manual: `config-refused` (installation)
+/// Cause: the newest configuration is invalid, or lacks an assigned address. The last valid configuration stays active
+///
+/// Fix: correct the error that the Event reports
 impl Describe for ConfigRefused {
     fn classification(&self) -> Classification {
         Classification::error("config-refused", "ConfigRefused")
@@ -67,6 +76,11 @@ impl Describe for ConfigRefused {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigMissing(pub &'static str);
 
+/// # Manual: `config-missing` (installation)
+/// Cause: the configuration was deleted. The last valid configuration stays active. The Event `ConfigMissing` is on the deleted
+/// ConfigMap or IPAddressPool
+///
+/// Fix: recreate the ConfigMap or the custom resources
 impl Describe for ConfigMissing {
     fn classification(&self) -> Classification {
         Classification::error("config-missing", "ConfigMissing").event_after(APPLY_TIME)
@@ -108,6 +122,11 @@ pub struct ConfigIgnored {
     pub by_config_map: bool,
 }
 
+/// # Manual: `config-ignored` (settings)
+/// Cause: there are both custom resources and a ConfigMap with the key `config`, and the object with the Event is in the format that
+/// is not in use
+///
+/// Fix: remove the key, or delete the custom resources
 impl Describe for ConfigIgnored {
     fn classification(&self) -> Classification {
         let event = if self.by_config_map {
@@ -141,6 +160,10 @@ impl Describe for ConfigIgnored {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SettingIgnored(pub Vec<String>);
 
+/// # Manual: `setting-ignored` (settings)
+/// Cause: the key `ferrolb` has fields that this release does not know, for example after a downgrade. The other settings apply
+///
+/// Fix: update FerroLB, or remove the unknown fields
 impl Describe for SettingIgnored {
     fn classification(&self) -> Classification {
         Classification::warning("setting-ignored", "SettingIgnored")

@@ -11,9 +11,20 @@ use crate::text::list;
 
 const CONFLICT: &str = "AddressConflict";
 
+/// # Manual: `address-on-host` (reachability)
+/// Cause: a node has the address on one of its interfaces, and another node announces it or is eligible to. Or IPVS hides the IP of a
+/// node or API server from the other nodes
+///
+/// Fix: remove the address from that node, or exclude it from the pools
 const ON_HOST: Classification = Classification::error("address-on-host", "AddressOnHost");
 
 /// Two devices can take turns.
+///
+/// # Manual: `address-conflict` (reachability)
+/// Cause: on a Service: another device uses the address, and the Event has its MAC address. A common cause is a DHCP range that
+/// overlaps the pool. On a Node: speakers have lost contact, and announce the same IPs
+///
+/// Fix: remove the address from that device, or exclude it from the pool. For a Node, open port 7946 (TCP and UDP) between the nodes
 const LATER_CONFLICT: Classification =
     Classification::error("address-conflict", CONFLICT).may_flap();
 
@@ -29,6 +40,11 @@ pub struct AddressTaken {
     pub result: Taken,
 }
 
+/// # Manual: `address-taken` (assignment)
+/// Cause: an external device or `ferrolb vip` has the requested IP; the Event says which
+///
+/// Fix: remove the IP from that device: the Service gets it [within seconds](ip-conflicts.md#move-an-ip-from-another-load-balancer).
+/// Or request another IP. See [IP conflicts](ip-conflicts.md)
 impl Describe for AddressTaken {
     fn classification(&self) -> Classification {
         let event = match self.result {
@@ -80,6 +96,10 @@ pub struct DefaultGateway {
     pub node: Arc<str>,
 }
 
+/// # Manual: `address-taken` (reachability)
+/// Cause: an external device, `ferrolb vip` or the default gateway has the Service's IP, or had the first free IP of the pool
+///
+/// Fix: request another IP and exclude this one from the pool, or remove it from the device. See [IP conflicts](ip-conflicts.md)
 impl Describe for DefaultGateway {
     fn classification(&self) -> Classification {
         Classification::error("address-taken", CONFLICT)
@@ -238,6 +258,10 @@ pub struct PodNetwork {
     pub node: Arc<str>,
 }
 
+/// # Manual: `pod-network` (reachability)
+/// Cause: the address is in the `spec.podCIDRs` of a node, so nodes send packets for it to pods
+///
+/// Fix: use free addresses of the nodes' subnet
 impl Describe for PodNetwork {
     fn classification(&self) -> Classification {
         Classification::warning("pod-network", ANNOUNCE_FAILED)

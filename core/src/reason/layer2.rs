@@ -71,6 +71,11 @@ pub struct Layer2Unavailable {
     pub error: String,
 }
 
+/// # Manual: `layer2-unavailable` (reachability)
+/// Cause: the speaker [cannot open packet sockets or list the interfaces](troubleshooting.md#a-rollout-of-the-speakers-stops), and
+/// serves only BGP
+///
+/// Fix: give it the capability `NET_RAW`, check its security profiles, and restart it
 impl Describe for Layer2Unavailable {
     fn classification(&self) -> Classification {
         Classification::error("layer2-unavailable", "Layer2Unavailable")
@@ -93,6 +98,10 @@ pub struct InterfaceMissing {
     pub node: Arc<str>,
 }
 
+/// # Manual: `interface-missing` (announcement)
+/// Cause: the elected node has none of the interfaces of the L2Advertisement, or of [`layer2.interfaces`](settings.md#layer2)
+///
+/// Fix: select other nodes or interfaces
 impl Describe for InterfaceMissing {
     fn classification(&self) -> Classification {
         Classification::error("interface-missing", ANNOUNCE_FAILED).remedy(Remedy::EditConfig)
@@ -118,6 +127,10 @@ pub struct StrictArpOff {
     pub interfaces: Vec<String>,
 }
 
+/// # Manual: `strict-arp-off` (reachability)
+/// Cause: kube-proxy runs in IPVS mode without strict ARP, so every node replies to ARP requests for the load balancer IPs
+///
+/// Fix: set `strictARP: true` in kube-proxy's configuration and restart kube-proxy
 impl Describe for StrictArpOff {
     fn classification(&self) -> Classification {
         Classification::error("strict-arp-off", "StrictARPOff")
@@ -150,6 +163,11 @@ pub struct NoCarrier {
     pub networks: Vec<IpNet>,
 }
 
+/// # Manual: `no-carrier` (reachability)
+/// Cause: an interface in the subnet of a pool has no carrier. If another node has a working link to that subnet, that node has
+/// [taken over](failover.md#nodes-that-clients-do-not-reach) the addresses
+///
+/// Fix: check the physical link and the switch port
 impl Describe for NoCarrier {
     fn classification(&self) -> Classification {
         Classification::warning("no-carrier", "NoCarrier")
@@ -185,6 +203,13 @@ pub struct RequestsDropped {
     pub reply_interface: Option<String>,
 }
 
+/// # Manual: `requests-dropped` (reachability)
+/// Cause: a host sends ARP requests for the IPv4 address on an interface where `rp_filter` drops its packets, because the route back
+/// to that host uses another interface. A common cause is a VLAN or a second NIC without an IP. This is not detected on nodes with
+/// policy routing rules
+///
+/// Fix: leave the interface out of the L2Advertisement or [`layer2.interfaces`](settings.md#layer2). If it is the only interface in
+/// that subnet, give it an IP; if it already has an IP, set `rp_filter` to 2
 impl Describe for RequestsDropped {
     fn classification(&self) -> Classification {
         Classification::warning("requests-dropped", "NoAnswer")
@@ -260,6 +285,20 @@ impl NoAnswer {
     }
 }
 
+/// # Manual: `no-answer` (reachability)
+/// Cause: the address was reachable before, but now the probes of two speakers on other nodes [get no
+/// answer](troubleshooting.md#reachability-probes). If there is only one other speaker, its probe is enough
+///
+/// Fix: the Event says which probe failed. If ARP or NDP gets no reply, check the network of the announcing node. If TCP gets no
+/// reply, check kube-proxy and the firewall on that node, the NetworkPolicies and the pods. If clients do get a reply, a
+/// NetworkPolicy [blocks only the probes](troubleshooting.md#reachability-probes)
+///
+/// # Manual: `never-answered` (reachability)
+/// Cause: the IP has failed three [reachability probes](troubleshooting.md#reachability-probes) in 30 s, and has never been
+/// reachable. It is an error unless [a network policy may be the cause](troubleshooting.md#reachability-probes)
+///
+/// Fix: if ARP or NDP gets no reply, allow the IP in the port security of the switch or hypervisor. A refused connection means that
+/// the pods do not listen on the `targetPort`. Otherwise as for `no-answer`
 impl Describe for NoAnswer {
     fn classification(&self) -> Classification {
         match self.never {
@@ -309,6 +348,12 @@ pub struct OutsideNetworks {
     pub networks: Vec<IpNet>,
 }
 
+/// # Manual: `outside-networks` (reachability)
+/// Cause: the node that announces the address by layer 2 has no interface in the address's subnet, and has received no ARP or NDP
+/// request for the address. The warning clears with the first request
+///
+/// Fix: if the Service is reachable, add its subnet to [`layer2.on-link-subnets`](settings.md#layer2). Otherwise use free addresses
+/// of the nodes' subnet, add a route for the pool to that link on the router, or use BGP
 impl Describe for OutsideNetworks {
     fn classification(&self) -> Classification {
         // A client with an on-link route needs a moment to send its first request.
@@ -336,6 +381,11 @@ pub struct NetworkAddress {
     pub network: IpNet,
 }
 
+/// # Manual: `network-address` (reachability)
+/// Cause: the address is the first or the last one of the clients' subnet, such as 192.168.1.0 or 192.168.1.255; many hosts do not
+/// connect to it
+///
+/// Fix: exclude it from the pools
 impl Describe for NetworkAddress {
     fn classification(&self) -> Classification {
         Classification::warning("network-address", "AddressOnHost")

@@ -21,6 +21,11 @@ pub struct AddressInUse {
     pub has_same_port: bool,
 }
 
+/// # Manual: `address-in-use` (assignment)
+/// Cause: another Service has the requested address, and the two cannot share it
+///
+/// Fix: set the same `metallb.universe.tf/allow-shared-ip` on both Services. They must use different ports, and either both have
+/// `externalTrafficPolicy: Cluster`, or both have `Local` and the same selector
 impl Describe for AddressInUse {
     fn classification(&self) -> Classification {
         Classification::error("address-in-use", ALLOCATION_FAILED)
@@ -117,6 +122,10 @@ pub struct PortInUse {
     pub by: ObjectKey,
 }
 
+/// # Manual: `port-in-use` (assignment)
+/// Cause: another Service uses the same port of the shared address
+///
+/// Fix: use another port or address
 impl Describe for PortInUse {
     fn classification(&self) -> Classification {
         Classification::error("port-in-use", ALLOCATION_FAILED)
@@ -181,6 +190,11 @@ pub struct AdvertisementsDiffer {
     pub advertisements: Vec<String>,
 }
 
+/// # Manual: `advertisements-differ` (settings)
+/// Cause: Services that share an IP match L2Advertisements that select or prefer different nodes. One node announces the IP for all
+/// of them, although not every advertisement may select that node
+///
+/// Fix: label the Services so that the same L2Advertisements select them, or give them separate IPs
 impl Describe for AdvertisementsDiffer {
     fn classification(&self) -> Classification {
         Classification::warning("advertisements-differ", ANNOUNCE_FAILED).event_after(APPLY_TIME)

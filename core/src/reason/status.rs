@@ -15,6 +15,10 @@ const FOREIGN_STATUS: &str = "if it stays, another program writes the status, or
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnclearStatus(pub FamilyError);
 
+/// # Manual: `unclear-status` (status)
+/// Cause: the status has several addresses of one family, and some are from a pool
+///
+/// Fix: remove the unwanted addresses from the status
 impl Describe for UnclearStatus {
     fn classification(&self) -> Classification {
         Classification::error("unclear-status", "nolbIPsIPFamily")
@@ -33,6 +37,10 @@ impl Describe for UnclearStatus {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StatusRefused(pub String);
 
+/// # Manual: `status-refused` (status)
+/// Cause: the API server rejects the status update; the Event contains its response. The controller retries within a minute
+///
+/// Fix: correct the controller's RBAC or the admission policy
 impl Describe for StatusRefused {
     fn classification(&self) -> Classification {
         Classification::error("status-refused", "InternalError")
@@ -54,6 +62,12 @@ pub struct OtherWriter {
     pub theirs: Vec<String>,
 }
 
+/// # Manual: `other-writer` (status)
+/// Cause: another controller has overwritten the IP in the status more than three times. After ten overwrites in quick succession,
+/// FerroLB waits up to a minute between writes. The problem ends when the status has been stable for 30 s
+///
+/// Fix: on k3s, [disable ServiceLB](install.md#k3s). Elsewhere, disable the other load balancer, or create the Service with its
+/// `loadBalancerClass`
 impl Describe for OtherWriter {
     fn classification(&self) -> Classification {
         Classification::error("other-writer", ALLOCATION_FAILED)
@@ -82,6 +96,11 @@ pub struct OutsidePools {
     pub why: PoolError,
 }
 
+/// # Manual: `address-outside-pools` (announcement)
+/// Cause: the address in the Service's status is in none of the pools that the speaker knows
+///
+/// Fix: if the problem persists, either another controller writes the status, or the speaker does not receive the configuration: see
+/// the speaker's log
 impl Describe for OutsidePools {
     fn classification(&self) -> Classification {
         Classification::error("address-outside-pools", ANNOUNCE_FAILED)

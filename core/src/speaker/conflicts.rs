@@ -223,7 +223,7 @@ impl Conflicts {
     /// Takes the content of the ConfigMap of IP conflicts.
     pub(super) fn set_records(&mut self, now: Instant, records: Option<Box<Records>>) {
         for ip in self.reporter.set_records(records) {
-            self.new_ips.clear(ip);
+            self.new_ips.exempt_from_probe(ip);
         }
         let requested = self.reporter.start_report(now, &self.this_node);
         self.to_probe.extend(requested);

@@ -49,8 +49,8 @@ const MAX_UNCONFIRMED: u32 = 10;
 const TICKLE_UNCONFIRMED: u32 = 4;
 
 /// The range of the backoff between attempts to activate handover. kube-proxy or a kernel module may come later than the speaker.
-const FIRST_RETRY: Duration = Duration::from_secs(2);
-const LAST_RETRY: Duration = Duration::from_secs(600);
+const MIN_ACTIVATION_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_ACTIVATION_BACKOFF: Duration = Duration::from_secs(600);
 
 /// How long handover stays off after the network has dropped its packets. Only another move can show whether that has been corrected.
 const RETRY_AFTER_DROPS: Duration = Duration::from_secs(3600);
@@ -132,7 +132,7 @@ impl Handover {
         Self {
             this_node,
             phase: Phase::Unwanted(Inactive::Starting),
-            backoff: FIRST_RETRY,
+            backoff: MIN_ACTIVATION_BACKOFF,
             has_retried_early: false,
             timeout: None,
             pools: Vec::new(),
@@ -253,7 +253,7 @@ impl Handover {
     /// Activates handover although the conntrack table is still being read. Until then, the node may have connections to any IP.
     pub(crate) fn stop_waiting_for_count(&mut self, services: &impl Services) {
         if let Some(started) = self.counting_since {
-            self.own.assume(started, services.layer2_ips());
+            self.own.hold_until_counted(started, services.layer2_ips());
             self.activate();
         }
     }
@@ -261,7 +261,7 @@ impl Handover {
     fn activate(&mut self) {
         tracing::info!(event = "handoverActive", "connection handover is active");
         self.phase = Phase::Active;
-        self.backoff = FIRST_RETRY;
+        self.backoff = MIN_ACTIVATION_BACKOFF;
         self.invalidate();
     }
 
@@ -270,7 +270,7 @@ impl Handover {
             Inactive::Dropped(_) => RETRY_AFTER_DROPS,
             _ => self.backoff,
         };
-        self.backoff = (2 * self.backoff).min(LAST_RETRY);
+        self.backoff = (2 * self.backoff).min(MAX_ACTIVATION_BACKOFF);
         self.deactivate(Phase::Failed(why, now + delay));
     }
 
@@ -401,7 +401,7 @@ impl Handover {
 
     /// Compares what this node has passed on with what its successors report. If the packets do not arrive, connections hang, which is
     /// worse than a reset. A successor that does not even reply to probes is no evidence of a filter, and leaves the ring instead.
-    pub(crate) fn observe(&mut self, now: Instant, traffic: Traffic, nodes: &NodeTable) {
+    pub(crate) fn compare_traffic(&mut self, now: Instant, traffic: Traffic, nodes: &NodeTable) {
         self.own.set_received(traffic.received);
         let unconfirming_successor = |ip: &IpAddr| {
             let name = self.successors.names.get(ip)?;

@@ -117,10 +117,14 @@ impl Speaker {
         self.announcer.config()?.settings.fast_detection
     }
 
-    /// Whether this speaker takes part in heartbeats.
+    /// Whether this speaker takes part in heartbeats. By default, it sends none if no failover would follow from them.
     pub(super) fn detects_fast(&self) -> bool {
+        let has_use = self
+            .announcer
+            .config()
+            .is_none_or(|config| config.settings.dead_nodes || config.has_layer2_pool());
         self.fast_detection_setting()
-            .unwrap_or(!self.own.has_handover_gap)
+            .unwrap_or(has_use && !self.own.has_handover_gap)
     }
 
     /// Whether the speaker waits as long as MetalLB does although the user has not asked for that.

@@ -36,12 +36,7 @@ impl OwnNode {
         let [Problem::Unavailable { error }] = &self.layer2_problems[..] else {
             return None;
         };
-        let config = config?;
-        config
-            .pools
-            .iter()
-            .any(|pool| config.l2_advertisements_of(pool).next().is_some())
-            .then_some(error)
+        config?.has_layer2_pool().then_some(error)
     }
 
     /// Whether this node's condition `NetworkUnavailable` is set, and is not held down.

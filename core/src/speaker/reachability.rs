@@ -1,6 +1,6 @@
 //! Reachability probes for the addresses that layer 2 announces: which addresses this speaker probes, when, and what the results mean.
 //!
-//! Each address is probed once per [`ROUND`] by a speaker that is in the address's subnet, but not on the announcing node. If there is no
+//! Each address is probed once per [`PROBE_INTERVAL`] by a speaker that is in the address's subnet, but not on the announcing node. If there is no
 //! reply, that speaker lists the address in its memberlist metadata. A second speaker then probes the address too, and reports the problem
 //! if it gets no reply either. With two nodes there is no second speaker, and the first one reports the problem.
 //!
@@ -24,33 +24,33 @@ use crate::view::ObjectReference;
 mod tests;
 
 /// The interval between probes of an address. It leaves time for retries within a minute.
-const ROUND: Duration = Duration::from_secs(50);
+const PROBE_INTERVAL: Duration = Duration::from_secs(50);
 
 /// With thousands of addresses, several are probed per tick, because each wake-up costs more than a probe.
-const TICK: Duration = Duration::from_millis(500);
+const BATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A process that was stalled for longer does not catch up.
 const MAX_DELAY: Duration = Duration::from_secs(1);
 
 /// Failed probes in a row before an address counts as unreachable.
 const ATTEMPTS: u32 = 3;
-const RETRY: Duration = Duration::from_secs(2);
+const FAILED_PROBE_RETRY: Duration = Duration::from_secs(2);
 
 /// The retry interval before an address's first reply. Pods without a readiness probe are ready before they listen.
-const FIRST_RETRY: Duration = Duration::from_secs(15);
+const NEW_ADDRESS_RETRY: Duration = Duration::from_secs(15);
 
 /// The interval between probes of an unreachable address, so that its problem ends soon after the repair.
-const RECHECK: Duration = Duration::from_secs(5);
+const UNREACHABLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// While this many probes are scheduled, further unreachable addresses wait for their round. That limits the load in a large outage.
 const MAX_RECHECKS: usize = 100;
 
 /// When another node has taken over an address, clients and routers need a moment to learn it.
-const SETTLE: Duration = Duration::from_secs(10);
+const DELAY_AFTER_MOVE: Duration = Duration::from_secs(10);
 
 /// At most this many addresses fit into the metadata. If there are more, the list rotates.
 const MAX_LISTED: usize = 4;
-const LISTED: Duration = Duration::from_secs(30);
+const LIST_ROTATION: Duration = Duration::from_secs(30);
 
 /// What the live speakers gossip, from the table of nodes.
 type Speakers = BTreeMap<Arc<str>, Metadata>;
@@ -195,7 +195,7 @@ impl Reachability {
                 *address = new();
             } else if before.node != target.node {
                 address.failures = 0;
-                address.settled_at = now + SETTLE;
+                address.settled_at = now + DELAY_AFTER_MOVE;
                 address.target = target;
             }
         }
@@ -253,7 +253,7 @@ impl Reachability {
     }
 
     fn interval(&self) -> Duration {
-        ROUND / self.tested_here.max(1)
+        PROBE_INTERVAL / self.tested_here.max(1)
     }
 
     /// The next probe, if one is due.
@@ -288,7 +288,7 @@ impl Reachability {
         let next = (self.tested_here > 0).then_some(self.next_at);
         let extra = self.extra.first().map(|(at, _)| *at);
         let first = next.into_iter().chain(extra).min()?;
-        Some(first.max(self.polled_at + TICK))
+        Some(first.max(self.polled_at + BATCH_INTERVAL))
     }
 
     /// Handles the result of a probe. `time` is the Unix time in seconds.
@@ -309,12 +309,16 @@ impl Reachability {
                 address.failures = address.failures.saturating_add(1);
                 if address.failures < ATTEMPTS {
                     let has_answered = address.has_answered();
-                    let pause = if has_answered { RETRY } else { FIRST_RETRY };
+                    let pause = if has_answered {
+                        FAILED_PROBE_RETRY
+                    } else {
+                        NEW_ADDRESS_RETRY
+                    };
                     self.extra.insert((now + pause, ip));
                 } else if self.extra.len() < MAX_RECHECKS
                     && self.extra.iter().all(|(_, scheduled)| *scheduled != ip)
                 {
-                    self.extra.insert((now + RECHECK, ip));
+                    self.extra.insert((now + UNREACHABLE_INTERVAL, ip));
                 }
             }
         }
@@ -326,7 +330,7 @@ impl Reachability {
             .failed()
             .filter(|(_, address)| address.needs_second_speaker());
         let count = failed.clone().count();
-        let turn = now.saturating_duration_since(self.started).as_secs() / LISTED.as_secs();
+        let turn = now.saturating_duration_since(self.started).as_secs() / LIST_ROTATION.as_secs();
         let begin = usize::try_from(turn).unwrap_or_default() * MAX_LISTED % count.max(1);
         let listed = failed.cycle().skip(begin).take(MAX_LISTED.min(count));
         self.is_enabled.then(|| listed.map(|(ip, _)| *ip).collect())

@@ -357,6 +357,7 @@ impl Heartbeats {
         if self.deadline().is_none_or(|at| at > now) {
             return dead;
         }
+        self.align_pings();
         for index in 0..self.watched.len() {
             let watch = &self.watched[index];
             if watch.check.is_none() && watch.is_reliable() && watch.check_at() <= now {
@@ -376,6 +377,21 @@ impl Heartbeats {
             }
         }
         dead
+    }
+
+    /// Lets all regular pings leave with the earliest one, so that the thread wakes up once for them. A check shifts the pings of its node.
+    fn align_pings(&mut self) {
+        let regular = self.watched.iter().filter(|watch| watch.check.is_none());
+        let Some(earliest) = regular.map(|watch| watch.next_ping).min() else {
+            return;
+        };
+        for watch in self
+            .watched
+            .iter_mut()
+            .filter(|watch| watch.check.is_none())
+        {
+            watch.next_ping = earliest;
+        }
     }
 
     fn start_check(&mut self, index: usize, members: &mut Members) {

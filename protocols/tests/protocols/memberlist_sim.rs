@@ -109,6 +109,27 @@ fn heartbeats_leave_a_node_whose_kernel_replies_to_memberlist() {
 }
 
 #[test]
+fn heartbeats_leave_together_also_after_a_check() {
+    let wake_ups = |network: &mut Network| {
+        let mut deadlines = std::collections::BTreeSet::new();
+        for _ in 0..5_000 {
+            network.run_for(millis(2));
+            deadlines.insert(network.list(1).next_deadline());
+        }
+        deadlines.len()
+    };
+    let mut network = Network::new(4, 74, true).settled();
+    network.kernels.extend(0..4);
+    let before = wake_ups(&mut network);
+    network.stall(0);
+    network.run_for(millis(400));
+    network.resume(0);
+    network.run_for(secs(5));
+    let after = wake_ups(&mut network);
+    assert!(after <= before + before / 5, "{before}, then {after}");
+}
+
+#[test]
 fn heartbeats_wait_for_the_result_of_the_kernel_probe() {
     for nodes in [2, 3, 10] {
         let mut network = Network::new(nodes, 73, true).settled();

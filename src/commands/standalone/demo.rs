@@ -28,7 +28,7 @@ use crate::terminal::output::println;
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// The kernel sends three ARP requests, one each second.
-const TIMEOUT: Duration = Duration::from_secs(4);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Starts the client, which runs until the process exits.
 ///
@@ -82,7 +82,7 @@ async fn run(folder: &Folder, speaker: &metrics::Speaker, node: &Handle) -> anyh
                 println!("  announced with BGP, but this network has no router");
                 continue;
             }
-            match timeout(TIMEOUT, mac_of(*ip)).await {
+            match timeout(CLIENT_TIMEOUT, mac_of(*ip)).await {
                 Ok(Ok(mac)) => println!("  {ip} is at {mac}"),
                 Ok(Err(error)) => println!("  cannot resolve {ip}: {error}"),
                 Err(_) => println!("  no host answers ARP or NDP for {ip}"),
@@ -92,7 +92,7 @@ async fn run(folder: &Folder, speaker: &metrics::Speaker, node: &Handle) -> anyh
                     node.spawn(serve_page(port)).await??;
                 }
                 let address = SocketAddr::new(*ip, port);
-                match timeout(TIMEOUT, http::client::get(address, "/")).await {
+                match timeout(CLIENT_TIMEOUT, http::client::get(address, "/")).await {
                     Ok(Ok(page)) => {
                         println!("  http://{address}/ returns {:?}", page.trim_end());
                     }

@@ -9,7 +9,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use ferrolb_core::view::{self, ObjectKey};
 use serde::{Deserialize, Deserializer};
 
-use crate::commands::input::{File, Input};
+use crate::commands::shared::files::{File, Input};
 use crate::kubernetes::objects;
 
 /// The objects that controller and speaker need.

@@ -10,7 +10,7 @@ use ferrolb_protocols::bgp::Origin;
 use ipnet::IpNet;
 
 use super::addresses::{self, MAX_CIDRS, network_with_host_bits};
-use super::rules::{CommunityValue, Result, Rules, defined, texts};
+use super::rules::{CommunityValue, PrefixLengths, Result, Rules, defined, texts};
 use super::{Scope, selectors, valid};
 use crate::config::error::Diagnostic;
 use crate::config::sources::DELETED;
@@ -315,9 +315,6 @@ impl Rules<'_> {
 
 /// An item of `addresses` with its CIDRs.
 type Entry<'a> = (&'a Field<String>, Vec<IpNet>);
-
-/// The shortest CIDR of each item of `addresses` and the item, without those that are not more specific than an earlier one.
-pub(super) type PrefixLengths = Vec<(IpNet, String)>;
 
 fn prefix_lengths(entries: &[Entry<'_>]) -> PrefixLengths {
     let mut lengths = PrefixLengths::new();

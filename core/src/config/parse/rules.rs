@@ -5,13 +5,16 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use ferrolb_compat::Format;
 use ferrolb_compat::raw;
 use ferrolb_compat::yaml::decode::Field;
+use ipnet::IpNet;
 
 use super::addresses::Networks;
-use super::pools::PrefixLengths;
 use super::{Scope, Validation, valid};
 use crate::config::error::Diagnostic;
 use crate::config::pool_index::PoolIndex;
 use crate::config::{BfdProfile, Community, Config};
+
+/// The shortest CIDR of each item of `addresses` and the item, without those that are not more specific than an earlier one.
+pub(super) type PrefixLengths = Vec<(IpNet, String)>;
 
 /// How many names an error lists.
 const MAX_NAMES: usize = 5;

@@ -184,7 +184,7 @@ record! {
 record! {
     pub struct GossipSection {
         /// Whether heartbeats detect a dead node, in addition to memberlist's slower probes.
-        /// Value: boolean. Default: `true` only if a false alarm resets no connections.
+        /// Value: boolean. Default: `true` only if a failover would follow, and a false alarm resets no connections.
         "fast-detection" => fast_detection: Option<bool>,
     }
 }

@@ -122,18 +122,18 @@ impl Cluster {
         (pod.is_ready, pod.is_marked) = (is_ready, is_marked);
     }
 
-    fn observe(&mut self) {
+    fn set_lease(&mut self) {
         let time = (self.now - self.begun).as_secs();
         let hold_downs = Some(self.hold_downs.clone());
-        self.state.observe(time, self.leader.clone(), hold_downs);
+        self.state.set_lease(time, self.leader.clone(), hold_downs);
     }
 
     fn current(&mut self) -> Option<Arc<str>> {
-        self.observe();
+        self.set_lease();
         let node = self.state.current(self.now);
         node.or_else(|| {
-            self.now += SETTLE;
-            self.observe();
+            self.now += OTHER_REPORTS_DELAY;
+            self.set_lease();
             self.state.current(self.now)
         })
     }
@@ -239,20 +239,26 @@ fn does_nothing_if_several_nodes_are_reported() {
 #[test]
 fn waits_for_reports_of_other_nodes() {
     let mut cluster = Cluster::new(3);
-    cluster.observe();
+    cluster.set_lease();
     cluster.report([0, 1], &[2]);
     assert_eq!(cluster.state.current(cluster.now), None);
-    assert_eq!(cluster.state.next_check(cluster.now), Some(SETTLE));
+    assert_eq!(
+        cluster.state.next_check(cluster.now),
+        Some(OTHER_REPORTS_DELAY)
+    );
     // Other reports do not delay it.
-    let later = cluster.now + SETTLE * 3 / 4;
-    assert_eq!(cluster.state.next_check(later), Some(SETTLE / 4));
+    let later = cluster.now + OTHER_REPORTS_DELAY * 3 / 4;
+    assert_eq!(
+        cluster.state.next_check(later),
+        Some(OTHER_REPORTS_DELAY / 4)
+    );
     // All links are broken, which some speakers notice later.
     cluster.report([2], &[0, 1]);
-    cluster.now += SETTLE;
+    cluster.now += OTHER_REPORTS_DELAY;
     assert_eq!(cluster.state.current(cluster.now), None);
     cluster.report([2], &[]);
     assert_eq!(cluster.state.current(cluster.now), None);
-    cluster.now += SETTLE;
+    cluster.now += OTHER_REPORTS_DELAY;
     assert_eq!(cluster.state.current(cluster.now), Some(name(2)));
 }
 
@@ -469,7 +475,7 @@ fn leader_that_renews_its_lease_is_alive() {
     cluster.leader.node = Some(name(0));
     cluster.switch();
     cluster.report(1..3, &[0]);
-    cluster.observe();
+    cluster.set_lease();
     assert_eq!(cluster.state.current(cluster.now), None);
     cluster.leader.renewed += 1;
     for _ in 0..10 {
@@ -580,10 +586,10 @@ fn next_controller_first_finishes_what_the_last_one_began() {
     cluster.leader.is_self = true;
     cluster.report([0], &[]);
     cluster.report(1..5, &[0]);
-    cluster.observe();
+    cluster.set_lease();
     assert_eq!(cluster.state.current(cluster.now), None);
     cluster.hold_downs = hold_downs;
-    cluster.now += SETTLE;
+    cluster.now += OTHER_REPORTS_DELAY;
     assert_eq!(cluster.current(), Some(name(1)));
     cluster.recover(1);
     assert!(cluster.run().is_empty());

@@ -11,7 +11,6 @@ use super::bgp::routes::Advertisement;
 use super::claims::Interfaces;
 use super::election::ElectionRules;
 use super::moves::Move;
-use super::shared_ips::Freedom;
 use crate::config::Protocol;
 use crate::view::{Endpoint, Labels, ObjectKey, ObjectReference, PortNames};
 
@@ -205,4 +204,16 @@ impl Readiness {
             .binary_search_by(|other| (**other).cmp(node))
             .is_ok()
     }
+}
+
+/// How easily a Service can do with another node than its winner. The winner of the Service with the least freedom announces a shared IP,
+/// because that node is the most likely to suit the other Services too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Freedom {
+    /// With externalTrafficPolicy Local, the number of nodes with a ready endpoint. Otherwise the maximum.
+    pub(super) serving_nodes: u16,
+    /// Whether an advertisement of the Service selects all nodes.
+    pub(super) allows_all_nodes: bool,
+    /// Both IPs of a dual-stack Service should stay on one node.
+    pub(super) is_single_stack: bool,
 }

@@ -12,24 +12,12 @@ use std::sync::Arc;
 use super::Announcer;
 use super::claims::Claims;
 use super::election::ElectionRules;
-use super::service::LoadBalancer;
+use super::service::{Freedom, LoadBalancer};
 use super::service_state::ServiceState;
 use crate::speaker::nodes::NodeTable;
 
 /// The winners of the Services that need each IP announced. Only an IP with different winners has a result, which is its announcer.
 pub(super) type Winners = Claims<IpAddr, (Arc<str>, Freedom), Arc<str>>;
-
-/// How easily a Service can do with another node than its winner. The winner of the Service with the least freedom announces a shared IP,
-/// because that node is the most likely to suit the other Services too.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Freedom {
-    /// With externalTrafficPolicy Local, the number of nodes with a ready endpoint. Otherwise the maximum.
-    serving_nodes: u16,
-    /// Whether an advertisement of the Service selects all nodes.
-    allows_all_nodes: bool,
-    /// Both IPs of a dual-stack Service should stay on one node.
-    is_single_stack: bool,
-}
 
 impl Freedom {
     /// `None`: no node announces the Service by layer 2, so its winner does not count.

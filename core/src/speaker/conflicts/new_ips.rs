@@ -43,7 +43,7 @@ impl NewIps {
     }
 
     /// Lets an IP be announced without a probe, if a Service gets it soon.
-    pub(crate) fn clear(&mut self, ip: IpAddr) {
+    pub(crate) fn exempt_from_probe(&mut self, ip: IpAddr) {
         self.cleared.insert(ip, ());
     }
 
@@ -58,7 +58,7 @@ impl NewIps {
     /// The last Service has released an IP. If the IP was announced, the next Service needs no probe.
     pub(crate) fn released(&mut self, ip: IpAddr) {
         if self.states.remove(&ip).is_none() {
-            self.clear(ip);
+            self.exempt_from_probe(ip);
         }
     }
 

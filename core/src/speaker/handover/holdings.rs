@@ -19,7 +19,8 @@ const SETTLING: Duration = Duration::from_secs(5);
 /// How long a node keeps its rule after it has left a ring. Until its predecessor knows that, packets for other holders still come here.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// The longest interval between two counts. Most connections end soon after a move, so the interval starts at a second and grows.
+/// The longest interval between two counts of this node's open connections.
+/// Most connections end soon after a move, so the interval starts at a second and grows.
 const MAX_COUNT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Reading a large conntrack table takes at most this fraction of the time.
@@ -65,7 +66,7 @@ impl Holdings {
     }
 
     /// Holds all these IPs until the count that began at `started` has ended.
-    pub(super) fn assume(&mut self, started: Instant, ips: BTreeSet<IpAddr>) {
+    pub(super) fn hold_until_counted(&mut self, started: Instant, ips: BTreeSet<IpAddr>) {
         // This process has not announced them, so no connections can be about to come.
         let long_ago = started.checked_sub(SETTLING).unwrap_or(started);
         for ip in ips {

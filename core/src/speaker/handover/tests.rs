@@ -140,7 +140,7 @@ fn only_packets_that_never_arrive_are_evidence_of_a_filter() {
         };
         speaker
             .handover
-            .observe(speaker.now, traffic, &speaker.nodes);
+            .compare_traffic(speaker.now, traffic, &speaker.nodes);
         speaker.handover.why_inactive().cloned()
     };
     for second in 0..60 {
@@ -240,5 +240,5 @@ fn backoff_starts_anew_after_a_success() {
     }
     handover.activate();
     handover.fail(now, Inactive::NoTranslation);
-    assert!(matches!(handover.phase, Phase::Failed(_, at) if at == now + FIRST_RETRY));
+    assert!(matches!(handover.phase, Phase::Failed(_, at) if at == now + MIN_ACTIVATION_BACKOFF));
 }

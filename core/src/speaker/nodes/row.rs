@@ -13,7 +13,7 @@ use ipnet::IpNet;
 use super::checks::{KernelProbe, REPEAT};
 
 /// After a speaker has rejoined, the conflicts with its node need this long to end: the speakers elect again, and the last claims expire.
-const REJOINING: Duration = CONFLICT_TIMEOUT.saturating_add(Duration::from_secs(5));
+const REJOINED_FOR: Duration = CONFLICT_TIMEOUT.saturating_add(Duration::from_secs(5));
 
 /// How long a new node counts as joining. Speakers that start together see different members for a while, and announce the same IPs.
 pub(super) const JOINING: Duration = Duration::from_secs(30);
@@ -252,7 +252,7 @@ impl Row {
     pub(super) fn expire(&mut self, now: Instant, longest_absence: Duration) -> bool {
         let age = self.age(now);
         self.joining_until.take_if(|until| *until <= now);
-        if self.speaker == SpeakerState::Rejoined && age >= REJOINING {
+        if self.speaker == SpeakerState::Rejoined && age >= REJOINED_FOR {
             self.speaker = SpeakerState::Member;
         }
         if self.macs_until.take_if(|until| *until <= now).is_some() {

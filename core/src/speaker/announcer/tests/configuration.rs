@@ -237,3 +237,23 @@ fn settings_change_layer2() {
         assert_eq!(host.refresh_interval, Some(Duration::from_secs(seconds)));
     }
 }
+
+#[test]
+fn heartbeats_are_off_if_no_failover_follows_from_them() {
+    const ROUTED: &str = "address-pools: [{name: far, protocol: bgp, addresses: [10.0.9.0/24]}]";
+    const NO_DEAD_NODES: &str = "failover: {dead-nodes: false}";
+    for (pools, settings, expected) in [
+        (ROUTED, NO_DEAD_NODES, false),
+        (ROUTED, "", true),
+        (POOLS, NO_DEAD_NODES, true),
+    ] {
+        let source = ConfigSource {
+            settings: Some(settings.into()),
+            ..config_map(Some(pools))
+        };
+        let mut host = Host::new("a");
+        host.handle(Event::Change(Change::Config(source.into())));
+        let metadata = host.speaker.metadata(host.now).unwrap();
+        assert_eq!(metadata.fast_detection, expected, "{pools} {settings}");
+    }
+}

@@ -1,0 +1,217 @@
+//! `ferrolb preflight`: what would change if FerroLB replaced the load balancer of a cluster.
+
+use std::fmt::Write as _;
+use std::io::{self, Write};
+
+use ferrolb_core::reason::{Description, MANUAL, REMOVE_EXCLUDE_LABEL};
+
+use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
+use crate::commands::shared::cluster::other_load_balancers::possible_competitors;
+use crate::commands::shared::cluster::{Cluster, Component, Finding, object, text_or};
+use crate::kubernetes::{DaemonSet, Observer};
+
+mod architectures;
+mod first_installation;
+mod kernels;
+mod nodes;
+
+pub use first_installation::FirstInstallation;
+
+const READY: &str = "Ready to use FerroLB";
+
+/// From this minor version of Kubernetes on, admission policies limit the permissions that `dead-nodes.yaml` grants.
+const ADMISSION_POLICIES_SINCE: u32 = 30;
+
+/// The permissions that the controller needs to take the pods of a dead node out of their Services, and how long that takes without each.
+const TO_MARK_PODS: [(&str, &str, &str); 3] = [
+    ("patch", "pods/status", "40 s or more"),
+    ("watch", "endpointslices.discovery.k8s.io", "40 s or more"),
+    (
+        "patch",
+        "endpointslices.discovery.k8s.io",
+        "about 15 s if that node ran the leading kube-controller-manager",
+    ),
+];
+
+/// # Errors
+/// There is no connection, or the output is closed.
+pub fn run(options: &ClusterOptions, out: &mut dyn Write) -> anyhow::Result<bool> {
+    block_on(async {
+        let mut observer = options.connect().await?;
+        if options.finds_nothing(&mut observer).await? {
+            return Ok(FirstInstallation::read(&observer).await?.write(out)?);
+        }
+        Ok(Preflight::read(&observer).await?.write(out)?)
+    })
+}
+
+/// A cluster, plus the information that is only read before an installation.
+pub struct Preflight {
+    cluster: Cluster,
+    kubernetes: String,
+    /// Lines about the speakers' nodes, connection handover and failover.
+    outlook: String,
+}
+
+impl Preflight {
+    /// # Errors
+    /// The API server does not respond, or rejects a request.
+    pub async fn read(observer: &Observer) -> anyhow::Result<Self> {
+        let mut cluster = Cluster::read_as(observer, None, true).await?;
+        let kubernetes = observer.version().await?;
+        let daemon_sets = observer.daemon_sets().await?;
+        let mut problems = cluster.excluded_nodes();
+        problems.extend(cluster.missing_permissions(observer).await?);
+        problems.extend(possible_competitors(&daemon_sets));
+        let daemon_set = daemon_sets.iter().find(|daemon_set| {
+            daemon_set.has_speaker && daemon_set.reference.key.namespace() == cluster.namespace
+        });
+        problems.extend(daemon_set.and_then(|speakers| cluster.reapplied_manifest(speakers)));
+        let speakers = cluster
+            .speakers()
+            .map(|speaker| &*speaker.pod.node)
+            .collect();
+        let architecture = daemon_set.and_then(|speakers| speakers.architecture.as_deref());
+        let (mut outlook, of_nodes) = nodes::outlook(observer, &speakers, architecture).await?;
+        problems.extend(of_nodes);
+        let (handover, rejection) = cluster.handover_outlook(observer).await?;
+        outlook.push_str(&handover);
+        match cluster.slow_failover(observer).await? {
+            Some(_) if !has_admission_policies(&kubernetes) => writeln!(
+                outlook,
+                "dead nodes      their pods get connections for 40 s or more, as with MetalLB. From Kubernetes 1.{ADMISSION_POLICIES_SINCE} on, \
+                 manifests/dead-nodes.yaml prevents that; for earlier releases, see {MANUAL}/security.md#permission-to-mark-pods"
+            )?,
+            finding => problems.extend(finding),
+        }
+        problems.extend(cluster.pod_security(observer).await?);
+        problems.extend(rejection);
+        cluster.findings.extend(problems);
+        Ok(Self {
+            cluster,
+            kubernetes,
+            outlook,
+        })
+    }
+
+    /// Writes the result. Returns whether nothing blocks the installation.
+    ///
+    /// # Errors
+    /// The output is closed.
+    pub fn write(&self, out: &mut dyn Write) -> io::Result<bool> {
+        let cluster = &self.cluster;
+        let assigned = cluster.services.values();
+        let assigned = assigned.filter(|service| !service.ingress.is_empty());
+        let changed: Vec<_> = cluster
+            .changes
+            .iter()
+            .filter_map(|write| Some((write, cluster.services.get(&write.key)?)))
+            .filter(|(_, service)| !service.ingress.is_empty())
+            .collect();
+        let count = assigned.count();
+        writeln!(
+            out,
+            "{} on Kubernetes {}: {} of {count} Services keep their addresses",
+            cluster.program(),
+            self.kubernetes,
+            count - changed.len().min(count),
+        )?;
+        for (write, service) in &changed {
+            let addresses: Vec<String> = write.addresses.iter().map(ToString::to_string).collect();
+            let new = text_or(addresses.join(" and "), "no address");
+            let old = service.ingress.join(" and ");
+            writeln!(out, "  {}: {old} -> {new}", write.key)?;
+        }
+        out.write_all(self.outlook.as_bytes())?;
+        cluster.report().write(out)?;
+        let is_ready = changed.is_empty() && !cluster.has_errors();
+        if is_ready {
+            writeln!(out, "{READY}")?;
+        }
+        Ok(is_ready)
+    }
+}
+
+/// `version` is that of Kubernetes, such as `1.29.15+k3s1`.
+fn has_admission_policies(version: &str) -> bool {
+    let minor = version
+        .split('.')
+        .nth(1)
+        .and_then(|minor| minor.parse::<u32>().ok());
+    minor.is_none_or(|minor| minor >= ADMISSION_POLICIES_SINCE)
+}
+
+impl Cluster {
+    /// The first permission that the controller lacks to take the pods of a dead node out of their Services.
+    ///
+    /// # Manual: `slow-failover` (installation)
+    /// Cause: `ferrolb preflight` found that the controller has no permission to mark the pods of a dead node NotReady or to update their
+    /// EndpointSlices, as is the case with MetalLB's RBAC. Before Kubernetes 1.30, this is a note instead of a warning
+    ///
+    /// Fix: apply `manifests/dead-nodes.yaml` ([dead nodes](dead-nodes.md))
+    async fn slow_failover(&self, observer: &Observer) -> anyhow::Result<Option<Finding>> {
+        let config = self.controller.config();
+        // Only memberlist tells that a node is dead.
+        let is_wanted =
+            config.is_none_or(|config| config.settings.dead_nodes) && !self.lacks_memberlist();
+        let Some(Component { pod, .. }) = self.controllers().next().filter(|_| is_wanted) else {
+            return Ok(None);
+        };
+        for (verb, resource, outage) in TO_MARK_PODS {
+            if !observer
+                .is_permitted(&pod.account, verb, resource, None)
+                .await?
+            {
+                let description = Description::warning(
+                    "slow-failover",
+                    format!(
+                        "cannot {verb} {resource}, so connections to the pods of a dead node fail for {outage}"
+                    ),
+                    "apply manifests/dead-nodes.yaml",
+                );
+                let about = object("ServiceAccount", &self.namespace, &pod.account);
+                return Ok(Some(Finding::new(about, description)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// k3s applies the files of its manifests folder at each start, which would undo a replacement with kubectl.
+    ///
+    /// # Manual: `reapplied-manifest` (installation)
+    /// Cause: `ferrolb preflight` found that MetalLB comes from the manifests folder of k3s, which k3s applies at each start
+    ///
+    /// Fix: replace the file in `/var/lib/rancher/k3s/server/manifests` on every server
+    fn reapplied_manifest(&self, speakers: &DaemonSet) -> Option<Finding> {
+        let addon = speakers.addon.as_ref()?;
+        let description = Description::warning(
+            "reapplied-manifest",
+            format!(
+                "k3s applies {addon}.yaml from its manifests folder at each start, which would restore MetalLB"
+            ),
+            "replace that file in /var/lib/rancher/k3s/server/manifests on every server, instead of using kubectl",
+        );
+        let runs_metallb = self.speakers().any(Component::is_metallb);
+        runs_metallb.then(|| Finding::new(speakers.reference.clone(), description))
+    }
+
+    /// The nodes that announce no Service because of their label.
+    ///
+    /// # Manual: `excluded-node` (installation)
+    /// Cause: `ferrolb preflight` found a node that announces nothing, because it has the label
+    /// `node.kubernetes.io/exclude-from-external-load-balancers`
+    ///
+    /// Fix: remove the label, or set `--ignore-exclude-lb`
+    fn excluded_nodes(&self) -> Vec<Finding> {
+        let description = Description::warning(
+            "excluded-node",
+            "its label excludes it from load balancers, so it announces nothing",
+            REMOVE_EXCLUDE_LABEL,
+        );
+        self.replay
+            .iter()
+            .flat_map(|replay| replay.excluded_nodes(self.services.keys()))
+            .map(|node| Finding::new(object("Node", "", &node), description.clone()))
+            .collect()
+    }
+}

@@ -1,0 +1,91 @@
+//! A problem as the commands show it, whether a component has reported it or a command has found it.
+
+use std::io::{self, Write};
+
+use ferrolb_core::reason::{Description, Problem, Severity};
+use ferrolb_core::view::{ObjectReference, RESOURCE_KINDS};
+use serde_json::{Value, json};
+
+use super::object;
+use crate::telemetry::state::ProblemReport;
+
+/// Problems that often follow from another one.
+const CONSEQUENCES: [&str; 2] = ["address-conflict", "address-outside-pools"];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Finding {
+    pub(crate) about: ObjectReference,
+    /// The problem code. It is not a static string, because a component of a later release can report unknown codes.
+    pub(crate) code: String,
+    pub(crate) severity: Severity,
+    pub(crate) text: String,
+    pub(crate) fix: String,
+    /// See [`ProblemReport::subject`].
+    pub(crate) subject: String,
+}
+
+impl From<Problem> for Finding {
+    fn from(Problem { about, reason }: Problem) -> Self {
+        Self {
+            subject: reason.subject(),
+            ..Self::new(about, reason.describe())
+        }
+    }
+}
+
+impl Finding {
+    pub(crate) fn new(about: ObjectReference, description: Description) -> Self {
+        Self {
+            about,
+            code: description.code.to_owned(),
+            severity: description.severity,
+            text: description.message,
+            fix: description.advice,
+            subject: String::new(),
+        }
+    }
+
+    /// Converts a component's report. Returns `None` for a kind of object about which no component of this release reports problems.
+    pub(super) fn reported(report: &ProblemReport) -> Option<Self> {
+        let kind = ["Service", "Node", "ConfigMap"]
+            .into_iter()
+            .chain(RESOURCE_KINDS)
+            .find(|kind| *kind == report.object.kind)?;
+        Some(Self {
+            about: object(kind, &report.object.namespace, &report.object.name),
+            code: report.code.clone(),
+            severity: report.severity,
+            text: report.message.clone(),
+            fix: report.fix.clone(),
+            subject: report.subject.clone(),
+        })
+    }
+
+    pub(crate) fn is_error(&self) -> bool {
+        self.severity == Severity::Error
+    }
+
+    /// The sort key: errors before warnings, causes before consequences.
+    pub(crate) fn weight(&self) -> (Severity, bool) {
+        (self.severity, CONSEQUENCES.contains(&&*self.code))
+    }
+
+    pub(crate) fn write(&self, out: &mut dyn Write, objects: &str) -> io::Result<()> {
+        let severity = self.severity.name();
+        writeln!(out, "{severity}[{}] {objects}: {}", self.code, self.text)?;
+        if !self.fix.is_empty() {
+            writeln!(out, "  fix: {}", self.fix)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn to_json(&self, objects: &[&ObjectReference]) -> Value {
+        json!({
+            "code": self.code,
+            "severity": self.severity.name(),
+            "objects": objects.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "message": self.text,
+            "fix": self.fix,
+        })
+    }
+}

@@ -1,0 +1,185 @@
+//! Finds the configuration in files, in every form in which people keep it: the ConfigMap or its text, Helm values, also inside the
+//! objects of GitOps tools, Kubespray's variables, and custom resources.
+//! This list is closed: for any other form, `unchecked` advises to check the rendered output.
+//!
+//! `ferrolb check`, `migrate` and `standalone` read an [`Input`], or the inputs of a [`repository`], and then ask for its [`Contents`].
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::Arc;
+
+use ferrolb_compat::yaml::resolve::{ScalarValue, resolve};
+use ferrolb_compat::yaml::{NodeRef, NodeValue, Style};
+use ferrolb_core::config::error::Diagnostic;
+use serde_json::Value;
+
+mod causes;
+mod chart;
+mod config_map;
+mod contents;
+mod disk;
+mod file;
+mod formats;
+mod helm;
+mod kinds;
+mod kubespray;
+pub mod repository;
+mod source;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod unchecked;
+
+pub use causes::Causes;
+pub use contents::{Contents, NO_CONFIG};
+use disk::{SIZE_LIMIT, manifests, read_text};
+pub use file::File;
+pub use source::{Checked, Source};
+pub use unchecked::{NOT_CHECKED, PIPE_TO_CHECK};
+
+/// The configuration's own fields.
+const SECTIONS: [&str; 4] = ["address-pools", "peers", "bgp-communities", "bfd-profiles"];
+/// Written by `kubectl apply`: the object as text.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+const STDIN: &str = "<stdin>";
+
+/// One file, or several that belong together.
+#[derive(Debug)]
+pub struct Input {
+    /// The path, or `<stdin>`.
+    pub name: String,
+    files: Vec<Arc<File>>,
+    pub is_folder: bool,
+    /// The names of the ConfigMaps that workloads or Helm values select, also in files around this input.
+    selected: Arc<BTreeSet<String>>,
+}
+
+/// An error or a warning, and the name of its file.
+pub type Problem<'i> = (&'i str, Diagnostic);
+
+impl Input {
+    /// Reads a file, the manifests in a folder without its subfolders, or standard input (`-`).
+    ///
+    /// # Errors
+    /// A file cannot be read, or is not text.
+    pub fn read(path: &Path, stdin: &mut dyn Read) -> io::Result<Self> {
+        let mut left = SIZE_LIMIT;
+        let is_folder = path.is_dir();
+        let name = match path.to_str() {
+            Some("-") => STDIN.to_owned(),
+            _ => path.display().to_string(),
+        };
+        let mut read = |path: &Path, name: &str| -> io::Result<Arc<File>> {
+            let text = match name {
+                STDIN => read_text(stdin, &mut left),
+                _ => read_text(&mut fs::File::open(path)?, &mut left),
+            };
+            Ok(Arc::new(File::new(name.to_owned(), text?)))
+        };
+        let files: Vec<Arc<File>> = if is_folder {
+            let files = manifests(path)?.into_iter().map(|path| {
+                let name = path.display().to_string();
+                let file = read(&path, &name);
+                file.map_err(|error| io::Error::other(format!("{name}: {error}")))
+            });
+            files.collect::<io::Result<_>>()?
+        } else {
+            vec![read(path, &name)?]
+        };
+        let mut selected: BTreeSet<String> = files
+            .iter()
+            .flat_map(|file| config_map::selected_names(&file.text))
+            .collect();
+        if path.is_file() && files.iter().any(|file| config_map::has_other_name(file)) {
+            let neighbours = disk::texts_beside(path);
+            selected.extend(neighbours.flat_map(|text| config_map::selected_names(&text)));
+        }
+        Ok(Self {
+            name,
+            files,
+            is_folder,
+            selected: Arc::new(selected),
+        })
+    }
+
+    /// The Kubernetes objects in all files, and documents that are something else.
+    pub fn objects(&self) -> impl Iterator<Item = (&File, NodeRef<'_>)> {
+        self.files()
+            .flat_map(|file| file.objects().map(move |object| (file, object)))
+    }
+
+    pub fn files(&self) -> impl Iterator<Item = &File> {
+        self.files.iter().map(Arc::as_ref)
+    }
+
+    /// Remarks on how the files were read. They are neither errors nor warnings.
+    pub fn notes(&self) -> impl Iterator<Item = Problem<'_>> {
+        self.files()
+            .flat_map(|file| file.notes.iter().map(|note| (&*file.name, note.clone())))
+    }
+
+    /// All objects of a kind, and the objects that have no kind.
+    ///
+    /// # Errors
+    /// A file is not valid YAML.
+    pub fn values(&self, kind: &str) -> Result<Vec<Value>, Vec<String>> {
+        let foreign = self
+            .files()
+            .filter_map(|file| Some((&*file.name, file.foreign.clone()?)));
+        let errors = self.messages(self.syntax_errors().chain(foreign));
+        if !errors.is_empty() {
+            return Err(errors);
+        }
+        let objects = self.objects();
+        let objects = objects.filter(|(_, object)| [kind, ""].contains(&object.text(&["kind"])));
+        Ok(objects.map(|(_, object)| to_value(object)).collect())
+    }
+
+    fn syntax_errors(&self) -> impl Iterator<Item = Problem<'_>> {
+        // In a folder, a file with a syntax error can be a template for something else.
+        let is_relevant = |file: &&File| {
+            !self.is_folder
+                || formats::has_configuration(&file.text)
+                || !file.is_incidental && file.text.contains("metallb") && !file.text.contains("{{")
+        };
+        self.files()
+            .filter(|file| file.syntax_error.is_some())
+            .filter(is_relevant)
+            .filter_map(|file| Some((&*file.name, file.syntax_error.clone()?)))
+    }
+
+    /// The errors as texts, for commands that cannot go on after one.
+    pub fn messages<'i>(&self, errors: impl IntoIterator<Item = Problem<'i>>) -> Vec<String> {
+        let mut causes = Causes::new(self);
+        errors
+            .into_iter()
+            .filter_map(|(file, error)| Some(format!("{file}: {}", causes.explain(file, error)?)))
+            .collect()
+    }
+}
+
+/// The JSON value that Kubernetes and Helm read.
+pub(crate) fn to_value(node: NodeRef<'_>) -> Value {
+    match node.document.node(node.id).map(|node| &node.content) {
+        Some(NodeValue::Scalar(text, Style::Plain)) => match resolve(text) {
+            ScalarValue::Null => Value::Null,
+            ScalarValue::Bool(value) => value.into(),
+            ScalarValue::Number(_) if text.contains('.') => text
+                .parse::<f64>()
+                .map_or_else(|_| (&**text).into(), Value::from),
+            ScalarValue::Number(number) => match i64::try_from(number) {
+                Ok(number) => number.into(),
+                Err(_) => (&**text).into(),
+            },
+            ScalarValue::Text => (&**text).into(),
+        },
+        Some(NodeValue::Scalar(text, _)) => (&**text).into(),
+        Some(NodeValue::Sequence(_)) => node.items().map(to_value).collect(),
+        _ => node
+            .pairs()
+            .map(|(key, value)| (key.to_owned(), to_value(value)))
+            .collect(),
+    }
+}

@@ -1,0 +1,168 @@
+//! Values of MetalLB's and FerroLB's charts, which have the same names.
+
+use std::sync::LazyLock;
+
+use ferrolb_compat::yaml::Position;
+use ferrolb_compat::yaml::decode::similar;
+use ferrolb_core::config::error::Diagnostic;
+use serde_json::Value;
+
+use super::tree::Tree;
+use super::{File, Input, Problem};
+
+/// The Helm value that holds the configuration.
+pub(super) const INLINE: &str = "configInline";
+
+static DEFAULTS: LazyLock<Value> = LazyLock::new(|| {
+    let text = include_str!("../../../../charts/ferrolb/values.yaml");
+    serde_yaml::from_str(text).unwrap_or_default()
+});
+
+/// The values of MetalLB's charts 0.12 to 0.16 that FerroLB's chart accepts and does not need.
+const UNUSED: [&str; 26] = [
+    "controller.command",
+    "controller.tlsCipherSuites",
+    "controller.tlsMinVersion",
+    "controller.webhookMode",
+    "crds.validationFailurePolicy",
+    "enabled",
+    "frrk8s.enabled",
+    "global",
+    "prometheus.controllerMetricsTLSSecret",
+    "prometheus.rbacProxy",
+    "prometheus.serviceMonitor.controller.tlsConfig",
+    "prometheus.serviceMonitor.speaker.tlsConfig",
+    "prometheus.speakerMetricsTLSSecret",
+    "speaker.bgpDebounceTimeout",
+    "speaker.command",
+    "speaker.frr.image",
+    "speaker.frr.logLevel",
+    "speaker.frr.resources",
+    "speaker.frr.secureMetricsPort",
+    "speaker.initContainers",
+    "speaker.memberlist.mlSecretKeyPath",
+    "speaker.reloader",
+    "speaker.secretValue",
+    "speaker.startupProbe",
+    "tls",
+    // The values of the subchart. Only `frrk8s.enabled` turns it on or off.
+    "frr-k8s",
+];
+
+/// Flags of controller and speaker that users mistake for Helm values, and the values that set those flags.
+const FLAGS: [(&str, &str); 6] = [
+    ("gratuitous-arp-interval", "speaker.gratuitousARPInterval"),
+    ("ignore-exclude-lb", "speaker.ignoreExcludeLB"),
+    ("lb-class", "loadBalancerClass"),
+    ("log-level", "speaker.logLevel"),
+    ("ml-bindport", "speaker.memberlist.mlBindPort"),
+    ("watch-services-without-class", "watchServicesWithoutClass"),
+];
+
+/// The charts for MetalLB. They have different values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Publisher {
+    MetalLb,
+    Bitnami,
+    /// Helm's former repository `stable`.
+    Stable,
+}
+
+/// Words in the addresses of the charts and their images.
+const PUBLISHERS: [(&str, Publisher); 5] = [
+    ("bitnami", Publisher::Bitnami),
+    ("charts.helm.sh", Publisher::Stable),
+    ("kubernetes-charts", Publisher::Stable),
+    ("stable/metallb", Publisher::Stable),
+    ("metallb.github.io", Publisher::MetalLb),
+];
+
+impl File {
+    /// Whose chart the file is for, if the file says so.
+    pub(super) fn publisher(&self) -> Option<Publisher> {
+        *self.publisher.get_or_init(|| {
+            let found = PUBLISHERS.iter().find(|(word, _)| self.text.contains(word));
+            found.map(|(_, publisher)| *publisher)
+        })
+    }
+}
+
+/// Whether a mapping without `configInline` has values of MetalLB's chart. Many other charts also have the key `controller`.
+pub(super) fn are_values(values: &Tree<'_>, names_metallb: bool, input: &Input) -> bool {
+    let has_mapping = |key: &str| {
+        values
+            .get(key)
+            .is_some_and(|value| !value.pairs().is_empty())
+    };
+    has_mapping("speaker")
+        || (has_mapping("controller") || values.get("existingConfigMap").is_some())
+            && (names_metallb || !input.is_folder && unknown(values).is_empty())
+}
+
+/// The value `settings`, if these are values of FerroLB's chart without pools. Other charts and programs also have this key.
+pub(super) fn settings<'v, 'i>(
+    values: &'v Tree<'i>,
+    names_metallb: bool,
+    input: &Input,
+) -> Option<&'v Tree<'i>> {
+    let mapping = |key| values.get(key).filter(|value| !value.pairs().is_empty());
+    let settings = mapping("settings")?;
+    let is_ours = are_values(values, names_metallb, input)
+        || (names_metallb || !input.is_folder) && unknown(values).is_empty();
+    (is_ours && mapping(INLINE).is_none()).then_some(settings)
+}
+
+/// Finds values that neither MetalLB's nor FerroLB's chart has, and that Helm therefore ignores.
+///
+/// A repository may use another chart. Unless the file names MetalLB's own, only names that look misspelt are reported there.
+pub(super) fn unknown_values<'i>(values: &Tree<'i>, input: &Input) -> Vec<Problem<'i>> {
+    let file = values.origin.file;
+    // The top-level values beside a `Chart.yaml` are those of that chart.
+    if file.is_beside_chart && values.origin.position.column == 1 {
+        return Vec::new();
+    }
+    let mut found = unknown(values);
+    match file.publisher() {
+        Some(Publisher::Bitnami | Publisher::Stable) => found.clear(),
+        None if input.is_folder => found.retain(|(_, warning)| warning.help.is_some()),
+        Some(Publisher::MetalLb) | None => {}
+    }
+    found
+}
+
+fn unknown<'i>(values: &Tree<'i>) -> Vec<Problem<'i>> {
+    let mut found = Vec::new();
+    compare("", values, &DEFAULTS, &mut found);
+    found
+}
+
+/// `prefix` is the path of `values`.
+fn compare<'i>(prefix: &str, values: &Tree<'i>, defaults: &Value, found: &mut Vec<Problem<'i>>) {
+    let Some(known) = defaults.as_object().filter(|known| !known.is_empty()) else {
+        return;
+    };
+    for (key, value) in values.pairs() {
+        let key = key.text();
+        let path = format!("{prefix}{key}");
+        // By convention, such keys only hold anchors.
+        let is_anchor = key == "<<" || key.starts_with(['_', '.']) || key.starts_with("x-");
+        let is_switch_of_subchart = path == "frr-k8s" && value.get("enabled").is_some();
+        match known.get(key) {
+            Some(defaults) => compare(&format!("{path}."), value, defaults, found),
+            None if is_anchor || UNUSED.contains(&&*path) && !is_switch_of_subchart => {}
+            None => {
+                let message = format!("MetalLB's and FerroLB's charts have no value {key:?}");
+                let mut warning =
+                    Diagnostic::new("unknown-field", path, Position::default(), message);
+                let flag = FLAGS
+                    .iter()
+                    .find(|(flag, _)| *flag == key.trim_start_matches('-'));
+                let meant = flag
+                    .map(|(_, value)| *value)
+                    .or_else(|| similar(key, &mut known.keys().map(String::as_str)));
+                warning.help = meant.map(|name| format!("did you mean `{name}`?"));
+                found.push(value.origin.problem(warning));
+            }
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! One file, parsed as YAML.
+
+use std::collections::HashSet;
+use std::path::Path;
+use std::sync::{LazyLock, OnceLock};
+
+use ferrolb_compat::names::CONFIG_KEY;
+use ferrolb_compat::yaml::{Document, NodeRef, invisible};
+use ferrolb_core::config::error::Diagnostic;
+use regex::Regex;
+
+use super::chart::Publisher;
+use super::disk::{is_kustomization, is_manifest};
+use super::{SECTIONS, STDIN, formats, unchecked};
+
+#[derive(Debug, Default)]
+pub struct File {
+    pub name: String,
+    /// Of a file in another language, only the YAML in it.
+    pub text: String,
+    pub(super) documents: Vec<Document>,
+    pub(super) syntax_error: Option<Diagnostic>,
+    /// Why the file or a part of it is not read, if it is a template or in another language.
+    pub(super) foreign: Option<Diagnostic>,
+    /// Whether the documents were taken out of a file in another language.
+    pub(super) is_embedded: bool,
+    /// Whether neither the file nor its folder has a configuration. Most of its objects belong to other applications.
+    pub(super) is_incidental: bool,
+    /// Whether the folder of the file is a Helm chart.
+    pub(super) is_beside_chart: bool,
+    /// Where the values of replaced variables come from.
+    pub(super) notes: Vec<Diagnostic>,
+    /// See [`File::publisher`].
+    pub(super) publisher: OnceLock<Option<Publisher>>,
+    line_starts: OnceLock<Vec<usize>>,
+}
+
+impl File {
+    /// `name` is the path as the user has written it, or `<stdin>`.
+    pub(super) fn new(name: String, text: String) -> Self {
+        let mut file = Self::parse(name, text);
+        if (!file.is_yaml() || formats::is_terraform(&file.text))
+            && let Some(embedded) = formats::embedded(&file.text)
+            && let inner = Self::parse(file.name.clone(), embedded.yaml)
+            && inner.is_yaml()
+        {
+            let has_rest = embedded.has_rest;
+            file = Self {
+                foreign: has_rest.then(|| unchecked::code_outside_blocks(&file.text)),
+                is_embedded: true,
+                ..inner
+            };
+        }
+        let is_meant_as_yaml = file.is_meant_as_yaml();
+        if let Some(warning) = unchecked::foreign(&file.text, file.is_yaml(), is_meant_as_yaml) {
+            (file.documents, file.syntax_error) = (Vec::new(), None);
+            file.foreign = Some(warning);
+        } else if !is_meant_as_yaml {
+            file.syntax_error = None;
+        }
+        let chart = Path::new(&file.name).with_file_name("Chart.yaml");
+        file.is_beside_chart = file.name != STDIN && chart.is_file();
+        file
+    }
+
+    fn parse(name: String, text: String) -> Self {
+        let mut syntax_error = None;
+        let mut documents = Document::parse_all(&text).unwrap_or_else(|error| {
+            // MetalLB does not read more than the first document of the ConfigMap's text.
+            let first = Document::parse(&text).ok();
+            let first = first.filter(|first| {
+                let mut keys = first.root().into_iter().flat_map(NodeRef::pairs);
+                keys.any(|(key, _)| SECTIONS.contains(&key))
+            });
+            if first.is_none() {
+                syntax_error = Some(error);
+            }
+            first.into_iter().collect()
+        });
+        if !text.is_ascii()
+            && formats::has_configuration(&text)
+            && let Some(error) = documents.iter().find_map(invisible::in_keys)
+        {
+            // The structure is not the one that the author sees, so all other messages would mislead.
+            (documents, syntax_error) = (Vec::new(), Some(error));
+        }
+        // The text of a ConfigMap has checks of its own.
+        let mut manifests = documents.iter().filter(|document| {
+            let kind = document.root().map(|root| root.text(&["kind"]));
+            kind.is_some_and(|kind| !kind.is_empty())
+        });
+        syntax_error = syntax_error.or_else(|| manifests.find_map(Document::duplicate_key));
+        Self {
+            name,
+            text,
+            documents,
+            syntax_error,
+            ..Self::default()
+        }
+    }
+
+    /// Whether the text is valid YAML whose documents are mappings or lists. Most prose is a valid scalar.
+    fn is_yaml(&self) -> bool {
+        let is_collection =
+            |root: NodeRef<'_>| root.pairs().next().is_some() || root.items().next().is_some();
+        self.syntax_error.is_none()
+            && self
+                .documents
+                .iter()
+                .filter_map(Document::root)
+                .any(is_collection)
+    }
+
+    /// Whether the name or the first line says that the file is YAML. Only then is a syntax error a mistake, and not another language.
+    fn is_meant_as_yaml(&self) -> bool {
+        static FIRST_LINE: LazyLock<Regex> = LazyLock::new(|| {
+            formats::regex(r"^\s*(---|(apiVersion|kind|address-pools|peers|configInline):)")
+        });
+        let mut lines = formats::code_lines(&self.text).filter(|line| !line.trim().is_empty());
+        self.name == STDIN
+            || is_manifest(self.name.as_ref())
+            || lines.next().is_some_and(|line| FIRST_LINE.is_match(line))
+    }
+
+    /// Whether this is a manifest in which Flux may replace variables.
+    pub fn has_variables(&self) -> bool {
+        is_manifest(self.name.as_ref()) && !self.is_embedded && self.text.contains("${")
+    }
+
+    pub(super) fn is_kustomization(&self) -> bool {
+        is_kustomization(self.name.as_ref())
+    }
+
+    /// The line with this number, which starts at 1.
+    pub(super) fn line(&self, number: usize) -> Option<&str> {
+        let starts = self.line_starts.get_or_init(|| {
+            let ends = self.text.match_indices('\n').map(|(offset, _)| offset + 1);
+            std::iter::once(0).chain(ends).collect()
+        });
+        let start = *starts.get(number.checked_sub(1)?)?;
+        let end = starts.get(number).copied().unwrap_or(self.text.len());
+        Some(self.text[start..end].trim_end_matches(['\r', '\n']))
+    }
+
+    /// The documents, and the items of lists.
+    pub(super) fn top_level_objects(&self) -> impl Iterator<Item = NodeRef<'_>> {
+        self.documents.iter().flat_map(Document::objects)
+    }
+
+    /// The top-level objects, and MetalLB's objects at any depth, as in an Ansible task or a chart's `extraObjects`.
+    pub(super) fn objects(&self) -> impl Iterator<Item = NodeRef<'_>> {
+        let matters = |object: &NodeRef<'_>| {
+            !self.is_incidental
+                || object.text(&["spec", "type"]) == "LoadBalancer"
+                    && object.text(&["kind"]) == "Service"
+                || object.text(&["type"]) == "kubernetes.io/basic-auth"
+        };
+        let may_have_nested = self.text.contains("metallb.io/") || self.text.contains(SECTIONS[0]);
+        let of_document = move |document| {
+            let mut objects = Document::objects(document);
+            if may_have_nested {
+                let known = objects.iter().copied().chain(document.root());
+                let known: HashSet<_> = known.map(|object| object.id).collect();
+                objects.extend(
+                    document
+                        .mappings()
+                        .filter(|node| !known.contains(&node.id))
+                        .filter(is_metallb_object),
+                );
+            }
+            objects
+        };
+        self.documents.iter().flat_map(of_document).filter(matters)
+    }
+
+    /// Whether the file has Kubernetes objects, or may have some if there is a syntax error.
+    pub fn has_objects(&self) -> bool {
+        self.syntax_error.is_some()
+            || self.foreign.is_some()
+            || self
+                .objects()
+                .any(|object| !object.text(&["kind"]).is_empty())
+    }
+}
+
+fn is_metallb_object(node: &NodeRef<'_>) -> bool {
+    let is_ours = match node.text(&["kind"]) {
+        "ConfigMap" => node.text(&["data", CONFIG_KEY]).contains(SECTIONS[0]),
+        _ => node.text(&["apiVersion"]).starts_with("metallb.io/"),
+    };
+    // A reference to an object, such as an owner, has no `metadata`.
+    is_ours && node.get(&["metadata"]).is_some()
+}

@@ -1,0 +1,380 @@
+//! Reads a folder with its subfolders, and sorts the files into separate configurations, for `ferrolb check` and `ferrolb migrate`.
+//!
+//! A repository can hold several clusters or overlays. What belongs together is decided in this order:
+//!
+//! 1. the files that one `kustomization.yaml` includes, if no other one includes that
+//! 2. the remaining files of one folder
+//! 3. A group with custom resources but no pool joins the nearest groups that have pools, and a k3s HelmChart its HelmChartConfig.
+//! 4. If two files of a group define the same object, they are alternatives, and each is checked with the rest of the group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ferrolb_core::config::error::Diagnostic;
+use ferrolb_core::text::list;
+
+use self::kustomization::Kustomization;
+use self::sets::FileSet;
+use super::disk::{
+    MAX_OTHER_FILE, SIZE_LIMIT, folder_of, is_kustomization, is_manifest, read_text, small_text,
+};
+use super::{File, Input, config_map, formats, kubespray};
+
+mod flux;
+mod kustomization;
+mod sets;
+
+/// Extensions of documentation files, which only quote configurations as examples or describe their fields.
+const DOCUMENTATION: [&str; 7] = [
+    ".md",
+    ".mdx",
+    ".rst",
+    ".adoc",
+    ".txt",
+    ".html",
+    ".schema.json",
+];
+
+/// Files that are checked together.
+#[derive(Debug)]
+pub struct Group {
+    pub input: Input,
+    /// Why the cluster may get something different from what these files say.
+    pub doubt: Option<Diagnostic>,
+    /// Whether patches change the objects, so that an error in them may be a placeholder.
+    pub is_patched: bool,
+}
+
+/// Whether a path stands for other files: a folder, or a kustomization.
+pub fn is_repository(path: &Path) -> bool {
+    path.is_dir() || is_kustomization(path) && Kustomization::read(folder_of(path)).is_some()
+}
+
+/// Reads a file, standard input (`-`), a kustomization, or a folder with its subfolders.
+///
+/// # Errors
+/// A file that may have a configuration cannot be read, or is not text.
+pub fn read(path: &Path, stdin: &mut dyn Read) -> io::Result<Vec<Group>> {
+    if !is_repository(path) {
+        return Ok(vec![Group {
+            input: Input::read(path, stdin)?,
+            doubt: None,
+            is_patched: false,
+        }]);
+    }
+    let (sets, selected) = read_sets(path)?;
+    Ok(into_groups(sets, selected))
+}
+
+/// Reads several paths as parts of one repository. The files among them belong together, like those of one folder.
+///
+/// # Errors
+/// As for [`read`]. The message begins with the path.
+pub fn read_all(paths: &[PathBuf], stdin: &mut dyn Read) -> io::Result<Vec<Group>> {
+    if let [path] = paths {
+        return read(path, stdin).map_err(named(path));
+    }
+    let (mut sets, mut selected) = (Vec::<FileSet>::new(), BTreeSet::new());
+    let (repositories, files): (Vec<_>, Vec<_>) =
+        paths.iter().partition(|path| is_repository(path));
+    for path in repositories {
+        let (mut found, names) = read_sets(path).map_err(named(path))?;
+        // One of the folders may contain another.
+        found.retain(|new| {
+            !sets
+                .iter()
+                .any(|set| set.folder == new.folder && set.files.keys().eq(new.files.keys()))
+        });
+        sets.extend(found);
+        selected.extend(names);
+    }
+    let mut explicit = FileSet {
+        is_explicit: true,
+        ..FileSet::default()
+    };
+    let mut names = Vec::new();
+    for path in files {
+        // Standard input and pipes have no canonical path.
+        let key = path.canonicalize().unwrap_or_else(|_| path.clone());
+        if sets
+            .iter()
+            .chain([&explicit])
+            .any(|set| set.files.contains_key(&key))
+        {
+            continue;
+        }
+        let input = Input::read(path, stdin).map_err(named(path))?;
+        selected.extend(input.selected.iter().cloned());
+        names.push(input.name);
+        explicit
+            .files
+            .extend(input.files.into_iter().map(|file| (key.clone(), file)));
+    }
+    explicit.name = list(&names);
+    sets.push(explicit);
+    sets::attach_parts(&mut sets);
+    Ok(into_groups(sets, selected))
+}
+
+fn into_groups(sets: Vec<FileSet>, selected: BTreeSet<String>) -> Vec<Group> {
+    let selected = Arc::new(selected);
+    sets.into_iter()
+        .flat_map(|set| set.into_groups(&selected))
+        .collect()
+}
+
+/// The files of a folder or a kustomization, and the names for [`Input::selected`].
+fn read_sets(path: &Path) -> io::Result<(Vec<FileSet>, BTreeSet<String>)> {
+    let folder = if path.is_dir() { path } else { folder_of(path) };
+    let root = folder.canonicalize()?;
+    let mut reader = Reader {
+        root: root.clone(),
+        name: folder,
+        left: SIZE_LIMIT,
+        files: BTreeMap::new(),
+        whole_folders: BTreeMap::new(),
+        kustomizations: BTreeMap::new(),
+        selected: BTreeSet::new(),
+    };
+    let sets = if path.is_dir() {
+        reader.walk()?;
+        reader.resolve_variables();
+        let mut sets = reader.kustomized()?;
+        sets.extend(reader.others(&sets));
+        sets::attach_parts(&mut sets);
+        sets
+    } else {
+        vec![reader.follow(root)?]
+    };
+    Ok((sets, reader.selected))
+}
+
+struct Reader<'a> {
+    root: PathBuf,
+    /// The root as the user has written it.
+    name: &'a Path,
+    /// The bytes that remain of [`SIZE_LIMIT`]. Unrelated files do not count.
+    left: u64,
+    /// `None`: the file has nothing to do with a load balancer.
+    files: BTreeMap<PathBuf, Option<Arc<File>>>,
+    /// The results of [`Reader::is_read_whole`].
+    whole_folders: BTreeMap<PathBuf, bool>,
+    /// The kustomizations by their folder.
+    kustomizations: BTreeMap<PathBuf, Kustomization>,
+    /// See [`Input::selected`].
+    selected: BTreeSet<String>,
+}
+
+fn named(path: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::other(format!("{}: {error}", path.display()))
+}
+
+impl Reader<'_> {
+    fn display(&self, path: &Path) -> String {
+        match path.strip_prefix(&self.root) {
+            Ok(below) if below.as_os_str().is_empty() => self.name.display().to_string(),
+            Ok(below) => self.name.join(below).display().to_string(),
+            Err(_) => path.display().to_string(),
+        }
+    }
+
+    fn walk(&mut self) -> io::Result<()> {
+        let (mut folders, mut visited) = (vec![self.root.clone()], BTreeSet::new());
+        while let Some(folder) = folders.pop() {
+            // Symbolic links can form a loop.
+            if !visited.insert(folder.clone()) {
+                continue;
+            }
+            self.read_kustomization(&folder);
+            for entry in fs::read_dir(&folder).map_err(named(&folder))? {
+                let entry = entry?;
+                let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
+                match entry.path().canonicalize() {
+                    // A link such as Nix's `result` can lead to the whole file system.
+                    Ok(path) if !is_hidden && path.is_dir() && path.starts_with(&self.root) => {
+                        folders.push(path)
+                    }
+                    Ok(path) if !is_hidden && path.is_file() => drop(self.file(&entry.path())?),
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn resolve_variables(&mut self) {
+        if !self
+            .files
+            .values()
+            .flatten()
+            .any(|file| file.has_variables())
+        {
+            return;
+        }
+        let manifests = self
+            .files
+            .keys()
+            .filter(|path| is_manifest(path))
+            .filter_map(|path| Some((self.display(path), small_text(path)?)));
+        let variables = flux::Variables::read(manifests);
+        for file in self
+            .files
+            .values_mut()
+            .flatten()
+            .filter(|file| file.has_variables())
+        {
+            if let Some(resolved) = variables.substitute(file) {
+                *file = Arc::new(resolved);
+            }
+        }
+    }
+
+    /// Reads a file once.
+    fn file(&mut self, path: &Path) -> io::Result<Option<Arc<File>>> {
+        if !self.files.contains_key(path) {
+            let file = self.load(path).map_err(named(path))?;
+            self.files.insert(path.to_owned(), file.map(Arc::new));
+        }
+        Ok(self.files[path].clone())
+    }
+
+    /// Whether all manifests of a folder are checked: those of the folder that the user names, and those beside a configuration. The
+    /// verdict on a configuration therefore does not depend on the folder in which the check starts.
+    fn is_read_whole(&mut self, folder: &Path) -> bool {
+        if !self.whole_folders.contains_key(folder) {
+            let manifests = super::manifests(folder).unwrap_or_default();
+            let is_whole = folder == self.root
+                || (manifests.iter().filter_map(|path| small_text(path)))
+                    .any(|text| formats::has_configuration(&text));
+            self.whole_folders.insert(folder.to_owned(), is_whole);
+        }
+        self.whole_folders[folder]
+    }
+
+    fn load(&mut self, path: &Path) -> io::Result<Option<File>> {
+        let name = self.display(path);
+        let lowercase = name.to_lowercase();
+        let is_yaml = is_manifest(path);
+        let is_documentation = |ending: &&str| lowercase.ends_with(ending);
+        if DOCUMENTATION.iter().any(is_documentation)
+            || !is_yaml && fs::metadata(path)?.len() > MAX_OTHER_FILE
+        {
+            return Ok(None);
+        }
+        let is_checked_whole = is_yaml && self.is_read_whole(folder_of(path));
+        let mut left = self.left;
+        let text = match read_text(&mut fs::File::open(path)?, &mut left) {
+            Ok(text) => text,
+            Err(error) if is_yaml => {
+                let text = lossy_text(path)?;
+                let matters = formats::has_configuration(&text)
+                    || is_checked_whole && formats::is_related(&text);
+                return if matters { Err(error) } else { Ok(None) };
+            }
+            Err(_) => return Ok(None),
+        };
+        self.selected.extend(config_map::selected_names(&text));
+        let has_configuration = formats::has_configuration(&text);
+        let is_wanted = if is_kustomization(path) {
+            // A kustomization can hold Helm values or generate the ConfigMap. Its patches are reported as such.
+            let kustomization = self.read_kustomization(folder_of(path));
+            has_configuration && kustomization.is_none_or(|found| !found.has_own_patch)
+        } else {
+            let is_related = lowercase.contains("metallb") || formats::is_related(&text);
+            is_checked_whole || has_configuration || is_yaml && is_related
+        };
+        if !is_wanted || kubespray::is_template(&path.to_string_lossy(), &text) {
+            return Ok(None);
+        }
+        self.left = left;
+        let mut file = File::new(name, text);
+        file.is_incidental = !is_checked_whole && !has_configuration;
+        Ok(Some(file))
+    }
+
+    fn read_kustomization(&mut self, folder: &Path) -> Option<&Kustomization> {
+        if !self.kustomizations.contains_key(folder) {
+            let kustomization = Kustomization::read(folder)?;
+            self.kustomizations.insert(folder.to_owned(), kustomization);
+        }
+        self.kustomizations.get(folder)
+    }
+
+    /// One set for each kustomization that no other one includes.
+    fn kustomized(&mut self) -> io::Result<Vec<FileSet>> {
+        let included: BTreeSet<&PathBuf> = self
+            .kustomizations
+            .values()
+            .flat_map(|found| &found.resources)
+            .collect();
+        let tops: Vec<PathBuf> = self
+            .kustomizations
+            .keys()
+            .filter(|folder| !included.contains(folder))
+            .cloned()
+            .collect();
+        tops.into_iter().map(|top| self.follow(top)).collect()
+    }
+
+    /// The files that the kustomization in a folder uses.
+    fn follow(&mut self, folder: PathBuf) -> io::Result<FileSet> {
+        let top = self.read_kustomization(&folder).map(|top| top.path.clone());
+        let mut set = FileSet {
+            name: self.display(top.as_ref().unwrap_or(&folder)),
+            folder,
+            ..FileSet::default()
+        };
+        let (mut paths, mut seen) = (vec![set.folder.clone()], BTreeSet::new());
+        while let Some(path) = paths.pop() {
+            if !seen.insert(path.clone()) {
+                continue;
+            }
+            if path.is_file() {
+                set.files.extend(self.file(&path)?.map(|file| (path, file)));
+            } else if let Some(kustomization) = self.read_kustomization(&path).cloned() {
+                paths.push(kustomization.path);
+                paths.extend(kustomization.resources);
+                set.is_patched |= kustomization.has_own_patch;
+                for patch in kustomization.patches {
+                    set.is_patched |= self
+                        .file(&patch)?
+                        .is_some_and(|file| formats::has_configuration(&file.text));
+                    set.patches.insert(patch);
+                }
+            }
+        }
+        Ok(set)
+    }
+
+    /// One set for each folder with files that no kustomization uses.
+    fn others(&self, kustomized: &[FileSet]) -> Vec<FileSet> {
+        let used: BTreeSet<&PathBuf> = kustomized
+            .iter()
+            .flat_map(|set| set.files.keys().chain(&set.patches))
+            .collect();
+        let mut sets: BTreeMap<&Path, FileSet> = BTreeMap::new();
+        for (path, file) in &self.files {
+            if let (Some(file), Some(folder), false) = (file, path.parent(), used.contains(path)) {
+                let set = sets.entry(folder).or_insert_with(|| FileSet {
+                    name: self.display(folder),
+                    folder: folder.to_owned(),
+                    ..FileSet::default()
+                });
+                set.files.insert(path.clone(), file.clone());
+            }
+        }
+        sets.into_values().collect()
+    }
+}
+
+/// The beginning of a file that is too large or not UTF-8, to find out whether it matters.
+fn lossy_text(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    fs::File::open(path)?
+        .take(SIZE_LIMIT)
+        .read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}

@@ -1,0 +1,83 @@
+//! Reads which local files a `kustomization.yaml` uses.
+
+use std::path::{Path, PathBuf};
+
+use ferrolb_compat::yaml::{Document, NodeRef};
+use ferrolb_core::view::RESOURCE_KINDS;
+
+use crate::commands::shared::files::chart::INLINE;
+use crate::commands::shared::files::disk::{KUSTOMIZATIONS, small_text};
+use crate::commands::shared::files::{SECTIONS, to_value};
+
+/// What a `kustomization.yaml` refers to on this machine.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Kustomization {
+    pub(super) path: PathBuf,
+    /// Files and folders.
+    pub(super) resources: Vec<PathBuf>,
+    pub(super) patches: Vec<PathBuf>,
+    /// Whether a patch or a replacement in the file itself names a kind or a key of MetalLB.
+    pub(super) has_own_patch: bool,
+}
+
+impl Kustomization {
+    /// Reads the kustomization of a folder, if the folder has a valid one.
+    pub(super) fn read(folder: &Path) -> Option<Self> {
+        let mut paths = KUSTOMIZATIONS.iter().map(|name| folder.join(name));
+        let path = paths.find(|path| path.is_file())?;
+        let document = Document::parse(&small_text(&path)?).ok()?;
+        Some(Self::new(path, folder, document.root()?))
+    }
+
+    fn new(path: PathBuf, folder: &Path, root: NodeRef<'_>) -> Self {
+        let items = |key: &'static str| root.get(&[key]).into_iter().flat_map(NodeRef::items);
+        // Keep only local paths, not URLs.
+        let local = |text: &str| {
+            folder
+                .join(text)
+                .canonicalize()
+                .ok()
+                .filter(|_| !text.is_empty())
+        };
+        let generated = items("configMapGenerator")
+            .filter_map(|generator| generator.get(&["files"]))
+            .flat_map(NodeRef::items)
+            .filter_map(|entry| entry.text(&[]).rsplit('=').next());
+        let values = items("helmCharts").map(|chart| chart.text(&["valuesFile"]));
+        let resources = ["resources", "bases", "components"]
+            .into_iter()
+            .flat_map(items);
+        let patches: Vec<NodeRef<'_>> = [
+            "patches",
+            "patchesStrategicMerge",
+            "patchesJson6902",
+            "replacements",
+        ]
+        .into_iter()
+        .flat_map(items)
+        .collect();
+        let names_our_kind = |patch: NodeRef<'_>| {
+            let text = to_value(patch).to_string();
+            RESOURCE_KINDS
+                .iter()
+                .chain(&[SECTIONS[0], INLINE])
+                .any(|kind| text.contains(kind))
+        };
+        Self {
+            path,
+            resources: resources
+                .map(|entry| entry.text(&[]))
+                .chain(generated)
+                .chain(values)
+                .filter_map(local)
+                .collect(),
+            has_own_patch: patches.iter().copied().any(names_our_kind),
+            patches: patches
+                .iter()
+                .flat_map(|patch| [patch.text(&[]), patch.text(&["path"])])
+                .filter_map(local)
+                .filter(|path| path.is_file())
+                .collect(),
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Sorts the files of a repository into configurations, by the objects that they define.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ferrolb_compat::yaml::Position;
+use ferrolb_core::config::error::Diagnostic;
+use ferrolb_core::view::RESOURCE_KINDS;
+
+use super::Group;
+use crate::commands::shared::files::{File, Input, SECTIONS, unchecked};
+
+/// The files of a kustomization or of a folder.
+#[derive(Debug, Clone, Default)]
+pub(super) struct FileSet {
+    pub(super) name: String,
+    /// The canonical path of the folder. All paths that are used as keys here are canonical.
+    pub(super) folder: PathBuf,
+    pub(super) files: BTreeMap<PathBuf, Arc<File>>,
+    /// Patches are fragments of objects, and cannot be checked by themselves.
+    pub(super) patches: BTreeSet<PathBuf>,
+    pub(super) is_patched: bool,
+    /// Whether the user has named each file, so that none of them is skipped as unrelated.
+    pub(super) is_explicit: bool,
+}
+
+/// The kind and name of each object of a configuration in a file.
+fn definitions(file: &File) -> BTreeSet<(&str, &str)> {
+    file.objects()
+        .filter(|object| {
+            let is_resource = object.text(&["apiVersion"]).starts_with("metallb.io/");
+            is_resource || object.text(&["data", "config"]).contains(SECTIONS[0])
+        })
+        .map(|object| (object.text(&["kind"]), object.text(&["metadata", "name"])))
+        .filter(|(kind, _)| *kind == "ConfigMap" || RESOURCE_KINDS.contains(kind))
+        .collect()
+}
+
+/// Moves the files of each set that has only a part of a configuration into the nearest sets with the main part.
+pub(super) fn attach_parts(sets: &mut Vec<FileSet>) {
+    attach(
+        sets,
+        |set| set.defines("") && !set.defines("ConfigMap"),
+        |set| set.defines("AddressPool"),
+    );
+    // Each HelmChartConfig makes a configuration of its own from the HelmChart.
+    attach(
+        sets,
+        |set| set.has_k3s_object("HelmChart"),
+        |set| set.has_k3s_object("HelmChartConfig"),
+    );
+    sets.retain(|set| !set.files.is_empty() || set.is_patched);
+}
+
+fn attach(
+    sets: &mut [FileSet],
+    is_part: impl Fn(&FileSet) -> bool,
+    is_target: impl Fn(&FileSet) -> bool,
+) {
+    let targets: Vec<usize> = (0..sets.len())
+        .filter(|index| is_target(&sets[*index]))
+        .collect();
+    for index in 0..sets.len() {
+        let set = &sets[index];
+        if targets.is_empty() || targets.contains(&index) || !is_part(set) {
+            continue;
+        }
+        let closeness = |other: &usize| {
+            let pairs = set
+                .folder
+                .components()
+                .zip(sets[*other].folder.components());
+            pairs.take_while(|(one, other)| one == other).count()
+        };
+        let best = targets.iter().map(closeness).max();
+        let nearest: Vec<usize> = targets
+            .iter()
+            .filter(|other| Some(closeness(other)) == best)
+            .copied()
+            .collect();
+        let set = std::mem::take(&mut sets[index]);
+        for other in nearest {
+            sets[other].files.extend(set.files.clone());
+            sets[other].is_patched |= set.is_patched;
+        }
+    }
+}
+
+impl FileSet {
+    /// Whether the set has an object whose kind ends with this text.
+    fn defines(&self, kind: &str) -> bool {
+        let mut objects = self.files.values().flat_map(|file| definitions(file));
+        objects.any(|(found, _)| found.ends_with(kind))
+    }
+
+    /// Whether the set has an object of k3s's Helm controller for MetalLB.
+    fn has_k3s_object(&self, kind: &str) -> bool {
+        let mut objects = self
+            .files
+            .values()
+            .flat_map(|file| file.top_level_objects());
+        objects.any(|object| {
+            object.text(&["kind"]) == kind && object.text(&["metadata", "name"]).contains("metallb")
+        })
+    }
+
+    pub(super) fn into_groups(self, selected: &Arc<BTreeSet<String>>) -> Vec<Group> {
+        let mut definers: BTreeMap<(&str, &str), usize> = BTreeMap::new();
+        for object in self.files.values().flat_map(|file| definitions(file)) {
+            *definers.entry(object).or_default() += 1;
+        }
+        let is_alternative =
+            |file: &Arc<File>| definitions(file).iter().any(|object| definers[object] > 1);
+        let (alternatives, shared): (Vec<_>, Vec<_>) =
+            self.files.values().cloned().partition(is_alternative);
+        let group = |name: &str, files, doubt: Option<Diagnostic>| Group {
+            input: Input {
+                name: name.to_owned(),
+                files,
+                is_folder: !self.is_explicit,
+                selected: selected.clone(),
+            },
+            doubt: self.is_patched.then(unchecked::patches).or(doubt),
+            is_patched: self.is_patched,
+        };
+        if alternatives.is_empty() {
+            return vec![group(&self.name, shared, None)];
+        }
+        let message = "another file defines an object with the same name, so each of them is checked as a separate configuration";
+        let doubt = Diagnostic::new("several-configurations", "", Position::default(), message)
+            .help("if both files are applied to one cluster, rename or remove one of the objects");
+        alternatives
+            .iter()
+            .map(|file| {
+                group(
+                    &file.name,
+                    [std::slice::from_ref(file), &shared].concat(),
+                    Some(doubt.clone()),
+                )
+            })
+            .collect()
+    }
+}

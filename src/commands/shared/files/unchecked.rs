@@ -1,0 +1,218 @@
+//! Every warning about input that has MetalLB's keys and is not checked, with a next step that works for that kind of input.
+
+use std::sync::LazyLock;
+
+use ferrolb_compat::yaml::{Document, NodeRef, Position};
+use ferrolb_core::config::error::Diagnostic;
+use regex::Regex;
+
+use super::causes::Placeholder;
+use super::chart::INLINE;
+use super::formats::{self, regex};
+use super::{File, LAST_APPLIED, SECTIONS, kubespray};
+
+/// The code of every warning about input that was skipped.
+pub const NOT_CHECKED: &str = "not-checked";
+
+/// The end of each command in the advice. `ferrolb migrate` replaces it with its own name.
+pub const PIPE_TO_CHECK: &str = "| ferrolb check";
+
+/// The speakers' DaemonSet says which ConfigMap they read.
+const APPLIED_CONFIG_MAP: &str = "kubectl get -n metallb-system configmaps,daemonsets -o yaml";
+const APPLIED_RESOURCES: &str = "kubectl get -n metallb-system ipaddresspools,l2advertisements,bgpadvertisements,bgppeers,bfdprofiles,communities -o yaml";
+
+const RENDER_CHART: &str = "helm template --dependency-update -n metallb-system . -f VALUES_FILE";
+
+const RENDER_TEMPLATE: &str = "render the template and use the result";
+
+fn not_checked(message: &str, help: &str) -> Diagnostic {
+    Diagnostic::new(NOT_CHECKED, "", Position::default(), message).help(help)
+}
+
+/// The step that works for any kind of file. MetalLB 0.12 has no custom resources, and later releases have no ConfigMap.
+fn from_cluster(text: &str) -> String {
+    let command = if formats::has_new_format(text) && !formats::has_old_format(text) {
+        APPLIED_RESOURCES
+    } else {
+        APPLIED_CONFIG_MAP
+    };
+    format!("use the applied configuration: {command} {PIPE_TO_CHECK}")
+}
+
+fn render_chart() -> String {
+    format!("render the chart in its folder: {RENDER_CHART} {PIPE_TO_CHECK}")
+}
+
+/// Appends the step that works for any configuration, unless the text has only other objects, such as Services.
+fn or_from_cluster(step: &str, text: &str) -> String {
+    if formats::has_configuration(text) {
+        format!("{step}, or {}", from_cluster(text))
+    } else {
+        step.to_owned()
+    }
+}
+
+/// Why a whole file cannot be read, if it is a template or written in another language. A variable alone does not make it a template,
+/// because comments and alert rules have them too: [`Causes`](super::Causes) finds the variables that cause an error.
+pub(super) fn foreign(text: &str, is_yaml: bool, is_meant_as_yaml: bool) -> Option<Diagnostic> {
+    static HELM: LazyLock<Regex> =
+        LazyLock::new(|| regex(r"(?m)^[^#\n]*\{\{[^}]*(\.Values|\.Release|(include|template) )"));
+    static DIRECTIVE: LazyLock<Regex> =
+        LazyLock::new(|| regex(r"(?m)^\s*(\{%|%\{|<%|\{\{-? *(range|if|with|end)\b)"));
+
+    if !formats::has_configuration(text) {
+        None
+    } else if formats::is_terraform(text) {
+        Some(code_outside_blocks(text))
+    } else if HELM.is_match(text) && (is_yaml || is_meant_as_yaml) {
+        let help = or_from_cluster(&render_chart(), text);
+        Some(not_checked("this is a Helm template", &help))
+    } else if DIRECTIVE.is_match(text) {
+        let message = "this is a Jinja, Go or other template";
+        Some(not_checked(
+            message,
+            &or_from_cluster(RENDER_TEMPLATE, text),
+        ))
+    } else if !is_yaml && !is_meant_as_yaml {
+        Some(code_outside_blocks(text))
+    } else {
+        None
+    }
+}
+
+/// For a configuration in a script or a program, unless it is plain YAML in a here-document.
+pub(super) fn code_outside_blocks(text: &str) -> Diagnostic {
+    let message = if formats::is_terraform(text) {
+        "in Terraform files, only plain YAML in a here-document is read"
+    } else {
+        "this file mentions a configuration of MetalLB, but is not YAML"
+    };
+    not_checked(message, &from_cluster(text))
+}
+
+/// For a file in which a tool replaces something before the cluster gets it.
+pub(super) fn placeholder(kind: Placeholder, text: &str) -> Diagnostic {
+    let step = match kind {
+        Placeholder::Encrypted => {
+            let help = format!("decrypt it first: sops -d FILE {PIPE_TO_CHECK}");
+            return not_checked("this file is encrypted", &help);
+        }
+        Placeholder::OfShell => {
+            format!("export the file's variables and run `envsubst < FILE {PIPE_TO_CHECK}`")
+        }
+        Placeholder::OfTemplate => RENDER_TEMPLATE.to_owned(),
+    };
+    not_checked("this line has a variable", &or_from_cluster(&step, text))
+}
+
+pub(super) fn patches() -> Diagnostic {
+    let help =
+        format!("build the kustomization in its folder: kubectl kustomize . {PIPE_TO_CHECK}");
+    not_checked(
+        "patches change the configuration, and were not applied",
+        &help,
+    )
+}
+
+pub(super) fn parameters_and_files() -> Diagnostic {
+    let message = "these Helm parameters change values from other files, and were not applied";
+    not_checked(message, &from_cluster(""))
+}
+
+pub(super) fn inline_text() -> Diagnostic {
+    let message = "configInline is a text here, which only some charts accept";
+    let help = "for MetalLB's and FerroLB's charts, write it as a mapping, without `|` or quotes";
+    not_checked(message, help)
+}
+
+pub(super) fn disabled_in_kubespray() -> Diagnostic {
+    let message = "Kubespray ignores its variables for MetalLB, because metallb_enabled is false";
+    not_checked(message, "set it to true if this cluster uses MetalLB")
+}
+
+pub(super) fn values_of_chart() -> Diagnostic {
+    let message =
+        "these are Helm values of the chart in this folder, whose templates make the configuration";
+    not_checked(message, &render_chart())
+}
+
+pub(super) fn existing_config_map(name: &str) -> Diagnostic {
+    let message = format!("these are Helm values, and the pools are in the ConfigMap {name:?}");
+    let alternative = from_cluster("");
+    let help = format!("name the file or chart that has that ConfigMap, or {alternative}");
+    not_checked(&message, &help)
+}
+
+/// The first value of a mapping that is a part of a configuration, or a text with one.
+fn mention(mapping: NodeRef<'_>) -> Option<NodeRef<'_>> {
+    if kubespray::has_pools(mapping) {
+        let mut pairs = mapping.pairs();
+        let (_, value) =
+            pairs.find(|(key, _)| [kubespray::IP_RANGE, "metallb_config"].contains(key))?;
+        return Some(value);
+    }
+    let has_keys = |value: NodeRef<'_>| formats::has_configuration(value.text(&[]));
+    let (_, value) = mapping.pairs().find(|(key, value)| {
+        *key == SECTIONS[0]
+            || key.contains(INLINE)
+            || *key != LAST_APPLIED && (has_keys(*value) || value.items().any(has_keys))
+    })?;
+    Some(value)
+}
+
+impl File {
+    /// The warning for a YAML file in which nothing was recognised, if the file has MetalLB's keys.
+    pub(super) fn not_understood(&self) -> Option<Diagnostic> {
+        let describes_fields = |document: &&Document| {
+            let kind = document.root().map(|root| root.text(&["kind"]));
+            matches!(
+                kind,
+                Some("CustomResourceDefinition" | "ClusterServiceVersion")
+            )
+        };
+        if !formats::has_configuration(&self.text) {
+            return None;
+        }
+        let node = (self.documents.iter())
+            .filter(|document| !describes_fields(document))
+            .flat_map(Document::mappings)
+            .find_map(mention)?;
+        let warning = if self.is_beside_chart {
+            values_of_chart()
+        } else if self.is_kustomization() {
+            let help = patches().help.unwrap_or_default();
+            not_checked("this kustomization generates the configuration", &help)
+        } else {
+            let message = "this file has keys of MetalLB in a form that is not read";
+            not_checked(message, &from_cluster(&self.text))
+        };
+        Some(Diagnostic {
+            position: node.document.position(node.id),
+            ..warning
+        })
+    }
+
+    /// The warnings about custom resources in a text, which the rest of the file's configuration may depend on.
+    pub(super) fn resources_in_texts(&self) -> impl Iterator<Item = Diagnostic> {
+        let has_resource = |(key, value): &(&str, NodeRef<'_>)| {
+            let mut lines = value.text(&[]).lines();
+            *key != LAST_APPLIED
+                && lines.any(|line| {
+                    line.trim_start_matches([' ', '-'])
+                        .starts_with("apiVersion: metallb.io/")
+                })
+        };
+        self.documents
+            .iter()
+            .flat_map(Document::mappings)
+            .flat_map(NodeRef::pairs)
+            .filter(has_resource)
+            .map(|(_, value)| Diagnostic {
+                position: value.document.position(value.id),
+                ..not_checked(
+                    "custom resources inside a text are not read",
+                    "save that text as a file, and check the file",
+                )
+            })
+    }
+}

@@ -1,0 +1,336 @@
+//! A running cluster, and what each event does to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::api::{Api, NAMESPACE, Snapshot};
+use super::checks::{Format, Model, Source};
+use super::event::{Deletion, Event};
+use super::history::History;
+use super::lan::{Lan, Site};
+use super::objects::{
+    TAKEN_ADDRESSES, create_nodes, create_service, create_service_with, delete, set_drained, spoil,
+    write,
+};
+use super::programs::{Manifest, Programs};
+use super::routine::LocalPod;
+
+/// How long everything must be as it should be.
+const STABLE: u64 = 10;
+
+/// How long it may take until everything works again after the last event.
+const RECOVERY: u64 = 180;
+
+pub(crate) struct Cluster {
+    pub(crate) programs: Programs,
+    pub(crate) model: Model,
+    pub(crate) services: usize,
+    nodes: usize,
+    pub(crate) written_at: Instant,
+    /// The pod of the Service `local`.
+    pub(crate) local_pod: Option<LocalPod>,
+}
+
+impl Cluster {
+    /// The cluster of a history, before its events.
+    pub(crate) async fn start(history: &History, api: &Api) -> Result<Self, String> {
+        create_nodes(api, history.nodes);
+        if history.manifest != Manifest::Metallb {
+            api.put("configmaps", NAMESPACE, TAKEN_ADDRESSES, json!({}));
+        }
+        api.set_definitions(history.manifest == Manifest::Resources);
+        let lan = Lan::new(api.clone(), history.nodes, history.seed);
+        let mut model = Model::default();
+        write(api, history.first, 1);
+        model.set(history.first, Source::Valid(1));
+        let services = 3;
+        for number in 1..=services {
+            create_service(api, number);
+        }
+        let programs = Programs::new(api.clone(), lan, history.manifest, history.nodes);
+        let mut cluster = Self {
+            programs,
+            model,
+            services,
+            nodes: history.nodes,
+            written_at: Instant::now(),
+            local_pod: None,
+        };
+        let started = cluster.recover().await;
+        started.map_err(|error| format!("at the start: {error}"))?;
+        Ok(cluster)
+    }
+
+    pub(crate) async fn wait(&mut self, seconds: u64) {
+        self.programs.run_for(Duration::from_secs(seconds)).await;
+        self.programs.continue_update();
+        let services = self.programs.api.all("services");
+        let ips: BTreeSet<IpAddr> = services
+            .iter()
+            .filter_map(|(_, service)| super::checks::address(service))
+            .collect();
+        self.programs.lan.keep_clients_of(&ips);
+    }
+
+    /// Waits until everything is as it should be, and stays like that.
+    pub(crate) async fn recover(&mut self) -> Result<(), String> {
+        self.programs.api.log(|| "QUIET".to_owned());
+        let mut good = 0;
+        for _ in 0..RECOVERY {
+            self.wait(1).await;
+            good = match self.model.check(&self.programs) {
+                Ok(()) => good + 1,
+                Err(_) => 0,
+            };
+            if good == STABLE {
+                self.programs.check_marks()?;
+                return self.model.check_addresses(&self.programs.api);
+            }
+        }
+        self.model.check(&self.programs)?;
+        Err("it does not stay as it should be".to_owned())
+    }
+
+    fn add_layer2_service(&mut self, requested: Option<IpAddr>) {
+        self.services += 1 + self.services % 2;
+        create_service_with(&self.programs.api, self.services, requested);
+    }
+
+    /// The API server is down for these seconds, and returns with the snapshot, if there is one.
+    pub(crate) async fn restart_api(&mut self, seconds: u64, snapshot: Option<Snapshot>) {
+        let api = self.programs.api.clone();
+        let clients: Vec<String> = self.programs.pods().map(|pod| pod.client.clone()).collect();
+        let set = |is_cut, is_forbidden| {
+            for client in &clients {
+                api.change_faults(client, |faults| {
+                    (faults.is_cut, faults.is_forbidden) = (is_cut, is_forbidden);
+                });
+            }
+        };
+        set(true, false);
+        self.wait(seconds).await;
+        api.compact();
+        if let Some(snapshot) = snapshot {
+            api.restore(snapshot);
+        }
+        set(false, true);
+        self.wait(2).await;
+        set(false, false);
+    }
+
+    pub(crate) async fn play(&mut self, event: &Event) {
+        self.model.may_skip_probes |= !event.keeps_probes_working();
+        let api = self.programs.api.clone();
+        let count = self.programs.controllers.len() + self.programs.speakers.len();
+        let client = |index: usize| {
+            let mut pods = self
+                .programs
+                .controllers
+                .iter()
+                .chain(&self.programs.speakers);
+            pods.nth(index % count).unwrap().client.clone()
+        };
+        match event {
+            Event::Write(format, number) => {
+                self.written_at = Instant::now();
+                write(&api, *format, *number);
+                self.model.set(*format, Source::Valid(*number));
+            }
+            Event::Break(format) => {
+                spoil(&api, *format);
+                self.model.set(*format, Source::Invalid);
+            }
+            // Beside custom resources, it has no effect.
+            Event::Renumber if self.model.format() == Format::Resources => {}
+            Event::Renumber => {
+                write(&api, Format::ConfigMap, 254);
+                api.change("configmaps", NAMESPACE, "config", |map| {
+                    let text = map["data"]["config"].as_str().unwrap();
+                    map["data"]["config"] = json!(text.replace("10.1.0.", "10.4.0."));
+                });
+                self.model.set(Format::ConfigMap, Source::Invalid);
+            }
+            Event::Delete(what) => {
+                delete(&api, *what);
+                self.model.delete(*what);
+            }
+            Event::Replace(what, seconds, meanwhile) => {
+                let deleted = delete(&api, *what);
+                if let Some(meanwhile) = meanwhile {
+                    Box::pin(self.play(meanwhile)).await;
+                }
+                self.wait(*seconds).await;
+                if *what == Deletion::Definitions {
+                    api.set_definitions(true);
+                }
+                for (plural, name, object) in deleted {
+                    api.put(&plural, NAMESPACE, &name, object);
+                }
+            }
+            Event::AddService => {
+                self.services += 1;
+                create_service(&api, self.services);
+            }
+            Event::DeleteService(index) => {
+                // Not the first two, so that there is always one for each protocol.
+                let name = format!("service-{}", 3 + index % (self.services - 2));
+                api.delete("services", "default", &name);
+                api.delete("endpointslices", "default", &name);
+            }
+            Event::Conflict(index, seconds) => {
+                let services = api.all("services");
+                let (_, service) = &services[index % services.len()];
+                let Some(ip) = super::checks::address(service) else {
+                    return;
+                };
+                let set = |is_on: bool, lan: &Lan| {
+                    lan.set_host(ip, is_on);
+                    let entries = [(ip.to_string(), "02:00:00:00:00:01")].into_iter();
+                    let entries: BTreeMap<_, _> = entries.filter(|_| is_on).collect();
+                    if api
+                        .all("configmaps")
+                        .iter()
+                        .any(|(name, _)| name == TAKEN_ADDRESSES)
+                    {
+                        api.change("configmaps", NAMESPACE, TAKEN_ADDRESSES, |map| {
+                            map["data"] = json!(entries)
+                        });
+                    }
+                };
+                set(true, &self.programs.lan);
+                self.wait(*seconds).await;
+                set(false, &self.programs.lan);
+            }
+            Event::Device {
+                ip,
+                is_requested,
+                seconds,
+            } => {
+                self.programs.lan.set_host(*ip, true);
+                self.add_layer2_service(is_requested.then_some(*ip));
+                if let Some(seconds) = seconds {
+                    self.wait(*seconds).await;
+                    self.programs.lan.set_host(*ip, false);
+                }
+            }
+            Event::ProxyArp => {
+                self.programs.lan.set_site(Site {
+                    has_proxy_arp: true,
+                    ..self.programs.lan.site()
+                });
+            }
+            Event::RequestGatewayIp => {
+                let (ip, lan) = (IpAddr::from([10, 1, 0, 17]), &self.programs.lan);
+                lan.set_host(ip, true);
+                lan.set_site(Site {
+                    gateway: Some(ip),
+                    ..lan.site()
+                });
+                self.add_layer2_service(Some(ip));
+            }
+            Event::RequestNodeIp => self.add_layer2_service(Some(super::lan::address(3))),
+            Event::RollOut(nodes) => {
+                for node in nodes {
+                    self.roll_out(*node).await;
+                    self.wait(2).await;
+                }
+            }
+            Event::Reboot(node, seconds) => self.reboot(node % self.nodes, true, *seconds).await,
+            Event::Crash(node, seconds) => self.reboot(node % self.nodes, false, *seconds).await,
+            Event::Freeze(node, seconds) => self.freeze(node % self.nodes, *seconds).await,
+            Event::ChangeSelector => self.change_selector(),
+            Event::SourceGuard => {
+                self.programs.lan.set_site(Site {
+                    has_source_guard: true,
+                    ..self.programs.lan.site()
+                });
+            }
+            Event::BlockUplink(node, seconds) => {
+                self.programs.lan.block(node % self.nodes, true);
+                self.wait(*seconds).await;
+                self.programs.lan.block(node % self.nodes, false);
+            }
+            // With fewer nodes, the other events would be more than a single fault.
+            Event::RemoveNode if self.nodes <= 3 => {}
+            Event::RemoveNode => {
+                self.programs.remove_last_node().await;
+                self.nodes -= 1;
+                self.add_layer2_service(Some(super::lan::address(self.nodes)));
+            }
+            Event::FailRequests(kind, seconds) => {
+                api.fail_requests(Some(*kind));
+                // A running watch is not a new request, and would not notice.
+                api.end_watches(None);
+                self.add_layer2_service(None);
+                self.wait(*seconds).await;
+                api.fail_requests(None);
+            }
+            Event::Restart(index, new_pod, seconds) => {
+                let down = Duration::from_secs(*seconds);
+                self.programs.restart(index % count, *new_pod, down).await;
+            }
+            Event::RestartSpeakers(seconds) => {
+                let speakers = self.programs.controllers.len()..count;
+                for index in speakers.clone() {
+                    self.programs.stop(index, false).await;
+                }
+                self.wait(*seconds).await;
+                for index in speakers {
+                    self.programs.start(index, false);
+                }
+            }
+            Event::UpdateSpeakers => self.programs.update_speakers().await,
+            Event::UpdateControllers => self.programs.update_controllers(false).await,
+            Event::BreakControllerUpdate => self.programs.update_controllers(true).await,
+            Event::CutNode(node, seconds) => {
+                let node = node % self.nodes;
+                let client = format!("speaker-{node}");
+                self.programs.lan.cut(node, true);
+                api.change_faults(&client, |faults| faults.is_cut = true);
+                self.wait(*seconds).await;
+                self.programs.lan.cut(node, false);
+                api.change_faults(&client, |faults| faults.is_cut = false);
+            }
+            Event::Unplug(node) => self.programs.lan.unplug(node % self.nodes),
+            Event::Drain(node, seconds) => {
+                set_drained(&api, node % self.nodes, true);
+                self.programs.run_for(Duration::from_millis(100)).await;
+                self.wait(*seconds).await;
+                set_drained(&api, node % self.nodes, false);
+            }
+            Event::CutProgram(index, seconds) => {
+                let client = client(*index);
+                api.change_faults(&client, |faults| faults.is_cut = true);
+                self.wait(*seconds).await;
+                api.change_faults(&client, |faults| faults.is_cut = false);
+            }
+            Event::RestartApi(seconds) => self.restart_api(*seconds, None).await,
+            Event::RestoreEtcd(seconds) => {
+                let snapshot = api.snapshot();
+                api.skip_versions(5000);
+                Box::pin(self.play(&Event::DeleteService(0))).await;
+                self.add_layer2_service(None);
+                self.wait(3).await;
+                self.restart_api(*seconds, Some(snapshot)).await;
+            }
+            Event::Refuse(index, codes) => {
+                api.change_faults(&client(*index), |faults| faults.refuse.clone_from(codes));
+            }
+            Event::Delay(index, millis) => {
+                let delay = Duration::from_millis(*millis);
+                api.change_faults(&client(*index), |faults| faults.delay = delay);
+            }
+            Event::LosePackets => self.programs.lan.set_loss(50),
+            Event::Interrupt(index) => {
+                let client = client(*index);
+                api.change_faults(&client, |faults| faults.interrupt_list = true);
+                api.compact();
+                api.end_watches(Some(&client));
+            }
+        }
+    }
+}

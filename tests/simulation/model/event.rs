@@ -1,0 +1,275 @@
+//! What happens to a cluster in a history.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use ferrolb_protocols::random::Random;
+
+use super::checks::Format;
+use super::invariants::{Exception, JOINT_RESTART, LONG_PARTITION, SOURCE_GUARD};
+use super::programs::Manifest;
+
+/// Each kind of request that controllers and speakers send: its method, and a part of its path.
+const REQUESTS: [(&str, &str); 19] = [
+    ("GET", "/configmaps"),
+    ("PATCH", "/configmaps"),
+    ("GET", "/services"),
+    ("PUT", "/services"),
+    ("GET", "/endpointslices"),
+    ("GET", "/nodes"),
+    ("GET", "/namespaces"),
+    ("GET", "/pods"),
+    ("PATCH", "/pods"),
+    ("GET", "/leases"),
+    ("POST", "/leases"),
+    ("PUT", "/leases"),
+    ("DELETE", "/leases"),
+    ("GET", "/secrets"),
+    ("GET", "/deployments"),
+    ("GET", "/metallb.io"),
+    ("PATCH", "/metallb.io"),
+    ("POST", "/events"),
+    ("POST", "/selfsubjectaccessreviews"),
+];
+
+#[derive(Debug, Clone)]
+pub(crate) enum Event {
+    /// A user changes the configuration. All valid ones have the same addresses.
+    Write(Format, u8),
+    Break(Format),
+    /// Writes a valid ConfigMap without the addresses that Services have: it is refused.
+    Renumber,
+    Delete(Deletion),
+    /// Deletes and creates the same again after these seconds, for example with `kubectl replace --force`. Something may happen in between.
+    Replace(Deletion, u64, Option<Box<Event>>),
+    AddService,
+    DeleteService(usize),
+    /// For these seconds, a device uses the IP of a running Service, and the ConfigMap of conflicts has an entry for it.
+    Conflict(usize, u64),
+    /// A device starts to reply for an IP, and a Service is created that requests the IP, or accepts any. The device disappears after these
+    /// seconds, or stays until the end.
+    Device {
+        ip: IpAddr,
+        is_requested: bool,
+        seconds: Option<u64>,
+    },
+    /// The router replies to every ARP request, until the end.
+    ProxyArp,
+    /// The nodes get a default gateway in the pool, and a Service requests its IP.
+    RequestGatewayIp,
+    /// A Service requests the IP of the fourth node.
+    RequestNodeIp,
+    /// The only pod of a Service with the policy `Local` moves to one node, and then to another one.
+    RollOut([usize; 2]),
+    /// A node shuts down in order, and is off for these seconds.
+    Reboot(usize, u64),
+    /// A node crashes, and is down for these seconds.
+    Crash(usize, u64),
+    /// The processes of a node stop for these seconds, but its kernel replies. Then it is reset.
+    Freeze(usize, u64),
+    /// The Service with the policy `Local` selects a new pod on the same node, and the former one keeps running.
+    ChangeSelector,
+    /// The switch drops the packets that nodes pass on, until the end.
+    SourceGuard,
+    /// For these seconds, a node's link to the clients forwards nothing, but has a carrier. The nodes still reach each other.
+    BlockUplink(usize, u64),
+    /// The last node leaves the cluster for good, and a Service requests its IP.
+    RemoveNode,
+    /// For these seconds, all requests with this method and this text in their path fail. A Service is created meanwhile.
+    FailRequests((&'static str, &'static str), u64),
+    /// The process of a program crashes, or its pod is replaced. It starts after these seconds.
+    Restart(usize, bool, u64),
+    RestartSpeakers(u64),
+    UpdateSpeakers,
+    UpdateControllers,
+    /// The new image cannot be pulled: the old controllers stay.
+    BreakControllerUpdate,
+    /// All packets of a node are lost for these seconds.
+    CutNode(usize, u64),
+    /// A node loses its cable to the clients, until another one does. The nodes still reach each other.
+    Unplug(usize),
+    /// A node is drained for these seconds.
+    Drain(usize, u64),
+    /// A program does not reach the API server for these seconds.
+    CutProgram(usize, u64),
+    /// The API server is down for these seconds. Then it has forgotten the last changes, and forbids everything until it has loaded its roles.
+    RestartApi(u64),
+    /// After a snapshot of etcd, one Service is deleted and one created. Then the API server is down for these seconds, and returns with the snapshot.
+    RestoreEtcd(u64),
+    /// The next requests of a program get these answers.
+    Refuse(usize, Vec<u16>),
+    /// Answers to a program take these milliseconds, until the end.
+    Delay(usize, u64),
+    /// 5 % of all packets between nodes are lost, until the end.
+    LosePackets,
+    /// The next list of a program ends after its first page, and its watches end now.
+    Interrupt(usize),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Deletion {
+    ConfigMap,
+    /// All custom resources.
+    Resources,
+    Pools,
+    /// The definitions, and with them all resources.
+    Definitions,
+}
+
+impl Event {
+    pub(crate) fn random(random: &mut Random, manifest: Manifest, nodes: usize) -> Self {
+        let program = random.index(2 + nodes);
+        let seconds = 1 + random.below(20);
+        let uses_resources = manifest == Manifest::Resources;
+        let format = if uses_resources && random.index(3) > 0 {
+            Format::Resources
+        } else {
+            Format::ConfigMap
+        };
+        let deletion = match format {
+            Format::ConfigMap => Deletion::ConfigMap,
+            Format::Resources => {
+                [Deletion::Resources, Deletion::Pools, Deletion::Definitions][random.index(3)]
+            }
+        };
+        match random.index(52) {
+            0 | 1 => Self::Write(format, u8::try_from(2 + random.below(200)).unwrap()),
+            2 => Self::Break(format),
+            // With its roles, a controller that restarts accepts it.
+            3 if manifest != Manifest::Metallb => Self::Renumber,
+            4 => Self::Delete(deletion),
+            5..=7 => {
+                let meanwhile = random.index(2) == 0;
+                let meanwhile = meanwhile.then(|| Box::new(Self::fault(random, program)));
+                Self::Replace(deletion, seconds, meanwhile)
+            }
+            8 | 9 => Self::AddService,
+            10 => Self::DeleteService(random.index(4)),
+            24 => Self::Conflict(random.index(4), seconds),
+            25..=27 => Self::Drain(program, seconds - 1),
+            28..=31 => {
+                let is_requested = random.index(2) == 0;
+                // Automatic assignment reaches the first IPs of the pool, but not the last ones.
+                let first = if is_requested { 13 } else { 2 };
+                let last = first + u8::try_from(random.index(3)).unwrap();
+                Self::Device {
+                    ip: Ipv4Addr::new(10, 1, 0, last).into(),
+                    is_requested,
+                    seconds: (random.index(3) > 0).then_some(seconds),
+                }
+            }
+            32 => Self::ProxyArp,
+            33 => Self::RemoveNode,
+            34..=36 => Self::FailRequests(REQUESTS[random.index(REQUESTS.len())], 2 * seconds),
+            // The first three nodes are never removed.
+            37..=39 => Self::RollOut([random.index(3), random.index(3)]),
+            40 | 41 => Self::Reboot(program, 10 + seconds),
+            42 => Self::Crash(program, 10 + seconds),
+            43 => Self::RequestGatewayIp,
+            44 => Self::RequestNodeIp,
+            45 | 46 => Self::Freeze(program, 15 + seconds),
+            47 => Self::ChangeSelector,
+            48 => Self::SourceGuard,
+            49 | 50 => Self::BlockUplink(program, 2 * seconds),
+            _ => Self::fault(random, program),
+        }
+    }
+
+    /// Whether other programs take over, or the same one continues, without a long interruption.
+    pub(crate) fn is_survived(&self) -> bool {
+        match self {
+            Self::RestartSpeakers(_)
+            | Self::AddService
+            | Self::DeleteService(_)
+            | Self::Delete(_)
+            | Self::RestoreEtcd(_)
+            | Self::BlockUplink(..) => false,
+            Self::Replace(.., Some(meanwhile)) => meanwhile.is_survived(),
+            _ => true,
+        }
+    }
+
+    /// Why the event may reset connections whose node and pod work.
+    pub(crate) fn exception(&self) -> Option<Exception> {
+        match self {
+            Self::RestartSpeakers(_) => Some(JOINT_RESTART),
+            Self::CutNode(_, seconds) | Self::BlockUplink(_, seconds) if *seconds > 4 => {
+                Some(LONG_PARTITION)
+            }
+            Self::SourceGuard => Some(SOURCE_GUARD),
+            _ => None,
+        }
+    }
+
+    /// The event that happens during a replacement, or this one.
+    pub(crate) fn fault_within(&self) -> &Self {
+        match self {
+            Self::Replace(.., Some(meanwhile)) => meanwhile,
+            _ => self,
+        }
+    }
+
+    /// Whether a program gets as many server errors in a row as make a speaker believe that the API server is down.
+    pub(crate) fn fails_three_requests(&self) -> bool {
+        let are_errors = |codes: &[u16]| codes.iter().all(|code| *code >= 500);
+        matches!(self, Self::Refuse(_, codes) if codes.windows(3).any(are_errors))
+    }
+
+    /// Whether controller and speakers can exchange probes and their results throughout.
+    pub(crate) fn keeps_probes_working(&self) -> bool {
+        matches!(
+            self,
+            Self::Write(..)
+                | Self::AddService
+                | Self::DeleteService(_)
+                | Self::Device { .. }
+                | Self::RequestGatewayIp
+                | Self::RequestNodeIp
+                | Self::RollOut(_)
+                | Self::Drain(..)
+        )
+    }
+
+    /// Whether only memberlist's timeout moves the IPs: the node's kernel still replies, or the speakers have no connection handover.
+    pub(crate) fn is_detected_slowly(&self, manifest: Manifest) -> bool {
+        match self {
+            Self::Restart(_, is_graceful, _) => !is_graceful,
+            Self::Freeze(..) => true,
+            Self::CutNode(..) | Self::Crash(..) | Self::Unplug(_) => manifest == Manifest::Metallb,
+            Self::Replace(.., Some(meanwhile)) => meanwhile.is_detected_slowly(manifest),
+            _ => false,
+        }
+    }
+
+    /// Whether it can take away a configuration that no program has read yet.
+    pub(crate) fn takes_away(&self) -> bool {
+        matches!(
+            self,
+            Self::Break(_) | Self::Renumber | Self::Delete(_) | Self::Replace(..)
+        )
+    }
+
+    /// Something that no user wants.
+    fn fault(random: &mut Random, program: usize) -> Self {
+        let seconds = 1 + random.below(20);
+        match random.index(16) {
+            0..=2 => Self::Restart(program, random.index(2) == 0, seconds / 5),
+            3 => Self::RestartSpeakers(seconds / 5),
+            4 => Self::UpdateSpeakers,
+            5 => Self::UpdateControllers,
+            6 => Self::BreakControllerUpdate,
+            7 => Self::CutNode(program, seconds),
+            8 => Self::CutProgram(program, seconds),
+            9 => Self::RestartApi(seconds),
+            10 => Self::RestoreEtcd(seconds),
+            11 => {
+                let codes = [403, 429, 500, 503];
+                let some = 1 + random.index(4);
+                Self::Refuse(program, (0..some).map(|_| codes[random.index(4)]).collect())
+            }
+            12 => Self::Delay(program, 10 * seconds),
+            13 => Self::LosePackets,
+            14 => Self::Unplug(program),
+            _ => Self::Interrupt(program),
+        }
+    }
+}

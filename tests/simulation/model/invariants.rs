@@ -1,0 +1,134 @@
+//! What the clients of layer 2 IPs can rely on in every history:
+//!
+//! 1. A connection whose IP has never left its node is not disturbed while that node and its pod work.
+//! 2. A connection of which a packet was passed on works again or is reset, within a [`TimeLimit`].
+//! 3. Updates, drains, failbacks and short outages lose no connection.
+//! 4. An IP moves only for a reason, and is served again within a [`TimeLimit`]. No node takes an IP whose conflict probe got a reply.
+//!
+//! `lan::clients` checks the first two, [`History`](super::history::History) the third, and `lan::owners` the fourth. They apply only the
+//! exceptions and limits that are declared here, and `docs/comparison.md` lists the same ones.
+
+use std::time::Duration;
+
+/// What exempts a connection, an IP or a history from an invariant. `docs/comparison.md` explains each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Exception(pub(crate) &'static str);
+
+macro_rules! exceptions {
+    ($($name:ident),* $(,)?) => {
+        $(pub(crate) const $name: Exception = Exception(stringify!($name));)*
+        const EXCEPTIONS: &[Exception] = &[$($name),*];
+    };
+}
+
+exceptions![
+    IP_IN_USE,
+    HOLDER_CRASHES,
+    NO_LINK,
+    FALSE_ALARM_HANDSHAKE,
+    JOINT_RESTART,
+    OVERLAPPING_RESTARTS,
+    LONG_PARTITION,
+    SOURCE_GUARD,
+    POD_UNLISTED,
+    API_SERVER_DOWN,
+    LONG_ABSENCE,
+    UNSHARED_CONFLICT,
+    NO_CANDIDATE,
+    SILENT_UPLINK,
+];
+
+/// How long clients may wait. The time starts anew whenever a fault begins or ends, or the IP moves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TimeLimit {
+    pub(crate) time: Duration,
+    name: &'static str,
+}
+
+macro_rules! time_limits {
+    ($($name:ident = $seconds:literal),* $(,)?) => {
+        $(pub(crate) const $name: TimeLimit = TimeLimit {
+            time: Duration::from_secs($seconds),
+            name: stringify!($name),
+        };)*
+        const TIME_LIMITS: &[TimeLimit] = &[$($name),*];
+    };
+}
+
+time_limits![
+    FAST_FAILOVER = 1,
+    SLOW_FAILOVER = 12,
+    SECOND_FAILOVER = 27,
+    RESET_AFTER_CRASH = 10,
+    RESET_AFTER_POD_EXIT = 15,
+    RESET_WITHOUT_UPLINK = 20,
+    RESET_AFTER_FREEZE = 25,
+    RESET_BEHIND_GUARD = 45,
+    RESET_WITHOUT_SPEAKER = 65,
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Client {
+    /// Opens a connection for each request. Its pauses are the times in which the Service is unserved.
+    Short,
+    /// Sends requests on a connection whose port a short one has just used.
+    ReusesPort,
+    Asks,
+    Reads,
+    /// Reads more slowly than the server writes, so it never gets the FIN of a pod that exits.
+    Downloads,
+    /// Reads, and gets a message only now and then.
+    Subscribes,
+    Writes,
+    Idle,
+}
+
+impl Client {
+    pub(crate) const LONG_LIVED: [Self; 7] = [
+        Self::ReusesPort,
+        Self::Asks,
+        Self::Reads,
+        Self::Downloads,
+        Self::Subscribes,
+        Self::Writes,
+        Self::Idle,
+    ];
+
+    /// Whether the client sends packets only in reply to those that it gets.
+    pub(crate) fn only_reads(self) -> bool {
+        matches!(self, Self::Reads | Self::Downloads | Self::Subscribes)
+    }
+}
+
+/// What the unluckiest clients of one IP have experienced.
+#[derive(Debug, Default)]
+pub(crate) struct Experience {
+    /// The longest time without progress, by [`Client`].
+    pauses: [Duration; 8],
+    /// The connections that were reset although their node and their pod were alive.
+    pub(crate) losses: Vec<String>,
+    /// The exceptions that have applied to other resets.
+    pub(crate) excuses: Vec<Exception>,
+}
+
+impl Experience {
+    pub(crate) fn pause(&self, client: Client) -> Duration {
+        self.pauses[client as usize]
+    }
+
+    pub(crate) fn record_pause(&mut self, client: Client, pause: Duration) {
+        self.pauses[client as usize] = self.pause(client).max(pause);
+    }
+}
+
+#[test]
+fn manual_lists_the_exceptions_and_time_limits() {
+    let page = include_str!("../../../docs/comparison.md");
+    for Exception(name) in EXCEPTIONS {
+        assert!(page.contains(&format!("| `{name}` |")), "{name}");
+    }
+    for TimeLimit { name, time } in TIME_LIMITS {
+        let row = format!("| `{name}` | {} s |", time.as_secs());
+        assert!(page.contains(&row), "{row}");
+    }
+}

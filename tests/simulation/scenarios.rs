@@ -1,0 +1,22 @@
+//! The tests that use the [model](crate::model): random histories, and scenarios by topic.
+
+mod classes;
+mod configuration;
+mod dead_nodes;
+mod election;
+mod first_start;
+mod handover;
+mod ip_conflicts;
+mod memory;
+mod mistakes;
+mod moves;
+mod networks;
+mod random;
+mod regressions;
+mod restore;
+mod status;
+
+/// A number from the environment.
+fn variable(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().unwrap())
+}

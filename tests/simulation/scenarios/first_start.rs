@@ -1,0 +1,83 @@
+//! FerroLB's first start: in a new cluster, or in place of MetalLB 0.12 while custom resources for a later migration exist already.
+
+use std::time::Duration;
+
+use ferrolb::commands::shared::cluster as inspect;
+use serde_json::{Value, json};
+
+use super::moves::observer;
+use crate::model::api::{Api, NAMESPACE};
+use crate::model::checks::Format;
+use crate::model::history::in_virtual_time;
+use crate::model::lan::Lan;
+use crate::model::objects::{create_nodes, write};
+use crate::model::programs::{Manifest, Programs};
+
+/// A Service with the annotation that MetalLB writes since 0.13.9.
+fn copied(pool: &str, mut spec: Value, ip: Option<&str>) -> Value {
+    spec["clusterIP"] = json!("10.96.0.9");
+    spec["ports"] = json!([{"port": 80, "protocol": "TCP"}]);
+    let ingress: Vec<Value> = ip.iter().map(|ip| json!({"ip": ip})).collect();
+    json!({
+        "metadata": {"annotations": {"metallb.io/ip-allocated-from-pool": pool}},
+        "spec": spec,
+        "status": {"loadBalancer": {"ingress": ingress}},
+    })
+}
+
+/// Users copy Services from other clusters, with all annotations.
+#[test]
+fn copied_service_does_not_select_the_configuration() {
+    let other_class = json!({"type": "LoadBalancer", "loadBalancerClass": "example.org/other"});
+    let ours = || json!({"type": "LoadBalancer"});
+    for service in [
+        copied("new", json!({"type": "ClusterIP"}), None),
+        copied("new", ours(), None),
+        copied("old", ours(), Some("10.1.0.7")),
+        copied("new", ours(), Some("10.1.0.7")),
+        copied("new", other_class, Some("10.9.0.7")),
+    ] {
+        in_virtual_time(1, async {
+            let api = Api::new(false);
+            create_nodes(&api, 3);
+            write(&api, Format::ConfigMap, 1);
+            let new = json!({"spec": {"addresses": ["10.9.0.0/24"]}});
+            api.put("ipaddresspools", NAMESPACE, "new", new);
+            for number in 4..6 {
+                let mut web = copied("", ours(), Some(&format!("10.1.0.{number}")));
+                web["metadata"] = json!({});
+                api.put("services", "shop", &format!("web-{number}"), web);
+            }
+            api.put("services", "tenant", "copied", service.clone());
+            let lan = Lan::new(api.clone(), 3, 1);
+            let mut programs = Programs::new(api.clone(), lan, Manifest::ConfigMap, 3);
+            programs.run_for(Duration::from_secs(60)).await;
+            assert_eq!(api.take_moves(), [].into(), "{service}");
+            for (pod, pools) in programs.pools() {
+                assert!(pools.contains("lan"), "{}: {pools:?}", pod.client);
+            }
+        });
+    }
+}
+
+#[test]
+fn status_reports_handover_only_with_a_configuration() {
+    in_virtual_time(1, async {
+        let api = Api::new(false);
+        create_nodes(&api, 3);
+        let lan = Lan::new(api.clone(), 3, 1);
+        let mut programs = Programs::new(api.clone(), lan, Manifest::Resources, 3);
+        let mut status = async || {
+            programs.run_for(Duration::from_secs(10)).await;
+            let cluster = inspect::Cluster::read(&observer(&api), None).await.unwrap();
+            let mut text = Vec::new();
+            cluster.write_status(&mut text, false).unwrap();
+            String::from_utf8(text).unwrap()
+        };
+        let before = status().await;
+        assert!(!before.contains("handover"), "{before}");
+        write(&api, Format::Resources, 1);
+        let after = status().await;
+        assert!(after.contains("handover        active"), "{after}");
+    });
+}

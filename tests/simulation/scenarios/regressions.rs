@@ -1,0 +1,304 @@
+//! Histories that random runs have found, each reduced to the events that matter.
+
+use crate::model::checks::Format;
+use crate::model::event::{Deletion, Event};
+use crate::model::history::History;
+use crate::model::programs::Manifest;
+
+#[test]
+fn addresses_leave_a_node_without_a_cable_to_the_clients() {
+    for node in 0..3 {
+        let history = History {
+            seed: 1,
+            manifest: Manifest::ConfigMap,
+            nodes: 3,
+            first: Format::ConfigMap,
+            events: vec![(Event::Unplug(node), 5)],
+        };
+        assert_eq!(history.run(false).0, Ok(()));
+    }
+}
+
+#[test]
+fn configuration_is_known_after_two_updates() {
+    let history = History {
+        seed: 1,
+        manifest: Manifest::ConfigMap,
+        nodes: 3,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::Break(Format::ConfigMap), 5),
+            (Event::BreakControllerUpdate, 15),
+            (Event::UpdateControllers, 20),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn restarted_speakers_use_resources_that_come_back() {
+    let history = History {
+        seed: 30653,
+        manifest: Manifest::Resources,
+        nodes: 3,
+        first: Format::Resources,
+        events: vec![
+            (Event::Delete(Deletion::Resources), 65),
+            (Event::UpdateSpeakers, 9),
+            (Event::Break(Format::ConfigMap), 2),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn all_controllers_find_definitions_that_come_back() {
+    let history = History {
+        seed: 30504,
+        manifest: Manifest::Resources,
+        nodes: 4,
+        first: Format::Resources,
+        events: vec![
+            (Event::Replace(Deletion::Definitions, 11, None), 8),
+            (Event::Delete(Deletion::Resources), 65),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn new_controllers_report_deleted_definitions() {
+    let history = History {
+        seed: 1106,
+        manifest: Manifest::Resources,
+        nodes: 4,
+        first: Format::Resources,
+        events: vec![
+            (Event::Delete(Deletion::Definitions), 65),
+            (Event::UpdateControllers, 18),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn configuration_is_known_after_two_quick_updates() {
+    let history = History {
+        seed: 5066,
+        manifest: Manifest::ConfigMap,
+        nodes: 3,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::Break(Format::ConfigMap), 1),
+            (Event::UpdateControllers, 0),
+            (Event::UpdateControllers, 20),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+/// The returning node has missed that another one ranks first by now.
+#[test]
+fn revived_node_does_not_announce_from_an_outdated_view() {
+    let history = History {
+        seed: 149,
+        manifest: Manifest::Metallb,
+        nodes: 4,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::Unplug(1), 5),
+            (Event::Replace(Deletion::ConfigMap, 8, None), 1),
+            (Event::Unplug(3), 19),
+            (Event::Restart(3, false, 1), 2),
+            (Event::CutNode(0, 17), 4),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+/// For two seconds, it forbids everything.
+#[test]
+fn only_pod_of_a_service_stays_after_a_restart_of_the_api_server() {
+    for seconds in 1..=8 {
+        let history = History {
+            seed: seconds,
+            manifest: Manifest::ConfigMap,
+            nodes: 3,
+            first: Format::ConfigMap,
+            events: vec![(Event::RestartApi(seconds), 5), (Event::CutNode(2, 5), 0)],
+        };
+        let (result, log) = history.run(true);
+        assert_eq!(result, Ok(()), "{seconds}: {}", log.join("\n"));
+    }
+}
+
+/// The node has declared all others dead, and has taken all IPs.
+#[test]
+fn partitioned_node_gives_ips_back_before_it_announces_again() {
+    let history = History {
+        seed: 208_162_625,
+        manifest: Manifest::Resources,
+        nodes: 3,
+        first: Format::Resources,
+        events: vec![(Event::CutNode(0, 12), 17)],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn speaker_that_restarts_soon_after_a_reboot_keeps_its_ips() {
+    let history = History {
+        seed: 208_151_492,
+        manifest: Manifest::Metallb,
+        nodes: 3,
+        first: Format::ConfigMap,
+        events: vec![(Event::Crash(3, 27), 11), (Event::Restart(1, false, 2), 6)],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+/// The API server delays the start of one speaker, which thereby becomes ready just before the update stops the next one.
+#[test]
+fn speaker_may_leave_just_after_another_has_joined() {
+    let device = Event::Device {
+        ip: [10, 1, 0, 15].into(),
+        is_requested: true,
+        seconds: None,
+    };
+    let history = History {
+        seed: 208_160_864,
+        manifest: Manifest::ConfigMap,
+        nodes: 5,
+        first: Format::ConfigMap,
+        events: vec![
+            (device, 2),
+            (Event::Conflict(1, 11), 19),
+            (Event::RemoveNode, 9),
+            (Event::RestartApi(6), 8),
+            (Event::Refuse(4, vec![429, 429]), 14),
+            (Event::Drain(4, 9), 11),
+            (Event::UpdateSpeakers, 7),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn repeated_gratuitous_arp_outlasts_a_short_partition() {
+    let history = History {
+        seed: 208_166_235,
+        manifest: Manifest::Metallb,
+        nodes: 3,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::Reboot(3, 14), 19),
+            (Event::Drain(4, 19), 0),
+            (Event::CutNode(4, 4), 8),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn new_controller_takes_over_when_a_stopped_update_continues() {
+    let history = History {
+        seed: 208_175_360,
+        manifest: Manifest::Metallb,
+        nodes: 4,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::UpdateControllers, 17),
+            (Event::BreakControllerUpdate, 5),
+            (Event::RemoveNode, 8),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn clients_return_to_the_owner_after_a_partition_with_packet_loss() {
+    let partition = Some(Box::new(Event::CutNode(0, 17)));
+    let history = History {
+        seed: 208_174_569,
+        manifest: Manifest::ConfigMap,
+        nodes: 5,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::LosePackets, 16),
+            (Event::Replace(Deletion::ConfigMap, 20, partition), 11),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn overlapping_restarts_of_two_speakers_leave_no_client_hanging() {
+    let history = History {
+        seed: 208_175_153,
+        manifest: Manifest::Resources,
+        nodes: 3,
+        first: Format::Resources,
+        events: vec![
+            (Event::FailRequests(("DELETE", "/leases"), 14), 7),
+            (Event::Restart(2, true, 3), 0),
+            (Event::Restart(4, false, 0), 2),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn ip_that_is_assigned_soon_after_the_return_of_a_link_may_move_once() {
+    let device = Event::Device {
+        ip: [10, 1, 0, 4].into(),
+        is_requested: false,
+        seconds: Some(5),
+    };
+    let history = History {
+        seed: 208_175_756,
+        manifest: Manifest::Metallb,
+        nodes: 4,
+        first: Format::ConfigMap,
+        events: vec![(Event::Unplug(4), 13), (Event::Unplug(1), 15), (device, 4)],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn owner_draws_clients_back_only_when_it_knows_the_node_that_has_returned() {
+    let history = History {
+        seed: 208_170_148,
+        manifest: Manifest::ConfigMap,
+        nodes: 9,
+        first: Format::ConfigMap,
+        events: vec![(Event::CutNode(3, 15), 10)],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn node_that_returns_repeats_no_announcement_before_it_knows_all_members() {
+    let device = Event::Device {
+        ip: [10, 1, 0, 13].into(),
+        is_requested: true,
+        seconds: None,
+    };
+    let history = History {
+        seed: 208_172_617,
+        manifest: Manifest::Resources,
+        nodes: 4,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::BreakControllerUpdate, 19),
+            (Event::Replace(Deletion::Definitions, 7, None), 14),
+            (Event::Delay(0, 150), 16),
+            (Event::RemoveNode, 8),
+            (Event::UpdateControllers, 10),
+            (Event::Write(Format::Resources, 8), 4),
+            (device, 17),
+            (Event::ProxyArp, 9),
+            (Event::CutNode(0, 16), 3),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
