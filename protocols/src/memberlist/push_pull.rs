@@ -140,8 +140,15 @@ impl PushPull {
         }
         let live: BTreeSet<SocketAddr> =
             members.live().map(|member| member.node.address()).collect();
+        // The list of pods can be minutes old. A node that it lacks would only learn of its death from the next periodic push/pull.
+        let dead: BTreeSet<SocketAddr> = members
+            .others
+            .values()
+            .filter(|member| member.state == State::Dead)
+            .map(|member| member.node.address())
+            .collect();
         let mut missing: Vec<SocketAddr> = peers
-            .iter()
+            .union(&dead)
             .filter(|peer| !live.contains(peer) && !self.joining.contains(peer))
             .copied()
             .collect();

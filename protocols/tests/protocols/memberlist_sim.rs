@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use ferrolb_protocols::memberlist::{HandoverReport, Held, Input, Metadata};
 
-use crate::network::{Network, millis, name, secs};
+use crate::network::{Network, address, millis, name, secs};
 
 const FIVE_PERCENT: usize = 50;
 
@@ -127,6 +127,23 @@ fn heartbeats_leave_together_also_after_a_check() {
     network.run_for(secs(5));
     let after = wake_ups(&mut network);
     assert!(after <= before + before / 5, "{before}, then {after}");
+}
+
+/// Speakers list their pods only every few minutes. Handover gives a dead node's connections up after 10 s.
+#[test]
+fn node_returns_soon_after_a_false_alarm_although_the_list_of_pods_lacks_it() {
+    for seed in 0..20 {
+        let mut network = Network::new(3, seed, true).settled();
+        for node in [1, 2] {
+            network.input(node, Input::Peers(Some([1, 2].map(address).into())));
+        }
+        network.partition[0] = 1;
+        network.run_for(secs(2));
+        assert!(!network.view(1).contains(&name(0)), "seed {seed}");
+        network.partition[0] = 0;
+        network.run_for(secs(4));
+        assert!(network.agrees(), "seed {seed}");
+    }
 }
 
 #[test]
