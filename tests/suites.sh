@@ -106,7 +106,7 @@ metallb() {
     skip "MetalLB's tests" "need root, network namespaces, and packages that cannot be installed"
     return
   fi
-  prepare_lab tests || return
+  prepare_lab agnhost || return
   if [[ ${FOCUS:-} ]]; then in_lab 3 metallb_focus; else together metallb_bgp metallb_others; fi
 }
 
