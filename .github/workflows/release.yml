@@ -41,8 +41,24 @@ jobs:
           name: binary-${{ matrix.runner }}
           path: dist
 
+  # GitHub has no runner for 32-bit ARM, and the cross compiler comes from Debian.
+  arm:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
+      options: --privileged # for the mounts of release/debian-testing
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+      - run: git config --global --add safe.directory "$PWD"
+      - run: apt-get update && apt-get install -y mmdebstrap
+      - run: release/build arm
+      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
+        with:
+          name: binary-arm
+          path: dist
+
   publish:
-    needs: [check, test, binary]
+    needs: [check, test, binary, arm]
     runs-on: ubuntu-24.04
     permissions:
       contents: write # the release page

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::commands::shared::cluster::{Finding, object};
 
 /// The architectures that `release/build` makes images for, as Kubernetes names them.
-const ARCHITECTURES: [&str; 2] = ["amd64", "arm64"];
+const ARCHITECTURES: [&str; 3] = ["amd64", "arm64", "arm"];
 
 /// The line of `preflight` about the architectures of these nodes, and an error for each node without an image. `selected` is the
 /// architecture to which the present installation is restricted.
@@ -61,7 +61,7 @@ pub(super) fn outlook<'a>(
             "unsupported-architecture",
             format!(
                 "FerroLB has no image for the architecture {architecture}, only for {}",
-                ARCHITECTURES.join(" and ")
+                ARCHITECTURES.join(", ")
             ),
             "keep controller and speakers on other nodes, with a nodeSelector for kubernetes.io/arch or with a taint",
         );

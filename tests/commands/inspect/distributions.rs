@@ -195,13 +195,13 @@ fn preflight_lists_the_architectures_and_fails_without_an_image() {
         for (architecture, expected, counts) in [
             ("amd64", 0, "amd64 on 2 nodes"),
             ("arm64", 0, "amd64 on 1 node, arm64 on 1 node"),
-            ("arm", 1, "amd64 on 1 node, arm on 1 node"),
+            ("arm", 0, "amd64 on 1 node, arm on 1 node"),
             ("s390x", 1, "amd64 on 1 node, s390x on 1 node"),
         ] {
             cluster.add(&node("node-2", architecture));
             let (code, output) = preflight(&cluster);
             assert!(code == expected && output.contains(counts), "{output}");
-            assert_eq!(output.contains("not enough"), architecture == "arm64");
+            assert_eq!(output.contains("not enough"), architecture.starts_with("arm"));
             assert_eq!(
                 output.contains("error[unsupported-architecture] Node node-2:"),
                 code == 1
