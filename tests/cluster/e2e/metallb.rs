@@ -34,7 +34,7 @@ pub(crate) fn load_programs(folder: &str, registry: &str, version: &str) {
     }
 }
 
-pub(crate) fn set_images(registry: &str, version: &str) {
+fn set_images(registry: &str, version: &str) {
     for (object, name) in [("deployment", "controller"), ("daemonset", "speaker")] {
         let object = format!("{object}/{name}");
         let image = format!("{name}={registry}/{name}:{version}");
@@ -43,14 +43,14 @@ pub(crate) fn set_images(registry: &str, version: &str) {
 }
 
 /// Several controllers of MetalLB would assign the same addresses.
-pub(crate) fn run_one_controller() {
+fn run_one_controller() {
     let scale = ["scale", "deployment/controller", "--replicas=1"];
     kubectl(&[&scale[..], &["-n", "metallb-system"]].concat());
     wait_for_rollout();
 }
 
 /// Gives controller and speaker the arguments and probes of MetalLB 0.12, which knows neither `--https-port` nor `/healthz`.
-pub(crate) fn use_options_of_0_12() {
+fn use_options_of_0_12() {
     for (object, name) in [("deployment", "controller"), ("daemonset", "speaker")] {
         let probe = json!({"httpGet": {"path": "/metrics"}});
         let container = json!({

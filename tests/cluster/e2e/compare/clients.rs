@@ -2,12 +2,11 @@
 //!
 //! Like many real clients, they reconnect after an error, and have neither a timeout nor TCP keepalive.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::mem::ManuallyDrop;
 use std::net::{IpAddr, Ipv4Addr};
-use std::ops::Range;
 use std::os::fd::AsRawFd as _;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,13 +18,14 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::server::{DISCARD_PORT, DOWNLOAD_PORT, ECHO_PORT, FEED_PORT, SUBSCRIPTION_PORT};
+use super::exceptions::{RECOVERY, SLOW_HANDSHAKE};
+use super::outcome::{Cause, Outcome, Record};
+use super::server::{
+    DISCARD_PORT, DOWNLOAD_PORT, ECHO_PORT, FEED_PORT, NAME_LENGTH, SUBSCRIPTION_PORT,
+};
 use crate::acceptance::connections::beside;
 use crate::namespace::Namespace;
 use crate::{LATER, wait_for};
-
-/// The number of clients of each kind in [`Kind::LONG_LIVED`].
-const LONG_LIVED_CLIENTS: usize = 10;
 
 /// The interval between requests, between attempts to connect, and between the [`Kind::ARRIVALS`].
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -41,20 +41,16 @@ const DOWNLOAD_BUFFER: u32 = 4 << 10;
 const SESSION_LENGTH: Duration = Duration::from_secs(6);
 
 /// Below the ephemeral ports and those of `failover::connect`.
-/// Each port is used again after about four seconds, while its conntrack entry is in `TIME_WAIT`.
-const REUSED_PORTS: Range<u16> = 9_000..9_150;
+const FIRST_REUSED_PORT: usize = 9_000;
 
-/// A client hangs if it is not served this long after the event. TCP's sixth retransmission comes after 26 s.
-const RECOVERY: Duration = Duration::from_secs(30);
-
-/// Linux's shortest retransmission timeout. On the lab's LAN, a slower first reply means that the event has hit the handshake.
-const SLOW_HANDSHAKE: Duration = Duration::from_millis(200);
+/// The number of reused ports for each IP. Each is used again after about four seconds, while its conntrack entry is in `TIME_WAIT`.
+const REUSED_PORTS: usize = 150;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     /// One request on a new connection.
     Short,
-    /// The same from [`REUSED_PORTS`], as from behind a busy NAT gateway.
+    /// The same from one of the [`REUSED_PORTS`], as from behind a busy NAT gateway.
     ShortReusedPort,
     /// Requests for [`SESSION_LENGTH`]. Sessions begin all the time, so every node that announces the IP gets some.
     Session,
@@ -74,15 +70,15 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// These clients connect before the event.
-    const LONG_LIVED: [Self; 7] = [
-        Self::Requester,
-        Self::Reader,
-        Self::Download,
-        Self::Subscriber,
-        Self::Writer,
-        Self::Idle,
-        Self::Udp,
+    /// How many clients connect before the event. Chance decides which writers hang, so their counts need a larger sample.
+    const LONG_LIVED: [(Self, usize); 7] = [
+        (Self::Requester, 10),
+        (Self::Reader, 10),
+        (Self::Download, 10),
+        (Self::Subscriber, 10),
+        (Self::Writer, 50),
+        (Self::Idle, 10),
+        (Self::Udp, 10),
     ];
 
     /// How many new clients arrive in each [`INTERVAL`].
@@ -96,90 +92,125 @@ impl Kind {
     pub(super) fn is_short(self) -> bool {
         matches!(self, Self::Short | Self::ShortReusedPort)
     }
+
+    pub(super) fn reuses_port(self) -> bool {
+        matches!(self, Self::ShortReusedPort | Self::SessionReusedPort)
+    }
 }
 
-/// What all clients of one kind have experienced.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Experience {
-    pub(crate) clients: usize,
-    pub(crate) hung: usize,
-    pub(crate) lost: usize,
-    /// Those of the lost connections whose first reply was late, or never came.
-    pub(crate) lost_handshakes: usize,
-    pub(crate) longest_pause: Duration,
-    /// The time and source port of each hang and loss, to compare with logs and conntrack entries.
-    pub(crate) incidents: Vec<String>,
-}
-
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Outcome {
-    pub(crate) by_kind: BTreeMap<Kind, Experience>,
-    /// The longest time in which no new connection was served.
-    pub(crate) outage: Duration,
-}
-
-/// What the clients of one run share.
+/// What the clients of all IPs share.
+#[derive(Default)]
 struct Run {
-    ip: IpAddr,
     event_over: CancellationToken,
+    /// The long-lived clients that have not been served yet.
+    unconnected: Cell<usize>,
+    /// For each pod, when the last request was sent to which it has replied.
+    last_alive: RefCell<BTreeMap<String, Instant>>,
+}
+
+impl Run {
+    /// Whether the pod has replied to no request that any client has sent since then.
+    fn had_exited(&self, pod: &str, time: Instant) -> bool {
+        self.last_alive
+            .borrow()
+            .get(pod)
+            .is_some_and(|alive| *alive < time)
+    }
+}
+
+/// What the clients of one IP share.
+struct Target {
+    ip: IpAddr,
+    /// Each IP has ports of its own. With policy `Local`, connections from the same port would collide at the pod.
+    first_reused_port: usize,
     reused_ports: Cell<usize>,
-    /// The long-lived clients that have been served.
-    connected: Cell<usize>,
     last_new_connection: Cell<Instant>,
     outage: Cell<Duration>,
 }
 
-impl Run {
+impl Target {
     fn next_reused_port(&self) -> u16 {
         let count = self.reused_ports.replace(self.reused_ports.get() + 1);
-        REUSED_PORTS.start + u16::try_from(count % REUSED_PORTS.len()).unwrap()
+        u16::try_from(self.first_reused_port + count % REUSED_PORTS).unwrap()
     }
 
     fn end_outage(&self) {
         let outage = self.last_new_connection.replace(Instant::now()).elapsed();
         self.outage.set(self.outage.get().max(outage));
     }
+}
 
-    /// Whether the event may begin: the long-lived clients are connected, and each reused port has a conntrack entry.
-    fn is_warm(&self) -> bool {
-        self.connected.get() == Kind::LONG_LIVED.len() * LONG_LIVED_CLIENTS
-            && self.reused_ports.get() > REUSED_PORTS.len()
-    }
+/// A hang or a loss. Whether its pod had exited is only known after the event.
+struct Incident {
+    time: Instant,
+    pod: Option<String>,
+    is_handshake: bool,
+    description: String,
 }
 
 struct Client {
     run: Rc<Run>,
+    target: Rc<Target>,
     kind: Kind,
     port: u16,
+    /// The pod of the current connection, once it has sent its name.
+    pod: Option<String>,
     was_served: bool,
     waiting_since: Instant,
-    experience: Experience,
+    longest_pause: Duration,
+    hang: Option<Incident>,
+    losses: Vec<Incident>,
 }
 
 impl Client {
     /// Runs until the client has done its work, has been served after the event, or counts as hung.
-    async fn run(run: Rc<Run>, kind: Kind) -> (Kind, Experience) {
+    async fn run(run: Rc<Run>, target: Rc<Target>, kind: Kind, recovery: Duration) -> Self {
         let mut client = Self {
             run: run.clone(),
+            target,
             kind,
             port: 0,
+            pod: None,
             was_served: false,
             waiting_since: Instant::now(),
-            experience: Experience::default(),
+            longest_pause: Duration::ZERO,
+            hang: None,
+            losses: Vec::new(),
         };
         let deadline = async {
             run.event_over.cancelled().await;
-            sleep(RECOVERY).await;
+            sleep(recovery).await;
         };
         tokio::select! {
             () = client.work() => {}
             () = deadline => {
-                client.experience.hung = 1;
-                client.note(&format!("has hung for {:.1?}", client.waiting_since.elapsed()));
-                client.end_pause();
+                let description = format!("has hung for {:.1?}", client.waiting_since.elapsed());
+                client.hang = Some(Incident {
+                    time: client.waiting_since,
+                    ..client.incident(&description, false)
+                });
             }
         }
-        (kind, client.experience)
+        client
+    }
+
+    fn record(&self, event_end: Instant) -> Record {
+        let cause = |incident: &Incident| match &incident.pod {
+            // The clients stop after the event, so a pod that has lived until then may get no later request.
+            Some(pod) if self.run.had_exited(pod, incident.time.min(event_end)) => Cause::PodExit,
+            _ if incident.is_handshake => Cause::Handshake,
+            _ => Cause::Other,
+        };
+        let incidents = self.losses.iter().chain(&self.hang);
+        Record {
+            kind: self.kind,
+            hang: self.hang.as_ref().map(cause),
+            losses: self.losses.iter().map(cause).collect(),
+            longest_pause: self.longest_pause,
+            incidents: incidents
+                .map(|incident| format!("{} ({:?})", incident.description, cause(incident)))
+                .collect(),
+        }
     }
 
     async fn work(&mut self) {
@@ -193,6 +224,7 @@ impl Client {
 
     async fn use_connection(&mut self) -> io::Result<()> {
         let began = Instant::now();
+        self.pod = None;
         let mut stream = self.connect().await.inspect_err(|error| {
             // Other errors mean that there never was a connection.
             if error.kind() == ErrorKind::ConnectionReset {
@@ -207,7 +239,7 @@ impl Client {
                 _ => self.run.event_over.is_cancelled(),
             };
             if let Err(error) = self.exchange(&mut stream).await {
-                let is_handshake = first_reply.is_none_or(|delay| delay >= SLOW_HANDSHAKE);
+                let is_handshake = first_reply.is_none_or(|delay| delay >= SLOW_HANDSHAKE.time());
                 let age = began.elapsed();
                 self.record_loss(&format!("{error} after {age:.1?}"), is_handshake);
                 return Err(error);
@@ -230,9 +262,10 @@ impl Client {
             _ => ECHO_PORT,
         };
         loop {
-            let port = match self.kind {
-                Kind::ShortReusedPort | Kind::SessionReusedPort => self.run.next_reused_port(),
-                _ => 0,
+            let port = if self.kind.reuses_port() {
+                self.target.next_reused_port()
+            } else {
+                0
             };
             let socket = TcpSocket::new_v4().unwrap();
             if self.kind == Kind::Download {
@@ -241,7 +274,7 @@ impl Client {
             socket.set_reuseaddr(port != 0).unwrap();
             socket.bind((Ipv4Addr::UNSPECIFIED, port).into()).unwrap();
             self.port = socket.local_addr().unwrap().port();
-            match socket.connect((self.run.ip, server_port).into()).await {
+            match socket.connect((self.target.ip, server_port).into()).await {
                 // The port still has a connection.
                 Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {
                     sleep(INTERVAL / 4).await
@@ -252,44 +285,59 @@ impl Client {
     }
 
     /// Moves some data, and returns when the data has arrived.
-    async fn exchange(&self, stream: &mut TcpStream) -> io::Result<()> {
-        if self.kind == Kind::Download {
-            return stream
-                .read_exact(&mut vec![0; DOWNLOAD_CHUNK])
-                .await
-                .map(drop);
-        }
-        if !matches!(self.kind, Kind::Reader | Kind::Subscriber) {
+    async fn exchange(&mut self, stream: &mut TcpStream) -> io::Result<()> {
+        let began = Instant::now();
+        let is_reader = matches!(self.kind, Kind::Reader | Kind::Subscriber | Kind::Download);
+        if !is_reader {
             stream.write_all(b"x").await?;
         }
-        if self.kind == Kind::Writer {
-            return acknowledgement(stream).await;
+        if self.pod.is_none() {
+            let mut name = [0; NAME_LENGTH];
+            stream.read_exact(&mut name).await?;
+            self.pod = Some(pod_name(&name));
         }
-        match stream.read(&mut [0; 1024]).await? {
-            0 => Err(ErrorKind::UnexpectedEof.into()),
-            _ => Ok(()),
+        match self.kind {
+            Kind::Writer => return acknowledgement(stream).await,
+            Kind::Download => {
+                return stream
+                    .read_exact(&mut vec![0; DOWNLOAD_CHUNK])
+                    .await
+                    .map(drop);
+            }
+            _ => {}
         }
+        if stream.read(&mut [0; 1024]).await? == 0 {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        // Only a reply shows that the server runs. Its kernel still sends old data after its exit.
+        if let (false, Some(pod)) = (is_reader, &self.pod) {
+            let mut last_alive = self.run.last_alive.borrow_mut();
+            let time = last_alive.entry(pod.clone()).or_insert(began);
+            *time = began.max(*time);
+        }
+        Ok(())
     }
 
     async fn send_datagrams(&mut self) {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await.unwrap();
         self.port = socket.local_addr().unwrap().port();
-        let mut last_pod = None;
         loop {
             let is_last = self.run.event_over.is_cancelled();
             // Late replies to earlier datagrams would hide an outage.
             while socket.try_recv(&mut [0]).is_ok() {}
             socket
-                .send_to(b"x", (self.run.ip, ECHO_PORT))
+                .send_to(b"x", (self.target.ip, ECHO_PORT))
                 .await
                 .unwrap();
-            let mut pod = [0; 64];
-            let Ok(Ok(_)) = timeout(INTERVAL, socket.recv(&mut pod)).await else {
+            let mut name = [0; NAME_LENGTH];
+            let Ok(Ok(_)) = timeout(INTERVAL, socket.recv(&mut name)).await else {
                 continue;
             };
-            if last_pod.replace(pod).is_some_and(|last| last != pod) {
+            let pod = pod_name(&name);
+            if self.pod.as_ref().is_some_and(|last| *last != pod) {
                 self.record_loss("reached another pod", false);
             }
+            self.pod = Some(pod);
             self.record_success();
             if is_last {
                 return;
@@ -310,33 +358,34 @@ impl Client {
     }
 
     fn record_success(&mut self) {
-        self.end_pause();
+        self.longest_pause = self.waiting_since.elapsed().max(self.longest_pause);
         if std::mem::replace(&mut self.was_served, true) {
             return;
         }
-        self.run.end_outage();
-        if Kind::LONG_LIVED.contains(&self.kind) {
-            self.run.connected.update(|count| count + 1);
+        self.target.end_outage();
+        if Kind::LONG_LIVED.iter().any(|(kind, _)| *kind == self.kind) {
+            self.run.unconnected.update(|count| count - 1);
         }
     }
 
-    fn end_pause(&mut self) {
-        let longest = &mut self.experience.longest_pause;
-        *longest = self.waiting_since.elapsed().max(*longest);
+    fn record_loss(&mut self, description: &str, is_handshake: bool) {
+        self.losses.push(self.incident(description, is_handshake));
     }
 
-    fn record_loss(&mut self, cause: &str, is_handshake: bool) {
-        self.experience.lost += 1;
-        self.experience.lost_handshakes += usize::from(is_handshake);
-        self.note(cause);
-    }
-
-    fn note(&mut self, incident: &str) {
+    fn incident(&self, description: &str, is_handshake: bool) -> Incident {
         let (time, port) = (jiff::Timestamp::now(), self.port);
-        self.experience
-            .incidents
-            .push(format!("{time:.3}, port {port}: {incident}"));
+        let pod = self.pod.as_deref().unwrap_or("unknown");
+        Incident {
+            time: Instant::now(),
+            pod: self.pod.clone(),
+            is_handshake,
+            description: format!("{time:.3}, port {port}, pod {pod}: {description}"),
+        }
     }
+}
+
+fn pod_name(padded: &[u8]) -> String {
+    String::from_utf8_lossy(padded).trim_end().to_owned()
 }
 
 /// Waits until the server has acknowledged all data. A write also succeeds on a connection that hangs.
@@ -358,47 +407,62 @@ async fn acknowledgement(stream: &TcpStream) -> io::Result<()> {
     }
 }
 
-async fn run_all(ip: IpAddr, is_warm: &AtomicBool, is_over: &AtomicBool) -> Outcome {
-    let run = Rc::new(Run {
-        ip,
-        event_over: CancellationToken::new(),
-        reused_ports: Cell::default(),
-        connected: Cell::default(),
-        last_new_connection: Cell::new(Instant::now()),
-        outage: Cell::default(),
+async fn run_all<const N: usize>(
+    ips: [&str; N],
+    is_warm: &AtomicBool,
+    is_over: &AtomicBool,
+) -> [Outcome; N] {
+    let run = Rc::new(Run::default());
+    let targets: [_; N] = std::array::from_fn(|index| {
+        Rc::new(Target {
+            ip: ips[index].parse().unwrap(),
+            first_reused_port: FIRST_REUSED_PORT + index * REUSED_PORTS,
+            reused_ports: Cell::default(),
+            last_new_connection: Cell::new(Instant::now()),
+            outage: Cell::default(),
+        })
     });
+    let recovery = RECOVERY.time();
     let mut clients = JoinSet::new();
     let mut start = |kind, count| {
-        for _ in 0..count {
-            clients.spawn_local(Client::run(run.clone(), kind));
+        // The IPs take turns, so that the clients of neither are earlier.
+        for target in targets.iter().cycle().take(count * N) {
+            clients.spawn_local(Client::run(run.clone(), target.clone(), kind, recovery));
         }
     };
-    for kind in Kind::LONG_LIVED {
-        start(kind, LONG_LIVED_CLIENTS);
+    for (kind, count) in Kind::LONG_LIVED {
+        run.unconnected
+            .update(|unconnected| unconnected + count * N);
+        start(kind, count);
     }
     while !is_over.load(Ordering::Relaxed) {
         for (kind, count) in Kind::ARRIVALS {
             start(kind, count);
         }
-        is_warm.store(run.is_warm(), Ordering::Relaxed);
+        // The event may begin when the long-lived clients are connected, and each reused port has a conntrack entry.
+        let has_used_ports = targets
+            .iter()
+            .all(|target| target.reused_ports.get() > REUSED_PORTS);
+        is_warm.store(
+            has_used_ports && run.unconnected.get() == 0,
+            Ordering::Relaxed,
+        );
         sleep(INTERVAL).await;
     }
-    run.end_outage();
+    let outages = targets.map(|target| {
+        target.end_outage();
+        (target.ip, target.outage.get())
+    });
+    let event_end = Instant::now();
     run.event_over.cancel();
-    let mut outcome = Outcome {
-        by_kind: BTreeMap::new(),
-        outage: run.outage.get(),
-    };
-    for (kind, client) in clients.join_all().await {
-        let total = outcome.by_kind.entry(kind).or_default();
-        total.clients += 1;
-        total.hung += client.hung;
-        total.lost += client.lost;
-        total.lost_handshakes += client.lost_handshakes;
-        total.longest_pause = total.longest_pause.max(client.longest_pause);
-        total.incidents.extend(client.incidents);
-    }
-    outcome
+    let clients = clients.join_all().await;
+    outages.map(|(ip, outage)| {
+        let clients = clients.iter().filter(|client| client.target.ip == ip);
+        Outcome::new(
+            clients.map(|client| client.record(event_end)).collect(),
+            outage,
+        )
+    })
 }
 
 /// The client's namespace, which the lab deletes.
@@ -410,6 +474,12 @@ pub(super) fn namespace() -> ManuallyDrop<Namespace> {
 
 /// Runs all kinds of clients in the lab's client namespace during an event.
 pub(crate) fn during(ip: &str, event: impl FnOnce()) -> Outcome {
+    let [outcome] = side_by_side([ip], event);
+    outcome
+}
+
+/// Like [`during`], with the same clients for each IP.
+pub(super) fn side_by_side<const N: usize>(ips: [&str; N], event: impl FnOnce()) -> [Outcome; N] {
     let is_warm = AtomicBool::new(false);
     let event = || {
         wait_for("all clients are connected", LATER, || {
@@ -423,7 +493,7 @@ pub(crate) fn during(ip: &str, event: impl FnOnce()) -> Outcome {
                 .enable_all()
                 .build()
                 .unwrap();
-            LocalSet::new().block_on(&runtime, run_all(ip.parse().unwrap(), &is_warm, is_over))
+            LocalSet::new().block_on(&runtime, run_all(ips, &is_warm, is_over))
         })
     })
 }

@@ -3,150 +3,145 @@
 use std::thread;
 use std::time::Duration;
 
-use super::rule::{Chance, FALSE_ALARM_HANDSHAKE, FALSE_ALARM_UDP, HOLDER_CRASHES};
+use super::exceptions::{
+    FALSE_ALARM_HANDSHAKE, FALSE_ALARM_UDP, HUNG_WITH_POD, LOST_WITH_POD, RESET_AFTER_CRASH,
+    RESET_AFTER_POD_EXIT, SHORT_IN_CRASH, SHORT_IN_MOVE, UDP_REBALANCED,
+};
+use super::products::{self, Product};
+use super::rule::{Promise, Rule};
 use super::server::MESSAGE_INTERVAL;
 use super::workload::{OWNER, POD_NODE, SUBSTITUTE, run_servers_on};
-use super::{Comparison, Start, nodes};
-use crate::acceptance::echo::wait_until_sent_to;
+use super::{Ips, Start, compare, nodes};
+use crate::acceptance::echo;
 use crate::acceptance::handover::drop_frames;
-use crate::{kubectl, lab_command, wait_for_rollout};
+use crate::lab_command;
 
 mod bgp;
 
 /// How long a crashed node stays off. Its return would reset the connections that still wait for TCP's retransmission after 13 s.
 const DOWNTIME: Duration = Duration::from_secs(15);
 
-const FALSE_ALARM: Comparison = Comparison {
-    policy: "Cluster",
-    start: Start::OnOwner,
-    chance: Chance::None,
-    exceptions: &[FALSE_ALARM_HANDSHAKE, FALSE_ALARM_UDP],
-    forbids_hangs: false,
-};
+const FALSE_ALARM: Rule = Rule::new(Promise::None, &[FALSE_ALARM_HANDSHAKE, FALSE_ALARM_UDP]);
 
-const HOLDER_GOES_DOWN: Comparison = Comparison {
-    policy: "Cluster",
-    start: Start::OnSubstitute,
-    chance: Chance::IpMoves,
-    exceptions: &[HOLDER_CRASHES],
-    forbids_hangs: true,
-};
+/// A node goes down whose clients FerroLB can tell.
+const CLIENTS_ARE_RESET: Rule = Rule::new(Promise::NoHang, &[SHORT_IN_MOVE, UDP_REBALANCED]);
 
-const SHUTDOWN: Comparison = Comparison {
-    start: Start::OnOwner,
-    exceptions: &[],
-    ..HOLDER_GOES_DOWN
-};
+fn wait_until_sent_to(ips: Ips<'_>, node: usize) {
+    for ip in ips {
+        echo::wait_until_sent_to(ip, node);
+    }
+}
 
-fn reboot_node(node: usize, ip: &str) {
+fn reboot_node(node: usize, ips: Ips<'_>) {
     nodes::drain(node);
     nodes::shut_down(node);
     nodes::power_on(node);
-    wait_until_sent_to(ip, OWNER);
+    wait_until_sent_to(ips, OWNER);
 }
 
-/// Returns the IP from [`SUBSTITUTE`] to [`OWNER`]. Afterwards, MetalLB has reset all clients that are not idle.
-fn fail_back(ip: &str) {
+/// Returns the IPs from [`SUBSTITUTE`] to [`OWNER`]. Afterwards, MetalLB has reset all clients that are not idle.
+fn fail_back(ips: Ips<'_>) {
     nodes::admit_pods(OWNER);
-    wait_until_sent_to(ip, OWNER);
-    wait_for_rollout();
+    wait_until_sent_to(ips, OWNER);
+    products::wait_until_ready();
     thread::sleep(MESSAGE_INTERVAL);
 }
 
-fn crash_node(node: usize, ip: &str) {
+fn crash_node(node: usize, ips: Ips<'_>) {
     nodes::power_off(node);
     thread::sleep(DOWNTIME);
     nodes::power_on(node);
-    wait_until_sent_to(ip, OWNER);
+    wait_until_sent_to(ips, OWNER);
 }
 
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn speaker_update() {
-    Comparison::default().run(|ip| {
-        kubectl(&[
-            "rollout",
-            "restart",
-            "-n",
-            "metallb-system",
-            "daemonset/speaker",
-        ]);
-        wait_for_rollout();
-        wait_until_sent_to(ip, OWNER);
+    let rule = Rule::new(Promise::NoHangOrLoss, &[UDP_REBALANCED]);
+    compare(Start::OnOwner, &rule, |ips| {
+        Product::BOTH.into_iter().for_each(Product::update_speakers);
+        products::wait_until_ready();
+        wait_until_sent_to(ips, OWNER);
     });
 }
 
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn cluster_rollout() {
-    let comparison = Comparison {
-        chance: Chance::PodExits,
-        ..Comparison::default()
-    };
-    comparison.run(|_| run_servers_on(SUBSTITUTE));
+    let rule = Rule::new(
+        Promise::None,
+        &[LOST_WITH_POD, HUNG_WITH_POD, UDP_REBALANCED],
+    );
+    compare(Start::OnOwner, &rule, |_| run_servers_on(SUBSTITUTE));
 }
 
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn local_rollout() {
-    let comparison = Comparison {
-        policy: "Local",
-        ..Comparison::default()
+    let rule = Rule {
+        pause_margin: RESET_AFTER_POD_EXIT,
+        ..Rule::new(Promise::NoHangOrLoss, &[LOST_WITH_POD, UDP_REBALANCED])
     };
-    comparison.run(|ip| {
+    compare(Start::OnPodNode, &rule, |ips| {
         run_servers_on(SUBSTITUTE);
-        wait_until_sent_to(ip, SUBSTITUTE);
+        wait_until_sent_to(ips, SUBSTITUTE);
     });
 }
 
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn reboot() {
-    SHUTDOWN.run(|ip| reboot_node(OWNER, ip));
+    compare(Start::OnOwner, &CLIENTS_ARE_RESET, |ips| {
+        reboot_node(OWNER, ips)
+    });
 }
 
 /// When its turn comes, the substitute announces nothing, but has the connections from the owner's reboot.
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn rolling_reboot() {
-    let comparison = Comparison {
-        chance: Chance::PodExits,
-        ..Comparison::default()
-    };
-    comparison.run(|ip| {
-        reboot_node(OWNER, ip);
-        reboot_node(SUBSTITUTE, ip);
+    let rule = Rule::new(
+        Promise::None,
+        &[LOST_WITH_POD, HUNG_WITH_POD, SHORT_IN_MOVE, UDP_REBALANCED],
+    );
+    compare(Start::OnOwner, &rule, |ips| {
+        reboot_node(OWNER, ips);
+        reboot_node(SUBSTITUTE, ips);
         run_servers_on(SUBSTITUTE);
-        reboot_node(POD_NODE, ip);
+        reboot_node(POD_NODE, ips);
     });
 }
 
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn crash() {
-    let comparison = Comparison {
-        chance: Chance::NodeCrashes,
-        ..Comparison::default()
-    };
-    comparison.run(|ip| crash_node(OWNER, ip));
+    let rule = Rule::new(
+        Promise::None,
+        &[SHORT_IN_CRASH, SHORT_IN_MOVE, UDP_REBALANCED],
+    );
+    compare(Start::OnOwner, &rule, |ips| crash_node(OWNER, ips));
 }
 
-/// A node crashes that announces nothing, but has handed-over connections.
+/// A node crashes that announces nothing, but has handed-over connections. The control has lost the same ones in the failback.
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn holder_crash() {
-    HOLDER_GOES_DOWN.run(|ip| {
-        fail_back(ip);
-        crash_node(SUBSTITUTE, ip);
+    let rule = Rule {
+        pause_margin: RESET_AFTER_CRASH,
+        ..CLIENTS_ARE_RESET
+    };
+    compare(Start::OnSubstitute, &rule, |ips| {
+        fail_back(ips);
+        crash_node(SUBSTITUTE, ips);
     });
 }
 
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn holder_reboot() {
-    HOLDER_GOES_DOWN.run(|ip| {
-        fail_back(ip);
-        reboot_node(SUBSTITUTE, ip);
+    compare(Start::OnSubstitute, &CLIENTS_ARE_RESET, |ips| {
+        fail_back(ips);
+        reboot_node(SUBSTITUTE, ips);
     });
 }
 
@@ -154,22 +149,22 @@ fn holder_reboot() {
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn shutdown_with_api_server() {
-    SHUTDOWN.run(|ip| {
+    compare(Start::OnOwner, &CLIENTS_ARE_RESET, |ips| {
         nodes::drain(OWNER);
         lab_command("apiserver", &["kill"]);
         nodes::shut_down(OWNER);
         lab_command("apiserver", &["start"]);
         nodes::power_on(OWNER);
-        wait_until_sent_to(ip, OWNER);
+        wait_until_sent_to(ips, OWNER);
     });
 }
 
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn paused_vm() {
-    FALSE_ALARM.run(|ip| {
+    compare(Start::OnOwner, &FALSE_ALARM, |ips| {
         nodes::pause(OWNER);
-        wait_until_sent_to(ip, OWNER);
+        wait_until_sent_to(ips, OWNER);
     });
 }
 
@@ -177,12 +172,8 @@ fn paused_vm() {
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn false_alarm() {
-    let comparison = Comparison {
-        start: Start::AfterFailback,
-        ..FALSE_ALARM
-    };
-    comparison.run(|ip| {
+    compare(Start::AfterFailback, &FALSE_ALARM, |ips| {
         drop_frames(OWNER, nodes::FALSE_ALARM);
-        wait_until_sent_to(ip, OWNER);
+        wait_until_sent_to(ips, OWNER);
     });
 }

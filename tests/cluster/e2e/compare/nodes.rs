@@ -3,10 +3,11 @@
 use std::thread;
 use std::time::Duration;
 
+use super::products::Product;
 use crate::acceptance::on_node;
 use crate::{LATER, get, is_ready, kubectl, lab, lab_command, wait_for};
 
-/// How long a node that shuts down still forwards packets after its speaker has got SIGTERM.
+/// How long a node that shuts down still forwards packets after its speakers have got SIGTERM.
 const SHUTDOWN_TIME: Duration = Duration::from_secs(3);
 
 /// Longer than the timeout of heartbeats, and shorter than memberlist's.
@@ -14,10 +15,15 @@ pub(super) const FALSE_ALARM: Duration = Duration::from_secs(2);
 
 const NO_SPEAKER: &str = "compare/no-speaker:NoExecute";
 
-/// The speaker's process ID in the node's PID namespace.
-fn speaker_process(node: usize) -> Option<String> {
-    let id = on_node(node, &["pgrep", "-x", "speaker"]).ok()?;
-    Some(id.trim().to_owned())
+fn count_speakers(node: usize) -> usize {
+    on_node(node, &["pgrep", "-x", "speaker"]).map_or(0, |ids| ids.lines().count())
+}
+
+/// Sends a signal to the speakers of both products. The node has a PID namespace of its own.
+fn signal_speakers(node: usize, signal: &str) {
+    let ids = on_node(node, &["pgrep", "-x", "speaker"]).unwrap();
+    let command: Vec<&str> = ["kill", signal].into_iter().chain(ids.lines()).collect();
+    on_node(node, &command).unwrap();
 }
 
 pub(super) fn drain(node: usize) {
@@ -34,7 +40,7 @@ pub(super) fn drain(node: usize) {
 /// Shuts a node down as systemd does: the kubelet stops, and the remaining processes get SIGTERM.
 pub(super) fn shut_down(node: usize) {
     on_node(node, &["systemctl", "stop", "kubelet"]).unwrap();
-    on_node(node, &["kill", "-TERM", &speaker_process(node).unwrap()]).unwrap();
+    signal_speakers(node, "-TERM");
     thread::sleep(SHUTDOWN_TIME);
     power_off(node);
 }
@@ -43,44 +49,45 @@ pub(super) fn power_off(node: usize) {
     lab_command("node", &["off", &node.to_string()]);
 }
 
-/// Starts and uncordons a node, and waits until its speaker runs.
+/// Starts and uncordons a node, and waits until its speakers run.
 pub(super) fn power_on(node: usize) {
     let name = format!("node-{node}");
     lab_command("node", &["start", &node.to_string()]);
     lab_command("node", &["wait", &node.to_string()]);
-    wait_for("the speaker starts", LATER, || speaker_process(node));
+    wait_for("the speakers start", LATER, || {
+        (count_speakers(node) == Product::BOTH.len()).then_some(())
+    });
     wait_for("the node is Ready", LATER, || {
         is_ready(&get(&["node", &name])).then_some(())
     });
     kubectl(&["uncordon", &name]);
 }
 
-/// Pauses a node like a VM: its speaker stops, and its frames wait in a queue, as in a tap device.
+/// Pauses a node like a VM: its speakers stop, and its frames wait in a queue, as in a tap device.
 pub(super) fn pause(node: usize) {
     let queue = |verb: &str, options: &str| {
         let command = format!("qdisc {verb} dev lan-n{node} root {options}");
         lab::run("tc", &command.split_whitespace().collect::<Vec<_>>());
     };
-    let speaker = speaker_process(node).unwrap();
-    on_node(node, &["kill", "-STOP", &speaker]).unwrap();
+    signal_speakers(node, "-STOP");
     queue("add", "tbf rate 80bit burst 1600 limit 1m");
     thread::sleep(FALSE_ALARM);
     queue("change", "tbf rate 10gbit burst 1m limit 1m");
-    on_node(node, &["kill", "-CONT", &speaker]).unwrap();
+    signal_speakers(node, "-CONT");
     // Deleting the queue would drop the frames that it still has.
     thread::sleep(Duration::from_secs(1));
     queue("delete", "");
 }
 
-/// Evicts a node's speaker. Unlike `ferrolb drain`, that also moves the IPs of MetalLB.
-pub(super) fn evict_speaker(node: usize) {
+/// Evicts a node's speakers. Unlike `ferrolb drain`, that also moves the IPs of MetalLB.
+pub(super) fn evict_speakers(node: usize) {
     kubectl(&["taint", "node", &format!("node-{node}"), NO_SPEAKER]);
-    wait_for("the speaker exits", LATER, || {
-        speaker_process(node).is_none().then_some(())
+    wait_for("the speakers exit", LATER, || {
+        (count_speakers(node) == 0).then_some(())
     });
 }
 
-/// Removes the cordon and the taint of [`evict_speaker`].
+/// Removes the cordon and the taint of [`evict_speakers`].
 pub(super) fn admit_pods(node: usize) {
     let patch = r#"{"spec": {"taints": null, "unschedulable": null}}"#;
     kubectl(&["patch", "node", &format!("node-{node}"), "-p", patch]);

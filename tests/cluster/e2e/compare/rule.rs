@@ -1,140 +1,258 @@
-//! The rule: with FerroLB's defaults, no client hangs that recovers in the control, no connection is lost that the control keeps, and no
-//! Service is unserved that the control serves.
+//! The rule: for each kind of client, FerroLB has no more hangs, lost connections or long pauses than the control, and no longer outage.
 //!
-//! Chance decides which clients of a kind an event hits. If the control harms one of them, its worst case is therefore that it harms all.
+//! Anything more needs one of the [`exceptions`](super::exceptions).
 
+#![expect(clippy::print_stdout, reason = "the table is the result")]
+
+use std::cmp::Reverse;
 use std::time::Duration;
 
-use super::clients::{Experience, Kind, Outcome};
+use super::clients::Kind;
+use super::exceptions::{Exception, MARGIN, TimeLimit};
+use super::outcome::{Cause, Experience, Outcome, Record};
+use super::products::Product;
 
-/// By how much an outage may exceed the control's. Memberlist's timeout alone varies by 3 s, and the machine may be busy.
-const OUTAGE_MARGIN: Duration = Duration::from_secs(10);
+mod tests;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Harm {
-    Hang(Kind),
-    Loss(Kind),
-    /// The loss of a connection whose handshake the event has hit.
-    HandshakeLoss(Kind),
+    Hang(Kind, Cause),
+    Loss(Kind, Cause),
+    /// A pause of at least this length.
+    Pause(Kind, Duration),
     Unserved,
 }
 
-/// Harm that is accepted in certain events. `docs/comparison.md` lists the same names, with the reasons.
-///
-/// The other ones there apply only to events of the simulation.
-pub(super) struct Exception {
-    pub(super) name: &'static str,
-    pub(super) covers: fn(Harm) -> bool,
+/// How often the clients of each product have suffered a harm.
+#[derive(Debug)]
+pub(super) struct Excess {
+    pub(super) harm: Harm,
+    ours: usize,
+    control: usize,
+    /// How often the clients of both products together could have suffered it.
+    trials: usize,
 }
 
-/// A handed-over connection is lost if its node goes down. A quiet client can hang too, but all clients here have sent a packet by then.
-pub(super) const HOLDER_CRASHES: Exception = Exception {
-    name: "HOLDER_CRASHES",
-    covers: |harm| match harm {
-        Harm::Loss(kind) => kind != Kind::Udp,
-        Harm::Hang(_) | Harm::HandshakeLoss(_) | Harm::Unserved => false,
-    },
-};
+impl Excess {
+    /// The difference in standard deviations, if each trial had the same risk: a two-proportion z-test.
+    pub(super) fn deviations(&self) -> f64 {
+        let [ours, control, trials] = [self.ours, self.control, self.trials]
+            .map(|count| f64::from(u32::try_from(count).unwrap()));
+        let sum = ours + control;
+        (ours - control) / (sum * (1.0 - sum / trials)).sqrt()
+    }
+}
 
-/// During a false alarm, a handshake can be split over two nodes, and is reset.
-pub(super) const FALSE_ALARM_HANDSHAKE: Exception = Exception {
-    name: "FALSE_ALARM_HANDSHAKE",
-    covers: |harm| matches!(harm, Harm::HandshakeLoss(_)),
-};
-
-/// During a false alarm, a UDP flow can reach another pod.
-pub(super) const FALSE_ALARM_UDP: Exception = Exception {
-    name: "FALSE_ALARM_UDP",
-    covers: |harm| harm == Harm::Loss(Kind::Udp),
-};
-
-/// Harm that depends on chance in the control, so that one run may not show it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Chance {
+/// What FerroLB must achieve in an event even if the control does not.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Promise {
     None,
-    /// A short connection is reset if it is open just then, and a UDP flow may reach another pod.
-    IpMoves,
-    /// Any connection may still be open, and a writer hangs unless it writes before the pod's interface is removed.
-    PodExits,
-    /// A short connection hangs if its request is acknowledged, but not answered yet.
-    NodeCrashes,
+    NoHang,
+    NoHangOrLoss,
 }
 
-impl Chance {
-    fn may_lose(self, kind: Kind) -> bool {
-        match self {
-            Self::None => false,
-            Self::IpMoves | Self::NodeCrashes => kind.is_short() || kind == Kind::Udp,
-            Self::PodExits => true,
-        }
-    }
-
-    fn may_hang(self, kind: Kind) -> bool {
-        match self {
-            Self::None | Self::IpMoves => false,
-            Self::PodExits => kind == Kind::Writer,
-            Self::NodeCrashes => kind.is_short(),
-        }
-    }
+/// How an event is judged.
+pub(super) struct Rule {
+    pub(super) promise: Promise,
+    pub(super) exceptions: &'static [Exception],
+    /// By how much a pause may exceed the control's.
+    pub(super) pause_margin: TimeLimit,
 }
 
-/// The harm that clients suffer with FerroLB's defaults, and not in the control's worst case.
-pub(super) fn additional_harm(ours: &Outcome, control: &Outcome, chance: Chance) -> Vec<Harm> {
-    let mut harms = Vec::new();
-    for (&kind, ours) in &ours.by_kind {
-        let control = &control.by_kind[&kind];
-        let may_hang = control.hung > 0 || chance.may_hang(kind);
-        let may_lose = control.lost + control.hung > 0 || chance.may_lose(kind);
-        if ours.hung > 0 && !may_hang {
-            harms.push(Harm::Hang(kind));
-        }
-        if ours.lost > ours.lost_handshakes && !may_lose {
-            harms.push(Harm::Loss(kind));
-        }
-        if ours.lost_handshakes > 0 && !may_lose {
-            harms.push(Harm::HandshakeLoss(kind));
+impl Rule {
+    pub(super) const fn new(promise: Promise, exceptions: &'static [Exception]) -> Self {
+        Self {
+            promise,
+            exceptions,
+            pause_margin: MARGIN,
         }
     }
-    if ours.outage > control.outage + OUTAGE_MARGIN {
-        harms.push(Harm::Unserved);
-    }
-    harms
-}
 
-#[test]
-fn only_harm_beyond_the_control_counts() {
-    let readers = |hung, lost, seconds| Outcome {
-        by_kind: [(
-            Kind::Reader,
-            Experience {
-                hung,
-                lost,
-                ..Experience::default()
-            },
-        )]
-        .into(),
-        outage: Duration::from_secs(seconds),
-    };
-    let (kept, reset, hung) = (readers(0, 0, 0), readers(0, 1, 0), readers(1, 0, 0));
-    for (ours, control, expected) in [
-        (&hung, &reset, Some(Harm::Hang(Kind::Reader))),
-        (&reset, &kept, Some(Harm::Loss(Kind::Reader))),
-        (&readers(0, 0, 20), &kept, Some(Harm::Unserved)),
-        (&reset, &hung, None),
-        (&hung, &hung, None),
-        (&kept, &reset, None),
-    ] {
-        assert_eq!(
-            additional_harm(ours, control, Chance::NodeCrashes),
-            expected.as_slice()
+    /// Prints both outcomes, and panics if FerroLB's breaks the rule.
+    pub(super) fn judge(&self, ours: &Outcome, control: &Outcome) {
+        print_table(ours, control);
+        let violations = self.violations(ours, control);
+        for harm in &violations {
+            if let Harm::Hang(kind, _) | Harm::Loss(kind, _) | Harm::Pause(kind, _) = harm {
+                for incident in ours.by_kind[kind].incidents.iter().rev().take(5) {
+                    println!("  {kind:?}: {incident}");
+                }
+            }
+        }
+        assert!(
+            violations.is_empty(),
+            "FerroLB breaks the rule: {violations:.1?}"
         );
     }
+
+    fn violations(&self, ours: &Outcome, control: &Outcome) -> Vec<Harm> {
+        let mut counts = Vec::new();
+        for &kind in ours.by_kind.keys() {
+            let (ours, control) = (ours.records_of(kind), control.records_of(kind));
+            for cause in [Cause::Other, Cause::Handshake, Cause::PodExit] {
+                counts.extend(self.hangs(kind, cause, &ours, &control));
+                counts.extend(self.losses(kind, cause, &ours, &control));
+            }
+            counts.extend(self.pauses(kind, &ours, &control));
+        }
+        let mut violations = Vec::new();
+        for excess in counts.iter().filter(|count| count.ours > count.control) {
+            let excuse = self
+                .exceptions
+                .iter()
+                .find_map(|exception| exception.excuse(excess));
+            let verdict =
+                excuse.map_or("violation".to_owned(), |name| format!("accepted as {name}"));
+            println!(
+                "{verdict}: {:.1?}: {} against {}",
+                excess.harm, excess.ours, excess.control
+            );
+            violations.extend(excuse.is_none().then_some(excess.harm));
+        }
+        if ours.outage > control.outage + MARGIN.time() {
+            violations.push(Harm::Unserved);
+        }
+        violations
+    }
+
+    /// Counts the hangs that have this cause, or one that is harder to excuse.
+    fn hangs(
+        &self,
+        kind: Kind,
+        cause: Cause,
+        ours: &[&Record],
+        control: &[&Record],
+    ) -> Option<Excess> {
+        let count = |records: &[&Record]| {
+            records
+                .iter()
+                .filter_map(|record| record.hang)
+                .filter(|found| *found <= cause)
+                .count()
+        };
+        ours.iter()
+            .any(|record| record.hang == Some(cause))
+            .then(|| Excess {
+                harm: Harm::Hang(kind, cause),
+                ours: count(ours),
+                control: if self.promise == Promise::None {
+                    count(control)
+                } else {
+                    0
+                },
+                trials: ours.len() + control.len(),
+            })
+    }
+
+    /// Counts the losses that have this cause, or one that is harder to excuse.
+    ///
+    /// A client that hangs can lose no further connection. Each one in the control therefore cancels one client of FerroLB, the worst.
+    fn losses(
+        &self,
+        kind: Kind,
+        cause: Cause,
+        ours: &[&Record],
+        control: &[&Record],
+    ) -> Option<Excess> {
+        let control = if self.promise == Promise::NoHangOrLoss {
+            &[]
+        } else {
+            control
+        };
+        let cancelled = control
+            .iter()
+            .filter(|record| record.hang.is_some())
+            .count();
+        let count = |records: &[&Record], up_to: Cause| -> usize {
+            let lost = |record: &Record| {
+                record
+                    .losses
+                    .iter()
+                    .filter(|found| **found <= up_to)
+                    .count()
+            };
+            let mut clients: Vec<_> = records
+                .iter()
+                .map(|record| (record.hang.is_some(), lost(record)))
+                .collect();
+            clients.sort_by_key(|client| Reverse(*client));
+            clients.iter().skip(cancelled).map(|(_, lost)| lost).sum()
+        };
+        ours.iter()
+            .any(|record| record.losses.contains(&cause))
+            .then(|| Excess {
+                harm: Harm::Loss(kind, cause),
+                ours: count(ours, cause),
+                // On a busy machine, any connection can have a slow handshake.
+                control: count(control, cause.max(Cause::Handshake)),
+                trials: ours
+                    .iter()
+                    .chain(control)
+                    .map(|record| 1 + record.losses.len())
+                    .sum(),
+            })
+    }
+
+    /// Each long pause needs a client of its own in the control that has waited almost as long. Returns the length at which most are missing.
+    ///
+    /// A hang counts as a pause only as far as the control has more hangs, because [`Self::hangs`] compares the rest.
+    fn pauses(&self, kind: Kind, ours: &[&Record], control: &[&Record]) -> Option<Excess> {
+        let margin = self.pause_margin.time();
+        let hung = |records: &[&Record]| {
+            records
+                .iter()
+                .filter(|record| record.hang.is_some())
+                .count()
+        };
+        let paused = |records: &[&Record], length: Duration| {
+            records
+                .iter()
+                .filter(|record| record.hang.is_none() && record.longest_pause >= length)
+                .count()
+        };
+        ours.iter()
+            .map(|record| record.longest_pause)
+            .filter(|pause| *pause > margin)
+            .map(|pause| Excess {
+                harm: Harm::Pause(kind, pause),
+                ours: paused(ours, pause),
+                control: paused(control, pause.saturating_sub(margin))
+                    + hung(control).saturating_sub(hung(ours)),
+                trials: ours.len() + control.len(),
+            })
+            .max_by_key(|count| count.ours.saturating_sub(count.control))
+    }
 }
 
-#[test]
-fn manual_lists_the_exceptions() {
-    let manual = include_str!("../../../../docs/comparison.md");
-    for Exception { name, .. } in [HOLDER_CRASHES, FALSE_ALARM_HANDSHAKE, FALSE_ALARM_UDP] {
-        assert!(manual.contains(&format!("| `{name}` |")), "{name}");
+fn print_table(ours: &Outcome, control: &Outcome) {
+    let row =
+        |name: &str, ours: &str, control: &str| println!("{name:18} | {ours:>44} | {control:>44}");
+    let seconds = |time: Duration| format!("{:.1} s", time.as_secs_f64());
+    let cells = |experience: &Experience| {
+        let Experience {
+            clients,
+            hung,
+            lost,
+            lost_with_pod,
+            ..
+        } = experience;
+        let pause = seconds(experience.longest_pause);
+        format!("{clients:7} {hung:5} {lost:5} {lost_with_pod:9} {pause:>14}")
+    };
+    let heading = "clients  hung  lost  with pod  longest pause";
+    println!();
+    row("", Product::FerroLb.name(), Product::Control.name());
+    row("", heading, heading);
+    for (kind, experience) in &ours.by_kind {
+        row(
+            &format!("{kind:?}"),
+            &cells(experience),
+            &cells(&control.by_kind[kind]),
+        );
     }
+    row(
+        "no new connection",
+        &seconds(ours.outage),
+        &seconds(control.outage),
+    );
 }

@@ -7,6 +7,9 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::thread;
 use std::time::Duration;
 
+/// Each TCP connection begins with the pod's name, padded with spaces to this length.
+pub(crate) const NAME_LENGTH: usize = 64;
+
 /// Over TCP, the server returns what it receives. Over UDP, it replies with the name of its pod.
 pub(crate) const ECHO_PORT: u16 = 7;
 /// The server only writes.
@@ -21,11 +24,18 @@ pub(crate) const SUBSCRIPTION_PORT: u16 = 11;
 /// Longer than a shutdown takes.
 pub(crate) const MESSAGE_INTERVAL: Duration = Duration::from_secs(10);
 
-fn listen(port: u16, serve: fn(&TcpStream) -> io::Result<u64>) -> io::Result<()> {
+fn listen(
+    port: u16,
+    pod: &'static str,
+    serve: fn(&TcpStream) -> io::Result<u64>,
+) -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?;
     thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            thread::spawn(move || serve(&stream));
+        for mut stream in listener.incoming().flatten() {
+            thread::spawn(move || {
+                stream.write_all(pod.as_bytes())?;
+                serve(&stream)
+            });
         }
     });
     Ok(())
@@ -53,16 +63,17 @@ fn discard(mut stream: &TcpStream) -> io::Result<u64> {
 
 fn main() -> io::Result<()> {
     let pod = std::env::var("HOSTNAME").map_err(io::Error::other)?;
+    let pod: &str = format!("{pod:NAME_LENGTH$}").leak();
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, ECHO_PORT))?;
-    listen(FEED_PORT, |stream| {
+    listen(FEED_PORT, pod, |stream| {
         write_every(Duration::from_millis(200), stream)
     })?;
-    listen(SUBSCRIPTION_PORT, |stream| {
+    listen(SUBSCRIPTION_PORT, pod, |stream| {
         write_every(MESSAGE_INTERVAL, stream)
     })?;
-    listen(DOWNLOAD_PORT, download)?;
-    listen(DISCARD_PORT, discard)?;
-    listen(ECHO_PORT, echo)?;
+    listen(DOWNLOAD_PORT, pod, download)?;
+    listen(DISCARD_PORT, pod, discard)?;
+    listen(ECHO_PORT, pod, echo)?;
     loop {
         let (_, client) = socket.recv_from(&mut [0])?;
         // The client repeats its datagram.

@@ -12,11 +12,9 @@ pub(super) const OWNER: usize = 3;
 pub(super) const SUBSTITUTE: usize = 2;
 pub(crate) const POD_NODE: usize = 1;
 
-pub(super) const POOL: &str = "172.30.0.20-172.30.0.199";
-
 const IMAGE: &str = "localhost/compare-server:1";
 
-/// An IP of [`POOL`] for which no earlier run has left conntrack entries or sockets.
+/// An IP of the LAN for which no earlier run has left conntrack entries or sockets.
 pub(super) fn unused_ip() -> String {
     static USED: AtomicUsize = AtomicUsize::new(0);
 
@@ -24,7 +22,7 @@ pub(super) fn unused_ip() -> String {
         .map(|host| format!("172.30.0.{host}"))
         .filter(|ip| election_order(ip) == [OWNER, SUBSTITUTE, POD_NODE])
         .nth(USED.fetch_add(1, Ordering::Relaxed))
-        .expect("the pool has an IP for each run")
+        .expect("the LAN has an IP for each run")
 }
 
 fn load_image() {
@@ -70,12 +68,19 @@ spec:
 
 /// Creates the Service, and waits until kube-proxy has its rules on all nodes.
 pub(crate) fn create_service(ip: &str, policy: &str) {
+    apply_service("compare", None, ip, policy);
+    wait_for_kube_proxy(ip);
+}
+
+pub(super) fn apply_service(name: &str, class: Option<&str>, ip: &str, policy: &str) {
+    let class = class.unwrap_or("null");
     apply(&format!(
         "apiVersion: v1
 kind: Service
-metadata: {{name: compare}}
+metadata: {{name: {name}}}
 spec:
   type: LoadBalancer
+  loadBalancerClass: {class}
   loadBalancerIP: {ip}
   externalTrafficPolicy: {policy}
   selector: {{app: compare}}
@@ -88,6 +93,9 @@ spec:
   - {{name: udp, port: {ECHO_PORT}, protocol: UDP}}
 "
     ));
+}
+
+pub(super) fn wait_for_kube_proxy(ip: &str) {
     let has_rule = format!("{{ iptables-save; nft list table ip kube-proxy; }} | grep -Fw {ip}");
     for node in stack::nodes() {
         wait_for("kube-proxy has rules for the IP", LATER, || {

@@ -1,0 +1,126 @@
+//! FerroLB and the control, which are installed side by side.
+//!
+//! The control is the speaker of the MetalLB 0.12 in the folder `METALLB`, or else FerroLB's with `defaults: metallb`. It has a namespace,
+//! ports and a pool of its own, and no controller: MetalLB's would also assign IPs to FerroLB's Services.
+
+use std::sync::Once;
+
+use serde_json::json;
+
+use super::{nodes, workload};
+use crate::metallb::load_programs;
+use crate::{acceptance, apply, delete_services, kubectl, repair_nodes, stack};
+
+/// `defaults: metallb` alone leaves conflict detection on.
+const CONTROL_SETTINGS: &str = "{defaults: metallb, assignment: {conflict-detection: false}}";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Product {
+    FerroLb,
+    Control,
+}
+
+impl Product {
+    pub(super) const BOTH: [Self; 2] = [Self::FerroLb, Self::Control];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::FerroLb => "FerroLB",
+            Self::Control if metallb_folder().is_some() => "MetalLB",
+            Self::Control => "defaults: metallb",
+        }
+    }
+
+    fn namespace(self) -> &'static str {
+        match self {
+            Self::FerroLb => "metallb-system",
+            Self::Control => "control",
+        }
+    }
+
+    /// Applies pools and peers in MetalLB's format. The control ignores the settings.
+    pub(super) fn configure(self, config: &str, settings: &str) {
+        let settings = match self {
+            Self::FerroLb => settings,
+            Self::Control => CONTROL_SETTINGS,
+        };
+        let config_map = json!({
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": {"namespace": self.namespace(), "name": "config"},
+            "data": {"config": config, "ferrolb": settings},
+        });
+        apply(&config_map.to_string());
+    }
+
+    pub(super) fn apply_service(self, ip: &str, policy: &str) {
+        if self == Self::FerroLb {
+            return workload::apply_service("compare", None, ip, policy);
+        }
+        // FerroLB's controller ignores a Service with a class.
+        workload::apply_service("control", Some("example.com/control"), ip, policy);
+        let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": ip}]}}}).to_string();
+        kubectl(&[
+            "patch",
+            "service/control",
+            "--subresource=status",
+            "-p",
+            &status,
+        ]);
+    }
+
+    /// Starts a rolling update.
+    pub(super) fn update_speakers(self) {
+        kubectl(&[
+            "rollout",
+            "restart",
+            "-n",
+            self.namespace(),
+            "daemonset/speaker",
+        ]);
+    }
+}
+
+fn metallb_folder() -> Option<String> {
+    std::env::var("METALLB").ok()
+}
+
+/// Installs both products with these pools and peers, and the servers. The speakers are new, because they remember a node that has flapped.
+pub(super) fn install(configs: [String; 2]) {
+    static CONTROL_INSTALLED: Once = Once::new();
+
+    repair_nodes();
+    stack::nodes().for_each(nodes::admit_pods);
+    delete_services();
+    kubectl(&[
+        "delete",
+        "pods",
+        "--all-namespaces",
+        "-l",
+        "component=speaker",
+    ]);
+    acceptance::install();
+    CONTROL_INSTALLED.call_once(install_control);
+    for (product, config) in Product::BOTH.into_iter().zip(configs) {
+        product.configure(&config, "{}");
+    }
+    workload::run_servers_on(workload::POD_NODE);
+    wait_until_ready();
+}
+
+fn install_control() {
+    let image = match metallb_folder() {
+        Some(folder) => {
+            load_programs(&folder, "docker.io/metallb", "v0.12.1");
+            "docker.io/metallb/speaker:v0.12.1"
+        }
+        None => "ghcr.io/ferrolb/speaker:v0.1.0",
+    };
+    apply(&include_str!("control.yaml").replace("$IMAGE", image));
+}
+
+pub(super) fn wait_until_ready() {
+    crate::wait_for_rollout();
+    let status = ["rollout", "status", "daemonset/speaker", "--timeout=180s"];
+    kubectl(&[&status[..], &["-n", Product::Control.namespace()]].concat());
+}
