@@ -48,7 +48,7 @@ def apply(*objects: Manifest) -> None:
 
 
 def install_crds() -> None:
-    for command in "apply -f manifests/metallb-native.yaml", "wait --for=condition=Established crd --all":
+    for command in "apply --server-side -f manifests/metallb-native.yaml", "wait --for=condition=Established crd --all":
         subprocess.run(["kubectl", *command.split()], check=True, stdout=subprocess.DEVNULL)
 
 
