@@ -105,7 +105,7 @@ fn write(args: &Args) -> anyhow::Result<()> {
     };
     args.network.check(address)?;
     fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
-    let (pod, key) = (folder.join("vip/pod.yaml"), folder.join("vip.key"));
+    let (pod, key) = (folder.join("vip.yaml"), folder.join("vip.key"));
     let is_new = write_key(&key).with_context(|| format!("cannot write {}", key.display()))?;
     fs::write(&pod, manifest(address, args))
         .with_context(|| format!("cannot write {}", pod.display()))?;

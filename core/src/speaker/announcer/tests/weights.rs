@@ -69,7 +69,8 @@ fn routers_hear_of_large_changes_after_a_minute() {
         host.handle(endpoints("web", &vec!["a"; pods]));
         let now = start + Duration::from_secs(second);
         host.speaker.announcer.update_weights(now);
-        host.handle(Event::MissingInterfaces(BTreeSet::new()));
+        // Any event sends the changed routes.
+        host.handle(Event::Probed(Vec::new()));
         assert_eq!(known(&host), expected, "{second}");
     }
     // A new route has the current number.
