@@ -215,7 +215,7 @@ impl Handover {
         }
     }
 
-    /// Takes a reply of the kernel, except for the traffic: see [`Handover::observe`].
+    /// Takes a reply of the kernel, except for the traffic: see [`Handover::compare_traffic`].
     pub(crate) fn handle(&mut self, now: Instant, reply: Reply, services: &impl Services) {
         match (reply, &self.phase) {
             (Reply::Checked, Phase::Activating(_)) => self.requests.push(Request::Install),

@@ -1,4 +1,4 @@
-//! Connects the speaker's [`Conflicts`] with the [prober](super::conflicts::prober), the table of nodes and the announcer.
+//! Connects the speaker's [`Conflicts`] with the [`prober`], the table of nodes and the announcer.
 
 use std::net::IpAddr;
 use std::time::Instant;

@@ -201,7 +201,10 @@ fn preflight_lists_the_architectures_and_fails_without_an_image() {
             cluster.add(&node("node-2", architecture));
             let (code, output) = preflight(&cluster);
             assert!(code == expected && output.contains(counts), "{output}");
-            assert_eq!(output.contains("not enough"), architecture.starts_with("arm"));
+            assert_eq!(
+                output.contains("not enough"),
+                architecture.starts_with("arm")
+            );
             assert_eq!(
                 output.contains("error[unsupported-architecture] Node node-2:"),
                 code == 1

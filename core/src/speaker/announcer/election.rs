@@ -4,7 +4,7 @@
 //! rolling upgrade, MetalLB's speakers and ours must elect the same node.
 //!
 //! **All speakers elect from the same input.** An [`Election`] learns about nodes only from the [`SharedView`]. What this speaker alone
-//! knows cannot change the result. It can only keep the elected node from announcing a protected IP: see [`super::protected_ips`]. The
+//! knows cannot change the result. It can only keep the elected node from announcing a protected IP: see `conflicts/protected_ips.rs`. The
 //! node's own drain state and claims are the exceptions, because the node uses them a moment before its gossip has reached the others.
 //!
 //! The candidates are the nodes with a live speaker. With externalTrafficPolicy Local, they also need a ready endpoint. The live
