@@ -278,6 +278,8 @@ fn one_ready_node_owns_address_after_random_faults() {
         let (moves, outage) = (cluster.moves, STEP * cluster.longest_outage);
         println!("{nodes} nodes: {moves} moves, longest time without owner {outage:?}");
         // After several faults at once, a node may have to look for the owner first.
-        assert!(outage <= secs(5), "{nodes} nodes: {outage:?}");
+        // Of five nodes, two can be cut off together. Heartbeats then lack confirmations, and docs/vip.md allows memberlist's timeout.
+        let limit = if nodes > 3 { secs(12) } else { secs(5) };
+        assert!(outage <= limit, "{nodes} nodes: {outage:?}");
     }
 }
