@@ -227,11 +227,14 @@ fn connections_survive_an_update_and_a_killed_speaker() {
     super::moves::wait_until_reported(&ip, &format!("to node-{node}"), "node-returned");
 
     let outcome = long_lived::during(&[&ip], |client| {
-        // The kubelet restarts the speaker at once the first time, and later after a backoff in which the IP moves.
+        // The kubelet restarts a killed speaker at once, so the speaker hangs first, until the IP has moved. A second kill would move it too,
+        // but the kubelet's backoff of 10 to 15 s can outlast the time for which a node without a speaker keeps its connections.
+        let signal = |signal| on_node(node, &["pkill", signal, "-x", "speaker"]).unwrap();
+        signal("-STOP");
         wait_for("the IP moves", LATER, || {
-            let _ = on_node(node, &["pkill", "-KILL", "-x", "speaker"]);
             echo::cached_node(&ip).filter(|cached| *cached != node)
         });
+        signal("-KILL");
         client.open_more();
         wait_until_sent_to(&ip, node);
     });
