@@ -243,11 +243,8 @@ impl Memberlist {
         self.prober.exclude_stall(late);
         for member in self.members.others.values_mut() {
             if let Some(suspicion) = &mut member.suspicion {
-                suspicion.since = if late < STALL {
-                    (suspicion.since + late).min(now)
-                } else {
-                    now
-                };
+                // Starting the timeout again would let repeated stalls delay a failover without limit.
+                suspicion.since = (suspicion.since + late).min(now);
             }
         }
         if late < STALL {

@@ -339,6 +339,25 @@ fn stall_of_all_nodes_causes_no_false_deaths() {
     }
 }
 
+/// When many nodes crash, the work that follows stalls the speakers. Memberlist decides about the nodes that heartbeats have missed.
+#[test]
+fn repeated_stalls_delay_a_verdict_only_by_their_length() {
+    for seed in 0..5 {
+        let mut network = Network::new(4, seed, true).settled();
+        network.has_stuck_kernel_probes = true;
+        network.kill(3);
+        // These add up to the 13 s that memberlist takes at most, and two probes that a stall has ended.
+        for _ in 0..5 {
+            network.run_for(secs(3));
+            (0..3).for_each(|node| network.stall(node));
+            network.run_for(millis(700));
+            (0..3).for_each(|node| network.resume(node));
+        }
+        assert!(network.agrees(), "seed {seed}");
+        assert!(network.deaths().iter().all(|line| *line.member == *name(3)));
+    }
+}
+
 #[test]
 fn short_stalls_cause_no_false_deaths() {
     for (fast, longest) in [(true, millis(200)), (false, millis(1_500))] {
