@@ -62,6 +62,8 @@ struct State {
     /// The time between the last datagram and its repetition. Zero: the peer has replied since.
     backoff: Duration,
     priority: Priority,
+    /// Whether the last datagram had only a part of the changes. The peer cannot use them before it has the rest.
+    is_sent_in_part: bool,
     received: u64,
     /// The content of version `received`.
     arriving: Held,
@@ -88,6 +90,11 @@ impl State {
             topic,
         }
     }
+}
+
+/// Whether further changes follow those of this message.
+fn is_part(message: &HeldMessage) -> bool {
+    matches!(message.content, HeldPayload::Changes { version, latest, .. } if version < latest)
 }
 
 #[derive(Debug)]
@@ -201,6 +208,7 @@ impl Sharing {
                     send_at: now,
                     backoff: Duration::ZERO,
                     priority: Priority::Joined,
+                    is_sent_in_part: false,
                     received: 0,
                     arriving: Held::new(),
                     held: None,
@@ -339,11 +347,12 @@ impl Sharing {
             .min()
     }
 
-    /// The peer to serve now: of the most urgent ones, the one that has waited longest.
+    /// The peer to serve now: of the most urgent ones, the one that has waited longest. A peer does not queue again for each part of its
+    /// changes, because a round takes seconds in a large cluster.
     fn next_peer(&self, now: Instant) -> Option<(&Name, &State)> {
         self.waiting()
             .filter(|(_, state)| state.send_at <= now)
-            .min_by_key(|(_, state)| (state.priority, state.send_at))
+            .min_by_key(|(_, state)| (state.priority, !state.is_sent_in_part, state.send_at))
             .filter(|(_, state)| self.budget.allows_at(now, state.priority) <= now)
     }
 
@@ -360,12 +369,12 @@ impl Sharing {
             let needs_request =
                 other.held.is_none() && (is_repetition || other.confirmed.is_none());
             let request = needs_request.then(|| other.confirm(own_name, self.topic));
+            let is_sent_in_part = changes.as_ref().is_some_and(is_part);
             for message in changes.into_iter().chain(request) {
-                let cost = match message.content {
-                    HeldPayload::Changes {
-                        version, latest, ..
-                    } if version < latest && !is_repetition => budget::PART,
-                    _ => budget::DATAGRAM,
+                let cost = if is_part(&message) && !is_repetition {
+                    budget::PART
+                } else {
+                    budget::DATAGRAM
                 };
                 self.budget.spend(now, cost);
                 messages.push((address, message));
@@ -373,6 +382,8 @@ impl Sharing {
             let other = self.others.get_mut(&name).expect("a waiting peer is known");
             other.backoff = (2 * other.backoff).clamp(FIRST_RETRY, LAST_RETRY);
             other.send_at = now + other.backoff;
+            // Repetitions to dead peers must not use up the budget.
+            other.is_sent_in_part = is_sent_in_part && !is_repetition;
         }
         messages
     }

@@ -285,3 +285,43 @@ fn budget_does_not_delay_thousands_of_addresses() {
     pair.exchange(0);
     assert_eq!(pair.now, began);
 }
+
+/// The first speakers of a large cluster have held all addresses, and the flags of their holdings keep changing.
+#[test]
+fn every_peer_gets_a_complete_list_although_it_keeps_changing() {
+    const PEERS: usize = 99;
+    let mut crowd = Crowd::new(Topic::Handover, PEERS);
+    for peer in 1..=PEERS {
+        let nothing = HeldPayload::Changes {
+            after: 0,
+            version: 1,
+            latest: 1,
+            addresses: [].into(),
+        };
+        crowd.receive(peer, nothing);
+    }
+    let mut completed_at = vec![crowd.now; PEERS];
+    for step in 0..12_000_u32 {
+        if step % 200 == 0 {
+            let held = (0..100).map(|host| (IpAddr::from([192, 0, 2, host]), step));
+            crowd
+                .speaker
+                .set_own(crowd.now, Some(Arc::new(held.collect())));
+        }
+        crowd.now += Duration::from_millis(5);
+        for (to, message) in crowd.speaker.tick(crowd.now, &name(0)) {
+            let peer = (1..=PEERS).find(|peer| address(*peer) == to).unwrap();
+            if let HeldPayload::Changes {
+                version, latest, ..
+            } = message.content
+            {
+                if version == latest {
+                    completed_at[peer - 1] = crowd.now;
+                }
+                crowd.receive(peer, HeldPayload::Confirmed(version));
+            }
+        }
+        let longest_wait = crowd.now - *completed_at.iter().min().unwrap();
+        assert!(longest_wait < Duration::from_secs(8), "step {step}");
+    }
+}
