@@ -24,7 +24,7 @@ use ferrolb_protocols::layer2::interfaces::Link;
 use ferrolb_protocols::memberlist::{HandoverReport, Metadata, Name};
 use ipnet::IpNet;
 
-use self::holdings::{Holdings, RECEIVED};
+use self::holdings::{HAS_RULE, Holdings, RECEIVED};
 pub use self::inactive::Inactive;
 pub use self::kernel::{
     ConnectionCounts, Count, ENOUGH_PASSES, Ingress, MAX_PASSES, NextHop, NextHops, Passed,
@@ -41,12 +41,14 @@ mod ring;
 #[cfg(test)]
 mod tests;
 
-/// In how many seconds this node may pass packets on before its live successor reports any. That is longer than memberlist's timeout,
-/// because a paused speaker reports nothing. The seconds need not follow each other, because a client's retransmissions grow apart.
-const MAX_UNCONFIRMED: u32 = 10;
+/// For how many of memberlist's timeouts this node may pass packets on before its live successor reports any: 10 s in a small cluster, and
+/// 18 s with 100 nodes, where reports take longer too. A paused speaker reports nothing, so one timeout is not enough.
+///
+/// The seconds in which packets were passed on need not follow each other, because a client's retransmissions grow apart.
+const UNCONFIRMED_TIMEOUTS: u32 = 2;
 
 /// After so many of these seconds, the clients are tickled. Their replies bring the verdict sooner than their retransmissions would.
-const TICKLE_UNCONFIRMED: u32 = 4;
+const TICKLE_UNCONFIRMED: u64 = 4;
 
 /// The range of the backoff between attempts to activate handover. kube-proxy or a kernel module may come later than the speaker.
 const MIN_ACTIVATION_BACKOFF: Duration = Duration::from_secs(2);
@@ -123,7 +125,7 @@ pub(crate) struct Handover {
     /// When the next hops were calculated. `None`: they are outdated.
     calculated_at: Option<Instant>,
     /// For each IP, the successor that reports no passed packets, and in how many seconds this node has passed some on.
-    unconfirmed: BTreeMap<IpAddr, (Name, u32)>,
+    unconfirmed: BTreeMap<IpAddr, (Name, u64)>,
     requests: Vec<Request>,
 }
 
@@ -410,12 +412,14 @@ impl Handover {
                 .links
                 .iter()
                 .any(|(own, link)| own.contains(ip) && link.has_carrier);
-            (has_carrier && row.is_present_for(*ip) && !has_flag(row, *ip, RECEIVED))
-                .then_some((name, row))
+            // A node records packets only while it has a rule, for which it needs this node's holdings. Those can be late.
+            let would_report = row.is_present_for(*ip) && has_flag(row, *ip, HAS_RULE);
+            (has_carrier && would_report && !has_flag(row, *ip, RECEIVED)).then_some((name, row))
         };
         self.unconfirmed.retain(|ip, (before, _)| {
             unconfirming_successor(ip).is_some_and(|(name, _)| name == before)
         });
+        let max_seconds = (UNCONFIRMED_TIMEOUTS * nodes.tolerated_outage()).as_secs();
         let (mut to_tickle, mut dropped_for) = (BTreeSet::new(), None);
         for ip in traffic.passed {
             let Some((name, _)) =
@@ -427,7 +431,7 @@ impl Handover {
             *seconds += 1;
             if *seconds == TICKLE_UNCONFIRMED {
                 to_tickle.insert(ip);
-            } else if *seconds > MAX_UNCONFIRMED {
+            } else if *seconds > max_seconds {
                 dropped_for = Some(name.clone());
             }
         }

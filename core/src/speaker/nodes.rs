@@ -78,7 +78,7 @@ impl NodeTable {
     }
 
     /// For how long MetalLB's speakers leave the IPs with a silent node in any case. No shorter outage may cost a connection.
-    fn tolerated_outage(&self) -> Duration {
+    pub(crate) fn tolerated_outage(&self) -> Duration {
         shortest_detection(self.speakers.len() + 1)
     }
 

@@ -144,12 +144,39 @@ fn only_packets_that_never_arrive_are_evidence_of_a_filter() {
         speaker.handover.why_inactive().cloned()
     };
     for second in 0..60 {
-        let flags = if second % 8 == 7 { RECEIVED } else { 0 };
-        assert_eq!(observe(flags, true), None);
+        let received = if second % 8 == 7 { RECEIVED } else { 0 };
+        assert_eq!(observe(HAS_RULE | received, true), None);
+    }
+    // While many speakers start, the successor can wait long for this node's holdings.
+    for _ in 0..60 {
+        assert_eq!(observe(0, true), None);
     }
     // A client waits longer and longer between its retransmissions.
-    let verdict = (0..60).find_map(|second| observe(0, second % 20 < 5));
+    let verdict = (0..60).find_map(|second| observe(HAS_RULE, second % 20 < 5));
     assert_eq!(verdict, Some(Inactive::Dropped(name(2))));
+}
+
+#[test]
+fn verdict_about_a_filter_waits_longer_than_memberlist_in_a_cluster_of_any_size() {
+    for (size, expected_seconds) in [(3, 11), (100, 19)] {
+        let mut speaker = Speaker::new(1);
+        let others = (3..=size).map(|node| (name(node), Metadata::default()));
+        let members: BTreeMap<_, _> = others.chain([holder(2, HAS_RULE)]).collect();
+        speaker.nodes.set_speakers(members.clone());
+        speaker.set_members(members);
+        speaker.next_hop();
+        let seconds = (1..60).find(|_| {
+            let traffic = Traffic {
+                passed: [IP].into_iter().collect(),
+                ..Traffic::default()
+            };
+            speaker
+                .handover
+                .compare_traffic(speaker.now, traffic, &speaker.nodes);
+            speaker.handover.why_inactive().is_some()
+        });
+        assert_eq!(seconds, Some(expected_seconds), "{size} nodes");
+    }
 }
 
 #[test]
