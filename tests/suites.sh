@@ -140,8 +140,7 @@ speaker should recover when missing community|compares the texts of errors
 Networkpolicies|the lab has no network policies
 Webhooks|FerroLB has none
 E
-  cd "$METALLB_SUITE" || return
-  step "MetalLB's tests: $1" run_cases "$METALLB_SUITE/e2e.test" -test.timeout=3h "${without[@]}" --bgp-mode=native \
+  step "MetalLB's tests: $1" run_cases env --chdir="$METALLB_SUITE" "$METALLB_SUITE/e2e.test" -test.timeout=3h "${without[@]}" --bgp-mode=native \
     --report-path="$LAB_RUN" --ipv4-service-range=172.30.0.150-172.30.0.160 --ipv6-service-range=fd30::1000-fd30::100a --node-nics=eth0,eth1 --local-nics=lan0,lan1 --ginkgo.focus="$@"
 }
 
