@@ -8,7 +8,7 @@ use ferrolb_protocols::layer2::{MacAddr, Problem};
 
 use crate::frames::{Arp, forged_advertisement};
 use crate::lan::{Lan, Node};
-use crate::world::{self, CLIENT, HOST, Mac, eventually, now};
+use crate::world::{self, CLIENT, HOST, Mac, TIMEOUT, eventually, now};
 
 const POOL: &str = "address-pools:\n- {name: d, protocol: layer2, addresses: [172.31.0.128/28, 'fd31::80-fd31::8f']}\n";
 const VIP: &str = "172.31.0.128";
@@ -98,7 +98,7 @@ fn forged_frames_do_not_stop_announcements() {
                 }
             }
         }
-        assert_eq!(lan.owners(&addresses), expected);
+        assert_eq!(lan.owners_by(&addresses, now() + TIMEOUT), expected);
     }
     // The frames with the MAC address of the dead node count as one conflict of the nodes, and the others as one for each Service. The
     // last frame decides, so a conflict can change its kind, but it is not reported for each frame.

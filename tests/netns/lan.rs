@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ferrolb::cluster::{Change, Cluster, Kind, WriteError};
 use ferrolb::http::server::Health;
@@ -400,6 +400,15 @@ impl Lan {
 
     /// The nodes that answer for each address.
     pub(crate) fn owners(&self, addresses: &[String]) -> BTreeMap<String, Vec<String>> {
+        self.owners_by(addresses, now())
+    }
+
+    /// Sends one request for each address. While an address has no reply, listens until `deadline` and not only for a moment.
+    pub(crate) fn owners_by(
+        &self,
+        addresses: &[String],
+        deadline: Instant,
+    ) -> BTreeMap<String, Vec<String>> {
         let mut owners: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for address in addresses {
             let frame = match address.parse().unwrap() {
@@ -415,13 +424,18 @@ impl Lan {
                 Some((IpAddr::V6(answer.target), answer.link_layer))
             })
         };
-        let end = now() + Duration::from_millis(150);
-        for (_, (ip, mac_address)) in self.tap.collect(end, answer) {
-            // The kernels also ask for the addresses of nodes.
-            let ip = ip.to_string();
-            if addresses.contains(&ip) {
-                let node = self.node_of(mac_address);
-                owners.entry(ip).or_default().insert(node);
+        loop {
+            let end = now() + Duration::from_millis(150);
+            for (_, (ip, mac_address)) in self.tap.collect(end, answer) {
+                // The kernels also ask for the addresses of nodes.
+                let ip = ip.to_string();
+                if addresses.contains(&ip) {
+                    let node = self.node_of(mac_address);
+                    owners.entry(ip).or_default().insert(node);
+                }
+            }
+            if owners.len() == addresses.len() || now() >= deadline {
+                break;
             }
         }
         owners
