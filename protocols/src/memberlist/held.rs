@@ -382,7 +382,7 @@ impl Sharing {
             let other = self.others.get_mut(&name).expect("a waiting peer is known");
             other.backoff = (2 * other.backoff).clamp(FIRST_RETRY, LAST_RETRY);
             other.send_at = now + other.backoff;
-            // Repetitions to dead peers must not use up the budget.
+            // A peer that does not confirm may be dead. Its retransmissions queue like any datagram, so that they cannot starve other peers.
             other.is_sent_in_part = is_sent_in_part && !is_repetition;
         }
         messages

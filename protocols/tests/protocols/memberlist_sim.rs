@@ -346,7 +346,7 @@ fn repeated_stalls_delay_a_verdict_only_by_their_length() {
         let mut network = Network::new(4, seed, true).settled();
         network.has_stuck_kernel_probes = true;
         network.kill(3);
-        // These add up to the 13 s that memberlist takes at most, and two probes that a stall has ended.
+        // The nodes run for 15 s in all: memberlist's longest detection time of 13 s, and two probes that a stall cancels.
         for _ in 0..5 {
             network.run_for(secs(3));
             (0..3).for_each(|node| network.stall(node));
