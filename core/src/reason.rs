@@ -1,6 +1,6 @@
 //! Why something does not work. Decisions return reasons, which Events, logs, metrics and commands show.
 //!
-//! Each kind of reason is a struct in the submodule for its topic. Its [`Describe`] implementation has everything else: the code, the
+//! Each kind of reason is a struct in the submodule for its topic. Its [`Describe`] implementation has everything else: the [`Code`], the
 //! severity, the Event, the message, the advice, and in its doc comment the entry in the manual.
 //! Messages begin like those of MetalLB 0.12.1, where MetalLB has one.
 //! [`report`] decides when to show a reason, and [`causes`] which reasons explain others.
@@ -26,6 +26,7 @@ mod annotations;
 mod announcement;
 mod bgp;
 pub mod causes;
+mod code;
 mod configuration;
 mod ip_in_use;
 mod layer2;
@@ -37,6 +38,7 @@ pub use self::allocation::*;
 pub use self::annotations::*;
 pub use self::announcement::*;
 pub use self::bgp::*;
+pub use self::code::Code;
 pub use self::configuration::*;
 pub use self::ip_in_use::*;
 pub use self::layer2::*;
@@ -82,7 +84,7 @@ impl Severity {
 /// How a reason is classified and reported.
 #[derive(Debug, Clone, Copy)]
 pub struct Classification {
-    code: &'static str,
+    code: Code,
     severity: Severity,
     event: &'static str,
     delay: Duration,
@@ -105,8 +107,8 @@ enum Remedy {
 }
 
 impl Classification {
-    /// `code` is stable, for scripts and searches. `event` is the `reason` of the Kubernetes Event.
-    const fn error(code: &'static str, event: &'static str) -> Self {
+    /// `event` is the `reason` of the Kubernetes Event.
+    const fn error(code: Code, event: &'static str) -> Self {
         Self {
             code,
             severity: Severity::Error,
@@ -118,7 +120,7 @@ impl Classification {
         }
     }
 
-    const fn warning(code: &'static str, event: &'static str) -> Self {
+    const fn warning(code: Code, event: &'static str) -> Self {
         Self {
             severity: Severity::Warning,
             ..Self::error(code, event)
@@ -253,7 +255,7 @@ impl Reason {
         }
     }
 
-    pub fn code(&self) -> &'static str {
+    pub fn code(&self) -> Code {
         self.inner.classification().code
     }
 
@@ -422,18 +424,14 @@ impl Problem {
 /// What a command prints about a problem.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Description {
-    pub code: &'static str,
+    pub code: Code,
     pub severity: Severity,
     pub message: String,
     pub advice: String,
 }
 
 impl Description {
-    pub fn error(
-        code: &'static str,
-        message: impl Into<String>,
-        advice: impl Into<String>,
-    ) -> Self {
+    pub fn error(code: Code, message: impl Into<String>, advice: impl Into<String>) -> Self {
         Self {
             code,
             severity: Severity::Error,
@@ -442,11 +440,7 @@ impl Description {
         }
     }
 
-    pub fn warning(
-        code: &'static str,
-        message: impl Into<String>,
-        advice: impl Into<String>,
-    ) -> Self {
+    pub fn warning(code: Code, message: impl Into<String>, advice: impl Into<String>) -> Self {
         Self {
             severity: Severity::Warning,
             ..Self::error(code, message, advice)

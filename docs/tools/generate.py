@@ -225,9 +225,15 @@ class ManualEntry(NamedTuple):
     fix: str
 
 
+def problem_sources() -> list[str]:
+    """The sources that define problems, with each variant of `Code` replaced by its name in quotes."""
+    names = dict(re.findall(r'(\w+) => ("[\w-]+"),', "".join(rust_sources("core/src/reason/code.rs"))))
+    return [re.sub(r"\bCode::(\w+)", lambda match: names.get(match[1], match[0]), source) for source in rust_sources(*PROBLEM_SOURCES)]
+
+
 def manual_entries() -> Iterator[ManualEntry]:
     """The doc comments in which the sources explain their problems. `core/src/reason.rs` describes the form."""
-    for source in rust_sources(*PROBLEM_SOURCES):
+    for source in problem_sources():
         defined = {code for _, code in re.findall(PROBLEM_CODE, source)}
         for code, section, comment in re.findall(r"/// # Manual: `([\w-]+)` \((\w+)\)\n((?: *///(?! #).*\n)+)", source):
             if code not in defined or section not in PROBLEM_SECTIONS:
@@ -239,7 +245,7 @@ def manual_entries() -> Iterator[ManualEntry]:
 
 def problem_classes() -> tuple[dict[str, set[str]], dict[str, set[str]]]:
     """The severities and the Event reasons of each problem code."""
-    source = "\n".join(rust_sources(*PROBLEM_SOURCES))
+    source = "\n".join(problem_sources())
     constants = string_constants(source)
     severities: dict[str, set[str]] = defaultdict(set)
     events: dict[str, set[str]] = defaultdict(set)

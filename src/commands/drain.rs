@@ -8,9 +8,9 @@ use std::time::Duration;
 use ferrolb_core::view::ObjectKey;
 use tokio::time::{Instant, sleep};
 
-use crate::commands::shared::cluster::handover::connections_text;
+use crate::commands::shared::cluster::handover::{connections_text, why_no_handover};
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
-use crate::commands::shared::cluster::{Cluster, Component, names, text_or};
+use crate::commands::shared::cluster::{ClusterSnapshot, Component, names, text_or};
 use crate::kubernetes::Observer;
 
 /// How long to wait for the drain. The speaker withdraws its routes after 5 s.
@@ -126,8 +126,8 @@ pub async fn wait(
     out: &mut dyn Write,
 ) -> anyhow::Result<bool> {
     let started = Instant::now();
-    let cluster = Cluster::read(observer, None).await?;
-    let speaker = cluster.speaker_on(node)?;
+    let cluster = ClusterSnapshot::read(observer, None).await?;
+    let speaker = cluster.components.speaker_on(node)?;
     anyhow::ensure!(
         speaker.is_reachable(),
         "the speaker on {node} no longer replies"
@@ -171,8 +171,9 @@ pub async fn drain(
     will_wait: bool,
     out: &mut dyn Write,
 ) -> anyhow::Result<bool> {
-    let cluster = Cluster::read(observer, None).await?;
+    let cluster = ClusterSnapshot::read(observer, None).await?;
     let cannot = cluster
+        .components
         .speakers()
         .filter(|speaker| speaker.state.is_drained.is_none());
     let cannot: Vec<Arc<str>> = cannot.map(|speaker| speaker.pod.node.clone()).collect();
@@ -181,7 +182,7 @@ pub async fn drain(
         "the speakers on {} cannot hand addresses over: they are of another release, or their metrics cannot be read",
         names(&cannot)
     );
-    let speaker = cluster.speaker_on(node)?;
+    let speaker = cluster.components.speaker_on(node)?;
     let before = announced(speaker);
     observer.set_drained(node, true).await?;
     let mut left = before.clone();
@@ -202,12 +203,13 @@ pub async fn drain(
         true => count_connections(observer, speaker, &moved).await?,
         false => None,
     };
-    let cluster = Cluster::read(observer, None).await?;
+    let cluster = ClusterSnapshot::read(observer, None).await?;
     let decisions = cluster
         .decisions_about(observer, left.iter().map(|(_, service)| service))
         .await;
     for (ip, service) in &before {
         let others: Vec<Arc<str>> = cluster
+            .components
             .all_announcers()
             .filter(|(key, address, _)| (key, address) == (service, ip))
             .flat_map(|(_, _, nodes)| nodes)
@@ -228,7 +230,7 @@ pub async fn drain(
         }
     }
     match (
-        cluster.why_no_handover().filter(|_| !moved.is_empty()),
+        why_no_handover(&cluster.components).filter(|_| !moved.is_empty()),
         connections,
     ) {
         (Some(why), _) => writeln!(

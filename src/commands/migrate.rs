@@ -19,7 +19,7 @@ use ferrolb_core::view::SETTINGS_KEY;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use self::cluster::{Cluster, ClusterArgs, Installation};
+use self::cluster::{ClusterArgs, ClusterReader, Installation};
 use crate::commands::shared::files::{Input, NO_CONFIG};
 use crate::kubernetes::DEFAULT_NAMESPACE;
 use crate::process::go_flags::{parse_flags, switch, text};
@@ -223,7 +223,7 @@ impl NamespacedConfig {
     }
 
     /// `name` is the ConfigMap's name in messages.
-    fn from_cluster(cluster: &Cluster, name: &str) -> Result<Self, Errors> {
+    fn from_cluster(cluster: &ClusterReader, name: &str) -> Result<Self, Errors> {
         let help = "if the cluster does not use custom resources yet, name MetalLB's ConfigMap with --namespace and --config-name";
         let missing = |what: &str| nothing_to_convert(&format!("{name} {what} ({help})"));
         let object = cluster.config_map()?;
@@ -373,7 +373,7 @@ impl VerifyArgs {
         if self.input.is_some() && self.resources.is_some() {
             return vec![nodes::not_compared()];
         }
-        match installation.cluster().and_then(Cluster::speakers) {
+        match installation.cluster().and_then(ClusterReader::speakers) {
             Ok(speakers) => nodes::check_speakers(&speakers, config),
             Err(error) => vec![nodes::unreadable(&format!("{error:#}"))],
         }

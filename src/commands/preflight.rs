@@ -3,11 +3,16 @@
 use std::fmt::Write as _;
 use std::io::{self, Write};
 
-use ferrolb_core::reason::{Description, MANUAL, REMOVE_EXCLUDE_LABEL};
+use ferrolb_core::config::Config;
+use ferrolb_core::reason::{Code, Description, MANUAL, REMOVE_EXCLUDE_LABEL};
 
+use crate::commands::shared::cluster::legacy::Replay;
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
 use crate::commands::shared::cluster::other_load_balancers::possible_competitors;
-use crate::commands::shared::cluster::{Cluster, Component, Finding, object, text_or};
+use crate::commands::shared::cluster::{
+    Assignments, ClusterSnapshot, Component, Components, Finding, handover, installation, object,
+    permissions, text_or,
+};
 use crate::kubernetes::{DaemonSet, Observer};
 
 mod architectures;
@@ -47,7 +52,7 @@ pub fn run(options: &ClusterOptions, out: &mut dyn Write) -> anyhow::Result<bool
 
 /// A cluster, plus the information that is only read before an installation.
 pub struct Preflight {
-    cluster: Cluster,
+    cluster: ClusterSnapshot,
     kubernetes: String,
     /// Lines about the speakers' nodes, connection handover and failover.
     outlook: String,
@@ -57,26 +62,30 @@ impl Preflight {
     /// # Errors
     /// The API server does not respond, or rejects a request.
     pub async fn read(observer: &Observer) -> anyhow::Result<Self> {
-        let mut cluster = Cluster::read_as(observer, None, true).await?;
+        let mut cluster = ClusterSnapshot::read_as(observer, None, true).await?;
         let kubernetes = observer.version().await?;
         let daemon_sets = observer.daemon_sets().await?;
-        let mut problems = cluster.excluded_nodes();
-        problems.extend(cluster.missing_permissions(observer).await?);
+        let (components, assignments) = (&cluster.components, &cluster.assignments);
+        let mut problems = excluded_nodes(cluster.replay.as_ref(), assignments);
+        problems.extend(
+            permissions::missing_permissions(observer, components, &assignments.controller).await?,
+        );
         problems.extend(possible_competitors(&daemon_sets));
         let daemon_set = daemon_sets.iter().find(|daemon_set| {
-            daemon_set.has_speaker && daemon_set.reference.key.namespace() == cluster.namespace
+            daemon_set.has_speaker && daemon_set.reference.key.namespace() == observer.namespace
         });
-        problems.extend(daemon_set.and_then(|speakers| cluster.reapplied_manifest(speakers)));
-        let speakers = cluster
+        problems.extend(daemon_set.and_then(|speakers| reapplied_manifest(components, speakers)));
+        let speakers = components
             .speakers()
             .map(|speaker| &*speaker.pod.node)
             .collect();
         let architecture = daemon_set.and_then(|speakers| speakers.architecture.as_deref());
         let (mut outlook, of_nodes) = nodes::outlook(observer, &speakers, architecture).await?;
         problems.extend(of_nodes);
-        let (handover, rejection) = cluster.handover_outlook(observer).await?;
+        let (handover, rejection) =
+            handover::handover_outlook(observer, components, assignments.config()).await?;
         outlook.push_str(&handover);
-        match cluster.slow_failover(observer).await? {
+        match slow_failover(observer, components, assignments.config()).await? {
             Some(_) if !has_admission_policies(&kubernetes) => writeln!(
                 outlook,
                 "dead nodes      their pods get connections for 40 s or more, as with MetalLB. From Kubernetes 1.{ADMISSION_POLICIES_SINCE} on, \
@@ -84,7 +93,7 @@ impl Preflight {
             )?,
             finding => problems.extend(finding),
         }
-        problems.extend(cluster.pod_security(observer).await?);
+        problems.extend(installation::pod_security(observer).await?);
         problems.extend(rejection);
         cluster.findings.extend(problems);
         Ok(Self {
@@ -100,19 +109,20 @@ impl Preflight {
     /// The output is closed.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<bool> {
         let cluster = &self.cluster;
-        let assigned = cluster.services.values();
+        let assigned = cluster.assignments.services.values();
         let assigned = assigned.filter(|service| !service.ingress.is_empty());
         let changed: Vec<_> = cluster
+            .assignments
             .changes
             .iter()
-            .filter_map(|write| Some((write, cluster.services.get(&write.key)?)))
+            .filter_map(|write| Some((write, cluster.assignments.services.get(&write.key)?)))
             .filter(|(_, service)| !service.ingress.is_empty())
             .collect();
         let count = assigned.count();
         writeln!(
             out,
             "{} on Kubernetes {}: {} of {count} Services keep their addresses",
-            cluster.program(),
+            cluster.components.program(),
             self.kubernetes,
             count - changed.len().min(count),
         )?;
@@ -141,77 +151,78 @@ fn has_admission_policies(version: &str) -> bool {
     minor.is_none_or(|minor| minor >= ADMISSION_POLICIES_SINCE)
 }
 
-impl Cluster {
-    /// The first permission that the controller lacks to take the pods of a dead node out of their Services.
-    ///
-    /// # Manual: `slow-failover` (installation)
-    /// Cause: `ferrolb preflight` found that the controller has no permission to mark the pods of a dead node NotReady or to update their
-    /// EndpointSlices, as is the case with MetalLB's RBAC. Before Kubernetes 1.30, this is a note instead of a warning
-    ///
-    /// Fix: apply `manifests/dead-nodes.yaml` ([dead nodes](dead-nodes.md))
-    async fn slow_failover(&self, observer: &Observer) -> anyhow::Result<Option<Finding>> {
-        let config = self.controller.config();
-        // Only memberlist tells that a node is dead.
-        let is_wanted =
-            config.is_none_or(|config| config.settings.dead_nodes) && !self.lacks_memberlist();
-        let Some(Component { pod, .. }) = self.controllers().next().filter(|_| is_wanted) else {
-            return Ok(None);
-        };
-        for (verb, resource, outage) in TO_MARK_PODS {
-            if !observer
-                .is_permitted(&pod.account, verb, resource, None)
-                .await?
-            {
-                let description = Description::warning(
-                    "slow-failover",
-                    format!(
-                        "cannot {verb} {resource}, so connections to the pods of a dead node fail for {outage}"
-                    ),
-                    "apply manifests/dead-nodes.yaml",
-                );
-                let about = object("ServiceAccount", &self.namespace, &pod.account);
-                return Ok(Some(Finding::new(about, description)));
-            }
+/// The first permission that the controller lacks to take the pods of a dead node out of their Services.
+///
+/// # Manual: `slow-failover` (installation)
+/// Cause: `ferrolb preflight` found that the controller has no permission to mark the pods of a dead node NotReady or to update their
+/// EndpointSlices, as is the case with MetalLB's RBAC. Before Kubernetes 1.30, this is a note instead of a warning
+///
+/// Fix: apply `manifests/dead-nodes.yaml` ([dead nodes](dead-nodes.md))
+async fn slow_failover(
+    observer: &Observer,
+    components: &Components,
+    config: Option<&Config>,
+) -> anyhow::Result<Option<Finding>> {
+    // Only memberlist tells that a node is dead.
+    let is_wanted =
+        config.is_none_or(|config| config.settings.dead_nodes) && !components.lacks_memberlist();
+    let Some(Component { pod, .. }) = components.controllers().next().filter(|_| is_wanted) else {
+        return Ok(None);
+    };
+    for (verb, resource, outage) in TO_MARK_PODS {
+        if !observer
+            .is_permitted(&pod.account, verb, resource, None)
+            .await?
+        {
+            let description = Description::warning(
+                Code::SlowFailover,
+                format!(
+                    "cannot {verb} {resource}, so connections to the pods of a dead node fail for {outage}"
+                ),
+                "apply manifests/dead-nodes.yaml",
+            );
+            let about = object("ServiceAccount", &observer.namespace, &pod.account);
+            return Ok(Some(Finding::new(about, description)));
         }
-        Ok(None)
     }
+    Ok(None)
+}
 
-    /// k3s applies the files of its manifests folder at each start, which would undo a replacement with kubectl.
-    ///
-    /// # Manual: `reapplied-manifest` (installation)
-    /// Cause: `ferrolb preflight` found that MetalLB comes from the manifests folder of k3s, which k3s applies at each start
-    ///
-    /// Fix: replace the file in `/var/lib/rancher/k3s/server/manifests` on every server
-    fn reapplied_manifest(&self, speakers: &DaemonSet) -> Option<Finding> {
-        let addon = speakers.addon.as_ref()?;
-        let description = Description::warning(
-            "reapplied-manifest",
-            format!(
-                "k3s applies {addon}.yaml from its manifests folder at each start, which would restore MetalLB"
-            ),
-            "replace that file in /var/lib/rancher/k3s/server/manifests on every server, instead of using kubectl",
-        );
-        let runs_metallb = self.speakers().any(Component::is_metallb);
-        runs_metallb.then(|| Finding::new(speakers.reference.clone(), description))
-    }
+/// k3s applies the files of its manifests folder at each start, which would undo a replacement with kubectl.
+///
+/// # Manual: `reapplied-manifest` (installation)
+/// Cause: `ferrolb preflight` found that MetalLB comes from the manifests folder of k3s, which k3s applies at each start
+///
+/// Fix: replace the file in `/var/lib/rancher/k3s/server/manifests` on every server
+fn reapplied_manifest(components: &Components, speakers: &DaemonSet) -> Option<Finding> {
+    let addon = speakers.addon.as_ref()?;
+    let description = Description::warning(
+        Code::ReappliedManifest,
+        format!(
+            "k3s applies {addon}.yaml from its manifests folder at each start, which would restore MetalLB"
+        ),
+        "replace that file in /var/lib/rancher/k3s/server/manifests on every server, instead of using kubectl",
+    );
+    let runs_metallb = components.speakers().any(Component::is_metallb);
+    runs_metallb.then(|| Finding::new(speakers.reference.clone(), description))
+}
 
-    /// The nodes that announce no Service because of their label.
-    ///
-    /// # Manual: `excluded-node` (installation)
-    /// Cause: `ferrolb preflight` found a node that announces nothing, because it has the label
-    /// `node.kubernetes.io/exclude-from-external-load-balancers`
-    ///
-    /// Fix: remove the label, or set `--ignore-exclude-lb`
-    fn excluded_nodes(&self) -> Vec<Finding> {
-        let description = Description::warning(
-            "excluded-node",
-            "its label excludes it from load balancers, so it announces nothing",
-            REMOVE_EXCLUDE_LABEL,
-        );
-        self.replay
-            .iter()
-            .flat_map(|replay| replay.excluded_nodes(self.services.keys()))
-            .map(|node| Finding::new(object("Node", "", &node), description.clone()))
-            .collect()
-    }
+/// The nodes that announce no Service because of their label.
+///
+/// # Manual: `excluded-node` (installation)
+/// Cause: `ferrolb preflight` found a node that announces nothing, because it has the label
+/// `node.kubernetes.io/exclude-from-external-load-balancers`
+///
+/// Fix: remove the label, or set `--ignore-exclude-lb`
+fn excluded_nodes(replay: Option<&Replay>, assignments: &Assignments) -> Vec<Finding> {
+    let description = Description::warning(
+        Code::ExcludedNode,
+        "its label excludes it from load balancers, so it announces nothing",
+        REMOVE_EXCLUDE_LABEL,
+    );
+    replay
+        .into_iter()
+        .flat_map(|replay| replay.excluded_nodes(assignments.services.keys()))
+        .map(|node| Finding::new(object("Node", "", &node), description.clone()))
+        .collect()
 }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_core::rebalance::{Move, Placement, plan};
-use ferrolb_core::view::ObjectKey;
+use ferrolb_core::view::{ObjectKey, Service};
 
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
-use crate::commands::shared::cluster::{Cluster, Component};
+use crate::commands::shared::cluster::{ClusterSnapshot, Component, Components};
 use crate::kubernetes::Observer;
 use crate::telemetry::state::{ComponentState, ServiceDecision};
 
@@ -45,18 +45,22 @@ pub async fn rebalance(
     dry_run: bool,
     out: &mut dyn Write,
 ) -> anyhow::Result<bool> {
-    let cluster = Cluster::read(observer, None).await?;
+    let cluster = ClusterSnapshot::read(observer, None).await?;
     anyhow::ensure!(
         cluster
-            .controller
+            .assignments
             .config()
             .is_some_and(|config| config.settings.layer2.is_sticky),
         "the hash decides which node announces an address: set `layer2: {{ownership: sticky}}` in `data.ferrolb` first"
     );
     let decisions = cluster
-        .decisions_about(observer, cluster.services.keys())
+        .decisions_about(observer, cluster.assignments.services.keys())
         .await;
-    let placements = cluster.placements(&decisions);
+    let placements = placements(
+        &cluster.components,
+        &cluster.assignments.services,
+        &decisions,
+    );
     let moves = plan(&placements);
     if moves.is_empty() {
         writeln!(out, "no node announces many more addresses than others")?;
@@ -64,7 +68,7 @@ pub async fn rebalance(
     }
     for step in &moves {
         if !dry_run {
-            cluster.apply(observer, step, &decisions).await?;
+            apply(observer, &cluster.components, step, &decisions).await?;
         }
         let services: Vec<&str> = step.services.iter().map(ObjectKey::as_str).collect();
         writeln!(out, "{}  {} -> {}", services.join(", "), step.from, step.to)?;
@@ -77,91 +81,92 @@ pub async fn rebalance(
     Ok(true)
 }
 
-impl Cluster {
-    /// Each address that one node announces by layer 2. The first address of a Service decides for all.
-    fn placements(&self, decisions: &Decisions) -> Vec<Placement> {
-        let mut holders: BTreeMap<&String, Vec<ObjectKey>> = BTreeMap::new();
-        for (key, service) in &self.services {
-            for ip in &service.ingress {
-                holders.entry(ip).or_default().push(key.clone());
-            }
+/// Each address that one node announces by layer 2. The first address of a Service decides for all.
+fn placements(
+    components: &Components,
+    all_services: &BTreeMap<ObjectKey, Service>,
+    decisions: &Decisions,
+) -> Vec<Placement> {
+    let mut holders: BTreeMap<&String, Vec<ObjectKey>> = BTreeMap::new();
+    for (key, service) in all_services {
+        for ip in &service.ingress {
+            holders.entry(ip).or_default().push(key.clone());
         }
-        let owners = self.announcers("layer2").into_iter();
-        let owners = owners.map(|(service, ip, nodes)| ((service, ip), nodes));
-        let owners: BTreeMap<_, Vec<Arc<str>>> = owners.collect();
-        let mut placements: BTreeMap<&String, Placement> = BTreeMap::new();
-        for (key, service) in &self.services {
-            let Some(ip) = service.ingress.first() else {
-                continue;
-            };
-            let owner = owners.get(&(key.clone(), ip.clone()));
-            let (Some([owner]), Some(decision)) = (owner.map(Vec::as_slice), decisions.get(key))
-            else {
-                continue;
-            };
-            let placement = placements.entry(ip).or_insert_with(|| Placement {
-                services: Vec::new(),
-                owner: owner.clone(),
-                candidates: decision
-                    .candidates
-                    .iter()
-                    .map(|node| node.as_str().into())
-                    .collect(),
-            });
-            placement.services.push(key.clone());
-            let can_announce = |node: &Arc<str>| decision.candidates.contains(&node.to_string());
-            placement.candidates.retain(can_announce);
-        }
-        // An IP moves only if all Services that share it request the move, including those that are not announced now.
-        let movable = placements.into_iter().filter_map(|(ip, placement)| {
-            let services = holders.get(ip)?;
-            let mut addresses = services.iter().flat_map(|key| &self.services[key].ingress);
-            let have_same = addresses.all(|other| holders.get(other) == Some(services));
-            have_same.then(|| Placement {
-                services: services.clone(),
-                ..placement
-            })
-        });
-        movable.collect()
     }
-
-    /// Requests that a node take over an IP, and waits until it has.
-    async fn apply(
-        &self,
-        observer: &Observer,
-        step: &Move,
-        decisions: &Decisions,
-    ) -> anyhow::Result<()> {
-        let pod = &self.speaker_on(&step.to)?.pod;
-        for service in &step.services {
-            observer.move_to(service, Some(&step.to)).await?;
-        }
-        let is_announceable = |key: &&ObjectKey| {
-            let decision = decisions.get(*key);
-            decision.is_some_and(|decision| !decision.candidates.is_empty())
+    let owners = components.announcers("layer2").into_iter();
+    let owners = owners.map(|(service, ip, nodes)| ((service, ip), nodes));
+    let owners: BTreeMap<_, Vec<Arc<str>>> = owners.collect();
+    let mut placements: BTreeMap<&String, Placement> = BTreeMap::new();
+    for (key, service) in all_services {
+        let Some(ip) = service.ingress.first() else {
+            continue;
         };
-        let services: Vec<&ObjectKey> = step.services.iter().filter(is_announceable).collect();
-        let end = tokio::time::Instant::now() + MOVE_TIMEOUT;
-        let mut is_taken = false;
-        while !is_taken && tokio::time::Instant::now() < end {
-            tokio::time::sleep(MOVE_POLL_INTERVAL).await;
-            is_taken = has_taken(
-                &Component::read(observer, pod.clone()).await.state,
-                &services,
-            );
-        }
-        // With sticky ownership, the node keeps the IP after the annotation is removed.
-        for service in &step.services {
-            observer.move_to(service, None).await?;
-        }
-        anyhow::ensure!(
-            is_taken,
-            "{} does not take {}: do all speakers run a release with sticky ownership?",
-            step.to,
-            step.services[0]
-        );
-        Ok(())
+        let owner = owners.get(&(key.clone(), ip.clone()));
+        let (Some([owner]), Some(decision)) = (owner.map(Vec::as_slice), decisions.get(key)) else {
+            continue;
+        };
+        let placement = placements.entry(ip).or_insert_with(|| Placement {
+            services: Vec::new(),
+            owner: owner.clone(),
+            candidates: decision
+                .candidates
+                .iter()
+                .map(|node| node.as_str().into())
+                .collect(),
+        });
+        placement.services.push(key.clone());
+        let can_announce = |node: &Arc<str>| decision.candidates.contains(&node.to_string());
+        placement.candidates.retain(can_announce);
     }
+    // An IP moves only if all Services that share it request the move, including those that are not announced now.
+    let movable = placements.into_iter().filter_map(|(ip, placement)| {
+        let services = holders.get(ip)?;
+        let mut addresses = services.iter().flat_map(|key| &all_services[key].ingress);
+        let have_same = addresses.all(|other| holders.get(other) == Some(services));
+        have_same.then(|| Placement {
+            services: services.clone(),
+            ..placement
+        })
+    });
+    movable.collect()
+}
+
+/// Requests that a node take over an IP, and waits until it has.
+async fn apply(
+    observer: &Observer,
+    components: &Components,
+    step: &Move,
+    decisions: &Decisions,
+) -> anyhow::Result<()> {
+    let pod = &components.speaker_on(&step.to)?.pod;
+    for service in &step.services {
+        observer.move_to(service, Some(&step.to)).await?;
+    }
+    let is_announceable = |key: &&ObjectKey| {
+        let decision = decisions.get(*key);
+        decision.is_some_and(|decision| !decision.candidates.is_empty())
+    };
+    let services: Vec<&ObjectKey> = step.services.iter().filter(is_announceable).collect();
+    let end = tokio::time::Instant::now() + MOVE_TIMEOUT;
+    let mut is_taken = false;
+    while !is_taken && tokio::time::Instant::now() < end {
+        tokio::time::sleep(MOVE_POLL_INTERVAL).await;
+        is_taken = has_taken(
+            &Component::read(observer, pod.clone()).await.state,
+            &services,
+        );
+    }
+    // With sticky ownership, the node keeps the IP after the annotation is removed.
+    for service in &step.services {
+        observer.move_to(service, None).await?;
+    }
+    anyhow::ensure!(
+        is_taken,
+        "{} does not take {}: do all speakers run a release with sticky ownership?",
+        step.to,
+        step.services[0]
+    );
+    Ok(())
 }
 
 /// Whether a speaker replies to ARP or NDP for the Services. It may have announced them by BGP before.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tokio::time::{sleep, timeout};
 
-use crate::commands::shared::cluster::Cluster;
+use crate::commands::shared::cluster::ClusterSnapshot;
 use crate::commands::shared::cluster::options::{ClusterOptions, Format, block_on};
 use crate::commands::shared::cluster::vip::Vips;
 use crate::kubernetes::Observer;
@@ -14,6 +14,8 @@ use crate::terminal::plain::write_json;
 use crate::terminal::progress::Progress;
 
 mod output;
+
+pub use output::{status_json, write_status};
 
 /// The delay between two readings. Each of them lists all Services and queries every pod.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -31,13 +33,13 @@ pub struct Args {
     cluster: ClusterOptions,
 }
 
-enum Snapshot {
-    LoadBalancer(Box<Cluster>),
+enum Status {
+    LoadBalancer(Box<ClusterSnapshot>),
     /// The cluster runs only `ferrolb vip`.
     Vips(Vips),
 }
 
-impl Snapshot {
+impl Status {
     async fn read(options: &ClusterOptions, observer: &mut Observer) -> anyhow::Result<Self> {
         if options.finds_nothing(observer).await?
             && let vips = Vips::read(observer).await
@@ -45,13 +47,13 @@ impl Snapshot {
         {
             return Ok(Self::Vips(vips));
         }
-        let cluster = Cluster::read(observer, None).await?;
+        let cluster = ClusterSnapshot::read(observer, None).await?;
         Ok(Self::LoadBalancer(Box::new(cluster)))
     }
 
     fn reason_to_wait(&self) -> Option<String> {
         match self {
-            Self::LoadBalancer(cluster) => cluster.reason_to_wait(),
+            Self::LoadBalancer(cluster) => output::reason_to_wait(cluster),
             Self::Vips(_) => None,
         }
     }
@@ -62,11 +64,11 @@ impl Snapshot {
             (Self::Vips(vips), Format::Json) => write_json(out, &vips.status_json()).map(|()| true),
             (Self::Vips(vips), _) => vips.write_status(out).map(|()| true),
             (Self::LoadBalancer(cluster), Format::Json) => {
-                let status = cluster.status_json();
+                let status = status_json(cluster);
                 write_json(out, &status)?;
                 Ok(status["healthy"] == true)
             }
-            (Self::LoadBalancer(cluster), _) => cluster.write_status(out, format == Format::Wide),
+            (Self::LoadBalancer(cluster), _) => write_status(cluster, out, format == Format::Wide),
         }
     }
 }
@@ -77,15 +79,15 @@ pub fn run(args: &Args, out: &mut dyn Write, stderr: &mut dyn Write) -> anyhow::
         let mut observer = args.cluster.connect().await?;
         // As with `kubectl wait`, a timeout of zero means to check once.
         let Some(limit) = args.wait.filter(|limit| !limit.is_zero()) else {
-            let snapshot = Snapshot::read(&args.cluster, &mut observer).await?;
-            return Ok(snapshot.write(args.output, out)?);
+            let status = Status::read(&args.cluster, &mut observer).await?;
+            return Ok(status.write(args.output, out)?);
         };
         let timed_out = format!("timed out after {}", humantime::format_duration(limit));
-        let snapshot = wait(&args.cluster, &mut observer, limit)
+        let status = wait(&args.cluster, &mut observer, limit)
             .await
             .context(timed_out.clone())?;
-        snapshot.write(args.output, out)?;
-        let is_done = snapshot.reason_to_wait().is_none();
+        status.write(args.output, out)?;
+        let is_done = status.reason_to_wait().is_none();
         if !is_done {
             writeln!(stderr, "error: {timed_out}")?;
         }
@@ -93,21 +95,21 @@ pub fn run(args: &Args, out: &mut dyn Write, stderr: &mut dyn Write) -> anyhow::
     })
 }
 
-/// Returns the first snapshot that gives no reason to wait, or the last result within `limit`. A failed reading is repeated too: the pods
+/// Returns the first status that gives no reason to wait, or the last result within `limit`. A failed reading is repeated too: the pods
 /// of a new installation may not exist yet, and API servers restart during an upgrade.
 async fn wait(
     options: &ClusterOptions,
     observer: &mut Observer,
     limit: Duration,
-) -> anyhow::Result<Snapshot> {
+) -> anyhow::Result<Status> {
     let mut progress = Progress::start();
     let mut last = Err(anyhow::anyhow!(
         "reading the cluster takes longer; raise the timeout of --wait"
     ));
     let poll = async {
         loop {
-            last = Snapshot::read(options, observer).await;
-            match last.as_ref().map(Snapshot::reason_to_wait) {
+            last = Status::read(options, observer).await;
+            match last.as_ref().map(Status::reason_to_wait) {
                 Ok(None) => return,
                 Ok(Some(reason)) => progress.show(reason),
                 Err(error) => progress.show(format!("{error:#}")),

@@ -166,7 +166,10 @@ impl Problems {
         let help = "1 for each problem that users need to correct: see docs/problems.md.";
         let family = out.family("ferrolb_problem", Type::Gauge, help);
         for Problem { about, reason } in self.reported.load_full().iter() {
-            let labels = [("code", reason.code()), ("object", &about.to_string())];
+            let labels = [
+                ("code", reason.code().as_str()),
+                ("object", &about.to_string()),
+            ];
             family.sample(&labels, 1.0);
         }
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ferrolb_core::reason::{Problem, Severity};
+use ferrolb_core::reason::{Code, Problem, Severity};
 use ferrolb_core::speaker::{Explanation, Move};
 use ferrolb_core::view::ObjectKey;
 use ferrolb_protocols::bgp::PeerKey;
@@ -137,6 +137,10 @@ pub struct ReportedObject {
 }
 
 impl ProblemReport {
+    pub fn is(&self, code: Code) -> bool {
+        self.code == code.as_str()
+    }
+
     pub fn new(Problem { about, reason }: &Problem, is_new: bool) -> Self {
         Self {
             object: ReportedObject {
@@ -145,7 +149,7 @@ impl ProblemReport {
                 name: about.key.name().to_owned(),
                 uid: about.uid.to_string(),
             },
-            code: reason.code().to_owned(),
+            code: reason.code().as_str().to_owned(),
             severity: reason.severity(),
             message: reason.to_string(),
             fix: reason.fix(),

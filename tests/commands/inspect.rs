@@ -1023,12 +1023,15 @@ fn explain_shows_only_the_sessions_of_the_service() {
         for reason in [down, Reason::new(reason::BfdSessionDown(peer.into()))] {
             let problem = json!({
                 "object": {"kind": "Node", "name": "node-1"},
-                "code": reason.code(), "message": reason.to_string(), "fix": reason.fix(),
+                "code": reason.code().as_str(), "message": reason.to_string(), "fix": reason.fix(),
             });
             let page = json!({"problems": [problem]}).to_string();
             cluster.problems.insert("speaker".to_owned(), page);
             let explanation = cluster.read(&["explain", "web"]);
-            assert_eq!(codes(&explanation).contains(&reason.code()), is_shown);
+            assert_eq!(
+                codes(&explanation).contains(&reason.code().as_str()),
+                is_shown
+            );
         }
     }
 }

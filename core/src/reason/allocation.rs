@@ -8,7 +8,7 @@ use ferrolb_compat::go::quote::quote;
 use ferrolb_compat::names::{ANNOTATION_ADDRESS_POOL, ANNOTATION_LOAD_BALANCER_IPS};
 
 use super::{
-    ALLOCATION_FAILED, APPLY_TIME, AddressInUse, Classification, Describe, PortInUse, Reason,
+    ALLOCATION_FAILED, APPLY_TIME, AddressInUse, Classification, Code, Describe, PortInUse, Reason,
     Remedy, SharingConflict,
 };
 use crate::config::parse::request_help;
@@ -46,7 +46,7 @@ impl Describe for NoFreeAddress {
         } else {
             Remedy::ExtendPool
         };
-        Classification::error("no-free-address", ALLOCATION_FAILED).remedy(remedy)
+        Classification::error(Code::NoFreeAddress, ALLOCATION_FAILED).remedy(remedy)
     }
 
     fn message(&self) -> String {
@@ -200,7 +200,7 @@ pub struct UnknownPool {
 /// Fix: use one of the pools in the Event, or add the pool to the configuration that the Event names
 impl Describe for UnknownPool {
     fn classification(&self) -> Classification {
-        Classification::error("unknown-pool", ALLOCATION_FAILED).remedy(Remedy::AddToConfig)
+        Classification::error(Code::UnknownPool, ALLOCATION_FAILED).remedy(Remedy::AddToConfig)
     }
 
     fn message(&self) -> String {
@@ -260,7 +260,8 @@ pub struct AddressNotAllowed {
 /// Fix: request another address, or add it to the pool
 impl Describe for AddressNotAllowed {
     fn classification(&self) -> Classification {
-        Classification::error("address-not-allowed", ALLOCATION_FAILED).remedy(Remedy::AddToConfig)
+        Classification::error(Code::AddressNotAllowed, ALLOCATION_FAILED)
+            .remedy(Remedy::AddToConfig)
     }
 
     fn message(&self) -> String {
@@ -301,7 +302,7 @@ pub struct OtherPool {
 
 impl Describe for OtherPool {
     fn classification(&self) -> Classification {
-        Classification::error("address-not-allowed", ALLOCATION_FAILED).remedy(Remedy::EditConfig)
+        Classification::error(Code::AddressNotAllowed, ALLOCATION_FAILED).remedy(Remedy::EditConfig)
     }
 
     fn message(&self) -> String {
@@ -344,7 +345,7 @@ pub struct PoolReserved {
 /// Fix: request another pool, correct the labels of the Service, or change `serviceAllocation`
 impl Describe for PoolReserved {
     fn classification(&self) -> Classification {
-        Classification::error("pool-reserved", ALLOCATION_FAILED).remedy(Remedy::EditConfig)
+        Classification::error(Code::PoolReserved, ALLOCATION_FAILED).remedy(Remedy::EditConfig)
     }
 
     fn message(&self) -> String {
@@ -396,7 +397,7 @@ impl Describe for InvalidRequest {
         } else {
             ALLOCATION_FAILED
         };
-        Classification::error("invalid-request", event)
+        Classification::error(Code::InvalidRequest, event)
     }
 
     fn message(&self) -> String {
@@ -456,7 +457,7 @@ pub struct WrongFamily {
 /// Fix: for dual-stack, request one IPv4 and one IPv6 address, or set `ipFamilyPolicy: SingleStack`
 impl Describe for WrongFamily {
     fn classification(&self) -> Classification {
-        Classification::error("wrong-family", ALLOCATION_FAILED)
+        Classification::error(Code::WrongFamily, ALLOCATION_FAILED)
     }
 
     fn message(&self) -> String {
@@ -500,7 +501,7 @@ pub struct OneFamily {
 /// Fix: put both families into one pool, or set `ipFamilyPolicy: SingleStack`
 impl Describe for OneFamily {
     fn classification(&self) -> Classification {
-        Classification::warning("one-family", "LoadBalancerFailed")
+        Classification::warning(Code::OneFamily, "LoadBalancerFailed")
     }
 
     fn message(&self) -> String {
@@ -537,7 +538,7 @@ impl Describe for InvalidClusterIps {
         } else {
             ALLOCATION_FAILED
         };
-        Classification::error("invalid-cluster-ips", event)
+        Classification::error(Code::InvalidClusterIps, event)
     }
 
     fn message(&self) -> String {
@@ -559,7 +560,7 @@ pub struct UnknownNamespace;
 /// Fix: allow the controller to list and watch `namespaces`, as the RBAC rules in FerroLB's manifest do
 impl Describe for UnknownNamespace {
     fn classification(&self) -> Classification {
-        Classification::error("unknown-namespace", ALLOCATION_FAILED).event_after(APPLY_TIME)
+        Classification::error(Code::UnknownNamespace, ALLOCATION_FAILED).event_after(APPLY_TIME)
     }
 
     fn message(&self) -> String {

@@ -7,7 +7,7 @@ use ferrolb_compat::go::quote::quote;
 use ferrolb_compat::names::{ANNOTATION_LOAD_BALANCER_IPS, ANNOTATION_PREFIX};
 use ferrolb_compat::yaml::decode::similar;
 
-use super::{ANNOUNCE_FAILED, Classification, Describe};
+use super::{ANNOUNCE_FAILED, Classification, Code, Describe};
 use crate::text::{MAX_NAMES, list};
 use crate::view::{FOREIGN_ANNOTATIONS, REQUESTS};
 
@@ -17,7 +17,8 @@ use crate::view::{FOREIGN_ANNOTATIONS, REQUESTS};
 /// `ferrolb explain` also finds annotations that were put by mistake on the pods, Deployment, Namespace, Ingress or Gateway
 ///
 /// Fix: use the name in the Event
-const IGNORED: Classification = Classification::warning("annotation-ignored", "AnnotationIgnored");
+const IGNORED: Classification =
+    Classification::warning(Code::AnnotationIgnored, "AnnotationIgnored");
 
 /// The names of annotations without an effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,7 +115,7 @@ pub struct ExternalIp(pub IpAddr);
 /// Fix: request the address with the annotation in the Event
 impl Describe for ExternalIp {
     fn classification(&self) -> Classification {
-        Classification::warning("external-ip", ANNOUNCE_FAILED)
+        Classification::warning(Code::ExternalIp, ANNOUNCE_FAILED)
     }
 
     fn message(&self) -> String {

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use ferrolb_compat::go::quote::quote;
 
-use super::{ANNOUNCE_FAILED, APPLY_TIME, Classification, Describe, ROLLOUT_TIME, Reason, Remedy};
+use super::{
+    ANNOUNCE_FAILED, APPLY_TIME, Classification, Code, Describe, ROLLOUT_TIME, Reason, Remedy,
+};
 use crate::text::{MAX_NAMES, list, reasons_of_each};
 
 /// The advice for a node whose label excludes it from load balancers.
@@ -28,7 +30,7 @@ pub struct NoAdvertisement {
 /// Fix: create an advertisement, or correct its `ipAddressPools` or `serviceSelectors`
 impl Describe for NoAdvertisement {
     fn classification(&self) -> Classification {
-        Classification::error("no-advertisement", ANNOUNCE_FAILED)
+        Classification::error(Code::NoAdvertisement, ANNOUNCE_FAILED)
             .event_after(APPLY_TIME)
             .remedy(Remedy::AddToConfig)
     }
@@ -65,7 +67,7 @@ pub struct NoEndpoint {
 /// without](reference.md#annotations-and-labels)
 impl Describe for NoEndpoint {
     fn classification(&self) -> Classification {
-        Classification::error("no-endpoint", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
+        Classification::error(Code::NoEndpoint, ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
     }
 
     fn message(&self) -> String {
@@ -124,7 +126,7 @@ pub struct NoPort(pub String);
 /// Fix: correct `targetPort`, or use the same port names
 impl Describe for NoPort {
     fn classification(&self) -> Classification {
-        Classification::error("no-port", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
+        Classification::error(Code::NoPort, ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
     }
 
     fn message(&self) -> String {
@@ -157,7 +159,7 @@ pub struct NoNode {
 /// remove the label `node.kubernetes.io/exclude-from-external-load-balancers`
 impl Describe for NoNode {
     fn classification(&self) -> Classification {
-        Classification::error("no-node", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
+        Classification::error(Code::NoNode, ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
     }
 
     fn message(&self) -> String {
@@ -278,7 +280,8 @@ pub struct NoPing;
 impl Describe for NoPing {
     fn classification(&self) -> Classification {
         // After a stall of the speaker, the next ping is up to 20 s away.
-        Classification::warning("no-ping", "SlowFailover").confirmed_after(Duration::from_secs(30))
+        Classification::warning(Code::NoPing, "SlowFailover")
+            .confirmed_after(Duration::from_secs(30))
     }
 
     fn message(&self) -> String {
@@ -301,7 +304,7 @@ pub struct HandoverDropped(pub Arc<str>);
 /// Fix: let the nodes send packets with the clients' source IPs, replace the qdisc `fq`, or set `layer2.handover: false`
 impl Describe for HandoverDropped {
     fn classification(&self) -> Classification {
-        Classification::warning("handover-dropped", "HandoverFailed")
+        Classification::warning(Code::HandoverDropped, "HandoverFailed")
     }
 
     fn message(&self) -> String {

@@ -11,7 +11,8 @@ use ferrolb_protocols::layer2::Protocol;
 use ipnet::IpNet;
 
 use super::{
-    ANNOUNCE_FAILED, APPLY_TIME, Classification, Describe, MANUAL, ROLLOUT_TIME, Reason, Remedy,
+    ANNOUNCE_FAILED, APPLY_TIME, Classification, Code, Describe, MANUAL, ROLLOUT_TIME, Reason,
+    Remedy,
 };
 use crate::ip::IpFamily;
 use crate::text::{list, reasons_of_each};
@@ -29,7 +30,7 @@ pub struct NoBgpPeer(pub String);
 /// Fix: add a peer
 impl Describe for NoBgpPeer {
     fn classification(&self) -> Classification {
-        Classification::error("no-bgp-peer", ANNOUNCE_FAILED)
+        Classification::error(Code::NoBgpPeer, ANNOUNCE_FAILED)
             .event_after(APPLY_TIME)
             .remedy(Remedy::AddToConfig)
     }
@@ -64,7 +65,7 @@ pub struct NoRoute {
 /// match. `spec.peers` of a BGPAdvertisement takes names, not IPs
 impl Describe for NoRoute {
     fn classification(&self) -> Classification {
-        Classification::error("no-route", ANNOUNCE_FAILED)
+        Classification::error(Code::NoRoute, ANNOUNCE_FAILED)
             .event_after(ROLLOUT_TIME)
             .remedy(Remedy::EditConfig)
     }
@@ -183,7 +184,7 @@ pub struct AggregateRoute {
 /// keeps these routes in the peer. Or set `externalTrafficPolicy: Cluster`
 impl Describe for AggregateRoute {
     fn classification(&self) -> Classification {
-        Classification::error("aggregate-route", ANNOUNCE_FAILED)
+        Classification::error(Code::AggregateRoute, ANNOUNCE_FAILED)
             .event_after(ROLLOUT_TIME)
             .remedy(Remedy::EditConfig)
     }
@@ -232,7 +233,8 @@ pub struct RoutedInNetwork {
 impl Describe for RoutedInNetwork {
     fn classification(&self) -> Classification {
         // Tools create one advertisement after the other.
-        Classification::warning("routed-in-network", ANNOUNCE_FAILED).confirmed_after(ROLLOUT_TIME)
+        Classification::warning(Code::RoutedInNetwork, ANNOUNCE_FAILED)
+            .confirmed_after(ROLLOUT_TIME)
     }
 
     fn message(&self) -> String {
@@ -267,7 +269,7 @@ impl Describe for BgpSessionDown {
         } else {
             SETUP_TIME
         };
-        Classification::error("bgp-session-down", "BGPSessionDown")
+        Classification::error(Code::BgpSessionDown, "BGPSessionDown")
             .confirmed_after(delay)
             .may_flap()
     }
@@ -321,7 +323,7 @@ pub struct BfdSessionDown(pub PeerKey);
 /// Fix: see [BFD](bgp.md#bfd)
 impl Describe for BfdSessionDown {
     fn classification(&self) -> Classification {
-        Classification::warning("bfd-session-down", "BFDSessionDown").confirmed_after(SETUP_TIME)
+        Classification::warning(Code::BfdSessionDown, "BFDSessionDown").confirmed_after(SETUP_TIME)
     }
 
     fn message(&self) -> String {

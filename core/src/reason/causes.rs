@@ -4,41 +4,45 @@
 
 use std::collections::BTreeSet;
 
-use super::Severity;
+use super::{Code, Severity};
 use crate::view::ObjectReference;
 
 /// What a failed reachability probe is reported as. Its advice is only a guess.
-pub const FAILED_PROBES: [&str; 2] = ["no-answer", "never-answered"];
+pub const FAILED_PROBES: [Code; 2] = [Code::NoAnswer, Code::NeverAnswered];
 
 /// The code of a cause, and those of its symptoms. A cause on another object than a Service explains the symptoms of every Service, and
 /// a symptom on such an object is explained by a cause on any Service.
-const SYMPTOMS: [(&str, &[&str]); 8] = [
-    ("address-conflict", &FAILED_PROBES),
-    ("address-on-host", &FAILED_PROBES),
-    ("address-taken", &FAILED_PROBES),
-    ("no-port", &FAILED_PROBES),
+const SYMPTOMS: [(Code, &[Code]); 8] = [
+    (Code::AddressConflict, &FAILED_PROBES),
+    (Code::AddressOnHost, &FAILED_PROBES),
+    (Code::AddressTaken, &FAILED_PROBES),
+    (Code::NoPort, &FAILED_PROBES),
     (
-        "other-load-balancer",
-        &["other-writer", "address-outside-pools", "unclear-status"],
+        Code::OtherLoadBalancer,
+        &[
+            Code::OtherWriter,
+            Code::AddressOutsidePools,
+            Code::UnclearStatus,
+        ],
     ),
-    ("other-writer", &["address-outside-pools"]),
+    (Code::OtherWriter, &[Code::AddressOutsidePools]),
     // Each of the nodes sees the ARP replies of the other.
     (
-        "two-announcers",
-        &["address-conflict", "no-answer", "never-answered"],
+        Code::TwoAnnouncers,
+        &[Code::AddressConflict, Code::NoAnswer, Code::NeverAnswered],
     ),
     // Every node then replies to ARP, and looks like another device to the announcing one.
     (
-        "strict-arp-off",
-        &["address-conflict", "no-answer", "never-answered"],
+        Code::StrictArpOff,
+        &[Code::AddressConflict, Code::NoAnswer, Code::NeverAnswered],
     ),
 ];
 
 /// Removes the problems that an error explains. A warning hides nothing, because the result would look healthier than the cluster is.
-/// `identify` returns the code, the object and the severity of a problem.
+/// `identify` returns the code of a problem if this release knows it, its object and its severity.
 pub fn remove_symptoms<P>(
     problems: &mut Vec<P>,
-    identify: impl Fn(&P) -> (&str, &ObjectReference, Severity),
+    identify: impl Fn(&P) -> (Option<Code>, &ObjectReference, Severity),
 ) {
     // Each symptom with the Service that has it, or `None` for all.
     let mut explained = BTreeSet::new();
@@ -49,7 +53,7 @@ pub fn remove_symptoms<P>(
     for (code, about, _) in errors {
         let symptoms = SYMPTOMS
             .iter()
-            .filter(|(cause, _)| *cause == code)
+            .filter(|(cause, _)| Some(*cause) == code)
             .flat_map(|(_, symptoms)| *symptoms);
         let service = (about.kind == "Service").then_some(&about.key);
         explained.extend(symptoms.map(|symptom| (*symptom, service.cloned())));
@@ -57,11 +61,13 @@ pub fn remove_symptoms<P>(
     if explained.is_empty() {
         return;
     }
-    let codes: BTreeSet<&str> = explained.iter().map(|(code, _)| *code).collect();
+    let codes: BTreeSet<Code> = explained.iter().map(|(code, _)| *code).collect();
     problems.retain(|problem| {
-        let (code, about, _) = identify(problem);
+        let (Some(code), about, _) = identify(problem) else {
+            return true;
+        };
         if about.kind != "Service" {
-            return !codes.contains(code);
+            return !codes.contains(&code);
         }
         !explained.contains(&(code, None)) && !explained.contains(&(code, Some(about.key.clone())))
     });

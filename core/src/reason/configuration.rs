@@ -2,7 +2,7 @@
 
 use ferrolb_compat::go::quote::quote;
 
-use super::{ALLOCATION_FAILED, APPLY_TIME, Classification, Describe, Remedy};
+use super::{ALLOCATION_FAILED, APPLY_TIME, Classification, Code, Describe, Remedy};
 use crate::text::list;
 use crate::view::ObjectReference;
 
@@ -21,7 +21,7 @@ impl Describe for NoConfiguration {
             Some(_) => Remedy::Elsewhere,
             None => Remedy::AddToConfig,
         };
-        Classification::error("no-configuration", ALLOCATION_FAILED)
+        Classification::error(Code::NoConfiguration, ALLOCATION_FAILED)
             .event_after(APPLY_TIME)
             .remedy(remedy)
     }
@@ -55,7 +55,7 @@ pub struct ConfigRefused {
 /// Fix: correct the error that the Event reports
 impl Describe for ConfigRefused {
     fn classification(&self) -> Classification {
-        Classification::error("config-refused", "ConfigRefused")
+        Classification::error(Code::ConfigRefused, "ConfigRefused")
     }
 
     fn message(&self) -> String {
@@ -83,7 +83,7 @@ pub struct ConfigMissing(pub &'static str);
 /// Fix: recreate the ConfigMap or the custom resources
 impl Describe for ConfigMissing {
     fn classification(&self) -> Classification {
-        Classification::error("config-missing", "ConfigMissing").event_after(APPLY_TIME)
+        Classification::error(Code::ConfigMissing, "ConfigMissing").event_after(APPLY_TIME)
     }
 
     fn message(&self) -> String {
@@ -101,7 +101,7 @@ pub struct ConfigMisnamed(pub String);
 
 impl Describe for ConfigMisnamed {
     fn classification(&self) -> Classification {
-        Classification::error("no-configuration", "ConfigRefused")
+        Classification::error(Code::NoConfiguration, "ConfigRefused")
     }
 
     fn message(&self) -> String {
@@ -134,7 +134,7 @@ impl Describe for ConfigIgnored {
         } else {
             "ConfigMapIgnored"
         };
-        Classification::warning("config-ignored", event)
+        Classification::warning(Code::ConfigIgnored, event)
     }
 
     fn message(&self) -> String {
@@ -166,7 +166,7 @@ pub struct SettingIgnored(pub Vec<String>);
 /// Fix: update FerroLB, or remove the unknown fields
 impl Describe for SettingIgnored {
     fn classification(&self) -> Classification {
-        Classification::warning("setting-ignored", "SettingIgnored")
+        Classification::warning(Code::SettingIgnored, "SettingIgnored")
     }
 
     fn message(&self) -> String {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ferrolb_protocols::layer2::MacAddr;
 
-use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, Classification, Describe};
+use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, Classification, Code, Describe};
 use crate::ip_conflicts::{IpOwner, Reply};
 use crate::text::list;
 
@@ -16,7 +16,7 @@ const CONFLICT: &str = "AddressConflict";
 /// node or API server from the other nodes
 ///
 /// Fix: remove the address from that node, or exclude it from the pools
-const ON_HOST: Classification = Classification::error("address-on-host", "AddressOnHost");
+const ON_HOST: Classification = Classification::error(Code::AddressOnHost, "AddressOnHost");
 
 /// Two devices can take turns.
 ///
@@ -26,7 +26,7 @@ const ON_HOST: Classification = Classification::error("address-on-host", "Addres
 ///
 /// Fix: remove the address from that device, or exclude it from the pool. For a Node, open port 7946 (TCP and UDP) between the nodes
 const LATER_CONFLICT: Classification =
-    Classification::error("address-conflict", CONFLICT).may_flap();
+    Classification::error(Code::AddressConflict, CONFLICT).may_flap();
 
 const OPEN_GOSSIP_PORT: &str = "open port 7946 (TCP and UDP) between the nodes";
 
@@ -51,7 +51,7 @@ impl Describe for AddressTaken {
             Taken::Refused => ALLOCATION_FAILED,
             Taken::Replaced | Taken::Kept | Taken::NotAnnounced => CONFLICT,
         };
-        Classification::error("address-taken", event)
+        Classification::error(Code::AddressTaken, event)
     }
 
     fn message(&self) -> String {
@@ -102,7 +102,7 @@ pub struct DefaultGateway {
 /// Fix: request another IP and exclude this one from the pool, or remove it from the device. See [IP conflicts](ip-conflicts.md)
 impl Describe for DefaultGateway {
     fn classification(&self) -> Classification {
-        Classification::error("address-taken", CONFLICT)
+        Classification::error(Code::AddressTaken, CONFLICT)
     }
 
     fn message(&self) -> String {
@@ -264,7 +264,7 @@ pub struct PodNetwork {
 /// Fix: use free addresses of the nodes' subnet
 impl Describe for PodNetwork {
     fn classification(&self) -> Classification {
-        Classification::warning("pod-network", ANNOUNCE_FAILED)
+        Classification::warning(Code::PodNetwork, ANNOUNCE_FAILED)
     }
 
     fn message(&self) -> String {

@@ -9,7 +9,7 @@ use ferrolb_protocols::layer2::{Problem as Detected, Protocol};
 use ipnet::IpNet;
 
 use super::{
-    ANNOUNCE_FAILED, AddressConflict, AddressOnHost, Classification, Describe, Reason, Remedy,
+    ANNOUNCE_FAILED, AddressConflict, AddressOnHost, Classification, Code, Describe, Reason, Remedy,
 };
 use crate::text::{list, suffix};
 
@@ -78,7 +78,7 @@ pub struct Layer2Unavailable {
 /// Fix: give it the capability `NET_RAW`, check its security profiles, and restart it
 impl Describe for Layer2Unavailable {
     fn classification(&self) -> Classification {
-        Classification::error("layer2-unavailable", "Layer2Unavailable")
+        Classification::error(Code::Layer2Unavailable, "Layer2Unavailable")
     }
 
     fn message(&self) -> String {
@@ -104,7 +104,7 @@ pub struct InterfaceMissing {
 /// Fix: select other nodes or interfaces
 impl Describe for InterfaceMissing {
     fn classification(&self) -> Classification {
-        Classification::error("interface-missing", ANNOUNCE_FAILED).remedy(Remedy::EditConfig)
+        Classification::error(Code::InterfaceMissing, ANNOUNCE_FAILED).remedy(Remedy::EditConfig)
     }
 
     fn message(&self) -> String {
@@ -133,7 +133,7 @@ pub struct StrictArpOff {
 /// Fix: set `strictARP: true` in kube-proxy's configuration and restart kube-proxy
 impl Describe for StrictArpOff {
     fn classification(&self) -> Classification {
-        Classification::error("strict-arp-off", "StrictARPOff")
+        Classification::error(Code::StrictArpOff, "StrictARPOff")
     }
 
     fn message(&self) -> String {
@@ -170,7 +170,7 @@ pub struct NoCarrier {
 /// Fix: check the physical link and the switch port
 impl Describe for NoCarrier {
     fn classification(&self) -> Classification {
-        Classification::warning("no-carrier", "NoCarrier")
+        Classification::warning(Code::NoCarrier, "NoCarrier")
     }
 
     fn message(&self) -> String {
@@ -212,7 +212,7 @@ pub struct RequestsDropped {
 /// that subnet, give it an IP; if it already has an IP, set `rp_filter` to 2
 impl Describe for RequestsDropped {
     fn classification(&self) -> Classification {
-        Classification::warning("requests-dropped", "NoAnswer")
+        Classification::warning(Code::RequestsDropped, "NoAnswer")
     }
 
     fn message(&self) -> String {
@@ -302,8 +302,8 @@ impl NoAnswer {
 impl Describe for NoAnswer {
     fn classification(&self) -> Classification {
         match self.never {
-            None => Classification::error("no-answer", "NoAnswer"),
-            Some(_) => Classification::warning("never-answered", "NoAnswer"),
+            None => Classification::error(Code::NoAnswer, "NoAnswer"),
+            Some(_) => Classification::warning(Code::NeverAnswered, "NoAnswer"),
         }
     }
 
@@ -357,7 +357,7 @@ pub struct OutsideNetworks {
 impl Describe for OutsideNetworks {
     fn classification(&self) -> Classification {
         // A client with an on-link route needs a moment to send its first request.
-        Classification::warning("outside-networks", ANNOUNCE_FAILED)
+        Classification::warning(Code::OutsideNetworks, ANNOUNCE_FAILED)
             .confirmed_after(Duration::from_secs(30))
     }
 
@@ -388,7 +388,7 @@ pub struct NetworkAddress {
 /// Fix: exclude it from the pools
 impl Describe for NetworkAddress {
     fn classification(&self) -> Classification {
-        Classification::warning("network-address", "AddressOnHost")
+        Classification::warning(Code::NetworkAddress, "AddressOnHost")
     }
 
     fn message(&self) -> String {

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::{Duration, Instant};
 
-use super::{ConfigLocation, ConfigMissing, ConfigRefused, Problem, Reason, Severity};
+use super::{Code, ConfigLocation, ConfigMissing, ConfigRefused, Problem, Reason, Severity};
 use crate::view::{KubernetesEvent, ObjectReference};
 
 const REPEAT: Duration = Duration::from_secs(45 * 60);
 
 /// The current problems, and what was reported about them. By object, code and [`Reason::subject`]: an object can have thousands.
 #[derive(Debug, Default)]
-pub struct Reporter(BTreeMap<(ObjectReference, &'static str, String), (Record, Reason)>);
+pub struct Reporter(BTreeMap<(ObjectReference, Code, String), (Record, Reason)>);
 
 #[derive(Debug)]
 struct Record {
@@ -95,7 +95,7 @@ fn log(problem: &Problem, error: &str) {
         return;
     }
     let object = &problem.about;
-    let (event, code) = (problem.reason.event(), problem.reason.code());
+    let (event, code) = (problem.reason.event(), problem.reason.code().as_str());
     match problem.reason.severity() {
         Severity::Error => tracing::error!(event, code, %object, error, "found a problem"),
         Severity::Warning => tracing::warn!(event, code, %object, error, "found a problem"),

@@ -6,7 +6,9 @@ use std::net::IpAddr;
 use ferrolb_compat::go::quote::quote;
 use ferrolb_compat::names::ANNOTATION_ALLOW_SHARED_IP;
 
-use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, APPLY_TIME, Classification, Describe, Reason};
+use super::{
+    ALLOCATION_FAILED, ANNOUNCE_FAILED, APPLY_TIME, Classification, Code, Describe, Reason,
+};
 use crate::text::list;
 use crate::view::{ObjectKey, Port};
 
@@ -28,7 +30,7 @@ pub struct AddressInUse {
 /// `externalTrafficPolicy: Cluster`, or both have `Local` and the same selector
 impl Describe for AddressInUse {
     fn classification(&self) -> Classification {
-        Classification::error("address-in-use", ALLOCATION_FAILED)
+        Classification::error(Code::AddressInUse, ALLOCATION_FAILED)
     }
 
     fn message(&self) -> String {
@@ -128,7 +130,7 @@ pub struct PortInUse {
 /// Fix: use another port or address
 impl Describe for PortInUse {
     fn classification(&self) -> Classification {
-        Classification::error("port-in-use", ALLOCATION_FAILED)
+        Classification::error(Code::PortInUse, ALLOCATION_FAILED)
     }
 
     fn message(&self) -> String {
@@ -197,7 +199,7 @@ pub struct AdvertisementsDiffer {
 /// Fix: label the Services so that the same L2Advertisements select them, or give them separate IPs
 impl Describe for AdvertisementsDiffer {
     fn classification(&self) -> Classification {
-        Classification::warning("advertisements-differ", ANNOUNCE_FAILED).event_after(APPLY_TIME)
+        Classification::warning(Code::AdvertisementsDiffer, ANNOUNCE_FAILED).event_after(APPLY_TIME)
     }
 
     fn message(&self) -> String {

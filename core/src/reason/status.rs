@@ -4,7 +4,9 @@ use std::net::IpAddr;
 
 use ferrolb_compat::go::quote::quote;
 
-use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, Classification, Describe, ROLLOUT_TIME, Remedy};
+use super::{
+    ALLOCATION_FAILED, ANNOUNCE_FAILED, Classification, Code, Describe, ROLLOUT_TIME, Remedy,
+};
 use crate::config::pool_index::PoolError;
 use crate::ip::{FamilyError, Quoted};
 use crate::text::list;
@@ -21,7 +23,7 @@ pub struct UnclearStatus(pub FamilyError);
 /// Fix: remove the unwanted addresses from the status
 impl Describe for UnclearStatus {
     fn classification(&self) -> Classification {
-        Classification::error("unclear-status", "nolbIPsIPFamily")
+        Classification::error(Code::UnclearStatus, "nolbIPsIPFamily")
     }
 
     fn message(&self) -> String {
@@ -43,7 +45,7 @@ pub struct StatusRefused(pub String);
 /// Fix: correct the controller's RBAC or the admission policy
 impl Describe for StatusRefused {
     fn classification(&self) -> Classification {
-        Classification::error("status-refused", "InternalError")
+        Classification::error(Code::StatusRefused, "InternalError")
     }
 
     fn message(&self) -> String {
@@ -70,7 +72,7 @@ pub struct OtherWriter {
 /// `loadBalancerClass`
 impl Describe for OtherWriter {
     fn classification(&self) -> Classification {
-        Classification::error("other-writer", ALLOCATION_FAILED)
+        Classification::error(Code::OtherWriter, ALLOCATION_FAILED)
     }
 
     fn message(&self) -> String {
@@ -103,7 +105,7 @@ pub struct OutsidePools {
 /// the speaker's log
 impl Describe for OutsidePools {
     fn classification(&self) -> Classification {
-        Classification::error("address-outside-pools", ANNOUNCE_FAILED)
+        Classification::error(Code::AddressOutsidePools, ANNOUNCE_FAILED)
             .event_after(ROLLOUT_TIME)
             .remedy(Remedy::EditConfig)
     }
@@ -127,7 +129,7 @@ pub struct InvalidStatus(pub String);
 
 impl Describe for InvalidStatus {
     fn classification(&self) -> Classification {
-        Classification::error("address-outside-pools", ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
+        Classification::error(Code::AddressOutsidePools, ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
     }
 
     fn message(&self) -> String {

@@ -193,7 +193,7 @@ impl Speaker {
         }
         remove_symptoms(&mut problems, |problem| {
             (
-                problem.reason.code(),
+                Some(problem.reason.code()),
                 &problem.about,
                 problem.reason.severity(),
             )

@@ -106,7 +106,7 @@ impl Workloads {
             policies.clear();
         }
         let reasons = backends::problems(&value, &pods, &policies, &[]).into_iter();
-        let problems = reasons.map(|found| (found.code, found.message, found.advice));
+        let problems = reasons.map(|found| (found.code.as_str(), found.message, found.advice));
         let miss = backends::near_miss(&value, &pods).map(|text| {
             let fix = "correct the selector, unless other files have the pods";
             ("selects-nothing", text, fix.to_owned())

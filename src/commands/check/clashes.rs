@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::controller::Controller;
-use ferrolb_core::reason::Problem;
+use ferrolb_core::reason::{Code, Problem};
 use ferrolb_core::text::MAX_NAMES;
 use ferrolb_core::view::{ObjectKey, Service};
 
@@ -18,7 +18,7 @@ use super::{Report, ValidConfig, services};
 use crate::commands::shared::files::repository::Group;
 
 /// The problems that other Services can cause.
-const CLASHES: [&str; 3] = ["no-free-address", "address-in-use", "port-in-use"];
+const CLASHES: [Code; 3] = [Code::NoFreeAddress, Code::AddressInUse, Code::PortInUse];
 
 /// Finds the Services that get no IP because of those in other groups. `reports` has the problems within each group.
 pub(super) fn find<'i>(

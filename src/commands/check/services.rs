@@ -9,7 +9,7 @@ use ferrolb_compat::names::{
 };
 use ferrolb_compat::yaml::NodeRef;
 use ferrolb_core::controller::Controller;
-use ferrolb_core::reason::{self, ConfigLocation, Problem, Reason, closest_annotations};
+use ferrolb_core::reason::{self, Code, ConfigLocation, Problem, Reason, closest_annotations};
 use ferrolb_core::view::{
     Change, ConfigSource, FOREIGN_ANNOTATIONS, Kind, ObjectKey, Service, is_for_us,
 };
@@ -35,7 +35,11 @@ const FAMILIES: [&str; 3] = ["ipFamilyPolicy", "ipFamilies", "clusterIPs"];
 const NEW_PREFIX: &str = "metallb.io";
 
 /// The problem codes that count as errors, because they do not depend on other objects in the cluster.
-const ERRORS: [&str; 3] = ["address-not-allowed", "invalid-request", "unknown-pool"];
+const ERRORS: [Code; 3] = [
+    Code::AddressNotAllowed,
+    Code::InvalidRequest,
+    Code::UnknownPool,
+];
 
 /// A configuration whose pool contains all IPs, for checking Services when the files have no configuration.
 fn any_address() -> ConfigSource {
@@ -162,10 +166,14 @@ impl Manifest<'_> {
                 .or_else(|| annotation("loadBalancerIPs"))
         };
         let node = match code {
-            "unknown-pool" | "pool-reserved" => annotation("address-pool"),
+            Code::UnknownPool | Code::PoolReserved => annotation("address-pool"),
             _ => addresses().or_else(|| annotation("address-pool")),
         };
-        let problem = self.problem(code, node.unwrap_or(self.object), reason.to_string());
+        let problem = self.problem(
+            code.as_str(),
+            node.unwrap_or(self.object),
+            reason.to_string(),
+        );
         let severity = if ERRORS.contains(&code) {
             "error"
         } else {

@@ -34,7 +34,7 @@ pub(super) struct ClusterArgs {
 /// Where the load balancer is installed. The cluster is contacted only when a command needs an object from it.
 pub(super) struct Installation<'a> {
     args: &'a ClusterArgs,
-    cluster: OnceCell<Cluster>,
+    cluster: OnceCell<ClusterReader>,
 }
 
 impl<'a> Installation<'a> {
@@ -45,11 +45,11 @@ impl<'a> Installation<'a> {
         }
     }
 
-    pub(super) fn cluster(&self) -> anyhow::Result<&Cluster> {
+    pub(super) fn cluster(&self) -> anyhow::Result<&ClusterReader> {
         if let Some(cluster) = self.cluster.get() {
             return Ok(cluster);
         }
-        let cluster = Cluster::connect(self.args)?;
+        let cluster = ClusterReader::connect(self.args)?;
         Ok(self.cluster.get_or_init(|| cluster))
     }
 
@@ -65,13 +65,13 @@ impl<'a> Installation<'a> {
     }
 }
 
-pub(super) struct Cluster {
+pub(super) struct ClusterReader {
     config_name: String,
     observer: Observer,
     runtime: Runtime,
 }
 
-impl Cluster {
+impl ClusterReader {
     /// Finds what the options leave open as `ferrolb status` does. MetalLB's defaults apply if that fails: the load balancer may be
     /// uninstalled, or RBAC may permit only the configuration.
     fn connect(args: &ClusterArgs) -> anyhow::Result<Self> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferrolb_core::reason::{Description, MANUAL};
+use ferrolb_core::reason::{Code, Description, MANUAL};
 use ferrolb_core::text::counted;
 use serde_json::Value;
 
@@ -58,7 +58,7 @@ pub(super) fn outlook<'a>(
     let mut findings = Vec::new();
     for (architecture, nodes) in unsupported {
         let description = Description::error(
-            "unsupported-architecture",
+            Code::UnsupportedArchitecture,
             format!(
                 "FerroLB has no image for the architecture {architecture}, only for {}",
                 ARCHITECTURES.join(", ")

@@ -15,7 +15,7 @@ fn verdict(cluster: &Cluster) -> String {
 
 /// Lets the speaker of node-1 report a problem of the Service `web`.
 fn report_reason(cluster: &mut Cluster, reason: &Reason) {
-    let code = reason.code();
+    let code = reason.code().as_str();
     let metric = format!("ferrolb_problem{{code=\"{code}\",object=\"Service default/web\"}} 1");
     cluster.report("speaker", &metric);
     let problem = json!({

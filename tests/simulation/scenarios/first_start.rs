@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use ferrolb::commands::shared::cluster as inspect;
+use ferrolb::commands::shared::cluster::ClusterSnapshot;
+use ferrolb::commands::status::write_status;
 use serde_json::{Value, json};
 
 use super::moves::observer;
@@ -69,9 +70,9 @@ fn status_reports_handover_only_with_a_configuration() {
         let mut programs = Programs::new(api.clone(), lan, Manifest::Resources, 3);
         let mut status = async || {
             programs.run_for(Duration::from_secs(10)).await;
-            let cluster = inspect::Cluster::read(&observer(&api), None).await.unwrap();
+            let cluster = ClusterSnapshot::read(&observer(&api), None).await.unwrap();
             let mut text = Vec::new();
-            cluster.write_status(&mut text, false).unwrap();
+            write_status(&cluster, &mut text, false).unwrap();
             String::from_utf8(text).unwrap()
         };
         let before = status().await;

@@ -19,8 +19,8 @@ use crate::model::history::in_virtual_time;
 use crate::model::lan::Lan;
 use crate::model::objects::create_nodes;
 use crate::model::programs::Programs;
-use ferrolb::commands::check;
-use ferrolb::commands::shared::cluster::Cluster;
+use ferrolb::commands::shared::cluster::ClusterSnapshot;
+use ferrolb::commands::{check, explain, status};
 use ferrolb::kubernetes::Observer;
 
 mod aggregates;
@@ -175,9 +175,9 @@ impl Trial {
 
     /// Whether `ferrolb status` finds no error, and what it prints.
     async fn status(&self) -> (bool, String) {
-        let cluster = Cluster::read(&self.observer(), None).await.unwrap();
+        let cluster = ClusterSnapshot::read(&self.observer(), None).await.unwrap();
         let mut text = Vec::new();
-        let is_healthy = cluster.write_status(&mut text, false).unwrap();
+        let is_healthy = status::write_status(&cluster, &mut text, false).unwrap();
         (is_healthy, String::from_utf8(text).unwrap())
     }
 
@@ -186,11 +186,11 @@ impl Trial {
         let observer = self.observer();
         let (namespace, name) = service.split_once('/').unwrap();
         let key = ObjectKey::new(namespace, name);
-        let cluster = Cluster::read(&observer, Some(&key)).await.unwrap();
+        let cluster = ClusterSnapshot::read(&observer, Some(&key)).await.unwrap();
         let mut text = Vec::new();
-        match cluster.explain(&key) {
+        match explain::explain(&cluster, None) {
             Some(explanation) => drop(explanation.write(&mut text).unwrap()),
-            None => return cluster.why_not_ours(&key),
+            None => return explain::why_not_ours(&cluster, &key),
         }
         String::from_utf8(text).unwrap()
     }

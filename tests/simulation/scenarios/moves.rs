@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use ferrolb::commands::shared::cluster as inspect;
+use ferrolb::commands::explain::explain;
+use ferrolb::commands::shared::cluster::ClusterSnapshot;
+use ferrolb::commands::status::status_json;
 use ferrolb::kubernetes::Observer;
 use ferrolb_core::view::ObjectKey;
 
@@ -46,10 +48,10 @@ async fn assert_last_move(
     );
 
     let key = ObjectKey::new("default", service);
-    let read = inspect::Cluster::read(&observer(api), Some(&key))
+    let read = ClusterSnapshot::read(&observer(api), Some(&key))
         .await
         .unwrap();
-    let json = read.explain(&key).unwrap().to_json();
+    let json = explain(&read, None).unwrap().to_json();
     let newest = &json["moves"][0];
     assert_eq!(newest["from"], format!("node-{from}"), "{json}");
     assert_eq!(newest["to"], format!("node-{to}"), "{json}");
@@ -164,10 +166,8 @@ fn status_shows_the_defaults_of_metallb_without_a_restart() {
     simulate(Manifest::ConfigMap, 3, async |cluster, api, _| {
         for (defaults, has_handover) in [("metallb", false), ("ferrolb", true)] {
             configure(cluster, api, &format!("defaults: {defaults}")).await;
-            let status = inspect::Cluster::read(&observer(api), None)
-                .await
-                .unwrap()
-                .status_json();
+            let snapshot = ClusterSnapshot::read(&observer(api), None).await.unwrap();
+            let status = status_json(&snapshot);
             assert_eq!(status["defaults"], defaults);
             assert_eq!(status["handover"]["active"], has_handover);
         }

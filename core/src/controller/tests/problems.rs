@@ -666,7 +666,7 @@ fn names_the_advertisements_of_a_shared_ip_if_they_select_different_nodes() {
         let problems: Vec<Problem> = fixture.controller.problems().collect();
         assert_eq!(problems.len(), expected);
         for problem in problems {
-            assert_eq!(problem.reason.code(), "advertisements-differ");
+            assert_eq!(problem.reason.code().as_str(), "advertisements-differ");
             assert!(problem.message().contains("blue,red"));
         }
         blue.labels.insert("team".to_owned(), "red".to_owned());

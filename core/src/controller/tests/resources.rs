@@ -104,7 +104,7 @@ fn says_which_addresses_a_service_can_request() {
         service.annotation_pool = request(pool);
         fixture.put(&mut service);
         let problem = fixture.controller.problems().next().unwrap();
-        assert_eq!(problem.reason.code(), code);
+        assert_eq!(problem.reason.code().as_str(), code);
         let message = problem.message();
         for text in texts {
             assert!(message.contains(text), "{text} in {message}");
@@ -286,7 +286,7 @@ fn warns_of_families_in_different_pools() {
     for (pools, expected) in [(&[v4][..], 0), (&[v4, v6], 1), (&[&[v4[0], v6[0]]], 0)] {
         configure(&mut fixture, pools);
         let problems = fixture.controller.problems();
-        let problems = problems.filter(|problem| problem.reason.code() == "one-family");
+        let problems = problems.filter(|problem| problem.reason.code().as_str() == "one-family");
         assert_eq!(problems.count(), expected, "{pools:?}");
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
-use ferrolb_core::reason::Description;
+use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::text::MAX_NAMES;
 use ferrolb_core::text::list;
 use ferrolb_core::view::Labels;
@@ -146,7 +146,7 @@ pub(crate) fn problems(
     let undeclared = undeclared.map(|target| {
         let declared: Vec<&Port<'_>> = declared.iter().collect();
         Description::warning(
-            "undeclared-port",
+            Code::UndeclaredPort,
             format!(
                 "the targetPort is {target}, but the pods declare only {}",
                 list(&declared)
@@ -218,7 +218,7 @@ fn other_pods(service: &Value, workloads: &BTreeMap<String, Workload<'_>>) -> Op
         let others: Vec<String> = others.map(|(_, _, name, _)| name.clone()).collect();
         let message = format!("besides {serving}, the selector fits the pods of {}, which have other images or ports and get some of the connections", list(&others));
         let advice = "add a label to the selector that only the right pods have";
-        (!others.is_empty()).then(|| Description::warning("other-pods", message, advice))
+        (!others.is_empty()).then(|| Description::warning(Code::OtherPods, message, advice))
     })
 }
 

@@ -1,69 +1,79 @@
 //! Services that this load balancer does not handle because of their `loadBalancerClass`. `status` and `explain` share these texts.
 
-use std::collections::BTreeSet;
+use ferrolb_core::classes::Classes;
+use ferrolb_core::reason::{Code, Description, Severity};
+use ferrolb_core::view::Service;
 
-use ferrolb_core::reason::{Description, Severity};
-use ferrolb_core::view::{ObjectKey, Service};
+use super::{Assignments, Components, Finding};
+use crate::kubernetes::Pod;
 
-use super::{Cluster, Finding};
-
-impl Cluster {
-    /// Why a Service is not handled, as a phrase whose subject is the Service, and how to change that.
-    pub(crate) fn class_mismatch(&self, service: &Service) -> (String, String) {
-        let ours = &self.classes;
-        let Some(class) = &service.load_balancer_class else {
-            return (
-                format!("has no loadBalancerClass, and this load balancer handles only {ours}"),
-                "create the Service with that class, or start FerroLB with --watch-services-without-class".to_owned(),
-            );
-        };
-        let cause =
-            format!("has loadBalancerClass {class:?}, and this load balancer handles only {ours}");
-        let advice = match &ours.class {
-            Some(own) => format!(
-                "create the Service again with loadBalancerClass {own:?}, in the chart or the controller that makes it"
-            ),
-            None => format!(
-                "create the Service again without it, in the chart or the controller that makes it, or start FerroLB with --lb-class={class} --watch-services-without-class"
-            ),
-        };
-        (cause, advice)
+/// The classes that a controller's flags select.
+pub(super) fn handled_by(controller: Option<&Pod>) -> Classes {
+    let flag = |name| controller.and_then(|pod| pod.flag(name));
+    Classes {
+        class: flag("lb-class").map(str::to_owned),
+        includes_services_without_class: flag("watch-services-without-class")
+            .is_some_and(|value| !["0", "f", "false"].contains(&&*value.to_lowercase())),
     }
+}
 
-    /// The Services of another `loadBalancerClass` that have an IP of our pools.
-    ///
-    /// # Manual: `other-class` (installation)
-    /// Cause: a Service of another `loadBalancerClass` has an IP of a pool, and FerroLB does not announce it. It is an error if the
-    /// Service has no class, FerroLB runs with `--lb-class`, and no other load balancer is found
-    ///
-    /// Fix: create the Service with the class that FerroLB handles, or change the flags as the message says
-    pub(super) fn services_of_other_classes(&self) -> impl Iterator<Item = Finding> {
-        // With the ConfigMap, the speakers announce such IPs, as MetalLB 0.12 does.
-        let announced: BTreeSet<ObjectKey> = self.all_announcers().map(|(key, ..)| key).collect();
-        let has_other_load_balancer = self.has_other_load_balancer();
-        self.others
-            .values()
-            .filter(move |service| !announced.contains(&service.key))
-            .filter(|service| {
-                let mut ips = service.ingress.iter().filter_map(|ip| ip.parse().ok());
-                ips.any(|ip| self.is_in_pool(ip))
-            })
-            .map(move |service| {
-                let (cause, mut advice) = self.class_mismatch(service);
-                // A class names another load balancer, even if this command does not recognize its pods.
-                let may_be_served = has_other_load_balancer || service.load_balancer_class.is_some();
-                let severity = if may_be_served {
-                    advice.push_str(". If another load balancer serves the Service, exclude its IP from the pools instead");
-                    Severity::Warning
-                } else {
-                    Severity::Error
-                };
-                let message = format!("has an IP from an address pool, but is not announced, because it {cause}");
-                let description = Description {
-                    severity,
-                    ..Description::error("other-class", message, advice)
-                };
-                Finding::new(service.reference(), description)
-            })
-    }
+/// Why a Service is not handled, as a phrase whose subject is the Service, and how to change that.
+pub(crate) fn mismatch(ours: &Classes, service: &Service) -> (String, String) {
+    let Some(class) = &service.load_balancer_class else {
+        return (
+            format!("has no loadBalancerClass, and this load balancer handles only {ours}"),
+            "create the Service with that class, or start FerroLB with --watch-services-without-class".to_owned(),
+        );
+    };
+    let cause =
+        format!("has loadBalancerClass {class:?}, and this load balancer handles only {ours}");
+    let advice = match &ours.class {
+        Some(own) => format!(
+            "create the Service again with loadBalancerClass {own:?}, in the chart or the controller that makes it"
+        ),
+        None => format!(
+            "create the Service again without it, in the chart or the controller that makes it, or start FerroLB with --lb-class={class} --watch-services-without-class"
+        ),
+    };
+    (cause, advice)
+}
+
+/// The Services of another `loadBalancerClass` that have an IP of our pools.
+///
+/// # Manual: `other-class` (installation)
+/// Cause: a Service of another `loadBalancerClass` has an IP of a pool, and FerroLB does not announce it. It is an error if the
+/// Service has no class, FerroLB runs with `--lb-class`, and no other load balancer is found
+///
+/// Fix: create the Service with the class that FerroLB handles, or change the flags as the message says
+pub(super) fn services_of_other_classes(
+    components: &Components,
+    assignments: &Assignments,
+    has_other_load_balancer: bool,
+) -> impl Iterator<Item = Finding> {
+    // With the ConfigMap, the speakers announce such IPs, as MetalLB 0.12 does.
+    let announced = components.announced_services();
+    assignments.others
+        .values()
+        .filter(move |service| !announced.contains(&service.key))
+        .filter(|service| {
+            let mut ips = service.ingress.iter().filter_map(|ip| ip.parse().ok());
+            ips.any(|ip| assignments.is_in_pool(ip))
+        })
+        .map(move |service| {
+            let (cause, mut advice) = mismatch(&assignments.classes, service);
+            // A class names another load balancer, even if this command does not recognize its pods.
+            let may_be_served = has_other_load_balancer || service.load_balancer_class.is_some();
+            let severity = if may_be_served {
+                advice.push_str(". If another load balancer serves the Service, exclude its IP from the pools instead");
+                Severity::Warning
+            } else {
+                Severity::Error
+            };
+            let message = format!("has an IP from an address pool, but is not announced, because it {cause}");
+            let description = Description {
+                severity,
+                ..Description::error(Code::OtherClass, message, advice)
+            };
+            Finding::new(service.reference(), description)
+        })
 }

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use ferrolb_core::reason::{Description, Problem, Severity};
+use ferrolb_core::reason::{Code, Description, Problem, Severity};
 use ferrolb_core::view::{ObjectReference, RESOURCE_KINDS};
 use serde_json::{Value, json};
 
@@ -10,13 +10,13 @@ use super::object;
 use crate::telemetry::state::ProblemReport;
 
 /// Problems that often follow from another one.
-const CONSEQUENCES: [&str; 2] = ["address-conflict", "address-outside-pools"];
+const CONSEQUENCES: [Code; 2] = [Code::AddressConflict, Code::AddressOutsidePools];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Finding {
     pub(crate) about: ObjectReference,
-    /// The problem code. It is not a static string, because a component of a later release can report unknown codes.
-    pub(crate) code: String,
+    /// A component of a later release can report a code that [`Code`] lacks.
+    code_name: String,
     pub(crate) severity: Severity,
     pub(crate) text: String,
     pub(crate) fix: String,
@@ -37,7 +37,7 @@ impl Finding {
     pub(crate) fn new(about: ObjectReference, description: Description) -> Self {
         Self {
             about,
-            code: description.code.to_owned(),
+            code_name: description.code.to_string(),
             severity: description.severity,
             text: description.message,
             fix: description.advice,
@@ -53,12 +53,30 @@ impl Finding {
             .find(|kind| *kind == report.object.kind)?;
         Some(Self {
             about: object(kind, &report.object.namespace, &report.object.name),
-            code: report.code.clone(),
+            code_name: report.code.clone(),
             severity: report.severity,
             text: report.message.clone(),
             fix: report.fix.clone(),
             subject: report.subject.clone(),
         })
+    }
+
+    /// `None`: this release does not know the code.
+    pub(crate) fn code(&self) -> Option<Code> {
+        Code::from_name(&self.code_name)
+    }
+
+    /// For sorting and grouping, which must also tell unknown codes apart.
+    pub(super) fn code_name(&self) -> &str {
+        &self.code_name
+    }
+
+    pub(crate) fn is(&self, code: Code) -> bool {
+        self.code() == Some(code)
+    }
+
+    pub(crate) fn is_any(&self, codes: &[Code]) -> bool {
+        self.code().is_some_and(|code| codes.contains(&code))
     }
 
     pub(crate) fn is_error(&self) -> bool {
@@ -67,12 +85,16 @@ impl Finding {
 
     /// The sort key: errors before warnings, causes before consequences.
     pub(crate) fn weight(&self) -> (Severity, bool) {
-        (self.severity, CONSEQUENCES.contains(&&*self.code))
+        (self.severity, self.is_any(&CONSEQUENCES))
     }
 
     pub(crate) fn write(&self, out: &mut dyn Write, objects: &str) -> io::Result<()> {
         let severity = self.severity.name();
-        writeln!(out, "{severity}[{}] {objects}: {}", self.code, self.text)?;
+        writeln!(
+            out,
+            "{severity}[{}] {objects}: {}",
+            self.code_name, self.text
+        )?;
         if !self.fix.is_empty() {
             writeln!(out, "  fix: {}", self.fix)?;
         }
@@ -81,7 +103,7 @@ impl Finding {
 
     pub(crate) fn to_json(&self, objects: &[&ObjectReference]) -> Value {
         json!({
-            "code": self.code,
+            "code": self.code_name,
             "severity": self.severity.name(),
             "objects": objects.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "message": self.text,

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use ferrolb_core::reason::{Description, MANUAL};
+use ferrolb_core::config::Config;
+use ferrolb_core::reason::{Code, Description, MANUAL};
 use serde_json::{Value, json};
 
-use super::{Cluster, Component, Finding, names, object};
+use super::{Component, Components, Finding, names, object};
 use crate::kubernetes::{DryRun, Observer};
 use crate::telemetry::state::HandoverState;
 
@@ -59,163 +60,169 @@ impl Component {
     }
 }
 
-impl Cluster {
-    fn handover_states(&self) -> impl Iterator<Item = (&Arc<str>, &HandoverState)> {
-        self.speakers()
-            // Without a configuration, a speaker has no IP to hand over.
-            .filter(|speaker| speaker.state.has_config)
-            .filter_map(|speaker| Some((&speaker.pod.node, speaker.state.handover.as_ref()?)))
-            .filter(|(_, state)| state.is_needed)
-    }
+fn handover_states(components: &Components) -> impl Iterator<Item = (&Arc<str>, &HandoverState)> {
+    components
+        .speakers()
+        // Without a configuration, a speaker has no IP to hand over.
+        .filter(|speaker| speaker.state.has_config)
+        .filter_map(|speaker| Some((&speaker.pod.node, speaker.state.handover.as_ref()?)))
+        .filter(|(_, state)| state.is_needed)
+}
 
-    /// Why open connections are reset when an IP moves, if they are.
-    pub(crate) fn why_no_handover(&self) -> Option<String> {
-        let mut nodes: BTreeMap<&str, Vec<Arc<str>>> = BTreeMap::new();
-        for (node, state) in self.handover_states() {
-            if let Some(why) = &state.why_inactive {
-                nodes.entry(why).or_default().push(node.clone());
-            }
+/// Why open connections are reset when an IP moves, if they are.
+pub(crate) fn why_no_handover(components: &Components) -> Option<String> {
+    let mut nodes: BTreeMap<&str, Vec<Arc<str>>> = BTreeMap::new();
+    for (node, state) in handover_states(components) {
+        if let Some(why) = &state.why_inactive {
+            nodes.entry(why).or_default().push(node.clone());
         }
-        let is_everywhere = |nodes: &[Arc<str>]| nodes.len() == self.speakers().count();
-        let reasons: Vec<String> = nodes
-            .iter()
-            .map(|(why, nodes)| match is_everywhere(nodes) {
-                true => (*why).to_owned(),
-                false => format!("on {}, {why}", names(nodes)),
-            })
-            .collect();
-        (!reasons.is_empty()).then(|| reasons.join("; "))
     }
-
-    fn why_slow(&self) -> Option<&str> {
-        if self.lacks_memberlist() && self.handover_states().next().is_some() {
-            return Some("memberlist is disabled");
-        }
-        let mut states = self.handover_states();
-        states.find_map(|(_, state)| state.why_slow.as_deref())
-    }
-
-    /// Writes the lines of `status`. None of them is a warning: MetalLB behaves the same.
-    pub(crate) fn write_handover(&self, out: &mut dyn Write) -> io::Result<()> {
-        if self.handover_states().next().is_none() {
-            return Ok(());
-        }
-        let remaining: u32 = self.speakers().map(Component::remaining_connections).sum();
-        let inactive = self.why_no_handover();
-        let text = match &inactive {
-            Some(why) => format!("inactive, so open connections are reset when an IP moves: {why}"),
-            None if remaining == 0 => "active".to_owned(),
-            None => format!("active, {} on former nodes", connections_text(remaining)),
-        };
-        writeln!(out, "handover        {text}")?;
-        if self.lacks_memberlist() {
-            writeln!(out, "{WITHOUT_MEMBERLIST}")?;
-        } else if let Some(why) = self.why_slow() {
-            let why = if inactive.is_some() {
-                "handover is inactive"
-            } else {
-                why
-            };
-            writeln!(
-                out,
-                "failover        5 to 8 s like MetalLB, because {why}; {CHOOSE_FAST}"
-            )?;
-        }
-        Ok(())
-    }
-
-    pub(crate) fn handover_json(&self) -> Value {
-        let why_inactive = self.why_no_handover();
-        json!({
-            "active": why_inactive.is_none() && self.handover_states().next().is_some(),
-            "whyInactive": why_inactive,
-            "whySlowFailover": self.why_slow(),
-            "connections": self.speakers().map(Component::remaining_connections).sum::<u32>(),
+    let is_everywhere = |nodes: &[Arc<str>]| nodes.len() == components.speakers().count();
+    let reasons: Vec<String> = nodes
+        .iter()
+        .map(|(why, nodes)| match is_everywhere(nodes) {
+            true => (*why).to_owned(),
+            false => format!("on {}, {why}", names(nodes)),
         })
-    }
+        .collect();
+    (!reasons.is_empty()).then(|| reasons.join("; "))
+}
 
-    /// The lines of `explain` about the former nodes of these IPs.
-    pub(crate) fn handover_lines(&self, ips: &[String]) -> Vec<String> {
-        let mut lines = Vec::new();
-        for (node, state) in self.handover_states() {
-            let moved = ips
-                .iter()
-                .filter_map(|ip| state.moved.get_key_value(&ip.parse().ok()?));
-            for (ip, moved) in moved {
-                match (moved.connections, &moved.next) {
-                    (Some(0), _) | (None, None) => {}
-                    (Some(count), _) => lines.push(format!(
-                        "{node} announced {ip} before, and still has {}",
-                        connections_text(count)
-                    )),
-                    (None, Some(next)) => lines.push(format!(
-                        "{node} passes the packets of older connections to {ip} on to {next}"
-                    )),
-                }
+fn why_slow(components: &Components) -> Option<&str> {
+    if components.lacks_memberlist() && handover_states(components).next().is_some() {
+        return Some("memberlist is disabled");
+    }
+    let mut states = handover_states(components);
+    states.find_map(|(_, state)| state.why_slow.as_deref())
+}
+
+/// Writes the lines of `status`. None of them is a warning: MetalLB behaves the same.
+pub(crate) fn write_handover(components: &Components, out: &mut dyn Write) -> io::Result<()> {
+    if handover_states(components).next().is_none() {
+        return Ok(());
+    }
+    let remaining: u32 = components
+        .speakers()
+        .map(Component::remaining_connections)
+        .sum();
+    let inactive = why_no_handover(components);
+    let text = match &inactive {
+        Some(why) => format!("inactive, so open connections are reset when an IP moves: {why}"),
+        None if remaining == 0 => "active".to_owned(),
+        None => format!("active, {} on former nodes", connections_text(remaining)),
+    };
+    writeln!(out, "handover        {text}")?;
+    if components.lacks_memberlist() {
+        writeln!(out, "{WITHOUT_MEMBERLIST}")?;
+    } else if let Some(why) = why_slow(components) {
+        let why = if inactive.is_some() {
+            "handover is inactive"
+        } else {
+            why
+        };
+        writeln!(
+            out,
+            "failover        5 to 8 s like MetalLB, because {why}; {CHOOSE_FAST}"
+        )?;
+    }
+    Ok(())
+}
+
+pub(crate) fn handover_json(components: &Components) -> Value {
+    let why_inactive = why_no_handover(components);
+    json!({
+        "active": why_inactive.is_none() && handover_states(components).next().is_some(),
+        "whyInactive": why_inactive,
+        "whySlowFailover": why_slow(components),
+        "connections": components.speakers().map(Component::remaining_connections).sum::<u32>(),
+    })
+}
+
+/// The lines of `explain` about the former nodes of these IPs.
+pub(crate) fn handover_lines(components: &Components, ips: &[String]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (node, state) in handover_states(components) {
+        let moved = ips
+            .iter()
+            .filter_map(|ip| state.moved.get_key_value(&ip.parse().ok()?));
+        for (ip, moved) in moved {
+            match (moved.connections, &moved.next) {
+                (Some(0), _) | (None, None) => {}
+                (Some(count), _) => lines.push(format!(
+                    "{node} announced {ip} before, and still has {}",
+                    connections_text(count)
+                )),
+                (None, Some(next)) => lines.push(format!(
+                    "{node} passes the packets of older connections to {ip} on to {next}"
+                )),
             }
         }
-        lines
     }
+    lines
+}
 
-    /// What `preflight` says about handover: lines of text, and a finding if the cluster would reject a speaker with the capability.
-    ///
-    /// # Manual: `capability-rejected` (installation)
-    /// Cause: `ferrolb preflight` found that an admission policy rejects a speaker with `NET_ADMIN`
-    ///
-    /// Fix: allow the capability, or [leave it out](handover.md#without-net_admin)
-    pub(crate) async fn handover_outlook(
-        &self,
-        observer: &Observer,
-    ) -> io::Result<(String, Option<Finding>)> {
-        let mut text = Vec::new();
-        self.write_handover(&mut text)?;
-        let config = self.controller.config();
-        let wants_handover = config.is_none_or(|config| {
-            config.settings.layer2.handover_timeout.is_some()
-                && !config.l2_advertisements.is_empty()
-        });
-        let runs_handover = self
-            .speakers()
-            .any(|speaker| speaker.state.handover.is_some());
-        if !runs_handover && self.lacks_memberlist() {
-            writeln!(text, "{WITHOUT_MEMBERLIST}")?;
-        } else if !runs_handover
-            && wants_handover
-            && config.is_none_or(|config| config.settings.fast_detection.is_none())
+/// What `preflight` says about handover: lines of text, and a finding if the cluster would reject a speaker with the capability.
+///
+/// # Manual: `capability-rejected` (installation)
+/// Cause: `ferrolb preflight` found that an admission policy rejects a speaker with `NET_ADMIN`
+///
+/// Fix: allow the capability, or [leave it out](handover.md#without-net_admin)
+pub(crate) async fn handover_outlook(
+    observer: &Observer,
+    components: &Components,
+    config: Option<&Config>,
+) -> io::Result<(String, Option<Finding>)> {
+    let mut text = Vec::new();
+    write_handover(components, &mut text)?;
+
+    let wants_handover = config.is_none_or(|config| {
+        config.settings.layer2.handover_timeout.is_some() && !config.l2_advertisements.is_empty()
+    });
+    let runs_handover = components
+        .speakers()
+        .any(|speaker| speaker.state.handover.is_some());
+    if !runs_handover && components.lacks_memberlist() {
+        writeln!(text, "{WITHOUT_MEMBERLIST}")?;
+    } else if !runs_handover
+        && wants_handover
+        && config.is_none_or(|config| config.settings.fast_detection.is_none())
+    {
+        writeln!(
+            text,
+            "failover        half a second with connection handover, which needs {CAPABILITY} (in FerroLB's manifests and chart) and kube-proxy. \
+             Otherwise, as with Cilium, 5 to 8 s like MetalLB; {CHOOSE_FAST}"
+        )?;
+    }
+    let mut finding = None;
+    if wants_handover && let Some(speaker) = components.speakers().next() {
+        match observer
+            .dry_run_with_capability(&speaker.pod, CAPABILITY)
+            .await
         {
-            writeln!(
+            DryRun::Unchanged => {}
+            DryRun::Accepted => writeln!(
                 text,
-                "failover        half a second with connection handover, which needs {CAPABILITY} (in FerroLB's manifests and chart) and kube-proxy. \
-                 Otherwise, as with Cilium, 5 to 8 s like MetalLB; {CHOOSE_FAST}"
-            )?;
-        }
-        let mut finding = None;
-        if wants_handover && let Some(speaker) = self.speakers().next() {
-            match observer
-                .dry_run_with_capability(&speaker.pod, CAPABILITY)
-                .await
-            {
-                DryRun::Unchanged => {}
-                DryRun::Accepted => writeln!(
-                    text,
-                    "{CAPABILITY}       the cluster accepts a speaker with this capability"
-                )?,
-                DryRun::NotChecked(why) => writeln!(text, "{CAPABILITY}       not checked: {why}")?,
-                DryRun::Rejected(why) => {
-                    let description = Description::warning(
-                        "capability-rejected",
-                        format!(
-                            "the cluster rejects a speaker with {CAPABILITY}, which FerroLB's manifests and chart add: {why}"
-                        ),
-                        format!(
-                            "allow it in that policy (FerroLB's PodSecurityPolicy does), or leave it out: {MANUAL}/handover.md#without-net_admin"
-                        ),
-                    );
-                    let about = object("DaemonSet", &self.namespace, &self.workload("speaker"));
-                    finding = Some(Finding::new(about, description));
-                }
+                "{CAPABILITY}       the cluster accepts a speaker with this capability"
+            )?,
+            DryRun::NotChecked(why) => writeln!(text, "{CAPABILITY}       not checked: {why}")?,
+            DryRun::Rejected(why) => {
+                let description = Description::warning(
+                    Code::CapabilityRejected,
+                    format!(
+                        "the cluster rejects a speaker with {CAPABILITY}, which FerroLB's manifests and chart add: {why}"
+                    ),
+                    format!(
+                        "allow it in that policy (FerroLB's PodSecurityPolicy does), or leave it out: {MANUAL}/handover.md#without-net_admin"
+                    ),
+                );
+                let about = object(
+                    "DaemonSet",
+                    &observer.namespace,
+                    &components.workload("speaker"),
+                );
+                finding = Some(Finding::new(about, description));
             }
         }
-        Ok((String::from_utf8_lossy(&text).into_owned(), finding))
     }
+    Ok((String::from_utf8_lossy(&text).into_owned(), finding))
 }

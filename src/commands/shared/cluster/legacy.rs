@@ -15,6 +15,7 @@ use ferrolb_protocols::bgp::Families;
 use ferrolb_protocols::memberlist::{Metadata, Networks, PodNetwork, Reach};
 
 use super::component::{Component, StateOrigin};
+use super::{Assignments, Components};
 use crate::kubernetes::{Observer, Pod};
 use crate::telemetry::state::{ComponentState, ProblemList, ServiceDecision};
 
@@ -45,16 +46,24 @@ pub(crate) async fn read(
     Some((state, inputs))
 }
 
+/// Corrects the announcements that were derived from metrics.
+pub(super) fn correct_announcements(
+    components: &mut Components,
+    assignments: &Assignments,
+    replay: Option<&Replay>,
+) {
+    let replay = replay.filter(|_| !assignments.has_earlier_config);
+    if let Some(replay) = replay {
+        replay.mark_ineffective(&mut components.0);
+    }
+    stale::remove_announcements(components, assignments, replay);
+}
+
 /// A speaker that belongs to no node, and only observes.
 pub(crate) struct Replay(speaker::Replay);
 
 impl Replay {
-    pub(crate) fn new(components: &[Component], classes: Classes, changes: &[Change]) -> Self {
-        let speakers = || {
-            components
-                .iter()
-                .filter(|component| component.pod.is_speaker)
-        };
+    pub(crate) fn new(components: &Components, classes: Classes, changes: &[Change]) -> Self {
         let now = std::time::Instant::now();
         let params = Params {
             classes,
@@ -63,12 +72,14 @@ impl Replay {
                 .any(|component| component.pod.flag("ignore-exclude-lb").is_some()),
             ..Params::default()
         };
-        let ready = speakers()
+        let ready = components
+            .speakers()
             .filter(|speaker| speaker.pod.is_ready)
             .map(|speaker| speaker.pod.node.clone())
             .collect();
         let changes = std::iter::once(Change::Speakers(Some(ready))).chain(changes.iter().cloned());
-        let gossip: BTreeMap<_, _> = speakers()
+        let gossip: BTreeMap<_, _> = components
+            .speakers()
             .map(|speaker| (speaker.pod.node.clone(), metadata(speaker)))
             .collect();
         Self(speaker::Replay::new(now, params, changes, gossip))
@@ -86,7 +97,7 @@ impl Replay {
     }
 
     /// Marks the BGP announcements that no established session carries. The metrics list them like the others.
-    pub(super) fn mark_ineffective(&self, components: &mut [Component]) {
+    fn mark_ineffective(&self, components: &mut [Component]) {
         for component in components
             .iter_mut()
             .filter(|component| !component.serves_state())

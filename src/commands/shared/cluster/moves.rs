@@ -6,55 +6,53 @@ use ferrolb_core::view::ObjectKey;
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 
-use super::{Cluster, REQUESTS};
+use super::{Components, REQUESTS};
 use crate::kubernetes::Observer;
 use crate::process::system;
 use crate::telemetry::state::MoveReport;
 
 const MAX_SHOWN: usize = 6;
 
-impl Cluster {
-    /// The moves that the running speakers remember, the newest first.
-    pub(super) async fn read_moves(
-        &self,
-        observer: &Observer,
-        service: &ObjectKey,
-    ) -> Vec<MoveReport> {
-        let requests: Vec<_> = self
-            .speakers()
-            .filter(|speaker| speaker.serves_state())
-            .map(|speaker| speaker.decision(observer, service))
-            .collect();
-        let decisions: Vec<_> = stream::iter(requests).buffered(REQUESTS).collect().await;
-        let mut moves: Vec<MoveReport> = decisions
-            .into_iter()
-            .filter_map(|decision| decision.ok()?)
-            .flat_map(|decision| decision.moves)
-            .collect();
-        moves.sort_by_key(|moved| moved.milliseconds_ago);
-        moves
-    }
+/// The moves that the running speakers remember, the newest first.
+pub(super) async fn read(
+    observer: &Observer,
+    components: &Components,
+    service: &ObjectKey,
+) -> Vec<MoveReport> {
+    let requests: Vec<_> = components
+        .speakers()
+        .filter(|speaker| speaker.serves_state())
+        .map(|speaker| speaker.decision(observer, service))
+        .collect();
+    let decisions: Vec<_> = stream::iter(requests).buffered(REQUESTS).collect().await;
+    let mut moves: Vec<MoveReport> = decisions
+        .into_iter()
+        .filter_map(|decision| decision.ok()?)
+        .flat_map(|decision| decision.moves)
+        .collect();
+    moves.sort_by_key(|moved| moved.milliseconds_ago);
+    moves
+}
 
-    /// Since when a node announces the Service, and why if that is known.
-    pub(crate) fn since_line(&self, node: &str) -> Option<String> {
-        let last = self.moves.iter().find(|moved| moved.to == node)?;
-        Some(match (&last.from, &last.why) {
-            (Some(from), Some(why)) => {
-                format!("{}, when it took over from {from}: {why}", time(last))
-            }
-            _ => time(last),
+/// Since when a node announces the Service, and why if that is known.
+pub(crate) fn since_line(moves: &[MoveReport], node: &str) -> Option<String> {
+    let last = moves.iter().find(|moved| moved.to == node)?;
+    Some(match (&last.from, &last.why) {
+        (Some(from), Some(why)) => {
+            format!("{}, when it took over from {from}: {why}", time(last))
+        }
+        _ => time(last),
+    })
+}
+
+pub(crate) fn move_lines(moves: &[MoveReport]) -> impl Iterator<Item = String> {
+    moves
+        .iter()
+        .filter_map(|moved| {
+            let (from, cause) = moved.from.as_ref().zip(moved.cause.as_ref())?;
+            Some(format!("{}  {from} -> {}  {cause}", time(moved), moved.to))
         })
-    }
-
-    pub(crate) fn move_lines(&self) -> impl Iterator<Item = String> {
-        self.moves
-            .iter()
-            .filter_map(|moved| {
-                let (from, cause) = moved.from.as_ref().zip(moved.cause.as_ref())?;
-                Some(format!("{}  {from} -> {}  {cause}", time(moved), moved.to))
-            })
-            .take(MAX_SHOWN)
-    }
+        .take(MAX_SHOWN)
 }
 
 fn time(moved: &MoveReport) -> String {

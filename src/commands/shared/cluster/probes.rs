@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferrolb_core::reason::causes::FAILED_PROBES;
-use ferrolb_core::reason::{NoAnswer, Severity};
+use ferrolb_core::reason::{Code, NoAnswer, Severity};
 use ferrolb_core::view::{ObjectKey, Service};
 use futures::future::join_all;
 
 use super::backends::Backends;
-use super::{Cluster, Finding};
+use super::{Components, Finding};
 use crate::kubernetes::Observer;
 
 /// The pods and policies of at most this many Services are read, because each takes several requests.
@@ -31,7 +31,7 @@ const OTHER_POLICIES: [&str; 7] = [
 const REPLIES_DROPPED: &str = "that node receives the requests, so its replies are dropped: allow the IP in the port security or IP source guard of the switch or hypervisor, and in the node's firewall";
 
 pub(crate) fn is_failed_probe(finding: &Finding) -> bool {
-    FAILED_PROBES.contains(&&*finding.code)
+    finding.is_any(&FAILED_PROBES)
 }
 
 fn is_failed_connection(finding: &Finding) -> bool {
@@ -56,66 +56,62 @@ async fn may_have_other_policies(observer: &Observer) -> bool {
     groups.any(|group| OTHER_POLICIES.iter().any(|name| group["name"] == *name))
 }
 
-impl Cluster {
-    pub(super) async fn judge_failed_probes(&mut self, observer: &Observer) {
-        self.judge_neighbor_discovery();
-        self.judge_connections(observer).await;
+/// No NetworkPolicy can block ARP or NDP.
+pub(super) fn judge_neighbor_discovery(components: &Components, findings: &mut [Finding]) {
+    let requested: BTreeSet<String> = components
+        .speakers()
+        .flat_map(|speaker| &speaker.state.requests)
+        .filter(|(_, count)| **count > 0)
+        .map(|(ip, _)| ip.clone())
+        .collect();
+    for finding in findings {
+        if !is_failed_probe(finding) || is_failed_connection(finding) {
+            continue;
+        }
+        finding.severity = Severity::Error;
+        // If the IP has replied before, the counted requests may be older than the failure.
+        if finding.is(Code::NeverAnswered) && requested.contains(&finding.subject) {
+            REPLIES_DROPPED.clone_into(&mut finding.fix);
+        }
     }
+}
 
-    /// No NetworkPolicy can block ARP or NDP.
-    fn judge_neighbor_discovery(&mut self) {
-        let requested: BTreeSet<String> = self
-            .speakers()
-            .flat_map(|speaker| &speaker.state.requests)
-            .filter(|(_, count)| **count > 0)
-            .map(|(ip, _)| ip.clone())
-            .collect();
-        for finding in &mut self.findings {
-            if !is_failed_probe(finding) || is_failed_connection(finding) {
-                continue;
-            }
+pub(super) async fn judge_connections(
+    observer: &Observer,
+    components: &Components,
+    services: &BTreeMap<ObjectKey, Service>,
+    findings: &mut Vec<Finding>,
+) {
+    let failed: BTreeSet<&ObjectKey> = findings
+        .iter()
+        .filter(|finding| is_failed_connection(finding))
+        .map(|finding| &finding.about.key)
+        .collect();
+    if failed.is_empty() {
+        return;
+    }
+    let reads = failed
+        .into_iter()
+        .take(MAX_SERVICES)
+        .map(async |key| (key.clone(), Backends::read(observer, key).await));
+    let (backends, has_other_policies) =
+        tokio::join!(join_all(reads), may_have_other_policies(observer));
+    let backends: BTreeMap<ObjectKey, Backends> = backends.into_iter().collect();
+    let nodes = components.node_ips();
+    findings.retain_mut(|finding| {
+        let backends = backends.get(&finding.about.key);
+        let Some(backends) = backends.filter(|_| is_failed_connection(finding)) else {
+            return true;
+        };
+        if !has_other_policies && backends.admit_everyone() {
             finding.severity = Severity::Error;
-            // If the IP has replied before, the counted requests may be older than the failure.
-            if finding.code == "never-answered" && requested.contains(&finding.subject) {
-                REPLIES_DROPPED.clone_into(&mut finding.fix);
+            finding
+                .text
+                .push_str("; no NetworkPolicy restricts its ports");
+            if NoAnswer::is_about_timeout(&finding.text) {
+                finding.fix = advice_without_policies(services.get(&finding.about.key)).to_owned();
             }
         }
-    }
-
-    async fn judge_connections(&mut self, observer: &Observer) {
-        let failed: BTreeSet<&ObjectKey> = self
-            .findings
-            .iter()
-            .filter(|finding| is_failed_connection(finding))
-            .map(|finding| &finding.about.key)
-            .collect();
-        if failed.is_empty() {
-            return;
-        }
-        let reads = failed
-            .into_iter()
-            .take(MAX_SERVICES)
-            .map(async |key| (key.clone(), Backends::read(observer, key).await));
-        let (backends, has_other_policies) =
-            tokio::join!(join_all(reads), may_have_other_policies(observer));
-        let backends: BTreeMap<ObjectKey, Backends> = backends.into_iter().collect();
-        let nodes = self.node_ips();
-        self.findings.retain_mut(|finding| {
-            let backends = backends.get(&finding.about.key);
-            let Some(backends) = backends.filter(|_| is_failed_connection(finding)) else {
-                return true;
-            };
-            if !has_other_policies && backends.admit_everyone() {
-                finding.severity = Severity::Error;
-                finding
-                    .text
-                    .push_str("; no NetworkPolicy restricts its ports");
-                if NoAnswer::is_about_timeout(&finding.text) {
-                    finding.fix =
-                        advice_without_policies(self.services.get(&finding.about.key)).to_owned();
-                }
-            }
-            !backends.block_only_probes(&nodes)
-        });
-    }
+        !backends.block_only_probes(&nodes)
+    });
 }

@@ -20,7 +20,7 @@ pub(crate) fn grouped<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Ve
     let mut known = BTreeMap::new();
     for finding in findings {
         let index = *known
-            .entry((&finding.code, finding.severity, &finding.text))
+            .entry((finding.code_name(), finding.severity, &finding.text))
             .or_insert(groups.len());
         match groups.get_mut(index) {
             Some((_, objects)) => objects.push(&finding.about),
@@ -55,7 +55,7 @@ impl<'a> Report<'a> {
             let index = match own_ips[..] {
                 [] => messages.len(),
                 _ => *known
-                    .entry((&finding.code, finding.severity, pattern))
+                    .entry((finding.code_name(), finding.severity, pattern))
                     .or_insert(messages.len()),
             };
             match messages.get_mut(index) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use ferrolb_core::reason::Description;
+use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::text::suffix;
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -143,7 +143,7 @@ fn why_no_standby(member: Option<&Component>, running: usize) -> Option<Descript
     const READ_LOG: &str =
         "read the cause in the log: kubectl logs -n kube-system ferrolb-vip-NODE";
     let warn =
-        |message: &str, advice: &str| Some(Description::warning("vip-standby", message, advice));
+        |message: &str, advice: &str| Some(Description::warning(Code::VipStandby, message, advice));
     let Some(Component { pod, state, .. }) = member else {
         return warn(
             "cannot take over the VIP: it has no pod ferrolb-vip",

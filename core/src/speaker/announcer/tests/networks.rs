@@ -181,7 +181,8 @@ fn first_and_last_address_of_a_network_are_reported() {
         host.handle(endpoints("web", &["a"]));
         host.handle(local("web", &[address]));
         let mut problems = host.problems();
-        let is_reported = problems.any(|problem| problem.reason.code() == "network-address");
+        let is_reported =
+            problems.any(|problem| problem.reason.code().as_str() == "network-address");
         assert_eq!(is_reported, expected, "{address}");
     }
 }
@@ -280,7 +281,7 @@ fn link_without_a_carrier_does_not_blame_the_pool() {
         ]));
         let codes: Vec<&str> = host
             .problems()
-            .map(|problem| problem.reason.code())
+            .map(|problem| problem.reason.code().as_str())
             .collect();
         assert_eq!(codes, [expected]);
     }

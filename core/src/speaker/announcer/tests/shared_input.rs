@@ -55,7 +55,9 @@ impl Speakers {
 
     fn problems(&self) -> Vec<&'static str> {
         let problems = self.0.iter().flat_map(|host| host.problems());
-        problems.map(|problem| problem.reason.code()).collect()
+        problems
+            .map(|problem| problem.reason.code().as_str())
+            .collect()
     }
 }
 

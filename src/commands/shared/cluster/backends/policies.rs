@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use ferrolb_core::reason::Description;
+use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::text::list;
 use ipnet::IpNet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -128,7 +128,7 @@ pub(super) fn closed_port(
             return None;
         };
         let message = format!("NetworkPolicy {} admits {admits}, if the CNI plugin enforces policies", list(&limit.policies));
-        Some(Description::warning("network-policy", message, advice))
+        Some(Description::warning(Code::NetworkPolicy, message, advice))
     })
 }
 

@@ -1,6 +1,6 @@
 //! Reads the backends of a Service, as far as the user's RBAC permissions allow.
 
-use ferrolb_core::reason::Description;
+use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::view::{ObjectKey, REQUESTS};
 use futures::future::join_all;
 use serde_json::Value;
@@ -108,7 +108,7 @@ fn misplaced(service: &Value, kind: &str, object: &Value) -> Option<Description>
     let (_, name) = requests(object).find(|(request, _)| !ours.contains(request))?;
     let object = format!("{kind} {}", text(&object["metadata"]["name"]));
     Some(Description::warning(
-        "annotation-ignored",
+        Code::AnnotationIgnored,
         format!("the annotation {name:?} is on {object}, but not on the Service"),
         "set it on the Service: in the values of its chart, or in spec.infrastructure.annotations of a Gateway",
     ))

@@ -8,76 +8,87 @@ use std::sync::Arc;
 
 use ferrolb_core::view::ObjectKey;
 
-use crate::commands::shared::cluster::Cluster;
+use super::{Assignments, Components, Replay};
 
 /// A Service, its IP, and a node whose metrics list that IP.
 type Claim = (ObjectKey, String, Arc<str>);
 
-impl Cluster {
-    pub(in crate::commands::shared::cluster) fn remove_stale_announcements(&mut self) {
-        if !self.speakers().any(|speaker| speaker.is_metallb()) {
-            return;
-        }
-        let [layer2, bgp] = ["layer2", "bgp"].map(|protocol| self.current_claims(protocol));
-        for component in &mut self.components {
-            if !component.is_metallb() {
-                continue;
-            }
-            let node = &component.pod.node;
-            component.state.announced.retain(|announced| {
-                let current = if announced.protocol == "bgp" {
-                    &bgp
-                } else {
-                    &layer2
-                };
-                current.contains(&(
-                    announced.service.clone(),
-                    announced.ip.clone(),
-                    node.clone(),
-                ))
-            });
-        }
+pub(super) fn remove_announcements(
+    components: &mut Components,
+    assignments: &Assignments,
+    replay: Option<&Replay>,
+) {
+    if !components.speakers().any(|speaker| speaker.is_metallb()) {
+        return;
     }
+    let [layer2, bgp] =
+        ["layer2", "bgp"].map(|protocol| current_claims(components, assignments, replay, protocol));
+    for component in &mut components.0 {
+        if !component.is_metallb() {
+            continue;
+        }
+        let node = &component.pod.node;
+        component.state.announced.retain(|announced| {
+            let current = if announced.protocol == "bgp" {
+                &bgp
+            } else {
+                &layer2
+            };
+            current.contains(&(
+                announced.service.clone(),
+                announced.ip.clone(),
+                node.clone(),
+            ))
+        });
+    }
+}
 
-    /// The claims that agree with the Services, their endpoints and the election.
-    fn current_claims(&self, protocol: &str) -> BTreeSet<Claim> {
-        let replay = self.replay.as_ref().filter(|_| !self.has_earlier_config);
-        let mut claims = BTreeSet::new();
-        for (key, ip, mut nodes) in self.announcers(protocol) {
-            let service = self.services.get(&key).or_else(|| self.others.get(&key));
-            let decision = replay.and_then(|replay| replay.decision(&key));
-            let has_ip = service.is_some_and(|service| service.ingress.contains(&ip));
-            // MetalLB does not know FerroLB's annotation for Services without endpoints.
-            let has_endpoint = decision
-                .as_ref()
-                .is_none_or(|decision| decision.has_endpoint);
-            if !has_ip || !has_endpoint {
-                continue;
-            }
-            if protocol == "layer2" {
-                let candidates = decision
-                    .map(|decision| decision.candidates)
-                    .unwrap_or_default();
-                let rank = |node: &Arc<str>| {
-                    let position = candidates
-                        .iter()
-                        .position(|candidate| **candidate == **node);
-                    position.unwrap_or(usize::MAX)
-                };
-                // The metrics of FerroLB's speakers are current, so their claims come first.
-                let is_metallb = |node: &Arc<str>| {
-                    self.speaker_on(node)
-                        .is_ok_and(|speaker| speaker.is_metallb())
-                };
-                nodes.sort_by_key(|node| (is_metallb(node), rank(node)));
-                nodes.truncate(1);
-            }
-            claims.extend(
-                nodes
-                    .into_iter()
-                    .map(|node| (key.clone(), ip.clone(), node)),
-            );
+/// The claims that agree with the Services, their endpoints and the election.
+fn current_claims(
+    components: &Components,
+    assignments: &Assignments,
+    replay: Option<&Replay>,
+    protocol: &str,
+) -> BTreeSet<Claim> {
+    let mut claims = BTreeSet::new();
+    for (key, ip, mut nodes) in components.announcers(protocol) {
+        let service = assignments
+            .services
+            .get(&key)
+            .or_else(|| assignments.others.get(&key));
+        let decision = replay.and_then(|replay| replay.decision(&key));
+        let has_ip = service.is_some_and(|service| service.ingress.contains(&ip));
+        // MetalLB does not know FerroLB's annotation for Services without endpoints.
+        let has_endpoint = decision
+            .as_ref()
+            .is_none_or(|decision| decision.has_endpoint);
+        if !has_ip || !has_endpoint {
+            continue;
         }
-        claims
+        if protocol == "layer2" {
+            let candidates = decision
+                .map(|decision| decision.candidates)
+                .unwrap_or_default();
+            let rank = |node: &Arc<str>| {
+                let position = candidates
+                    .iter()
+                    .position(|candidate| **candidate == **node);
+                position.unwrap_or(usize::MAX)
+            };
+            // The metrics of FerroLB's speakers are current, so their claims come first.
+            let is_metallb = |node: &Arc<str>| {
+                components
+                    .speaker_on(node)
+                    .is_ok_and(|speaker| speaker.is_metallb())
+            };
+            nodes.sort_by_key(|node| (is_metallb(node), rank(node)));
+            nodes.truncate(1);
+        }
+        claims.extend(
+            nodes
+                .into_iter()
+                .map(|node| (key.clone(), ip.clone(), node)),
+        );
     }
+    claims
 }

@@ -1,0 +1,108 @@
+//! Runs the controller's decisions on the cluster's objects. That explains a pending Service while no controller is running, and shows what
+//! the components' routes keep private, such as sharing keys.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Instant;
+
+use ferrolb_core::classes::Classes;
+use ferrolb_core::config::Config;
+use ferrolb_core::config::sources::SETTLE_TIME;
+use ferrolb_core::controller::{Controller, Effect};
+use ferrolb_core::reason::Code;
+use ferrolb_core::view::{Change, Kind, ObjectKey, Service, StatusWrite};
+
+use super::Components;
+
+/// The Services of type LoadBalancer, and what FerroLB's controller decides about them.
+pub(crate) struct Assignments {
+    pub(crate) controller: Controller,
+    /// The classes that this load balancer handles.
+    pub(crate) classes: Classes,
+    /// The Services that this load balancer handles.
+    pub(crate) services: BTreeMap<ObjectKey, Service>,
+    /// The Services of another `loadBalancerClass`.
+    pub(crate) others: BTreeMap<ObjectKey, Service>,
+    /// Statuses that FerroLB's controller would write now.
+    pub(crate) changes: Vec<StatusWrite>,
+    /// Whether the running controller uses an earlier configuration that is not stored, because the newest one is rejected or deleted. Then
+    /// its decisions cannot be replayed.
+    pub(crate) has_earlier_config: bool,
+}
+
+impl Assignments {
+    pub(super) fn replay(
+        namespace: &str,
+        classes: Classes,
+        components: &Components,
+        objects: Vec<Change>,
+    ) -> Self {
+        let mut configured = components
+            .controllers()
+            .filter(|running| running.state.has_config)
+            .peekable();
+        let mut controller = Controller::new(classes.clone()).of_namespace(namespace);
+        controller.has_earlier_config = configured.peek().is_some();
+        let (mut services, mut others) = (BTreeMap::new(), BTreeMap::new());
+        for change in objects {
+            // Kubernetes 1.22 cannot select Services by their type.
+            if let Change::Service(service) = &change
+                && service.is_load_balancer
+            {
+                let key = service.key.clone();
+                if classes.contains(service) {
+                    services.insert(key, (**service).clone());
+                } else {
+                    others.insert(key, (**service).clone());
+                }
+            }
+            controller.apply(change);
+        }
+        controller.apply(Change::Synced(Kind::Services));
+        let now = Instant::now();
+        controller.pass_time(now);
+        controller.pass_time(now + SETTLE_TIME);
+        while controller.reconcile() {}
+        let stats = controller.stats();
+        let is_stored = stats.config_loaded && stats.config_stale;
+        let has_earlier_config =
+            !is_stored && configured.any(|running| running.state.is_config_stale);
+        let mut changes = Vec::new();
+        while let Some(effect) = controller.poll_effect() {
+            if let Effect::WriteStatus(write) = effect {
+                changes.push(write);
+            }
+        }
+        Self {
+            controller,
+            classes,
+            services,
+            others,
+            changes,
+            has_earlier_config,
+        }
+    }
+
+    pub(crate) fn config(&self) -> Option<&Config> {
+        self.controller.config()
+    }
+
+    pub(super) fn is_in_pool(&self, ip: IpAddr) -> bool {
+        self.config()
+            .is_some_and(|config| config.pools.iter().any(|pool| pool.contains(ip)))
+    }
+}
+
+/// If there are both the ConfigMap and custom resources, a running controller keeps the format that it used first.
+pub(super) fn with_format_in_use(components: &Components, mut changes: Vec<Change>) -> Vec<Change> {
+    let uses_resources = components
+        .problems()
+        .find(|problem| problem.is(Code::ConfigIgnored))
+        .map(|problem| problem.object.kind == "ConfigMap");
+    for change in &mut changes {
+        if let Change::Config(snapshot) = change {
+            snapshot.evidence.uses_resources = uses_resources;
+        }
+    }
+    changes
+}
