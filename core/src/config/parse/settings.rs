@@ -23,6 +23,7 @@ use crate::config::settings::{
 use crate::config::{Config, Peer, Pool};
 use crate::text::excerpt;
 
+mod paths;
 #[cfg(test)]
 mod tests;
 
@@ -223,6 +224,7 @@ pub(super) fn parse(
     config: Option<&mut Config>,
     validation: &mut Validation,
 ) -> Settings {
+    let document = paths::nest(document, &mut validation.errors);
     let root = document.root();
     let Some((root, raw)) = root.and_then(|root| Some((root, read(root, validation)?))) else {
         return Settings::default();
@@ -338,8 +340,10 @@ fn read(root: NodeRef<'_>, validation: &mut Validation) -> Option<SettingsFile> 
     let mut is_valid = omitted == 0;
     for mut error in errors {
         if error.code == UNKNOWN && error.help.is_none() {
-            let name = error.path.rsplit('.').next().unwrap_or_default();
-            error.help = suggest(name);
+            error.help = match quoted_key(&error.path) {
+                Some((parent, key)) => suggest_for_path(parent, key),
+                None => suggest(error.path.rsplit('.').next().unwrap_or_default()),
+            };
             if error.help.is_none() {
                 let help = "it has no effect: update FerroLB, or remove it";
                 validation.warnings.push(error.help(help));
@@ -360,6 +364,38 @@ fn suggest(name: &str) -> Option<String> {
         Some(format!("{section}{field}"))
     })?;
     Some(format!("did you mean `{found}`?"))
+}
+
+/// The path of the parent and the last key, if that key is in quotes, as in `layer2["gossip.fast-detection"]`.
+fn quoted_key(path: &str) -> Option<(&str, &str)> {
+    path.strip_suffix("\"]")?.rsplit_once("[\"")
+}
+
+/// What to do about an unknown key that may be the path of a setting. `parent` is the path of the mapping that has the key.
+fn suggest_for_path(parent: &str, key: &str) -> Option<String> {
+    let Some((first, _)) = key.split_once(['.', '[']) else {
+        return suggest(key);
+    };
+    let list = format!("{parent}.{first}");
+    let is_list = |(section, _): &(&str, _)| section.strip_suffix('.') == Some(&list);
+    if SECTIONS.iter().any(is_list) {
+        return Some(format!(
+            "`{list}` is a list: write its entries below it, each beginning with `- `"
+        ));
+    }
+    match similar(first, &mut paths::section_names()) {
+        Some(section) if section == first => {
+            Some("a path with dots belongs at the top level of the settings".to_owned())
+        }
+        Some(section) => Some(format!("did you mean the section `{section}`?")),
+        None => {
+            // The fields of list entries have common names, such as `enabled`, which a section of a later release may have too.
+            let field = key.rsplit('.').next().unwrap_or_default();
+            let entry_fields = PeerSection::FIELDS.iter().chain(PoolSection::FIELDS);
+            let is_of_entry = similar(field, &mut entry_fields.map(|[_, name, _]| *name)).is_some();
+            suggest(field).filter(|_| !is_of_entry)
+        }
+    }
 }
 
 fn parse_defaults(place: &Scope<'_>, field: &Field<String>) -> Result<Defaults, Diagnostic> {
@@ -563,6 +599,13 @@ pub(super) fn doubtful_peers(config: &Config) -> impl Iterator<Item = Diagnostic
             let message = format!("link-local peer {ip} has no interface");
             let help = "add its `peer-address` and `interface` to `bgp.peers` in the key `ferrolb`";
             Some(warning("no-interface", message).help(help))
+        } else if peer.password.ends_with(['\n', '\r']) {
+            let message = format!(
+                "the password of peer {} ends with a line break",
+                peer.place()
+            );
+            let help = "the router's password probably has none: encode a Secret with `printf %s PASSWORD | base64`, and write `|-` instead of `|` in YAML";
+            Some(warning("password-line-break", message).help(help))
         } else if length > MAX_PASSWORD {
             let message = format!("the password of peer {} has {length} bytes", peer.place());
             let help = format!("TCP MD5 allows {MAX_PASSWORD}: use a shorter one");

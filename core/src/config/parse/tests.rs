@@ -471,6 +471,18 @@ fn warns_about_probable_mistakes() {
             peer(&format!("password: {}", "x".repeat(81))) + &layer2_pool("198.51.100.0/29"),
             vec!["long-password"],
         ),
+        (
+            peer(r#"password: "example\n""#) + &layer2_pool("198.51.100.0/29"),
+            vec!["password-line-break"],
+        ),
+        (
+            peer(r#"password: "example\r\n""#) + &layer2_pool("198.51.100.0/29"),
+            vec!["password-line-break"],
+        ),
+        (
+            peer("password: two words") + &layer2_pool("198.51.100.0/29"),
+            vec![],
+        ),
         (bgp_pool("addresses: [192.0.2.8/29]"), vec!["no-peers"]),
         (String::new(), vec!["no-pools"]),
         ("# address-pools: []\n".to_owned(), vec!["no-pools"]),

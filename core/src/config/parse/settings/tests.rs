@@ -3,7 +3,8 @@ use std::time::Duration;
 use proptest::prelude::*;
 use proptest::test_runner::{Config as ProptestConfig, RngSeed};
 
-use super::parse_duration;
+use super::paths::section_names;
+use super::{SECTIONS, parse_duration};
 use crate::config::Config;
 use crate::config::parse::{parse_with_settings, validate};
 use crate::config::settings::{Defaults, PeerSettings, Settings};
@@ -301,6 +302,84 @@ fn misspelt_and_misplaced_fields_are_errors() {
         let found = first.help.as_deref().unwrap_or_default();
         assert!(found.contains(help), "{settings}: {found}");
     }
+}
+
+#[test]
+fn every_setting_can_be_written_as_its_path() {
+    let values = ["false", "true", "1s", "20s", "3", "[]"];
+    for section in section_names() {
+        let prefix = format!("{section}.");
+        let (_, fields) = SECTIONS.iter().find(|(name, _)| *name == prefix).unwrap();
+        let names = fields.iter().map(|[_, field, _]| field);
+        for (field, value) in names.flat_map(|field| values.map(|value| (field, value))) {
+            let result = |text: String| {
+                parse_with_settings(CONFIG, Some(&text))
+                    .map_err(|error| (error.first().code, error.first().path.clone()))
+            };
+            assert_eq!(
+                result(format!("{section}.{field}: {value}")),
+                result(format!("{section}: {{{field}: {value}}}")),
+                "{section}.{field}: {value}"
+            );
+        }
+    }
+}
+
+#[test]
+fn paths_and_sections_can_be_mixed() {
+    let expected = valid("layer2: {handover: false, ping: false}\nbgp: {ttl-security: 1}");
+    assert_eq!(expected.settings.layer2.handover_timeout, None);
+    for settings in [
+        "layer2.handover: false\nbgp.ttl-security: 1\nlayer2.ping: false",
+        "layer2.handover: false\nlayer2: {ping: false}\nbgp: {ttl-security: 1}",
+        "layer2: {ping: false}\r\n'layer2.handover': no\r\nbgp:\r\nbgp.ttl-security: 1\r\n",
+        r#"{"layer2.handover": false, "layer2": {"ping": false}, "bgp.ttl-security": 1}"#,
+        // Both spellings agree.
+        "layer2: {handover: no, ping: false}\nlayer2.handover: false\nbgp.ttl-security: 1",
+    ] {
+        assert_eq!(valid(settings), expected, "{settings}");
+    }
+    let lists = valid(
+        "bgp.peers: [{peer-address: 192.0.2.1, enabled: false}]
+bgp: {peers: [{enabled: false, peer-address: 192.0.2.1}]}",
+    );
+    assert!(lists.settings.bgp.of(&lists.peers[0]).is_disabled);
+}
+
+#[test]
+fn mistakes_in_paths_are_errors_at_their_line() {
+    for (line, code, help) in [
+        ("layer2.ping: true", "duplicate-field", "keep either"),
+        (
+            "layer2.interfaces: [eth1]",
+            "duplicate-field",
+            "keep either",
+        ),
+        ("layer2.handover: 'no'", "wrong-type", "quotes"),
+        ("layer2.ownership: stick", "invalid-ownership", "`sticky`"),
+        ("layer2.handovr: false", "unknown-field", "`handover`"),
+        ("layer.handover: false", "unknown-field", "`layer2`"),
+        ("l2.handover: false", "unknown-field", "`layer2.handover`"),
+        ("gossip.ping: false", "unknown-field", "`layer2.ping`"),
+        ("bgp.peers[0].enabled: no", "unknown-field", "is a list"),
+        ("bgp.peers.enabled: no", "unknown-field", "is a list"),
+        ("gossip: {layer2.ping: no}", "unknown-field", "top level"),
+    ] {
+        let settings = format!("layer2: {{ping: false, interfaces: [eth0]}}\n{line}");
+        let error = parse_with_settings(CONFIG, Some(&settings)).unwrap_err();
+        let first = error.first();
+        assert_eq!((first.code, first.position.line), (code, 2), "{error}");
+        assert!(first.help.as_ref().unwrap().contains(help), "{error}");
+    }
+    let error = parse_with_settings(CONFIG, Some("layer2: 5\nlayer2.ping: false")).unwrap_err();
+    assert_eq!(error.first().code, "wrong-type");
+}
+
+#[test]
+fn paths_of_later_releases_are_warnings() {
+    let config = valid("layer2.priority: 5\ntelemetry.enabled: true\nlayer2.ping: false");
+    assert_eq!(config.settings.unknown.len(), 2);
+    assert!(!config.settings.layer2.answers_ping);
 }
 
 #[test]
