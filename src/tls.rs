@@ -25,7 +25,14 @@ pub(crate) fn client_config(
 ) -> anyhow::Result<ClientConfig> {
     let mut anonymous = config.clone();
     anonymous.auth_info = kube::config::AuthInfo::default();
-    let mut tls = anonymous.rustls_client_config()?;
+    let mut tls = anonymous.rustls_client_config().or_else(|error| {
+        if anonymous.root_cert.is_some() {
+            return Err(error);
+        }
+        // The system has no CA store, as in FerroLB's images. As in Go, that matters only when a certificate has to be verified.
+        anonymous.root_cert = Some(Vec::new());
+        anonymous.rustls_client_config()
+    })?;
     let Some(identity) = identity else {
         return Ok(tls);
     };

@@ -93,6 +93,9 @@ impl Cluster {
             .args(args)
             .arg("--kubeconfig")
             .arg(file.path())
+            // Like FerroLB's images, many containers have no CA store. The command must need none unless it verifies a certificate.
+            .env("SSL_CERT_FILE", "/dev/null")
+            .env_remove("SSL_CERT_DIR")
             .output()
             .unwrap();
         let [stdout, stderr] =

@@ -172,6 +172,13 @@ fn select(file: Kubeconfig, name: Option<&str>) -> anyhow::Result<(kube::Config,
     config.tls_server_name = non_empty(cluster.tls_server_name);
     config.accept_invalid_certs = cluster.insecure_skip_tls_verify.unwrap_or(false);
     if let Some(pem) = cluster.certificate_authority_data {
+        // kubectl rejects this too. Whoever names a CA expects that credentials go only to a server that this CA has signed.
+        if config.accept_invalid_certs && config.cluster_url.scheme_str() == Some("https") {
+            bail!(
+                "cluster {:?} has both a certificate-authority and insecure-skip-tls-verify; remove one of them",
+                context.cluster
+            );
+        }
         let roots = tls::certificates(&pem).context("certificate-authority is not PEM")?;
         config.root_cert = Some(roots.iter().map(|root| root.to_vec()).collect());
     }

@@ -266,3 +266,25 @@ async fn names_a_server_certificate_that_is_its_own_ca() {
         .unwrap();
     assert!(error.to_string().contains("its own CA"), "{error}");
 }
+
+#[tokio::test]
+async fn rejects_a_ca_together_with_insecure_skip_tls_verify() {
+    let (mut cluster, mut headers) = api_server().await;
+    let user = json!({"token": "abc"});
+    cluster["insecure-skip-tls-verify"] = true.into();
+    let error = Server::connect(credentials(&kubeconfig(&cluster, &user)), None)
+        .await
+        .err()
+        .unwrap();
+    assert!(
+        format!("{error:#}").contains("insecure-skip-tls-verify"),
+        "{error:#}"
+    );
+    assert!(headers.try_recv().is_err(), "the token was sent");
+
+    cluster["certificate-authority-data"] = "".into();
+    Server::connect(credentials(&kubeconfig(&cluster, &user)), None)
+        .await
+        .unwrap();
+    assert_eq!(headers.recv().await.unwrap(), "Bearer abc");
+}
