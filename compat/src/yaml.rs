@@ -12,10 +12,12 @@ use std::fmt::Write as _;
 pub use granit_parser::ScalarStyle as Style;
 use serde_json::Value;
 
+pub use self::aliases::AliasBudget;
 pub use self::diagnostic::{Diagnostic, Position};
 use self::reader::Reader;
 use self::resolve::{ScalarValue, resolve};
 
+mod aliases;
 pub mod decode;
 mod diagnostic;
 pub mod emit;
@@ -29,6 +31,9 @@ mod tests;
 
 /// The API server's limit for a ConfigMap.
 pub const MAX_TEXT: usize = 1 << 20;
+
+/// The code of the errors about a text that is over a limit.
+pub const TOO_LARGE: &str = "too-large";
 
 /// Kubernetes' limit for the length of a name.
 const MAX_NAME: usize = 253;
@@ -69,18 +74,28 @@ impl Document {
     /// # Errors
     /// The text is too long or not valid YAML.
     pub fn parse(text: &str) -> Result<Self, Diagnostic> {
-        if text.len() > MAX_TEXT {
-            let message = format!("the text has {} bytes, the limit is {MAX_TEXT}", text.len());
-            let position = Position::default();
-            return Err(Diagnostic::new("too-large", "", position, message));
-        }
-        let mut reader = Reader::new(text)?;
+        Self::read_first(Reader::new(within_limit(text)?)?).map(|(document, _)| document)
+    }
+
+    /// Like [`Document::parse`], for a file that is read together with others.
+    ///
+    /// # Errors
+    /// The text is too long or not valid YAML, or its aliases exceed the budget.
+    pub fn parse_within(text: &str, budget: &mut AliasBudget) -> Result<Self, Diagnostic> {
+        let (document, left) = Self::read_first(Reader::of_file(within_limit(text)?, budget)?)?;
+        *budget = left;
+        Ok(document)
+    }
+
+    /// Also returns the budget that is left after that document.
+    fn read_first(mut reader: Reader<'_>) -> Result<(Self, AliasBudget), Diagnostic> {
         let mut document = reader.next()?.unwrap_or_default();
+        let left = reader.budget.clone();
         document.next_document = match reader.next() {
             Ok(next) => next.and_then(|next| Some(next.node(next.root?)?.position)),
             Err(error) => Some(error.position),
         };
-        Ok(document)
+        Ok((document, left))
     }
 
     /// Reads all documents of a file with manifests.
@@ -88,12 +103,21 @@ impl Document {
     /// # Errors
     /// The text is not valid YAML.
     pub fn parse_all(text: &str) -> Result<Vec<Self>, Diagnostic> {
-        let mut reader = Reader::new(text)?;
+        Self::parse_all_within(text, &mut AliasBudget::default())
+    }
+
+    /// Like [`Document::parse_all`], for a file that is read together with others. A file that is rejected leaves the budget as it was.
+    ///
+    /// # Errors
+    /// The text is not valid YAML, or its aliases exceed the budget.
+    pub fn parse_all_within(text: &str, budget: &mut AliasBudget) -> Result<Vec<Self>, Diagnostic> {
+        let mut reader = Reader::of_file(text, budget)?;
         let documents = std::iter::from_fn(|| reader.next().transpose());
         let mut documents = documents.collect::<Result<Vec<_>, _>>()?;
         for document in &mut documents {
             document.complete_typed_list();
         }
+        *budget = reader.budget;
         Ok(documents)
     }
 
@@ -276,6 +300,14 @@ impl Document {
         };
         id
     }
+}
+
+fn within_limit(text: &str) -> Result<&str, Diagnostic> {
+    if text.len() > MAX_TEXT {
+        let message = format!("the text has {} bytes, the limit is {MAX_TEXT}", text.len());
+        return Err(Diagnostic::new(TOO_LARGE, "", Position::default(), message));
+    }
+    Ok(text)
 }
 
 impl From<&Value> for Document {

@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use crate::config::{BgpType, Config};
 
+pub mod address_pools;
 pub mod compare;
 pub mod convert;
 pub mod names;

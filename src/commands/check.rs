@@ -15,6 +15,7 @@ use crate::terminal::plain::{Plain, write_json};
 
 mod backends;
 mod clashes;
+mod indirect;
 mod manifest;
 mod objects;
 mod report;
@@ -283,8 +284,10 @@ fn check_objects<'i>(
         _ => &checked.configs,
     };
     report.services = objects::check(&group.input, configs, &mut report);
+    indirect::report_patches(group, &mut report);
     objects::check_schemas(&group.input, &mut report);
     excuse_errors(group, &mut report);
+    indirect::report_requests(group, configs, &mut report);
     report
 }
 

@@ -14,9 +14,11 @@ use ferrolb_compat::yaml::emit;
 use ferrolb_core::config::{BgpType, Config, parse};
 use ferrolb_core::migrate::convert::{Options, convert};
 use ferrolb_core::migrate::reverse::{check_peers, reverse};
-use ferrolb_core::migrate::{MigrationProblem, Release, compare, names, nodes, services, to_yaml};
+use ferrolb_core::migrate::{
+    MigrationProblem, Release, address_pools, compare, names, nodes, services, to_yaml,
+};
 use ferrolb_core::view::SETTINGS_KEY;
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use self::cluster::{ClusterArgs, ClusterReader, Installation};
@@ -47,8 +49,8 @@ pub enum MigrateCommand {
 
 /// Convert a ConfigMap to custom resources
 ///
-/// Without a ConfigMap, converts the AddressPools of MetalLB 0.13 or its operator. Warnings and errors go to standard error. If there is
-/// an error, nothing is written.
+/// Without a ConfigMap, converts the AddressPools of MetalLB 0.13 or its operator, and copies the other custom resources. Warnings and
+/// errors go to standard error. If there is an error, nothing is written.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ConvertArgs {
     /// A file, or a folder with its subfolders, in any form that `ferrolb check` reads; `-` for standard input [default: from the cluster]
@@ -166,15 +168,24 @@ fn nothing_to_convert(reason: &str) -> Errors {
 }
 
 /// A configuration, and the namespace that it is for.
-#[derive(PartialEq)]
 struct NamespacedConfig {
     config: Config,
     /// The namespace, or empty if it is unknown.
     namespace: String,
+    /// The custom resources and Secrets, if the configuration has that format.
+    objects: Vec<Value>,
 }
 
 impl NamespacedConfig {
-    /// Reads the ConfigMap from a file or the cluster. An empty one is an error: it is what remains after a migration.
+    /// Whether two configurations are copies of each other. Helm values, for example, do not name their namespace.
+    fn is_same(&self, other: &Self) -> bool {
+        let namespaces = [&self.namespace, &other.namespace];
+        self.config == other.config
+            && (self.namespace == other.namespace || namespaces.iter().any(|name| name.is_empty()))
+    }
+
+    /// Reads the ConfigMap from a file or the cluster, or AddressPools from a file without a ConfigMap. An empty configuration is an error:
+    /// it is what remains after a migration.
     fn config_map(
         input: Option<&Path>,
         installation: &Installation<'_>,
@@ -182,13 +193,10 @@ impl NamespacedConfig {
         stderr: &mut dyn Write,
     ) -> Result<Self, Errors> {
         let (source, name) = match input {
-            Some(path) => {
-                let source = files::read(path, false, stdin, stderr)?;
-                (
-                    source.into_config_map(stderr)?,
-                    "the configuration".to_owned(),
-                )
-            }
+            Some(path) => (
+                files::read(path, false, stdin, stderr)?,
+                "the configuration".to_owned(),
+            ),
             None => {
                 let cluster = installation.cluster()?;
                 let name = format!(
@@ -208,20 +216,6 @@ impl NamespacedConfig {
         Ok(source)
     }
 
-    /// An AddressPool is a pool of the ConfigMap as a custom resource, so a configuration with AddressPools is converted as the
-    /// equivalent ConfigMap.
-    fn into_config_map(mut self, stderr: &mut dyn Write) -> Result<Self, Errors> {
-        if self.config.format == Format::Resources {
-            let text = reverse(&self.config).map_err(Errors)?;
-            self.config = parse::parse(&text).map_err(anyhow::Error::from)?;
-            let _ = writeln!(
-                stderr,
-                "warning: the converted resources replace the AddressPools and all other custom resources of the input, partly under other names: delete the old ones when you apply them [address-pools]"
-            );
-        }
-        Ok(self)
-    }
-
     /// `name` is the ConfigMap's name in messages.
     fn from_cluster(cluster: &ClusterReader, name: &str) -> Result<Self, Errors> {
         let help = "if the cluster does not use custom resources yet, name MetalLB's ConfigMap with --namespace and --config-name";
@@ -234,6 +228,7 @@ impl NamespacedConfig {
         Ok(Self {
             config: config.map_err(anyhow::Error::from)?,
             namespace: cluster.namespace().to_owned(),
+            objects: Vec::new(),
         })
     }
 
@@ -258,7 +253,11 @@ impl NamespacedConfig {
             return Err(Errors(errors.collect()));
         }
         let namespace = cluster.namespace().to_owned();
-        Ok(Self { config, namespace })
+        Ok(Self {
+            config,
+            namespace,
+            objects: resources,
+        })
     }
 
     /// The namespace for the result.
@@ -286,7 +285,6 @@ impl ConvertArgs {
         let installation = Installation::new(&self.cluster);
         let source = if self.input.is_none() && installation.cluster()?.has_only_address_pools()? {
             NamespacedConfig::resources(None, &installation, stdin, stderr)?
-                .into_config_map(stderr)?
         } else {
             NamespacedConfig::config_map(self.input.as_deref(), &installation, stdin, stderr)?
         };
@@ -305,7 +303,10 @@ impl ConvertArgs {
             mode: self.bgp_mode,
             allow: self.allow.iter().cloned().collect(),
         };
-        let conversion = convert(&source.config, &options);
+        let conversion = match source.config.format {
+            Format::ConfigMap => convert(&source.config, &options),
+            Format::Resources => address_pools::convert(&source.objects, &source.config, &options),
+        };
         let mut problems = conversion.problems;
         problems.extend(services::check_services(
             &services,

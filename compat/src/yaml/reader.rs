@@ -5,14 +5,24 @@ use std::collections::HashMap;
 use granit_parser::{Event, Parser};
 
 use super::syntax_error::{syntax_error, too_deep};
-use super::{Diagnostic, Document, Node, NodeId, NodeValue, Position, Style, decode};
+use super::{
+    AliasBudget, Diagnostic, Document, Node, NodeId, NodeValue, Position, Style, TOO_LARGE, decode,
+};
 
 /// The parser has the same limit for a document without aliases.
 pub(super) const MAX_LEVELS: usize = 255;
 
+/// How deep the commands read YAML inside texts: twice Helm values, and in those the configuration.
+const MAX_NESTED_TEXTS: usize = 3;
+
 pub(super) struct Reader<'t> {
     text: &'t str,
     parser: Parser<'t, granit_parser::StrInput<'t>>,
+    pub(super) budget: AliasBudget,
+    /// What the aliases of all documents so far stand for.
+    spent: usize,
+    /// How many more levels of YAML inside texts count.
+    nested_texts: usize,
 }
 
 /// A node, and its size with all aliases in it replaced by their values.
@@ -46,7 +56,49 @@ impl<'t> Reader<'t> {
     pub(super) fn new(text: &'t str) -> Result<Self, Diagnostic> {
         reject_control_characters(text)?;
         let parser = parser(text);
-        Ok(Self { text, parser })
+        Ok(Self {
+            text,
+            parser,
+            budget: AliasBudget::default(),
+            spent: 0,
+            nested_texts: 0,
+        })
+    }
+
+    /// For a file, whose texts may be read as YAML later, such as Helm values or the configuration in a ConfigMap.
+    pub(super) fn of_file(text: &'t str, budget: &AliasBudget) -> Result<Self, Diagnostic> {
+        let mut reader = Self {
+            budget: budget.clone(),
+            nested_texts: MAX_NESTED_TEXTS,
+            ..Self::new(text)?
+        };
+        reader.budget.add_text(text);
+        Ok(reader)
+    }
+
+    fn spend(&mut self, cost: usize, position: Position) -> Result<(), Diagnostic> {
+        if !self.budget.spend(cost) {
+            let message = "the YAML aliases up to here stand for too much data";
+            let help = "use fewer aliases inside anchors, or check fewer files at once";
+            return Err(Diagnostic::new(TOO_LARGE, "", position, message).help(help));
+        }
+        self.spent += cost;
+        Ok(())
+    }
+
+    /// What the aliases stand for if a scalar is read as YAML. A text with an error costs nothing, because nobody gets its document.
+    fn cost_inside(&self, text: &str) -> usize {
+        let may_have_alias = self.nested_texts > 0 && text.contains('&') && text.contains('*');
+        let Some(Ok(mut inner)) = may_have_alias.then(|| Reader::new(text)) else {
+            return 0;
+        };
+        inner.nested_texts = self.nested_texts - 1;
+        inner.budget = AliasBudget::UNLIMITED;
+        // Only the first document of a text is used.
+        match inner.next() {
+            Ok(_) => inner.spent,
+            Err(_) => 0,
+        }
     }
 
     /// The next document; `None` at the end of the text.
@@ -74,8 +126,9 @@ impl<'t> Reader<'t> {
                     if cost_of_aliases > decode::MAX_COST {
                         let limit = decode::MAX_COST >> 20;
                         let message = format!("aliases stand for more than {limit} MiB");
-                        return Err(Diagnostic::new("too-large", "", position, message));
+                        return Err(Diagnostic::new(TOO_LARGE, "", position, message));
                     }
+                    self.spend(target.cost, position)?;
                     if open.len() + target.levels > MAX_LEVELS {
                         return Err(too_deep(position));
                     }
@@ -99,7 +152,11 @@ impl<'t> Reader<'t> {
                 apply_tag(&mut node, &format!("{}{}", tag.handle(), tag.suffix()))?;
             }
             let text = match &node.content {
-                NodeValue::Scalar(text, _) => Some(text.len()),
+                NodeValue::Scalar(text, _) => {
+                    let inside = self.cost_inside(text);
+                    self.spend(inside, position)?;
+                    Some(text.len() + inside)
+                }
                 NodeValue::Sequence(_) | NodeValue::Mapping(_) => None,
             };
             open.push(Open {

@@ -1,4 +1,7 @@
 //! Compares the effects of two configurations.
+//!
+//! Pools, peers and advertisements are taken apart without `..`, so that a new field does not compile until it is compared here, or
+//! ignored with a reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +15,10 @@ use serde_json::json;
 use super::MigrationProblem;
 use super::old_fields::old_fields;
 use super::write::{address_entries, community_text, has_family};
-use crate::config::{BfdProfile, BgpType, Config, Peer, Pool, Requirement, Selector};
+use crate::config::{
+    BfdProfile, BgpAdvertisement, BgpType, Config, L2Advertisement, Peer, Pool, Requirement,
+    Selector, ServiceAllocation,
+};
 
 /// Describes each difference between the ConfigMap and the resources. Names and the order of advertisements, peers and BFD
 /// profiles do not matter.
@@ -57,18 +63,29 @@ pub fn check_origin(resources: &Config, namespace: &str) -> Option<MigrationProb
 fn effects(config: &Config, mode: BgpType) -> BTreeMap<String, String> {
     let mut effects = BTreeMap::new();
     for pool in &config.pools {
-        let name = &pool.name;
+        let Pool {
+            name,
+            addresses,
+            auto_assign,
+            avoid_buggy_ips,
+            // A setting, which stays in `data.ferrolb` with both formats.
+            share_ports: _,
+            // Compared by `unknown_to_0_12`.
+            allocation: _,
+            // Only a running controller or speaker sets it.
+            is_deleted: _,
+        } = pool;
         let mut add = |what: &str, value: &dyn ToString| {
             effects.insert(format!("pool {name}, {what}"), value.to_string());
         };
-        let addresses = address_entries(&IpNet::aggregate(&pool.addresses));
+        let addresses = address_entries(&IpNet::aggregate(addresses));
         add("addresses", &list(addresses));
-        add("auto-assign", &pool.auto_assign);
-        add("avoid-buggy-ips", &pool.avoid_buggy_ips);
+        add("auto-assign", auto_assign);
+        add("avoid-buggy-ips", avoid_buggy_ips);
         let is_layer2 = config.l2_advertisements_of(pool).next().is_some();
         add("layer 2", &is_layer2);
-        for field in unknown_to_0_12(config, pool) {
-            add(field, &"in use");
+        for (field, values) in unknown_to_0_12(config, pool) {
+            add(field, &Vec::from_iter(values).join("; "));
         }
         for ((v6, length), (local_pref, communities)) in routes(config, pool, mode) {
             // Without addresses of the family there are no routes.
@@ -99,42 +116,98 @@ fn effects(config: &Config, mode: BgpType) -> BTreeMap<String, String> {
     effects
 }
 
-/// The fields of a pool's advertisements that have no equivalent in the 0.12 format.
-pub(super) fn unknown_to_0_12(config: &Config, pool: &Pool) -> Vec<&'static str> {
-    let layer2 = config.l2_advertisements_of(pool).flat_map(|advertisement| {
-        [
-            ("nodeSelectors", advertisement.node_selectors.is_empty()),
-            (
-                "preferredNodeSelectors",
-                advertisement.preferred_nodes.is_empty(),
-            ),
-            (
-                "serviceSelectors",
-                advertisement.service_selectors.is_empty(),
-            ),
-            ("interfaces", advertisement.interfaces.is_empty()),
-        ]
-    });
+/// The fields of a pool and its advertisements that have no equivalent in the 0.12 format, each with the values that it has.
+pub(super) fn unknown_to_0_12(
+    config: &Config,
+    pool: &Pool,
+) -> BTreeMap<&'static str, BTreeSet<String>> {
+    let layer2 = config
+        .l2_advertisements_of(pool)
+        .flat_map(newer_layer2_fields);
     let bgp = config
         .bgp_advertisements_of(pool)
-        .flat_map(|advertisement| {
-            [
-                ("nodeSelectors", advertisement.node_selectors.is_empty()),
-                (
-                    "serviceSelectors",
-                    advertisement.service_selectors.is_empty(),
-                ),
-                ("peers", advertisement.peers.is_empty()),
-                (
-                    "large communities",
-                    advertisement.large_communities.is_empty(),
-                ),
-            ]
-        });
-    let allocation = [("serviceAllocation", pool.allocation.is_none())];
-    let fields = layer2.chain(bgp).chain(allocation);
-    let fields = fields.filter(|(_, is_empty)| !is_empty);
-    fields.map(|(name, _)| name).collect()
+        .flat_map(newer_bgp_fields);
+    let allocation = (
+        "serviceAllocation",
+        pool.allocation.iter().map(allocation_text).collect(),
+    );
+    let mut fields: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for (field, values) in layer2.chain(bgp).chain([allocation]) {
+        if !values.is_empty() {
+            fields
+                .entry(field)
+                .or_default()
+                .insert(Vec::from_iter(values).join(" or "));
+        }
+    }
+    fields
+}
+
+/// The name of a field in custom resources, and its items.
+type NewerField = (&'static str, BTreeSet<String>);
+
+fn newer_layer2_fields(advertisement: &L2Advertisement) -> [NewerField; 4] {
+    let L2Advertisement {
+        name: _,
+        // The caller has selected the advertisement by its pools.
+        pools: _,
+        node_selectors,
+        preferred_nodes,
+        service_selectors,
+        interfaces,
+    } = advertisement;
+    let preferred = preferred_nodes
+        .iter()
+        .map(|(weight, selector)| format!("{} (weight {weight})", selector_text(selector)));
+    [
+        ("nodeSelectors", selector_texts(node_selectors)),
+        ("preferredNodeSelectors", preferred.collect()),
+        ("serviceSelectors", selector_texts(service_selectors)),
+        ("interfaces", interfaces.iter().cloned().collect()),
+    ]
+}
+
+fn newer_bgp_fields(advertisement: &BgpAdvertisement) -> [NewerField; 4] {
+    let BgpAdvertisement {
+        // The caller has selected the advertisement by its pools.
+        pools: _,
+        // These four are compared by `routes`.
+        aggregation_length: _,
+        aggregation_length_v6: _,
+        local_pref: _,
+        communities: _,
+        // Reported by `check_origin`.
+        native_origin: _,
+        large_communities,
+        peers,
+        node_selectors,
+        service_selectors,
+    } = advertisement;
+    let large = large_communities
+        .iter()
+        .map(|[asn, function, parameter]| format!("large:{asn}:{function}:{parameter}"));
+    [
+        ("nodeSelectors", selector_texts(node_selectors)),
+        ("serviceSelectors", selector_texts(service_selectors)),
+        ("peers", peers.iter().cloned().collect()),
+        ("large communities", large.collect()),
+    ]
+}
+
+/// Unlike the type's `Display`, this text is never shortened.
+fn allocation_text(allocation: &ServiceAllocation) -> String {
+    let ServiceAllocation {
+        priority,
+        namespaces,
+        namespace_selectors,
+        service_selectors,
+    } = allocation;
+    format!(
+        "priority {priority}, namespaces {}, namespaceSelectors {}, serviceSelectors {}",
+        list(BTreeSet::from_iter(namespaces)),
+        list(selector_texts(namespace_selectors)),
+        list(selector_texts(service_selectors)),
+    )
 }
 
 /// The local preference and communities of a pool's routes, by IPv6 and prefix length.
@@ -161,23 +234,47 @@ fn routes(config: &Config, pool: &Pool, mode: BgpType) -> Routes {
 
 /// The address of a peer, and its other values by their name.
 fn peer_facts(config: &Config, peer: &Peer) -> (String, BTreeMap<&'static str, String>) {
+    let Peer {
+        // Only advertisements refer to it, and their `peers` are compared.
+        name: _,
+        // One of these two is the peer's `place`.
+        peer_address: _,
+        interface: _,
+        // `reverse::check_peers` warns of these two, because their effect depends on the settings and on MetalLB's release.
+        graceful_restart: _,
+        is_dual_stack: _,
+        my_asn,
+        peer_asn,
+        vrf,
+        source_address,
+        peer_port,
+        hold_time,
+        keepalive_time,
+        router_id,
+        node_selectors,
+        password,
+        bfd_profile,
+        ebgp_multihop,
+        connect_time,
+    } = peer;
     let mut profiles = config.bfd_profiles.iter();
-    let profile = profiles.find(|profile| profile.name == peer.bfd_profile);
+    let profile = profiles.find(|profile| profile.name == *bfd_profile);
     let time = |time: Duration| GoDuration::from(time).to_string();
-    let selectors: BTreeSet<_> = peer.node_selectors.iter().map(selector_text).collect();
+    let selectors = selector_texts(node_selectors);
     let fields = [
-        ("my-asn", peer.my_asn.to_string()),
-        ("peer-asn", peer.peer_asn.to_string()),
-        ("source-address", list(peer.source_address)),
-        ("peer-port", peer.peer_port.to_string()),
-        ("hold-time", time(peer.hold_time)),
-        ("keepalive-time", time(peer.keepalive_time)),
-        ("router-id", list(peer.router_id)),
+        ("my-asn", my_asn.to_string()),
+        ("peer-asn", peer_asn.to_string()),
+        ("vrf", list(vrf)),
+        ("source-address", list(source_address)),
+        ("peer-port", peer_port.to_string()),
+        ("hold-time", time(*hold_time)),
+        ("keepalive-time", time(*keepalive_time)),
+        ("router-id", list(router_id)),
         ("node-selectors", Vec::from_iter(selectors).join(" or ")),
         ("bfd-profile", list(profile.map(profile_text))),
-        ("ebgp-multihop", peer.ebgp_multihop.to_string()),
-        ("connect-time", list(peer.connect_time.map(time))),
-        ("password", peer.password.clone()),
+        ("ebgp-multihop", ebgp_multihop.to_string()),
+        ("connect-time", list(connect_time.map(time))),
+        ("password", password.clone()),
     ];
     (peer.place(), fields.into())
 }
@@ -200,6 +297,10 @@ fn profile_text(profile: &BfdProfile) -> String {
         none if none == "none" => "default values".to_owned(),
         text => text,
     }
+}
+
+fn selector_texts(selectors: &[Selector]) -> BTreeSet<String> {
+    selectors.iter().map(selector_text).collect()
 }
 
 /// For example `zone in (a,b), !edge`.

@@ -84,7 +84,7 @@ pub fn reverse(config: &Config) -> Result<String, Vec<String>> {
 }
 
 fn write_pool(config: &Config, pool: &Pool) -> Result<Value, String> {
-    if let Some(field) = unknown_to_0_12(config, pool).first() {
+    if let Some(field) = unknown_to_0_12(config, pool).keys().next() {
         return Err(format!("0.12 has no equivalent of {field}"));
     }
     let layer2 = config.l2_advertisements_of(pool).count();

@@ -13,8 +13,7 @@ use ferrolb_core::text::MAX_NAMES;
 use ferrolb_core::view::{ObjectKey, Service};
 
 use super::manifest::Manifest;
-use super::objects;
-use super::{Report, ValidConfig, services};
+use super::{Report, ValidConfig, indirect, objects, services};
 use crate::commands::shared::files::repository::Group;
 
 /// The problems that other Services can cause.
@@ -27,7 +26,12 @@ pub(super) fn find<'i>(
     reports: &[Report<'i>],
 ) -> Vec<(&'i str, Diagnostic)> {
     let (mut manifests, mut files, mut namespaces) = (Vec::new(), Vec::new(), Vec::new());
-    for (file, object) in groups.iter().flat_map(|group| group.input.objects()) {
+    // The IP that a patched Service requests is not known.
+    let unpatched = groups.iter().flat_map(|group| {
+        let objects = group.input.objects();
+        objects.filter(move |(_, object)| !indirect::is_patched(group, *object))
+    });
+    for (file, object) in unpatched {
         match object.text(&["kind"]) {
             "Service" => {
                 let path = format!("Service {}", object.text(&["metadata", "name"]));

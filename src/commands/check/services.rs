@@ -35,7 +35,7 @@ const FAMILIES: [&str; 3] = ["ipFamilyPolicy", "ipFamilies", "clusterIPs"];
 const NEW_PREFIX: &str = "metallb.io";
 
 /// The problem codes that count as errors, because they do not depend on other objects in the cluster.
-const ERRORS: [Code; 3] = [
+pub(super) const ERRORS: [Code; 3] = [
     Code::AddressNotAllowed,
     Code::InvalidRequest,
     Code::UnknownPool,

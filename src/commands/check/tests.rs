@@ -2,8 +2,11 @@ use clap::Parser as _;
 use serde_json::{Value, json};
 
 mod across_folders;
+mod aliases;
+mod choice;
 mod folder;
 mod forms;
+mod indirect;
 mod kubernetes;
 mod repositories;
 mod verdicts;

@@ -1,17 +1,23 @@
 //! Chooses the one configuration that `ferrolb migrate` takes from a file or a repository. The inputs and the messages are those of
 //! `ferrolb check`.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::slice;
 
 use anyhow::Context as _;
+use ferrolb_compat::Format;
+use ferrolb_core::migrate::address_pools::is_address_pool;
+use ferrolb_core::text::list;
 
 use super::{Errors, NamespacedConfig, nothing_to_convert, read_input};
 use crate::commands::shared::files::repository::{self, Group};
 use crate::commands::shared::files::{
     self, Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK,
 };
+
+const SEVERAL: &str = "several-configurations";
 
 /// `is_resources` is whether custom resources are expected. Otherwise the result consists of custom resources only if the input has
 /// AddressPools instead of a ConfigMap.
@@ -40,6 +46,11 @@ fn choose(
     warnings: &mut Vec<String>,
 ) -> Result<NamespacedConfig, Errors> {
     let input = read_input(path, stdin);
+    if !repository::is_repository(path) {
+        return choose_in_input(&input?, is_resources, warnings);
+    }
+    let name = path.display().to_string();
+    let groups = repository::read(path, &mut io::empty());
     // A configuration directly in a folder has precedence over those in its subfolders, unless it needs the variables of the repository.
     let has_own = |input: &Input| match input.source(is_resources) {
         Ok(Some(source)) => {
@@ -47,28 +58,126 @@ fn choose(
         }
         _ => false,
     };
-    if repository::is_repository(path) && !input.as_ref().is_ok_and(has_own) {
-        let groups = repository::read(path, &mut io::empty())
-            .with_context(|| format!("cannot read {}", path.display()))?;
-        return choose_in_repository(&path.display().to_string(), &groups, is_resources, warnings);
+    let Some(input) = input.ok().filter(has_own) else {
+        let groups = groups.with_context(|| format!("cannot read {name}"))?;
+        return choose_in_repository(&name, &groups, is_resources, warnings);
+    };
+    let chosen = choose_in_input(&input, is_resources, warnings)?;
+    match groups {
+        Ok(groups) => compare_with_repository(path, &chosen, &groups, warnings)?,
+        Err(error) => warnings.push(format!(
+            "warning: {name}: only the files directly in this folder were read: {error} [{NOT_CHECKED}]"
+        )),
     }
-    let input = input?;
+    Ok(chosen)
+}
+
+/// Chooses among the configurations of one file, or of the files directly in a folder.
+fn choose_in_input(
+    input: &Input,
+    is_resources: bool,
+    warnings: &mut Vec<String>,
+) -> Result<NamespacedConfig, Errors> {
     let contents = input.contents();
     let is_resources = is_resources || has_only_address_pools(slice::from_ref(&contents));
     let source = input.source(is_resources).map_err(Errors)?;
     let skipped = input.messages(contents.skipped.iter().cloned());
     warnings.extend(skipped.iter().map(|message| format!("warning: {message}")));
-    match source {
-        Some(source) => validate(&input, &source, warnings),
-        None if contents.sources.is_empty() && !contents.has_helm_values() => {
-            Err(Errors(vec![format!(
-                "{}: {}",
-                input.name,
-                input.not_found()
-            )]))
-        }
-        None => Err(other_format(&input.name, &[contents], is_resources)),
+    let Some(source) = source else {
+        return Err(
+            if contents.sources.is_empty() && !contents.has_helm_values() {
+                Errors(vec![format!("{}: {}", input.name, input.not_found())])
+            } else {
+                other_format(&input.name, &[contents], is_resources)
+            },
+        );
+    };
+    let chosen = validate(input, &source, warnings)?;
+    let different = differing(input, &contents, &chosen);
+    if !different.is_empty() {
+        let names = [source.name].into_iter().chain(different).collect();
+        return Err(Errors(vec![several(&input.name, &names)]));
     }
+    warnings.extend(ignored_address_pools(slice::from_ref(&contents), &chosen));
+    Ok(chosen)
+}
+
+/// The names of the configurations in the chosen format that are not copies of the chosen one.
+fn differing<'i>(
+    input: &Input,
+    contents: &Contents<'i>,
+    chosen: &NamespacedConfig,
+) -> Vec<&'i str> {
+    let is_copy =
+        |source| validate(input, source, &mut Vec::new()).is_ok_and(|other| other.is_same(chosen));
+    contents
+        .sources
+        .iter()
+        .filter(|source| source.is_resources() == (chosen.config.format == Format::Resources))
+        .filter(|source| !is_copy(source))
+        .map(|source| source.name)
+        .collect()
+}
+
+/// Checks the configuration directly in a folder against the rest of the repository. The folder's own kustomization says what the cluster
+/// gets, so a difference from that is an error. Other subfolders may be examples or other clusters.
+fn compare_with_repository(
+    folder: &Path,
+    chosen: &NamespacedConfig,
+    groups: &[Group],
+    warnings: &mut Vec<String>,
+) -> Result<(), Errors> {
+    let name = folder.display();
+    let mut others = BTreeSet::new();
+    for group in groups {
+        let input = &group.input;
+        let mut different = differing(input, &input.contents(), chosen);
+        different.extend(group.is_patched.then_some(&*input.name));
+        if repository::is_kustomization_of(input.name.as_ref(), folder) && !different.is_empty() {
+            return Err(Errors(vec![format!(
+                "{}: this kustomization applies another configuration than the one directly in {name} (name the file to use, or run: kubectl kustomize {name} {PIPE_TO_CHECK}) [{SEVERAL}]",
+                input.name
+            )]));
+        }
+        others.extend(different);
+    }
+    if !others.is_empty() {
+        warnings.push(format!(
+            "warning: {name}: using the configuration directly in this folder; with the subfolders, there are different ones: {} (to use one of those, name it) [{SEVERAL}]",
+            list(&Vec::from_iter(others))
+        ));
+    }
+    Ok(())
+}
+
+fn several(name: &str, names: &BTreeSet<&str>) -> String {
+    let names = Vec::from_iter(names.iter().copied()).join(", ");
+    format!("{name}: found several configurations: {names} (name one of them instead) [{SEVERAL}]")
+}
+
+/// The warnings about AddressPools beside the chosen ConfigMap, unless they have its pools, as with MetalLB's operator.
+fn ignored_address_pools(all: &[Contents<'_>], chosen: &NamespacedConfig) -> BTreeSet<String> {
+    let has_other_pools = |source: &&files::Source<'_>| {
+        let config = source.check(None).config;
+        config.is_none_or(|config| {
+            config
+                .pools
+                .iter()
+                .any(|pool| !chosen.config.pools.contains(pool))
+        })
+    };
+    all.iter()
+        .filter(|_| chosen.config.format == Format::ConfigMap)
+        .flat_map(|contents| &contents.sources)
+        .filter(|source| source.resources().iter().any(is_address_pool))
+        .filter(has_other_pools)
+        .map(|source| {
+            format!(
+                "warning: {}: using the ConfigMap, and not the AddressPools, which differ from it (to use those, name a file that has only them) [{SEVERAL}]",
+                source.file_with_pools().unwrap_or(source.name)
+            )
+        })
+        .collect()
 }
 
 /// Whether the files have AddressPools, and no ConfigMap to convert instead.
@@ -77,7 +186,7 @@ fn has_only_address_pools(all: &[Contents<'_>]) -> bool {
     sources().all(files::Source::is_resources)
         && sources()
             .flat_map(files::Source::resources)
-            .any(|resource| resource["kind"] == "AddressPool")
+            .any(|resource| is_address_pool(&resource))
 }
 
 /// What is not checked counts as another configuration: the readable one may be only an example.
@@ -98,10 +207,8 @@ fn choose_in_repository(
         let problems = contents.errors.iter().chain(&contents.skipped).cloned();
         errors.extend(input.messages(problems.chain(patches)));
     }
-    let mut names: Vec<&str> = candidates.iter().map(|(_, source)| source.name).collect();
     // Several overlays can include one file.
-    names.sort_unstable();
-    names.dedup();
+    let names: BTreeSet<&str> = candidates.iter().map(|(_, source)| source.name).collect();
     errors.sort_unstable();
     errors.dedup();
     let Some(((input, first), others)) = candidates.split_first() else {
@@ -118,22 +225,21 @@ fn choose_in_repository(
         &chosen,
         validate(input, other, &mut Vec::new()),
     ) {
-        (Ok(chosen), Ok(other)) => *chosen == other,
+        (Ok(chosen), Ok(other)) => chosen.is_same(&other),
         _ => names.len() == 1 && chosen.is_err(),
     };
     if !others.iter().all(is_same) {
-        errors.push(format!(
-            "{name}: found several configurations: {} (name one of them instead) [several-configurations]",
-            names.join(", ")
-        ));
+        errors.push(several(name, &names));
     } else if errors.is_empty() {
         warnings.append(&mut own_warnings);
-        return chosen;
+        let chosen = chosen?;
+        warnings.extend(ignored_address_pools(&all, &chosen));
+        return Ok(chosen);
     } else if let Err(Errors(own)) = chosen {
         errors.extend(own);
     } else {
         errors.push(format!(
-            "{name}: the files above may change or replace the configuration in {} (if they do not, name it instead) [several-configurations]",
+            "{name}: the files above may change or replace the configuration in {} (if they do not, name it instead) [{SEVERAL}]",
             first.name
         ));
     }
@@ -157,7 +263,11 @@ fn validate(
         return Err(Errors(input.messages(checked.errors)));
     };
     let namespace = source.namespace.to_owned();
-    Ok(NamespacedConfig { config, namespace })
+    Ok(NamespacedConfig {
+        config,
+        namespace,
+        objects: source.resources(),
+    })
 }
 
 /// The error for files that have no configuration in the expected format.

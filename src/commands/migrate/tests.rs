@@ -5,8 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 use clap::Parser;
+use ferrolb_compat::yaml::Document;
+use serde_json::Value;
 
 use super::{FAILURE, MigrateCommand, SUCCESS, run};
+use crate::commands::shared::files::to_value;
 
 #[derive(Parser)]
 struct Cli {
@@ -194,4 +197,104 @@ spec: {{protocol: bgp, addresses: [198.51.100.0/24], bgpAdvertisements: [{{local
         let (_, out, err) = migrate(&["convert", "-"], &format!("{pools}---{CONFIG_MAP}"));
         assert!(out.contains("name: my-pool"), "{err}");
     }
+}
+
+/// An AddressPool of each protocol, beside resources that the ConfigMap cannot express.
+const MIXED: &str = "\
+apiVersion: metallb.io/v1beta1
+kind: AddressPool
+metadata: {name: old, namespace: lb, labels: {zone: a}}
+spec: {protocol: layer2, addresses: [192.0.2.20-192.0.2.29]}
+---
+apiVersion: metallb.io/v1beta1
+kind: AddressPool
+metadata: {name: routed, namespace: lb}
+spec: {protocol: bgp, addresses: [203.0.113.0/28], bgpAdvertisements: [{communities: [backup]}]}
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: router, namespace: lb}
+type: kubernetes.io/basic-auth
+stringData: {password: hunter2}
+---
+";
+
+const NEWER: &str = "\
+apiVersion: metallb.io/v1beta1
+kind: IPAddressPool
+metadata: {name: storage, namespace: lb}
+spec: {addresses: [198.51.100.16/28], serviceAllocation: {namespaces: [storage]}}
+---
+apiVersion: metallb.io/v1beta1
+kind: L2Advertisement
+metadata: {name: l2advertisement1, namespace: lb, annotations: {owner: storage}}
+spec: {ipAddressPools: [storage], ipAddressPoolSelectors: [{matchLabels: {zone: a}}], interfaces: [eth1]}
+---
+apiVersion: metallb.io/v1beta1
+kind: Community
+metadata: {name: ours, namespace: lb}
+spec: {communities: [{name: backup, value: '64512:7'}]}
+---
+apiVersion: metallb.io/v1beta2
+kind: BGPPeer
+metadata: {name: router, namespace: lb}
+spec: {myASN: 64512, peerASN: 64513, peerAddress: 192.0.2.1, vrf: red, passwordSecret: {name: router}}
+";
+
+fn objects(text: &str) -> Vec<Value> {
+    let documents = Document::parse_all(text).unwrap();
+    documents
+        .iter()
+        .filter_map(Document::root)
+        .map(to_value)
+        .collect()
+}
+
+#[test]
+fn converts_address_pools_and_leaves_newer_resources() {
+    // As `kubectl get -o yaml` prints it.
+    let exported = NEWER.replace(
+        "{name: storage,",
+        "{name: storage, resourceVersion: '7', uid: u,",
+    );
+    let (status, out, err) = migrate(&["convert", "-"], &format!("{MIXED}{exported}"));
+    assert_eq!(status, SUCCESS, "{err}");
+    assert!(!out.contains("hunter2"), "{out}");
+    let result = objects(&out);
+    let (converted, copied) = result.split_at(4);
+    assert_eq!(copied, objects(NEWER));
+    let names = converted
+        .iter()
+        .map(|object| object["metadata"]["name"].as_str().unwrap());
+    assert_eq!(
+        Vec::from_iter(names),
+        ["old", "routed", "bgpadvertisement1", "l2advertisement1-2"]
+    );
+    assert_eq!(converted[0]["metadata"]["labels"]["zone"], "a");
+    assert_eq!(converted[2]["spec"]["communities"][0], "backup");
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let secret = MIXED.split("---\n").nth(2).unwrap();
+    let verify = |resources: &str| {
+        fs::write(&file, format!("{secret}{resources}")).unwrap();
+        let path = file.path().to_str().unwrap();
+        migrate(
+            &["verify", "-", "--resources", path],
+            &format!("{MIXED}{NEWER}"),
+        )
+    };
+    let (status, _, err) = verify(&out);
+    assert_eq!(status, SUCCESS, "{err}");
+    let (status, _, err) = verify(&out.replace("eth1", "eth2"));
+    assert!(status == FAILURE && err.contains("interfaces"), "{err}");
+}
+
+#[test]
+fn verify_finds_a_peer_that_has_moved_into_a_vrf() {
+    let (_, resources, _) = migrate(&["convert", "-"], CONFIG_MAP);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, resources.replace("  myASN:", "  vrf: red\n  myASN:")).unwrap();
+    let path = file.path().to_str().unwrap();
+    let (status, _, err) = migrate(&["verify", "-", "--resources", path], CONFIG_MAP);
+    assert!(status == FAILURE && err.contains("vrf"), "{err}");
 }

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ferrolb_compat::yaml::resolve::{ScalarValue, resolve};
-use ferrolb_compat::yaml::{NodeRef, NodeValue, Style};
+use ferrolb_compat::yaml::{AliasBudget, NodeRef, NodeValue, Style, TOO_LARGE};
 use ferrolb_core::config::error::Diagnostic;
 use serde_json::Value;
 
@@ -26,6 +26,7 @@ mod helm;
 mod kinds;
 mod kubespray;
 pub mod repository;
+mod requests;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -36,6 +37,7 @@ pub use causes::Causes;
 pub use contents::{Contents, NO_CONFIG};
 use disk::{SIZE_LIMIT, manifests, read_text};
 pub use file::File;
+pub use requests::IpRequest;
 pub use source::{Checked, Source};
 pub use unchecked::{NOT_CHECKED, PIPE_TO_CHECK};
 
@@ -65,6 +67,11 @@ impl Input {
     /// # Errors
     /// A file cannot be read, or is not text.
     pub fn read(path: &Path, stdin: &mut dyn Read) -> io::Result<Self> {
+        Self::read_with(path, stdin, &mut AliasBudget::default())
+    }
+
+    /// Like [`Input::read`], for one of several inputs that share the limit on YAML aliases.
+    fn read_with(path: &Path, stdin: &mut dyn Read, aliases: &mut AliasBudget) -> io::Result<Self> {
         let mut left = SIZE_LIMIT;
         let is_folder = path.is_dir();
         let name = match path.to_str() {
@@ -76,7 +83,7 @@ impl Input {
                 STDIN => read_text(stdin, &mut left),
                 _ => read_text(&mut fs::File::open(path)?, &mut left),
             };
-            Ok(Arc::new(File::new(name.to_owned(), text?)))
+            Ok(Arc::new(File::new(name.to_owned(), text?, aliases)))
         };
         let files: Vec<Arc<File>> = if is_folder {
             let files = manifests(path)?.into_iter().map(|path| {
@@ -140,7 +147,10 @@ impl Input {
     fn syntax_errors(&self) -> impl Iterator<Item = Problem<'_>> {
         // In a folder, a file with a syntax error can be a template for something else.
         let is_relevant = |file: &&File| {
+            let is_too_large = |error: &Diagnostic| error.code == TOO_LARGE;
             !self.is_folder
+                || file.syntax_error.as_ref().is_some_and(is_too_large)
+                    && formats::is_related(&file.text)
                 || formats::has_configuration(&file.text)
                 || !file.is_incidental && file.text.contains("metallb") && !file.text.contains("{{")
         };

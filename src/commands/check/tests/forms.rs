@@ -413,10 +413,10 @@ fn convert_asks_for_one_of_several_configurations() {
     );
 
     let expected = Folder::new(&[("lb.yaml", &home)]).convert("");
-    let parameters = application(&parameters(&PARAMETERS)).replace("2.50", "2.60");
+    let parameters = application(&parameters(&PARAMETERS));
     for files in [
         [("a/lb.yaml", &home), ("copy/lb.yaml", &home)],
-        [("lb.yaml", &home), ("b/lb.yaml", &office)],
+        [("lb.yaml", &home), ("b/lb.yaml", &home)],
         [("values.yaml", &values()), ("app.yaml", &parameters)],
     ] {
         assert_eq!(Folder::new(&files).convert(""), expected, "{files:?}");

@@ -19,7 +19,7 @@ static DEFAULTS: LazyLock<Value> = LazyLock::new(|| {
 });
 
 /// The values of MetalLB's charts 0.12 to 0.16 that FerroLB's chart accepts and does not need.
-const UNUSED: [&str; 26] = [
+const UNUSED: [&str; 27] = [
     "controller.command",
     "controller.tlsCipherSuites",
     "controller.tlsMinVersion",
@@ -27,6 +27,7 @@ const UNUSED: [&str; 26] = [
     "crds.validationFailurePolicy",
     "enabled",
     "frrk8s.enabled",
+    "frrk8s.secretPassthrough",
     "global",
     "prometheus.controllerMetricsTLSSecret",
     "prometheus.rbacProxy",
@@ -160,7 +161,14 @@ fn compare<'i>(prefix: &str, values: &Tree<'i>, defaults: &Value, found: &mut Ve
                 let meant = flag
                     .map(|(_, value)| *value)
                     .or_else(|| similar(key, &mut known.keys().map(String::as_str)));
-                warning.help = meant.map(|name| format!("did you mean `{name}`?"));
+                let is_path = key
+                    .split_once('.')
+                    .is_some_and(|(first, _)| known.contains_key(first));
+                warning.help = if is_path {
+                    Some("Helm does not split a key at its dots: nest the keys".to_owned())
+                } else {
+                    meant.map(|name| format!("did you mean `{name}`?"))
+                };
                 found.push(value.origin.problem(warning));
             }
         }

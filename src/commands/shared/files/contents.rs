@@ -55,7 +55,7 @@ impl Input {
         contents
     }
 
-    /// The only configuration in one of the formats, if there is one.
+    /// The only configuration in one of the formats, if there is one. A ConfigMap has precedence over what it may have been made from.
     ///
     /// # Errors
     /// There are several, an error prevents one from being found, or a part of the configuration may be in what is not read.
@@ -63,6 +63,8 @@ impl Input {
         let mut contents = self.contents();
         let has_config_map = contents.sources.iter().any(|source| !source.is_resources());
         let mut sources = contents.take_sources(is_resources);
+        let best = sources.first().map(Source::rank);
+        sources.retain(|source| Some(source.rank()) == best);
         // A ConfigMap is complete without other files, but custom resources are not.
         let may_be_a_part = |(file, _): &Problem<'_>| {
             !has_config_map
@@ -124,14 +126,13 @@ impl<'i> Contents<'i> {
         values.flat_map(|values| chart::unknown_values(values, self.input))
     }
 
-    /// Removes and returns the configurations of one format. A ConfigMap has precedence over what it may have been made from.
+    /// Removes and returns the configurations of one format. Those that are closest to what the cluster gets come first.
     pub fn take_sources(&mut self, is_resources: bool) -> Vec<Source<'i>> {
         let mut sources: Vec<Source<'i>> = self
             .sources
             .extract_if(.., |source| source.is_resources() == is_resources)
             .collect();
-        let best = sources.iter().map(Source::rank).min();
-        sources.retain(|source| Some(source.rank()) == best);
+        sources.sort_by_key(Source::rank);
         sources
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::{LazyLock, OnceLock};
 
 use ferrolb_compat::names::CONFIG_KEY;
-use ferrolb_compat::yaml::{Document, NodeRef, invisible};
+use ferrolb_compat::yaml::{AliasBudget, Document, NodeRef, invisible};
 use ferrolb_core::config::error::Diagnostic;
 use regex::Regex;
 
@@ -37,11 +37,11 @@ pub struct File {
 
 impl File {
     /// `name` is the path as the user has written it, or `<stdin>`.
-    pub(super) fn new(name: String, text: String) -> Self {
-        let mut file = Self::parse(name, text);
+    pub(super) fn new(name: String, text: String, aliases: &mut AliasBudget) -> Self {
+        let mut file = Self::parse(name, text, aliases);
         if (!file.is_yaml() || formats::is_terraform(&file.text))
             && let Some(embedded) = formats::embedded(&file.text)
-            && let inner = Self::parse(file.name.clone(), embedded.yaml)
+            && let inner = Self::parse(file.name.clone(), embedded.yaml, aliases)
             && inner.is_yaml()
         {
             let has_rest = embedded.has_rest;
@@ -63,17 +63,19 @@ impl File {
         file
     }
 
-    fn parse(name: String, text: String) -> Self {
+    fn parse(name: String, text: String, aliases: &mut AliasBudget) -> Self {
         let mut syntax_error = None;
-        let mut documents = Document::parse_all(&text).unwrap_or_else(|error| {
+        let mut documents = Document::parse_all_within(&text, aliases).unwrap_or_else(|error| {
             // MetalLB does not read more than the first document of the ConfigMap's text.
-            let first = Document::parse(&text).ok();
+            let mut left = aliases.clone();
+            let first = Document::parse_within(&text, &mut left).ok();
             let first = first.filter(|first| {
                 let mut keys = first.root().into_iter().flat_map(NodeRef::pairs);
                 keys.any(|(key, _)| SECTIONS.contains(&key))
             });
-            if first.is_none() {
-                syntax_error = Some(error);
+            match first {
+                Some(_) => *aliases = left,
+                None => syntax_error = Some(error),
             }
             first.into_iter().collect()
         });

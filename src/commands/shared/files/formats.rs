@@ -58,11 +58,16 @@ pub(super) fn has_configuration(text: &str) -> bool {
     has_old_format(text) || has_new_format(text)
 }
 
-/// Whether a manifest without a configuration may still matter: a Service, a BGP password, or the values of the chart.
+/// Whether a manifest without a configuration may still matter: a Service, a request for an IP, a BGP password, or the values of the chart.
 pub(super) fn is_related(text: &str) -> bool {
-    ["LoadBalancer", "metallb", "kubernetes.io/basic-auth"]
-        .iter()
-        .any(|word| text.contains(word))
+    [
+        "LoadBalancer",
+        "loadBalancerIP",
+        "metallb",
+        "kubernetes.io/basic-auth",
+    ]
+    .iter()
+    .any(|word| text.contains(word))
 }
 
 pub(super) fn is_terraform(text: &str) -> bool {

@@ -13,18 +13,21 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ferrolb_compat::yaml::AliasBudget;
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::text::list;
 
 use self::kustomization::Kustomization;
+pub use self::service_patches::ServicePatch;
 use self::sets::FileSet;
 use super::disk::{
     MAX_OTHER_FILE, SIZE_LIMIT, folder_of, is_kustomization, is_manifest, read_text, small_text,
 };
-use super::{File, Input, config_map, formats, kubespray};
+use super::{File, Input, config_map, formats, kubespray, requests};
 
 mod flux;
 mod kustomization;
+mod service_patches;
 mod sets;
 
 /// Extensions of documentation files, which only quote configurations as examples or describe their fields.
@@ -46,11 +49,20 @@ pub struct Group {
     pub doubt: Option<Diagnostic>,
     /// Whether patches change the objects, so that an error in them may be a placeholder.
     pub is_patched: bool,
+    /// The patches that may change which IP a Service gets.
+    pub service_patches: Vec<ServicePatch>,
 }
 
 /// Whether a path stands for other files: a folder, or a kustomization.
 pub fn is_repository(path: &Path) -> bool {
-    path.is_dir() || is_kustomization(path) && Kustomization::read(folder_of(path)).is_some()
+    path.is_dir()
+        || is_kustomization(path)
+            && Kustomization::read(folder_of(path), &mut AliasBudget::default()).is_some()
+}
+
+/// Whether a path is the kustomization of this folder.
+pub fn is_kustomization_of(path: &Path, folder: &Path) -> bool {
+    is_kustomization(path) && folder_of(path) == folder
 }
 
 /// Reads a file, standard input (`-`), a kustomization, or a folder with its subfolders.
@@ -63,9 +75,10 @@ pub fn read(path: &Path, stdin: &mut dyn Read) -> io::Result<Vec<Group>> {
             input: Input::read(path, stdin)?,
             doubt: None,
             is_patched: false,
+            service_patches: Vec::new(),
         }]);
     }
-    let (sets, selected) = read_sets(path)?;
+    let (sets, selected) = read_sets(path, &mut AliasBudget::default())?;
     Ok(into_groups(sets, selected))
 }
 
@@ -78,10 +91,11 @@ pub fn read_all(paths: &[PathBuf], stdin: &mut dyn Read) -> io::Result<Vec<Group
         return read(path, stdin).map_err(named(path));
     }
     let (mut sets, mut selected) = (Vec::<FileSet>::new(), BTreeSet::new());
+    let mut aliases = AliasBudget::default();
     let (repositories, files): (Vec<_>, Vec<_>) =
         paths.iter().partition(|path| is_repository(path));
     for path in repositories {
-        let (mut found, names) = read_sets(path).map_err(named(path))?;
+        let (mut found, names) = read_sets(path, &mut aliases).map_err(named(path))?;
         // One of the folders may contain another.
         found.retain(|new| {
             !sets
@@ -106,7 +120,7 @@ pub fn read_all(paths: &[PathBuf], stdin: &mut dyn Read) -> io::Result<Vec<Group
         {
             continue;
         }
-        let input = Input::read(path, stdin).map_err(named(path))?;
+        let input = Input::read_with(path, stdin, &mut aliases).map_err(named(path))?;
         selected.extend(input.selected.iter().cloned());
         names.push(input.name);
         explicit
@@ -127,13 +141,17 @@ fn into_groups(sets: Vec<FileSet>, selected: BTreeSet<String>) -> Vec<Group> {
 }
 
 /// The files of a folder or a kustomization, and the names for [`Input::selected`].
-fn read_sets(path: &Path) -> io::Result<(Vec<FileSet>, BTreeSet<String>)> {
+fn read_sets(
+    path: &Path,
+    aliases: &mut AliasBudget,
+) -> io::Result<(Vec<FileSet>, BTreeSet<String>)> {
     let folder = if path.is_dir() { path } else { folder_of(path) };
     let root = folder.canonicalize()?;
     let mut reader = Reader {
         root: root.clone(),
         name: folder,
         left: SIZE_LIMIT,
+        aliases,
         files: BTreeMap::new(),
         whole_folders: BTreeMap::new(),
         kustomizations: BTreeMap::new(),
@@ -158,6 +176,7 @@ struct Reader<'a> {
     name: &'a Path,
     /// The bytes that remain of [`SIZE_LIMIT`]. Unrelated files do not count.
     left: u64,
+    aliases: &'a mut AliasBudget,
     /// `None`: the file has nothing to do with a load balancer.
     files: BTreeMap<PathBuf, Option<Arc<File>>>,
     /// The results of [`Reader::is_read_whole`].
@@ -220,13 +239,15 @@ impl Reader<'_> {
             .filter(|path| is_manifest(path))
             .filter_map(|path| Some((self.display(path), small_text(path)?)));
         let variables = flux::Variables::read(manifests);
+        // These files replace ones whose aliases have been counted.
+        let mut aliases = AliasBudget::default();
         for file in self
             .files
             .values_mut()
             .flatten()
             .filter(|file| file.has_variables())
         {
-            if let Some(resolved) = variables.substitute(file) {
+            if let Some(resolved) = variables.substitute(file, &mut aliases) {
                 *file = Arc::new(resolved);
             }
         }
@@ -281,7 +302,9 @@ impl Reader<'_> {
         let is_wanted = if is_kustomization(path) {
             // A kustomization can hold Helm values or generate the ConfigMap. Its patches are reported as such.
             let kustomization = self.read_kustomization(folder_of(path));
-            has_configuration && kustomization.is_none_or(|found| !found.has_own_patch)
+            let has_request = text.contains("valuesInline") && requests::is_in_text(&text);
+            (has_configuration || has_request)
+                && kustomization.is_none_or(|found| !found.has_own_patch)
         } else {
             let is_related = lowercase.contains("metallb") || formats::is_related(&text);
             is_checked_whole || has_configuration || is_yaml && is_related
@@ -290,14 +313,14 @@ impl Reader<'_> {
             return Ok(None);
         }
         self.left = left;
-        let mut file = File::new(name, text);
+        let mut file = File::new(name, text, self.aliases);
         file.is_incidental = !is_checked_whole && !has_configuration;
         Ok(Some(file))
     }
 
     fn read_kustomization(&mut self, folder: &Path) -> Option<&Kustomization> {
         if !self.kustomizations.contains_key(folder) {
-            let kustomization = Kustomization::read(folder)?;
+            let kustomization = Kustomization::read(folder, self.aliases)?;
             self.kustomizations.insert(folder.to_owned(), kustomization);
         }
         self.kustomizations.get(folder)
@@ -338,6 +361,10 @@ impl Reader<'_> {
                 paths.push(kustomization.path);
                 paths.extend(kustomization.resources);
                 set.is_patched |= kustomization.has_own_patch;
+                for mut patch in kustomization.service_patches {
+                    patch.file = self.display(Path::new(&patch.file));
+                    set.service_patches.push(patch);
+                }
                 for patch in kustomization.patches {
                     set.is_patched |= self
                         .file(&patch)?

@@ -114,6 +114,16 @@ pub(super) fn patches() -> Diagnostic {
     )
 }
 
+pub(super) fn service_patch() -> Diagnostic {
+    let help = format!(
+        "build the kustomization, and check the result with the pools: kubectl kustomize FOLDER {PIPE_TO_CHECK} - FILE_WITH_POOLS"
+    );
+    not_checked(
+        "this patch may change which IP a Service gets, and was not applied",
+        &help,
+    )
+}
+
 pub(super) fn parameters_and_files() -> Diagnostic {
     let message = "these Helm parameters change values from other files, and were not applied";
     not_checked(message, &from_cluster(""))

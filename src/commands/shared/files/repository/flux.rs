@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use ferrolb_compat::yaml::{Document, NodeRef, Position};
+use ferrolb_compat::yaml::{AliasBudget, Document, NodeRef, Position};
 use ferrolb_core::config::error::Diagnostic;
 use regex::{Captures, Regex};
 
@@ -33,11 +33,12 @@ impl Variables {
     pub(super) fn read(manifests: impl Iterator<Item = (String, String)> + Clone) -> Self {
         let mut variables = Self::default();
         let mut sources = BTreeSet::new();
+        let mut aliases = AliasBudget::default();
         for (file, text) in manifests
             .clone()
             .filter(|(_, text)| text.contains(API_GROUP))
         {
-            let documents = Document::parse_all(&text).unwrap_or_default();
+            let documents = Document::parse_all_within(&text, &mut aliases).unwrap_or_default();
             let post_builds = documents
                 .iter()
                 .flat_map(Document::objects)
@@ -60,7 +61,7 @@ impl Variables {
                 .any(|source| source.iter().all(|word| text.contains(word)))
         };
         for (file, text) in manifests.filter(|(_, text)| may_have_source(text)) {
-            let documents = Document::parse_all(&text).unwrap_or_default();
+            let documents = Document::parse_all_within(&text, &mut aliases).unwrap_or_default();
             for object in documents.iter().flat_map(Document::objects) {
                 let (kind, name) = (object.text(&["kind"]), object.text(&["metadata", "name"]));
                 if sources.contains(&[kind, name].map(str::to_owned)) {
@@ -91,7 +92,7 @@ impl Variables {
     }
 
     /// The file with its variables replaced, or `None` if it has none that is known.
-    pub(super) fn substitute(&self, file: &File) -> Option<File> {
+    pub(super) fn substitute(&self, file: &File, aliases: &mut AliasBudget) -> Option<File> {
         /// `${NAME}` or `${NAME:=default}`, and the quotes around it. `$${NAME}` is an escape sequence.
         static VARIABLE: LazyLock<Regex> =
             LazyLock::new(|| regex(r#"(["']?)(\$+)\{(\w+)(?::?[=-][^{}\n]*)?\}(["']?)"#));
@@ -121,7 +122,7 @@ impl Variables {
         if origins.is_empty() {
             return None;
         }
-        let mut resolved = File::new(file.name.clone(), text.into_owned());
+        let mut resolved = File::new(file.name.clone(), text.into_owned(), aliases);
         resolved.is_incidental = file.is_incidental;
         if has_configuration(&file.text) {
             resolved

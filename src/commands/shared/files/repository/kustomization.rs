@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use ferrolb_compat::yaml::{Document, NodeRef};
+use ferrolb_compat::yaml::{AliasBudget, Document, NodeRef};
 use ferrolb_core::view::RESOURCE_KINDS;
 
+use super::service_patches::{self, ServicePatch};
 use crate::commands::shared::files::chart::INLINE;
 use crate::commands::shared::files::disk::{KUSTOMIZATIONS, small_text};
 use crate::commands::shared::files::{SECTIONS, to_value};
@@ -18,18 +19,19 @@ pub(super) struct Kustomization {
     pub(super) patches: Vec<PathBuf>,
     /// Whether a patch or a replacement in the file itself names a kind or a key of MetalLB.
     pub(super) has_own_patch: bool,
+    pub(super) service_patches: Vec<ServicePatch>,
 }
 
 impl Kustomization {
     /// Reads the kustomization of a folder, if the folder has a valid one.
-    pub(super) fn read(folder: &Path) -> Option<Self> {
+    pub(super) fn read(folder: &Path, aliases: &mut AliasBudget) -> Option<Self> {
         let mut paths = KUSTOMIZATIONS.iter().map(|name| folder.join(name));
         let path = paths.find(|path| path.is_file())?;
-        let document = Document::parse(&small_text(&path)?).ok()?;
-        Some(Self::new(path, folder, document.root()?))
+        let document = Document::parse_within(&small_text(&path)?, aliases).ok()?;
+        Some(Self::new(path, folder, document.root()?, aliases))
     }
 
-    fn new(path: PathBuf, folder: &Path, root: NodeRef<'_>) -> Self {
+    fn new(path: PathBuf, folder: &Path, root: NodeRef<'_>, aliases: &mut AliasBudget) -> Self {
         let items = |key: &'static str| root.get(&[key]).into_iter().flat_map(NodeRef::items);
         // Keep only local paths, not URLs.
         let local = |text: &str| {
@@ -64,6 +66,7 @@ impl Kustomization {
                 .any(|kind| text.contains(kind))
         };
         Self {
+            service_patches: service_patches::find(&path, root, &patches, aliases),
             path,
             resources: resources
                 .map(|entry| entry.text(&[]))

@@ -8,7 +8,7 @@ use ferrolb_compat::yaml::Position;
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::RESOURCE_KINDS;
 
-use super::Group;
+use super::{Group, ServicePatch};
 use crate::commands::shared::files::{File, Input, SECTIONS, unchecked};
 
 /// The files of a kustomization or of a folder.
@@ -21,6 +21,7 @@ pub(super) struct FileSet {
     /// Patches are fragments of objects, and cannot be checked by themselves.
     pub(super) patches: BTreeSet<PathBuf>,
     pub(super) is_patched: bool,
+    pub(super) service_patches: Vec<ServicePatch>,
     /// Whether the user has named each file, so that none of them is skipped as unrelated.
     pub(super) is_explicit: bool,
 }
@@ -50,7 +51,7 @@ pub(super) fn attach_parts(sets: &mut Vec<FileSet>) {
         |set| set.has_k3s_object("HelmChart"),
         |set| set.has_k3s_object("HelmChartConfig"),
     );
-    sets.retain(|set| !set.files.is_empty() || set.is_patched);
+    sets.retain(|set| !set.files.is_empty() || set.is_patched || !set.service_patches.is_empty());
 }
 
 fn attach(
@@ -83,6 +84,9 @@ fn attach(
         for other in nearest {
             sets[other].files.extend(set.files.clone());
             sets[other].is_patched |= set.is_patched;
+            sets[other]
+                .service_patches
+                .extend_from_slice(&set.service_patches);
         }
     }
 }
@@ -123,6 +127,7 @@ impl FileSet {
             },
             doubt: self.is_patched.then(unchecked::patches).or(doubt),
             is_patched: self.is_patched,
+            service_patches: self.service_patches.clone(),
         };
         if alternatives.is_empty() {
             return vec![group(&self.name, shared, None)];
