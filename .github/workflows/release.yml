@@ -14,6 +14,8 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
       - name: the tag is the version in Cargo.toml
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
 
@@ -32,6 +34,8 @@ jobs:
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
       - if: runner.os == 'Linux'
         run: sudo apt-get update && sudo apt-get install -y busybox-static
       - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
@@ -49,6 +53,8 @@ jobs:
       options: --privileged # for the mounts of release/debian-testing
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - run: apt-get update && apt-get install -y mmdebstrap
       - run: release/build arm
@@ -69,12 +75,13 @@ jobs:
       GH_TOKEN: ${{ github.token }}
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
       - uses: actions/download-artifact@37930b1c2abaa49bbe596cd826c3c89aef350131 # v7.0.0
         with:
           pattern: binary-*
           path: dist
           merge-multiple: true
-      - run: sudo apt-get update && sudo apt-get install -y busybox-static libc6-dev
       - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0 # for the SBOM
       - run: release/build images files
       # Without Helm on the runner, there would be no chart.
