@@ -2,7 +2,7 @@
 //!
 //! They are served by a thread of their own, because the other members declare a speaker dead if it replies late.
 
-use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use std::time::Instant;
 use anyhow::Context as _;
 pub use ferrolb_protocols::memberlist::Hosts;
 use ferrolb_protocols::memberlist::{
-    self, DecodeError, Input, Key, Memberlist, Message, Metadata, Name, Nonce, Output, Status,
-    Warnings, decode_datagram,
+    self, DecodeError, Derivation, Input, Key, Memberlist, Message, Metadata, Name, Nonce, Output,
+    Status, Warnings, decode_datagram,
 };
 use ferrolb_protocols::random::Random;
 use tokio::sync::{mpsc, watch};
@@ -149,7 +149,7 @@ impl Handle {
                 socket: tokio::net::UdpSocket::from_std(socket)?,
                 key: config.key,
                 user_messages: config.user_messages,
-                with_long_key: HashSet::new(),
+                derivations: HashMap::new(),
                 events,
                 status,
                 hosts,
@@ -251,8 +251,8 @@ struct Gossiper {
     socket: tokio::net::UdpSocket,
     key: Option<Key>,
     user_messages: Option<mpsc::Sender<Vec<u8>>>,
-    /// The members that encrypt with AES-256, such as MetalLB 0.14 and later.
-    with_long_key: HashSet<IpAddr>,
+    /// The members that do not encrypt with the default key, such as MetalLB 0.14 and later.
+    derivations: HashMap<IpAddr, Derivation>,
     events: mpsc::Sender<Event>,
     status: watch::Sender<Status>,
     hosts: watch::Sender<Hosts>,
@@ -401,19 +401,34 @@ impl Gossiper {
         }
     }
 
-    /// The key, with the length that this member encrypts with.
+    /// The key that this member encrypts with.
     fn key_for(&self, member: SocketAddr) -> Option<Key> {
-        let is_long = self.with_long_key.contains(&member.ip());
-        self.key.as_ref().map(|key| key.with_length(is_long))
+        let derivation = match self.derivations.get(&member.ip()) {
+            // Two of FerroLB's speakers would keep the key of a MetalLB speaker that one of them has replaced. After a rollback of either
+            // to `78cbae12`, that speaker could not decrypt the other's packets.
+            Some(Derivation::Hashed) if self.is_ferrolb(member.ip()) => Derivation::default(),
+            learned => learned.copied().unwrap_or_default(),
+        };
+        let key = self.key.as_ref()?;
+        Some(key.with_derivation(derivation))
+    }
+
+    /// Whether the member with this IP sends FerroLB's metadata. MetalLB's speakers send none.
+    fn is_ferrolb(&self, ip: IpAddr) -> bool {
+        let Status::Members(members) = &*self.status.borrow() else {
+            return false;
+        };
+        members.values().any(|metadata| {
+            metadata.gossip_ip == Some(ip) && (metadata.can_drain || metadata.fast_detection)
+        })
     }
 
     /// Remembers how a member encrypts, after `key` has decrypted its message.
     fn learn_key(&mut self, member: SocketAddr, key: Option<&Key>) {
-        if key.is_some_and(Key::is_long) {
-            self.with_long_key.insert(member.ip());
-        } else {
-            self.with_long_key.remove(&member.ip());
-        }
+        match key.map(Key::derivation).unwrap_or_default() {
+            Derivation::Short => self.derivations.remove(&member.ip()),
+            other => self.derivations.insert(member.ip(), other),
+        };
     }
 
     fn drop_invalid(&mut self, from: SocketAddr, error: DecodeError) {

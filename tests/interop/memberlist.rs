@@ -16,7 +16,7 @@ use crate::namespace;
 mod nodes;
 
 use namespace::{Namespace, ip};
-use nodes::{Go, LONG_SECRET, Ours, wait_until};
+use nodes::{Go, HASHED_SECRET, LONG_SECRET, Ours, wait_until};
 
 const SECRET: &str = "AAECAwQFBgcICQoLDA0ODw";
 
@@ -133,7 +133,7 @@ fn detects_after_a_suspicion(stop_and_wait: impl FnOnce()) {
 #[ignore = "needs Go's memberlist: run by tests/run"]
 fn both_detect_a_dead_node() {
     std::thread::scope(|scope| {
-        for secret in [SECRET, "", LONG_SECRET] {
+        for secret in [SECRET, "", LONG_SECRET, HASHED_SECRET] {
             scope.spawn(move || {
                 let (ours, go) = pair(secret);
                 detects_after_a_suspicion(|| {
@@ -178,7 +178,7 @@ fn go_node_accepts_deaths_detected_by_heartbeats() {
 #[ignore = "needs Go's memberlist: run by tests/run"]
 fn node_can_be_upgraded_and_downgraded() {
     std::thread::scope(|scope| {
-        for secret in [SECRET, "", LONG_SECRET] {
+        for secret in [SECRET, "", LONG_SECRET, HASHED_SECRET] {
             for leaves in [true, false] {
                 scope.spawn(move || replace(secret, leaves));
             }

@@ -1,4 +1,4 @@
-//! Encryption with the key that all speakers share: AES-128-GCM until MetalLB 0.13, AES-256-GCM since 0.14.
+//! Encryption with AES-GCM. All speakers share a secret, but MetalLB's releases [derive](Derivation) different keys from it.
 //!
 //! ```text
 //! version (1) | nonce (12 bytes) | ciphertext | tag (16 bytes)
@@ -21,12 +21,40 @@ pub(super) const OVERHEAD: usize = 1 + NONCE_LEN + 16;
 /// Must be random for each message: reusing a nonce breaks the encryption.
 pub type Nonce = [u8; NONCE_LEN];
 
+/// How a key follows from `METALLB_ML_SECRET_KEY`.
+///
+/// Up to 0.16, MetalLB computes `sha256.New().Sum(secret)`, which does not hash the secret but appends the hash of the empty string to it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Derivation {
+    /// The first 16 bytes of that, as in MetalLB until 0.13. FerroLB's speakers start with this key.
+    #[default]
+    Short,
+    /// The first 32 bytes, as in MetalLB 0.14 to 0.16.
+    Long,
+    /// The SHA-256 of the secret (metallb/metallb#3102). Speakers of `78cbae12` and earlier do not know this key.
+    Hashed,
+}
+
+impl Derivation {
+    pub const ALL: [Self; 3] = [Self::Short, Self::Long, Self::Hashed];
+
+    fn key(self, secret: &[u8]) -> LessSafeKey {
+        let appended = [secret, digest(&SHA256, b"").as_ref()].concat();
+        let key = match self {
+            Self::Short => UnboundKey::new(&AES_128_GCM, &appended[..16]),
+            Self::Long => UnboundKey::new(&AES_256_GCM, &appended[..32]),
+            Self::Hashed => UnboundKey::new(&AES_256_GCM, digest(&SHA256, secret).as_ref()),
+        };
+        LessSafeKey::new(key.expect("the key has the length of the algorithm"))
+    }
+}
+
 /// Decrypts messages of all releases, and encrypts like the last message that it has decrypted.
 #[derive(Clone)]
 pub struct Key {
-    /// AES-128, AES-256.
-    keys: Arc<[LessSafeKey; 2]>,
-    is_long: bool,
+    /// By [`Derivation`].
+    keys: Arc<[LessSafeKey; Derivation::ALL.len()]>,
+    derivation: Derivation,
 }
 
 impl fmt::Debug for Key {
@@ -36,34 +64,23 @@ impl fmt::Debug for Key {
 }
 
 impl Key {
-    /// Derives the key from `METALLB_ML_SECRET_KEY`. `None` if it is empty, which disables encryption.
-    ///
-    /// MetalLB computes `sha256.New().Sum(secret)[:16]`, which does not hash the secret but appends the hash of
-    /// the empty string to it. Since 0.14, it takes 32 bytes.
+    /// Derives the keys from `METALLB_ML_SECRET_KEY`. `None` if it is empty, which disables encryption.
     pub fn from_secret(secret: &[u8]) -> Option<Self> {
-        if secret.is_empty() {
-            return None;
-        }
-        let key = [secret, digest(&SHA256, b"").as_ref()].concat();
-        let keys = [&AES_128_GCM, &AES_256_GCM].map(|algorithm| {
-            let key = UnboundKey::new(algorithm, &key[..algorithm.key_len()]);
-            LessSafeKey::new(key.expect("the key has the length of the algorithm"))
-        });
-        Some(Self {
-            keys: Arc::new(keys),
-            is_long: false,
+        (!secret.is_empty()).then(|| Self {
+            keys: Arc::new(Derivation::ALL.map(|derivation| derivation.key(secret))),
+            derivation: Derivation::default(),
         })
     }
 
-    /// Whether it encrypts with AES-256.
-    pub fn is_long(&self) -> bool {
-        self.is_long
+    /// The derivation of the key that encrypts.
+    pub fn derivation(&self) -> Derivation {
+        self.derivation
     }
 
-    pub fn with_length(&self, is_long: bool) -> Self {
+    pub fn with_derivation(&self, derivation: Derivation) -> Self {
         Self {
             keys: self.keys.clone(),
-            is_long,
+            derivation,
         }
     }
 
@@ -72,7 +89,7 @@ impl Key {
         encrypted.push(VERSION);
         encrypted.extend(nonce);
         encrypted.extend(plaintext);
-        let tag = self.keys[usize::from(self.is_long)]
+        let tag = self.keys[self.derivation as usize]
             .seal_in_place_separate_tag(
                 ring::aead::Nonce::assume_unique_for_key(nonce),
                 Aad::from(header),
@@ -89,14 +106,16 @@ impl Key {
         else {
             return Err(DecodeError::WrongKey);
         };
-        for is_long in [self.is_long, !self.is_long] {
+        let last = self.derivation;
+        let others = Derivation::ALL.into_iter().filter(|other| *other != last);
+        for derivation in [last].into_iter().chain(others) {
             let mut plaintext = ciphertext.to_vec();
             let nonce = ring::aead::Nonce::assume_unique_for_key(*nonce);
-            let key = &self.keys[usize::from(is_long)];
+            let key = &self.keys[derivation as usize];
             if let Ok(opened) = key.open_in_place(nonce, Aad::from(header), &mut plaintext) {
                 let length = opened.len();
                 plaintext.truncate(length);
-                self.is_long = is_long;
+                self.derivation = derivation;
                 return Ok(plaintext);
             }
         }

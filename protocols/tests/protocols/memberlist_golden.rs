@@ -1,7 +1,8 @@
 //! Messages as Go's memberlist wrote them (tests/golden/memberlist): read, and written again byte for byte.
 
 use ferrolb_protocols::memberlist::{
-    DecodeError, Key, Message, decode_datagram, decode_stream, encode_datagram, encode_stream,
+    DecodeError, Derivation, Key, Message, decode_datagram, decode_stream, encode_datagram,
+    encode_stream,
 };
 use proptest::prelude::*;
 use serde::Deserialize;
@@ -119,8 +120,8 @@ fn encodes_numbers_like_go_msgpack() {
 fn encrypts_like_the_last_received_message() {
     let ping = Message::Ack { seq_no: 1 };
     let mut ours = key();
-    for is_long in [true, false] {
-        let theirs = key().with_length(is_long);
+    for derivation in Derivation::ALL.into_iter().rev() {
+        let theirs = key().with_derivation(derivation);
         let datagram = theirs.encrypt([1; 12], &[], &ping.encode());
         assert_eq!(
             decode_datagram(&datagram, Some(&mut ours)),

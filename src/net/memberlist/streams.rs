@@ -113,13 +113,13 @@ async fn exchange(
     mut key: Option<&mut Key>,
 ) -> anyhow::Result<Message> {
     loop {
-        let was_long = key.as_ref().map(|key| key.is_long());
+        let used = key.as_deref().map(Key::derivation);
         let mut stream = TcpStream::connect(to).await?;
         let message = encode_stream(request, key.as_deref(), nonce());
         stream.write_all(&message).await?;
         let answer = read(&mut stream, key.as_deref_mut()).await??;
-        // If the key length has changed, the response only says that the other speaker could not decrypt the request.
-        if key.as_ref().map(|key| key.is_long()) == was_long {
+        // If the key has changed, the response only says that the other speaker could not decrypt the request.
+        if key.as_deref().map(Key::derivation) == used {
             return Ok(answer);
         }
     }

@@ -1,6 +1,6 @@
 // memberlist-node runs memberlist with the settings of MetalLB 0.12's speakers, for tests.
 //
-//	memberlist-node -name N -bind 127.0.0.2 [-port P] [-secret S] [-key-length N] [ADDRESS:PORT...]
+//	memberlist-node -name N -bind 127.0.0.2 [-port P] [-secret S] [-key-length N] [-hashed-key] [ADDRESS:PORT...]
 //
 // It joins the given addresses and prints events and results as JSON, one object per line. memberlist logs to stderr.
 // Commands on stdin, one per line:
@@ -74,6 +74,7 @@ func main() {
 	port := flag.Int("port", 0, "the port to listen on; 0: any")
 	secret := flag.String("secret", "", "METALLB_ML_SECRET_KEY; empty: no encryption")
 	keyLength := flag.Int("key-length", 16, "16 until MetalLB 0.13, 32 since 0.14")
+	hashedKey := flag.Bool("hashed-key", false, "use the SHA-256 of the secret as the key, as in metallb/metallb#3102")
 	flag.Parse()
 
 	config := memberlist.DefaultLANConfig()
@@ -82,7 +83,10 @@ func main() {
 	config.BindPort = *port
 	config.AdvertisePort = *port
 	config.Events = events{}
-	if *secret != "" {
+	if *hashedKey {
+		key := sha256.Sum256([]byte(*secret))
+		config.SecretKey = key[:]
+	} else if *secret != "" {
 		// As MetalLB does it: the secret, followed by the hash of an empty string.
 		config.SecretKey = sha256.New().Sum([]byte(*secret))[:*keyLength]
 	}

@@ -15,6 +15,9 @@ use serde_json::Value;
 /// With this secret, Go nodes use AES-256, as MetalLB 0.14 and later do.
 pub(crate) const LONG_SECRET: &str = "QkFDREVGR0hJSktMTU5PUA==";
 
+/// With this secret, the key of Go nodes is its SHA-256.
+pub(crate) const HASHED_SECRET: &str = "UVJTVFVWV1hZWmFiY2RlZg==";
+
 /// Only catches a hang.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -152,6 +155,7 @@ impl Go {
         command
             .args(["-name", name, "-secret", secret])
             .args(["-key-length", key_length])
+            .args((secret == HASHED_SECRET).then_some("-hashed-key"))
             .arg(format!("-bind={}", bind.ip()))
             .arg(format!("-port={}", bind.port()))
             .args(join.iter().map(SocketAddr::to_string))
