@@ -349,3 +349,18 @@ fn frr_keeps_routes_when_hold_time_or_password_change() {
 fn bird_keeps_routes_when_hold_time_or_password_change() {
     changed_peer_keeps_routes(start_bird);
 }
+
+#[test]
+#[ignore = "needs root, FRR, BIRD and GoBGP"]
+fn warns_if_the_router_has_graceful_restart_off() {
+    for (line, warnings) in [
+        ("graceful-restart-helper", 0),
+        ("graceful-restart-disable", 1),
+    ] {
+        let setup = Setup::new(&with_peer(&[]), GRACEFUL_RESTART, &[line], Frr::start);
+        setup.speaker.logs(&["sessionUp"]);
+        let logged = || setup.speaker.lines(&["gracefulRestartNotNegotiated"]).len();
+        until("the warning", || logged() >= warnings, || setup.state());
+        assert_eq!(logged().min(1), warnings, "{}", setup.state());
+    }
+}

@@ -145,6 +145,15 @@ impl Session {
             keepaliveTime = seconds(negotiated.keepalive_time),
             "BGP session established"
         );
+        if self.params.graceful_restart.is_some() && !negotiated.graceful_restart {
+            log!(
+                self,
+                Level::WARN,
+                event = "gracefulRestartNotNegotiated",
+                "graceful restart is configured, but the peer has not negotiated it and removes this node's routes whenever the speaker \
+                 restarts: enable graceful restart (helper mode) on the router"
+            );
+        }
     }
 
     pub(super) fn log_down(&mut self, reason: &str, level: Level) {

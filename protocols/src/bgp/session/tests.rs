@@ -845,3 +845,19 @@ fn receives_extended_messages_and_sends_none() {
         assert!(longest.max() <= Some(4096));
     }
 }
+
+#[test]
+fn warns_if_the_peer_does_not_negotiate_graceful_restart() {
+    for (ours, theirs) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut open = their_open();
+        open.capabilities.graceful_restart = open.capabilities.graceful_restart.filter(|_| theirs);
+        let params = Params {
+            graceful_restart: ours.then_some(30 * SECOND),
+            ..params()
+        };
+        let mut test = Test::open(params, &open);
+        test.receive(keepalive());
+        let warning = test.log.find("gracefulRestartNotNegotiated", "");
+        assert_eq!(warning.is_some(), ours && !theirs, "{ours} {theirs}");
+    }
+}
