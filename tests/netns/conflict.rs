@@ -323,3 +323,27 @@ fn conflict_ends_with_the_announcement() {
     running.withdraw(VIP);
     running.has(&[]);
 }
+
+/// Another speaker announces the IP for a moment, as after a stale watch event.
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn announces_again_when_a_claim_has_ended_but_not_while_a_device_replies() {
+    let lan = world::Lan::new();
+    let running = lan.host.layer2(&[]);
+    let tap = lan.client.tap("eth0");
+    let ours = |frame: &[u8]| Arp::read_gratuitous(frame).filter(|arp| arp.sender.0 == HOST);
+    // Five rounds, each with a request and a reply.
+    let packets = 10;
+    running.announce(VIP);
+    tap.take(packets, ours);
+    let claim = Arp::request(CLIENT, VIP, VIP).frame();
+    tap.send(&claim);
+    tap.take(packets, ours);
+
+    lan.client.ip(&format!("addr add {VIP}/32 dev eth0"));
+    tap.send(&claim);
+    let sent = tap.collect(now() + Duration::from_secs(20), ours);
+    assert_eq!(sent.len(), 0);
+    lan.client.ip(&format!("addr del {VIP}/32 dev eth0"));
+    tap.take(packets, ours);
+}

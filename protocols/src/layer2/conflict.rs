@@ -4,6 +4,9 @@
 //!
 //! When an address moves between speakers, both briefly claim it. A claim is therefore a conflict only if the other device repeats
 //! it, and probes make that device respond.
+//!
+//! A claim may have drawn the clients away, and they keep their neighbour entries for up to hours. When the claim has ended, the address is
+//! therefore announced again. A device or speaker that still has the address replies to the probes, so its claim does not end.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -34,6 +37,14 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The time from a claim to the next probe, once the conflict is reported.
 const REPORTED_PROBE_DELAY: Duration = Duration::from_secs(10);
 
+/// How often an address is announced again in a row. Without a limit, a device that ignores probes but objects to announcements would
+/// exchange packets with this node forever, and so would two speakers whose replies get lost.
+const MAX_CORRECTIONS: u8 = 2;
+
+/// A claim that starts within this time after the last one has ended may be a reaction to the announcement. Another speaker reacts after
+/// the 4.4 s of the gratuitous packets and its [`CONFLICT_TIMEOUT`].
+const REACTION_TIME: Duration = Duration::from_secs(30);
+
 #[derive(Debug)]
 struct Claim {
     responder: ResponderId,
@@ -61,11 +72,21 @@ pub enum Output {
     Probe(IpAddr, ResponderId),
     /// A conflict has ended.
     Resolved,
+    /// A claim has ended. Send the gratuitous packets for the address again.
+    Announce(IpAddr),
+}
+
+/// The claims to an address that have followed each other within the [`REACTION_TIME`].
+#[derive(Debug)]
+struct Series {
+    ended_at: Instant,
+    corrections: u8,
 }
 
 #[derive(Debug, Default)]
 pub struct Conflicts {
     claims: BTreeMap<IpAddr, Claim>,
+    series: BTreeMap<IpAddr, Series>,
 }
 
 impl Conflicts {
@@ -99,6 +120,7 @@ impl Conflicts {
 
     pub fn withdraw(&mut self, ip: IpAddr) {
         self.claims.remove(&ip);
+        self.series.remove(&ip);
     }
 
     /// The address of each conflict, and the interface and MAC address of the last claim.
@@ -114,6 +136,19 @@ impl Conflicts {
                 if claim.is_reported {
                     outputs.push(Output::Resolved);
                 }
+                let corrections = self
+                    .series
+                    .get(ip)
+                    .filter(|series| claim.first < series.ended_at + REACTION_TIME)
+                    .map_or(0, |series| series.corrections);
+                if corrections < MAX_CORRECTIONS {
+                    outputs.push(Output::Announce(*ip));
+                }
+                let series = Series {
+                    ended_at: now,
+                    corrections: corrections.saturating_add(1),
+                };
+                self.series.insert(*ip, series);
                 return false;
             }
             if claim.probe_at <= now {

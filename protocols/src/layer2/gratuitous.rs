@@ -199,6 +199,19 @@ impl GratuitousScheduler {
         }
     }
 
+    /// Starts the rounds of an address from the beginning, unless its last round is still to come.
+    pub fn repeat(&mut self, now: Instant, ip: IpAddr) {
+        let duration = INTERVAL * u32::from(ROUNDS - 1);
+        if self
+            .announced
+            .get(&ip)
+            .is_some_and(|since| *since + duration <= now)
+        {
+            self.announced.remove(&ip);
+            self.announce(now, ip);
+        }
+    }
+
     /// Delays the repetitions for an address that another device has claimed. They would pull the clients back from the next owner.
     pub fn claim(&mut self, now: Instant, ip: IpAddr) {
         if self.announced.contains_key(&ip) {

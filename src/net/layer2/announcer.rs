@@ -256,6 +256,7 @@ impl Announcer {
                     });
                 }
                 conflict::Output::Resolved => self.check_soon(now),
+                conflict::Output::Announce(ip) => self.gratuitous.repeat(now, ip),
             }
         }
         if let Err(error) = self.groups.work()

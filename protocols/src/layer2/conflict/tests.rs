@@ -17,6 +17,7 @@ struct Simulation {
     is_claimed: bool,
     reported: usize,
     resolved: usize,
+    announced: usize,
 }
 
 impl Simulation {
@@ -28,6 +29,7 @@ impl Simulation {
             is_claimed,
             reported: 0,
             resolved: 0,
+            announced: 0,
         };
         simulation.claim();
         simulation
@@ -52,6 +54,10 @@ impl Simulation {
                         }
                     }
                     Output::Resolved => self.resolved += 1,
+                    Output::Announce(ip) => {
+                        assert_eq!(ip, ADDRESS);
+                        self.announced += 1;
+                    }
                 }
             }
         }
@@ -114,4 +120,39 @@ fn limits_number_of_claims() {
         simulation.conflicts.claim(simulation.now, ip, ETH0, OTHER);
     }
     assert_eq!(simulation.conflicts.claims.len(), MAX_CLAIMS);
+}
+
+#[test]
+fn announces_again_only_when_a_claim_has_ended() {
+    let mut brief = Simulation::new(false);
+    brief.run_for(3);
+    assert_eq!(brief.announced, 1);
+
+    let mut lasting = Simulation::new(true);
+    lasting.run_for(3600);
+    assert_eq!(lasting.announced, 0);
+    lasting.is_claimed = false;
+    lasting.run_for(3600);
+    assert_eq!(lasting.announced, 1);
+}
+
+#[test]
+fn exchange_with_a_device_that_ignores_probes_ends() {
+    // The delay of a device that defends its address, and that of another speaker.
+    for reaction in [0, 19] {
+        let mut simulation = Simulation::new(false);
+        for _ in 0..600 {
+            let before = simulation.announced;
+            simulation.run_for(1);
+            if simulation.announced > before {
+                simulation.run_for(reaction);
+                simulation.claim();
+            }
+        }
+        assert_eq!(simulation.announced, 2);
+        // A claim after a quiet time is no reaction.
+        simulation.claim();
+        simulation.run_for(3);
+        assert_eq!(simulation.announced, 3);
+    }
 }

@@ -295,3 +295,24 @@ fn announcing_again_replaces_the_remaining_rounds() {
     let times = simulation.times(address, ETH0);
     assert_eq!(times[1..], TIMES.map(|ms| 500 + ms));
 }
+
+#[test]
+fn repeats_an_address_only_after_its_last_round() {
+    let mut simulation = Simulation::new(&[ETH0_V6]);
+    let (start, address) = (simulation.start, ip("fd00::1"));
+    simulation.gratuitous.announce(start, address);
+    for ms in [2300, 10_000] {
+        simulation.run_until(ms);
+        let now = start + Duration::from_millis(ms);
+        simulation.gratuitous.repeat(now, address);
+        simulation.gratuitous.repeat(now, ip("fd00::2"));
+    }
+    simulation.run_until(60_000);
+    let times: Vec<u64> = simulation
+        .sent
+        .iter()
+        .filter(|(_, packet)| packet.kind == PacketKind::Announcement)
+        .map(|(ms, _)| *ms)
+        .collect();
+    assert_eq!(times, [TIMES, TIMES.map(|ms| ms + 10_000)].concat());
+}
