@@ -73,6 +73,14 @@ impl Conflicts {
         }
     }
 
+    /// Call this for an IP that this speaker does not announce. If the IP has an entry in the ConfigMap, another speaker or an earlier
+    /// process may have withheld it, so it counts as new.
+    pub(super) fn follow_entry(&mut self, ip: IpAddr) {
+        if !self.is_off && self.reporter.is_taken(ip) {
+            self.new_ips.distrust(ip);
+        }
+    }
+
     /// Starts the probes for a Service's new IPs if this speaker is about to announce them. `is_ready`: some speaker is about to announce
     /// them.
     pub(super) fn probe_new_ips(&mut self, addresses: &[IpAddr], is_planned: bool, is_ready: bool) {
@@ -189,7 +197,7 @@ impl Conflicts {
         self.reporter.pass_time(now);
     }
 
-    /// Decides for which of this node's subnets it offers probes to the controller.
+    /// Decides for which of this node's subnets it offers probes to the controller, and which conflicts it has to record.
     pub(super) fn update_registrations(
         &mut self,
         now: Instant,
@@ -211,6 +219,12 @@ impl Conflicts {
             speakers: nodes.shared(),
         };
         self.reporter.update_registrations(now, &candidate);
+        // A device keeps no route from being advertised.
+        let is_withheld = |(ip, _): &(IpAddr, Reply)| {
+            !self.is_off && config.is_some_and(|config| config.has_layer2_pool_in(&(*ip).into()))
+        };
+        self.reporter
+            .record(self.new_ips.owners().filter(is_withheld));
     }
 
     /// Applies the results of probes, and returns the IPs whose announcement they change.

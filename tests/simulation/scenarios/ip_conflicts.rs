@@ -194,6 +194,34 @@ fn service_keeps_waiting_for_a_device_while_all_components_are_updated() {
 }
 
 #[test]
+fn conflict_that_only_a_speaker_has_found_outlasts_an_update() {
+    for requested in [Some(FIRST_FREE), None] {
+        simulate(Manifest::ConfigMap, async |cluster, api| {
+            cluster.programs.lan.set_host(FIRST_FREE, true);
+            // The controller gets no report, and assigns the IP without a probe.
+            api.fail_requests(Some(("PATCH", "/configmaps")));
+            create_service_with(api, SERVICE, requested);
+            cluster.wait(8).await;
+            api.fail_requests(None);
+            assert_eq!(address_of(api, SERVICE), Some(FIRST_FREE));
+            // Longer than the leader remembers a device that it does not probe.
+            for pause in [10, 400] {
+                cluster.wait(pause).await;
+                cluster.programs.update_speakers().await;
+                cluster.wait(5).await;
+                assert_eq!(cluster.programs.lan.stolen(), [].into());
+            }
+            cluster.programs.lan.set_host(FIRST_FREE, false);
+            cluster.wait(3).await;
+            assert!(is_served(cluster, SERVICE, FIRST_FREE));
+            cluster.wait(35).await;
+            assert_eq!(records(api)["data"], json!({}));
+            assert_eq!(cluster.programs.problems(), [].into());
+        });
+    }
+}
+
+#[test]
 fn vip_and_gateway_keep_their_ips_during_an_outage() {
     for manifest in [Manifest::ConfigMap, Manifest::Metallb] {
         simulate(manifest, async |cluster, api| {

@@ -38,6 +38,16 @@ impl Announcer {
         };
         let (service, pool, endpoints) = (state.service, state.pool, state.endpoints);
         let addresses = service.addresses.clone();
+        for ip in addresses.iter() {
+            let is_announced = if pool.uses(Protocol::Layer2) {
+                self.layer2.needed.contains_key(ip)
+            } else {
+                service.announced[Protocol::Bgp as usize].is_some()
+            };
+            if !is_announced {
+                context.conflicts.follow_entry(*ip);
+            }
+        }
         let is_ready = endpoints.any || endpoints.any_for_bgp;
         let mut is_planned = false;
         let plans = PROTOCOLS.map(|protocol| {

@@ -1,8 +1,10 @@
 //! The probe before the first announcement of an IP that the controller has assigned without one, as it does with MetalLB's RBAC.
 //!
 //! If an external device or `ferrolb vip` replies, this speaker does not announce the IP until the [`super::prober`] finds the owner gone.
-//! Only IPs that are assigned while the speaker runs count as new. Takeovers and restarts never wait, and a device that appears later
-//! changes nothing, because any device on the network can forge its replies.
+//! The speaker also records the owner in the ConfigMap of IP conflicts, if there is one, for the speaker that gets the IP next.
+//!
+//! An IP counts as new if it is assigned while the speaker runs, or has such an entry. Other takeovers and restarts never wait, and a
+//! device that appears later changes nothing, because any device on the network can forge its replies.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,7 +23,7 @@ enum State {
 #[derive(Debug, Default)]
 pub(crate) struct NewIps {
     states: BTreeMap<IpAddr, State>,
-    /// The IPs that were probed for the controller, or that a Service has released.
+    /// The IPs that a probe has found free, or that a Service has released.
     cleared: Clearances<()>,
 }
 
@@ -39,6 +41,21 @@ impl NewIps {
         match self.states.get(&ip)? {
             State::Conflict(owner) => Some(*owner),
             State::New | State::Probing => None,
+        }
+    }
+
+    /// The IPs for which another device has replied.
+    pub(crate) fn owners(&self) -> impl Iterator<Item = (IpAddr, Reply)> {
+        self.states.iter().filter_map(|(ip, state)| match state {
+            State::Conflict(owner) => Some((*ip, *owner)),
+            State::New | State::Probing => None,
+        })
+    }
+
+    /// Has an IP probed before it is announced, unless a probe has just found it free.
+    pub(crate) fn distrust(&mut self, ip: IpAddr) {
+        if self.cleared.get(ip).is_none() {
+            self.states.entry(ip).or_insert(State::New);
         }
     }
 
@@ -88,7 +105,10 @@ impl NewIps {
                 continue;
             };
             let after = result.exclusive_owner().map(State::Conflict);
-            self.states.extend(after.map(|state| (*ip, state)));
+            match after {
+                Some(state) => drop(self.states.insert(*ip, state)),
+                None => self.exempt_from_probe(*ip),
+            }
             if let Some(owner) = result.exclusive_owner()
                 && !matches!(before, State::Conflict(_))
             {

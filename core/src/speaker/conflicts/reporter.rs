@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
 
-use crate::ip_conflicts::{ProbeResult, Records, Registration, Update};
+use crate::ip_conflicts::{ProbeResult, Records, Registration, Reply, Update};
 use crate::speaker::nodes::SharedView;
 
 /// Subnets get a prober before any pool is in them, because the controller assigns IPs the moment that it sees a new pool. This limit is
@@ -84,7 +84,7 @@ impl Report {
 pub(crate) struct Reporter {
     /// `None`: the ConfigMap does not exist.
     records: Option<Box<Records>>,
-    /// The registrations that the last tick has decided on.
+    /// The registrations and entries that the last tick has decided on.
     registrations: Update,
     /// The subnets that this speaker was the prober of at the last tick.
     subnets: BTreeSet<IpNet>,
@@ -250,6 +250,15 @@ impl Reporter {
         };
         self.registrations = update;
         self.subnets = registered;
+    }
+
+    /// Adds the entries that the ConfigMap lacks for these owners. The leader then probes them like its own, and removes them in the end.
+    /// Call this after [`Reporter::update_registrations`].
+    pub(crate) fn record(&mut self, owners: impl Iterator<Item = (IpAddr, Reply)>) {
+        self.registrations.taken = owners
+            .filter(|(ip, _)| !self.is_taken(*ip))
+            .map(|(ip, owner)| (ip, Some(owner)))
+            .collect();
     }
 
     /// The changes that this speaker still has to write to the ConfigMap of IP conflicts.

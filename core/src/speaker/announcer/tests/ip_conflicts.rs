@@ -128,3 +128,19 @@ fn takeover_does_not_ask() {
     host.handle(speakers(&["a"]));
     assert_eq!(host.addresses, [ip(&theirs)].into());
 }
+
+#[test]
+fn takeover_probes_an_ip_that_has_an_entry() {
+    for is_device_there in [true, false] {
+        let mut host = Host::running();
+        let theirs = (1..50)
+            .map(|last| format!("10.0.1.{last}"))
+            .find(|address| assigned(&mut host, address).is_empty())
+            .unwrap();
+        host.hosts
+            .extend(is_device_there.then_some((ip(&theirs), ROUTER)));
+        host.handle(entry(&theirs));
+        host.handle(speakers(&["a"]));
+        assert_eq!(host.addresses.is_empty(), is_device_there);
+    }
+}
