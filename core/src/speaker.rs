@@ -133,11 +133,7 @@ impl Speaker {
             Input::Stop => self.stop(now),
             Input::OwnPodStays(stays) => self.own_pod_read(now, stays),
             Input::Tick { unix_time } => self.tick(now, unix_time),
-            Input::Changes(changes) => {
-                for change in changes {
-                    self.apply(now, change);
-                }
-            }
+            Input::Changes(changes) => self.apply_all(now, changes),
             Input::Members(status, hosts) => self.set_memberlist_status(now, status, &hosts),
             Input::Revived => self.revived(now),
             Input::Networks(networks) => self.set_networks(now, &networks),
@@ -357,6 +353,12 @@ impl Speaker {
 
     /// Completes a change of what the announcer reads. Its outputs wait for [`Speaker::flush`].
     fn settle(&mut self, now: Instant, trigger: Trigger) {
+        self.settle_without_commands(now, trigger);
+        self.announcer.queue_commands();
+    }
+
+    /// The protocols get nothing yet, so that they never see what a later change of the same batch takes back.
+    fn settle_without_commands(&mut self, now: Instant, trigger: Trigger) {
         let is_last_choice = self.drain.step != Drain::No || self.reboot.is_active(&self.announcer);
         self.announcer.set_last_choice_of_routers(is_last_choice);
         self.with_announcer(|announcer, context| announcer.settle(context, now, trigger));

@@ -1,7 +1,7 @@
 //! Decides which Services this node announces by layer 2 and BGP.
 //!
-//! The speaker passes each change to a method, with a [`Context`], and then calls [`Announcer::settle`]. [`Announcer::poll_output`] returns
-//! protocol commands before Kubernetes Events.
+//! The speaker passes each change to a method, with a [`Context`], and then calls [`Announcer::settle`]. [`Announcer::queue_commands`]
+//! follows one change or a batch of them. [`Announcer::poll_output`] returns protocol commands before Kubernetes Events.
 //!
 //! The announcements depend on the latest state of the cluster and the configuration, not on the order of changes. The exceptions are
 //! sticky ownership, the probe of new IPs, the hold-downs, and IPs whose pool was just removed. Nothing is
@@ -104,14 +104,14 @@ impl Announcer {
         self.election.among(nodes.shared())
     }
 
-    /// Queues the commands that a change has caused, and notes the IPs that it has moved here.
+    /// Completes the elections of a change, and notes the IPs that it has moved here.
     pub(super) fn settle(&mut self, context: &mut Context<'_>, now: Instant, trigger: Trigger) {
         self.update_control_plane(context);
-        self.queue_commands();
         self.note_moves(now, trigger, context.nodes);
     }
 
-    fn queue_commands(&mut self) {
+    /// Queues the commands for all that differs since the last call.
+    pub(super) fn queue_commands(&mut self) {
         self.commands
             .extend(self.layer2.take_commands().map(Output::Layer2));
         self.update_bgp();

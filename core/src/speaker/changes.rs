@@ -12,7 +12,15 @@ use super::{Output, Speaker};
 use crate::view::{Change, Endpoints, Node};
 
 impl Speaker {
-    pub(super) fn apply(&mut self, now: Instant, change: Change) {
+    /// The protocols get only the result of the whole batch.
+    pub(super) fn apply_all(&mut self, now: Instant, changes: Vec<Change>) {
+        for change in changes {
+            self.apply(now, change);
+        }
+        self.announcer.queue_commands();
+    }
+
+    fn apply(&mut self, now: Instant, change: Change) {
         let this_node = self.announcer.node_name().clone();
         match &change {
             Change::Synced(kind) => {
@@ -46,7 +54,7 @@ impl Speaker {
         self.continue_start(now);
     }
 
-    /// Applies a change to what decides the announcements.
+    /// Applies a change to what decides the announcements. The caller queues the commands.
     pub(super) fn update_announcements(&mut self, now: Instant, change: Change) {
         self.reporting.updates += 1;
         let trigger = Trigger::of(&change);
@@ -85,7 +93,7 @@ impl Speaker {
             | Change::SpeakerAddresses(_)
             | Change::Synced(_) => {}
         }
-        self.settle(now, trigger);
+        self.settle_without_commands(now, trigger);
     }
 
     /// Activates the newest valid configuration, if it may replace the active one.

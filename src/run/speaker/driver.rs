@@ -28,13 +28,11 @@ use crate::process::system;
 use crate::run::TaskContext;
 use crate::telemetry::metrics;
 
+mod batches;
 mod membership;
 mod outputs;
 
 pub use membership::Membership;
-
-/// Changes that are applied before other work.
-const BATCH: usize = 256;
 
 /// The speaker announces nothing before it knows all objects of these kinds.
 pub const REQUIRED: [Kind; 5] = [
@@ -108,7 +106,11 @@ pub async fn drive<C: Cluster, M: Membership>(
     context: TaskContext<Arc<metrics::Speaker>>,
 ) {
     let (mut driver, mut urgent) = Driver::new(params, connections, context);
-    let mut changes = batches(changes).fuse();
+    let mut changes = batches::batches(changes)
+        .map(Input::Changes)
+        .chain(stream::iter([Input::Stop]))
+        .boxed()
+        .fuse();
     while driver.carry_out_all().is_continue() {
         driver.context.health.beat();
         let input = tokio::select! {
@@ -226,16 +228,6 @@ fn watched<T: Clone + Send + Sync>(receiver: watch::Receiver<T>) -> impl Stream<
 
 fn received<T>(mut receiver: mpsc::UnboundedReceiver<T>) -> impl Stream<Item = T> {
     stream::poll_fn(move |context| receiver.poll_recv(context))
-}
-
-fn batches(mut changes: mpsc::Receiver<Change>) -> BoxStream<'static, Input> {
-    stream::poll_fn(move |context| {
-        let mut batch = Vec::new();
-        let received = changes.poll_recv_many(context, &mut batch, BATCH);
-        received.map(|count| (count > 0).then_some(Input::Changes(batch)))
-    })
-    .chain(stream::iter([Input::Stop]))
-    .boxed()
 }
 
 #[cfg(test)]

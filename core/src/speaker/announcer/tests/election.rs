@@ -301,3 +301,19 @@ fn service_without_endpoints_is_announced_if_it_says_so() {
         assert_eq!(host.addresses.len(), 1);
     }
 }
+
+#[test]
+fn batch_sends_no_command_that_a_later_change_takes_back() {
+    let mut host = Host::running();
+    host.handle(speakers(&["a"]));
+    host.handle(endpoints("web", &["a"]));
+    host.handle(cluster("web", &["10.0.1.1"]));
+    host.handle(endpoints("web", &[]));
+    host.clear();
+    let Event::Change(ready) = endpoints("web", &["a"]) else {
+        panic!("no change");
+    };
+    let deleted = Change::ServiceDeleted(ObjectKey::new("default", "web"));
+    host.handle(Event::Batch(vec![ready, deleted]));
+    assert_eq!(host.commands, []);
+}

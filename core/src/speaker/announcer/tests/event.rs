@@ -18,6 +18,7 @@ use crate::view::Change;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Event {
     Change(Change),
+    Batch(Vec<Change>),
     Tick,
     Members(Option<BTreeMap<Name, Metadata>>, Hosts),
     LocalNetwork(LocalNetwork),
@@ -38,7 +39,11 @@ pub(super) enum Event {
 impl Event {
     pub(super) fn apply(self, speaker: &mut Speaker, now: Instant) {
         match self {
-            Self::Change(change) => speaker.update_announcements(now, change),
+            Self::Change(change) => {
+                speaker.update_announcements(now, change);
+                speaker.announcer.queue_commands();
+            }
+            Self::Batch(changes) => speaker.apply_all(now, changes),
             Self::Tick => speaker.pass_time(now),
             Self::Members(members, hosts) => speaker.set_members(now, members, &hosts),
             Self::LocalNetwork(local) => speaker.set_local_network(now, local),
