@@ -71,7 +71,7 @@ const CHANGES: usize = 1024;
 /// How long a starting controller waits for the IPs of nodes and of the control plane, which it must not assign to Services.
 const OWNERS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// After an outage of the API server, each speaker lists all objects again at a random time within this period. A controller does so at
+/// After a longer outage of the API server, each speaker lists all objects again at a random time within this period. A controller does so at
 /// once, because it assigns no IP until then.
 const LIST_SPREAD: Duration = Duration::from_secs(10);
 
@@ -149,7 +149,7 @@ impl Kubernetes {
         speaker: Option<SpeakerParams<'_>>,
     ) -> (Self, mpsc::Receiver<Change>) {
         if speaker.is_some() {
-            server.list_delay = LIST_SPREAD.mul_f64(system::random(0.0..1.0));
+            server.list_delay = Some(LIST_SPREAD.mul_f64(system::random(0.0..1.0)));
         }
         let (sender, changes) = mpsc::channel(CHANGES);
         let tasks = Tasks { server, sender };
@@ -174,12 +174,9 @@ impl Kubernetes {
         let client = Inner {
             events: Events::start(server.clone(), source),
             server: server.clone(),
-            pod: speaker.as_ref().and_then(|SpeakerParams { options, .. }| {
-                Some(speakers::own_pod(
-                    options.speaker_labels.as_ref()?,
-                    &options.node_name,
-                ))
-            }),
+            pod: speaker
+                .as_ref()
+                .and_then(|speaker| speakers::own_pod(speaker.options)),
             pending: Arc::default(),
             statuses: value::Sender::default(),
             kept: value::Sender::default(),

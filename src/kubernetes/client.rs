@@ -65,8 +65,9 @@ pub(super) struct Server {
     pub(super) client: kube::Client,
     /// Has a connection of its own, which is replaced quickly if the API server dies. See [`Server::for_failover`].
     failover_client: kube::Client,
-    /// How long after an outage the watches of this process list their objects again.
-    pub(super) list_delay: Duration,
+    /// How long a speaker's watches wait before they list their objects again. `None` in the controller, which lists at once after every
+    /// outage, however short.
+    pub(super) list_delay: Option<Duration>,
     link: Arc<Link>,
 }
 
@@ -109,7 +110,7 @@ impl Server {
         Self {
             client: kube::Client::new(observed(http.clone(), &link), namespace),
             failover_client: kube::Client::new(with_limits(http), namespace),
-            list_delay: Duration::ZERO,
+            list_delay: None,
             link,
         }
     }
@@ -151,7 +152,7 @@ impl Server {
         let server = Self {
             client,
             failover_client,
-            list_delay: Duration::ZERO,
+            list_delay: None,
             link,
         };
         Ok((server, endpoint))

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use super::client::{Server, is_connect_error, status_code};
 use super::{Tasks, objects};
 use crate::cluster::{Change, Kind};
+use crate::process::options::Speaker;
 
 /// Without gossip, this list is the only way to detect a failed speaker.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -76,11 +77,18 @@ pub(super) async fn run(
     }
 }
 
-/// Selects the speaker pod of a node. Not all manifests tell a speaker the name of its pod.
-pub(super) fn own_pod(labels: &str, node: &str) -> ListParams {
-    ListParams::default()
-        .labels(labels)
-        .fields(&format!("spec.nodeName={node}"))
+/// Selects this speaker's pod. MetalLB 0.12's manifests give a speaker only the labels, and a chart without memberlist only the pod's name.
+pub(super) fn own_pod(options: &Speaker) -> Option<ListParams> {
+    let all = ListParams::default();
+    Some(match &options.speaker_labels {
+        Some(labels) => all
+            .labels(labels)
+            .fields(&format!("spec.nodeName={}", options.node_name)),
+        None => all.fields(&format!(
+            "metadata.name={}",
+            options.common.pod_name.as_ref()?
+        )),
+    })
 }
 
 /// Whether this speaker's pod exists and is not being deleted. The list bypasses the API server's cache, which may lack the deletion.

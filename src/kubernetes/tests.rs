@@ -13,6 +13,8 @@ use super::fake::{
 use super::*;
 use crate::test_log::Log;
 
+mod interruptions;
+
 fn service(name: &str, version: u32) -> Value {
     json!({
         "metadata": {"name": name, "namespace": "shop", "resourceVersion": version.to_string(), "labels": {"a": "b"}},
@@ -51,7 +53,7 @@ fn watch_services(answers: Vec<Answer>) -> Running {
 fn watch_as_speaker(list_delay: Duration, answers: Vec<Answer>) -> Running {
     run(answers, |tasks| {
         let mut tasks = tasks.clone();
-        tasks.server.list_delay = list_delay;
+        tasks.server.list_delay = Some(list_delay);
         tasks.watch_load_balancers();
     })
 }
@@ -135,11 +137,15 @@ async fn resumes_a_watch_without_a_list_or_a_log_line() {
 #[tokio::test(start_paused = true)]
 async fn speaker_resumes_an_established_watch_at_once_when_its_connection_breaks() {
     let (senders, watches): (Vec<_>, Vec<_>) = (0..3).map(|_| stream(&[])).unzip();
-    let answers = [list(9, &[], "")].into_iter().chain(watches);
+    // Each resumed watch is followed by the check of its resource version.
+    let mut watches = watches.into_iter();
+    let first = [list(9, &[], ""), watches.next().unwrap()];
+    let resumed = watches.flat_map(|watch| [watch, list(9, &[], "")]);
+    let answers = first.into_iter().chain(resumed);
     let mut running = watch_as_speaker(Duration::from_secs(60), answers.collect());
     running.expect(&["Synced(Services)"]).await;
     // The last watch breaks right after its start, and has to back off.
-    for (sender, (lifetime, requests)) in senders.iter().zip([(5, 3), (5, 4), (0, 4)]) {
+    for (sender, (lifetime, requests)) in senders.iter().zip([(5, 4), (5, 6), (0, 6)]) {
         tokio::time::sleep(Duration::from_secs(lifetime)).await;
         sender.send(super::fake::RESET.to_owned()).unwrap();
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -199,7 +205,7 @@ async fn lists_again_when_the_version_has_expired() {
 async fn backs_off_if_only_a_later_step_of_a_watch_fails() {
     let answers: [fn(&str) -> Answer; 3] = [
         |request| match request.contains("continue=") {
-            true => error(500, "etcd"),
+            true => error(410, "the continue token is too old"),
             false => list(9, &[service("a", 1)], "more"),
         },
         |request| match request.contains("watch=true") {
@@ -232,9 +238,9 @@ async fn backs_off_if_only_a_later_step_of_a_watch_fails() {
 async fn reports_services_deleted_during_interrupted_lists() {
     let mut running = watch_services(vec![
         list(9, &[service("a", 1), service("b", 1)], "more"),
-        error(500, "etcd"),
+        error(410, "the continue token is too old"),
         list(10, &[service("b", 1), service("c", 1)], "more"),
-        error(500, "etcd"),
+        Answer::ConnectionRefused,
         list(11, &[service("c", 1)], ""),
     ]);
     running.expect(&["a@1", "b@1", "b@1", "c@1", "c@1"]).await;
@@ -815,9 +821,9 @@ async fn reports_endpoints_only_after_a_complete_list() {
         list(9, &web[..2], ""),
         error(410, "too old"),
         list(20, &web[..1], "more"),
-        error(500, "etcd"),
+        error(410, "the continue token is too old"),
         list(21, &web[1..2], "more"),
-        error(500, "etcd"),
+        Answer::ConnectionRefused,
         list(22, &web[2..], ""),
     ];
     let mut running = run(answers, watch_endpoints);
@@ -910,6 +916,29 @@ async fn lists_speakers_rarely_while_gossip_works() {
     let running = list_speakers(answers, Some("a=b"), Some(gossip));
     tokio::time::sleep(Duration::from_secs(700)).await;
     assert_eq!(running.requests().len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn speaker_without_memberlist_finds_its_pod_by_name() {
+    let env = |name: &str| match name {
+        "METALLB_NODE_NAME" => Some("n1".to_owned()),
+        "METALLB_POD_NAME" => Some("speaker-x".to_owned()),
+        _ => None,
+    };
+    let flags = crate::run::flags::speaker_flags("speaker", &env);
+    let flags = flags.parse(Vec::<String>::new()).unwrap();
+    let namespace = || Some("lb".to_owned());
+    let options = &crate::run::flags::speaker_options(&flags, &env, &namespace).unwrap();
+    for (nodes, stays) in [(&["n1"][..], true), (&[], false)] {
+        let (server, _) = server(move |_, request| match request {
+            "GET /api/v1/namespaces/lb/pods fieldSelector=metadata.name%3Dspeaker-x" => pods(nodes),
+            _ => Answer::Silence,
+        });
+        let gossip = None;
+        let speaker = Some(SpeakerParams { options, gossip });
+        let (cluster, _changes) = Kubernetes::with(server, &options.common, "test", speaker);
+        assert_eq!(cluster.own_pod_stays().await, stays);
+    }
 }
 
 fn write(version: &str) -> StatusWrite {

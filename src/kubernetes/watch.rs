@@ -1,28 +1,43 @@
 //! Watches one kind of object and reports its changes.
 //!
-//! A watch that an outage of the API server has interrupted is followed by a new list, because etcd may have been restored from a snapshot.
-//! A resumed watch reports none of the differences: it stays silent until etcd has reached the watch's resource version again, and then
-//! continues as if nothing had happened. A watch that only reaches its timeout is resumed without a list.
+//! While a watch is interrupted, etcd may be restored from a snapshot. A resumed watch reports none of the differences: it stays silent until
+//! etcd has reached the watch's resource version again, and then continues as if nothing had happened. Only a list finds them, but lists
+//! are expensive, and no change is reported until a list is complete:
+//!
+//! | interruption | controller | speaker |
+//! | --- | --- | --- |
+//! | none: the watch has reached its timeout | resumes | resumes |
+//! | the API server closes the watch early | resumes, and checks the resource version | the same |
+//! | an outage of up to [`SHORT_GAP`] | lists at once | resumes, and checks the resource version |
+//! | a longer outage | lists at once | resumes, and lists after its [delay](Server::list_delay) |
+//!
+//! A list follows the check only if etcd's resource version is below that of the watch.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream::BoxStream;
-use futures::{StreamExt as _, TryStreamExt as _};
-use kube::runtime::watcher::{self, Config, Event, watcher};
+use futures::future::{BoxFuture, OptionFuture};
+use kube::runtime::watcher::{self, Config, Event};
 use kube::{Api, Resource};
 use serde::de::DeserializeOwned;
 use tokio::sync::{SetOnce, mpsc};
 use tokio::time::{Instant, sleep_until};
 
+use self::requests::{Requests, Step};
 use super::client::{Server, status_code};
 use super::objects::key;
 use super::retry::{Backoff, Limits};
 use crate::cluster::{Change, Kind};
 use crate::process::system;
 use ferrolb_core::view::ObjectKey;
+
+mod requests;
+
+/// An outage that is not longer than this is too short to stop all API servers, restore etcd and start them again. It is what a rolling
+/// restart of the API servers causes, or a load balancer that closes connections.
+const SHORT_GAP: Duration = Duration::from_secs(5);
 
 /// A watch that has lasted this long counts as a success. It continues without a backoff when its connection breaks, as in client-go.
 const ESTABLISHED: Duration = Duration::from_secs(1);
@@ -36,10 +51,9 @@ pub(super) fn config() -> Config {
 pub(super) type FirstList = Arc<SetOnce<()>>;
 
 /// An endless stream of watch events for one kind of object, which continues after any error from the API server.
-pub(super) struct Watch<K> {
+pub(super) struct Watch<K: Clone> {
     server: Server,
-    api: Api<K>,
-    config: Config,
+    requests: Requests<K>,
     /// Whether to read all objects if the API server does not support the field selector.
     pub(super) is_selector_optional: bool,
     /// Whether FerroLB works without these objects, so that a missing RBAC permission is expected.
@@ -47,9 +61,12 @@ pub(super) struct Watch<K> {
     pub(super) known: FirstList,
     /// Whether no list has been completed or rejected since an outage.
     pub(super) is_outdated: bool,
-    /// When to list again after an outage. Until then, the watch is resumed.
+    /// When the watch was interrupted, if the API server has not responded since.
+    interrupted_at: Option<Instant>,
+    /// The [check of the resource version](Requests::check_version), which runs beside the resumed watch.
+    check: Option<BoxFuture<'static, bool>>,
+    /// When to list again. Until then, the watch is resumed.
     list_at: Option<Instant>,
-    events: BoxStream<'static, watcher::Result<Event<K>>>,
     backoff: Backoff,
 }
 
@@ -60,21 +77,39 @@ where
     pub(super) fn new(server: &Server, api: Api<K>, config: Config) -> Self {
         Self {
             server: server.clone(),
-            events: watcher(api.clone(), config.clone()).boxed(),
-            api,
-            config,
+            requests: Requests::new(server, api, config),
             is_selector_optional: false,
             is_optional: false,
             known: FirstList::default(),
             is_outdated: false,
+            interrupted_at: None,
+            check: None,
             list_at: None,
             backoff: Backoff::new(Limits::DEFAULT),
         }
     }
 
     pub(super) fn list_again(&mut self) {
-        self.list_at = None;
-        self.events = watcher(self.api.clone(), self.config.clone()).boxed();
+        (self.interrupted_at, self.check, self.list_at) = (None, None, None);
+        self.requests.list_again();
+    }
+
+    fn schedule_list(&mut self) {
+        self.is_outdated = true;
+        self.check = None;
+        self.list_at = Some(Instant::now() + self.server.list_delay.unwrap_or_default());
+    }
+
+    /// Call this when the API server has responded to a watch request.
+    fn end_interruption(&mut self) {
+        let Some(interrupted_at) = self.interrupted_at.take() else {
+            return;
+        };
+        if interrupted_at.elapsed() > SHORT_GAP {
+            self.schedule_list();
+        } else if self.list_at.is_none() {
+            self.check = Some(self.requests.check_version(self.is_selector_optional));
+        }
     }
 
     /// The next event. An error says that the API server does not have this kind of object (404) or forbids to read it (403);
@@ -82,16 +117,25 @@ where
     pub(super) async fn next(&mut self) -> kube::Result<Event<K>> {
         loop {
             let start = Instant::now();
-            if self.list_at.is_some_and(|at| at <= start) {
-                self.list_again();
-            }
-            let next = tokio::select! {
+            // The speakers would all repeat a list that began during an outage at the same time.
+            let list_at = self.list_at.filter(|_| self.interrupted_at.is_none());
+            let step = tokio::select! {
                 biased;
-                () = sleep_until(self.list_at.unwrap_or(start)), if self.list_at.is_some() => continue,
-                next = self.events.try_next() => next,
+                Some(()) = OptionFuture::from(list_at.map(sleep_until)) => {
+                    self.list_again();
+                    continue;
+                }
+                Some(is_current) = OptionFuture::from(self.check.as_mut()) => {
+                    (self.check, self.is_outdated) = (None, false);
+                    if !is_current {
+                        self.schedule_list();
+                    }
+                    continue;
+                }
+                step = self.requests.next() => step,
             };
-            let error = match next {
-                Ok(Some(event)) => {
+            match step {
+                Ok(Step::Event(event)) => {
                     // `Init` comes before the first request.
                     if !matches!(event, Event::Init) {
                         self.server.has_loaded_roles();
@@ -103,63 +147,74 @@ where
                     self.is_outdated &= !matches!(event, Event::InitDone);
                     return Ok(event);
                 }
-                // A watcher never ends.
-                Ok(None) => std::future::pending().await,
-                Err(error) => error,
-            };
-            let has_lasted = start.elapsed() >= ESTABLISHED;
-            let was_established = has_lasted
-                && matches!(
-                    error,
-                    watcher::Error::WatchFailed(_) | watcher::Error::WatchError(_)
-                );
-            if was_established {
-                self.backoff.reset();
-            }
-            let (verb, error) = request_error(error);
-            self.is_outdated |= is_outage(&error);
-            if verb == "watch" && is_outage(&error) {
-                let is_first_failure = self.list_at.is_none();
-                self.list_at
-                    .get_or_insert(Instant::now() + self.server.list_delay);
-                if was_established || has_lasted && is_first_failure {
-                    continue;
-                }
-            }
-            let code = status_code(&error);
-            match code {
-                // The resource version has expired (410), or the CRD was deleted (404).
-                Some(404 | 410) => self.list_again(),
-                Some(400) if std::mem::take(&mut self.is_selector_optional) => {
-                    self.config.field_selector = None;
-                    self.list_again();
-                    continue;
-                }
-                Some(403) if self.is_optional => {}
-                _ => {
-                    let resource = self.api.resource_url().rsplit('/').next();
-                    let operation = format!("{verb} {}", resource.unwrap_or_default());
-                    self.server.log_rejection(&operation, &error);
-                }
-            }
-            // Evaluate this before the backoff, during which the API server may load its RBAC rules.
-            let is_refused = code == Some(404) || self.server.is_forbidden(&error);
-            if is_refused && self.is_optional {
-                // With MetalLB's RBAC, the controller must not start later by the length of the backoff.
-                let _ = self.known.set(());
-            }
-            self.server.pause(&mut self.backoff, &error).await;
-            if code.is_none()
-                && let Some(at) = &mut self.list_at
-            {
-                // The delay counts from the end of the outage, which can be now.
-                *at = Instant::now() + self.server.list_delay;
-            }
-            if is_refused {
-                self.is_outdated = false;
-                return Err(error);
+                Ok(Step::Watching) => self.end_interruption(),
+                Ok(Step::Closed) => self.interrupted_at = Some(Instant::now()),
+                Err(error) => self.recover(start, error).await?,
             }
         }
+    }
+
+    /// Decides how to continue after a step that began at `start` has failed, and backs off. Returns the errors of [`Watch::next`].
+    async fn recover(&mut self, start: Instant, error: watcher::Error) -> kube::Result<()> {
+        let has_lasted = start.elapsed() >= ESTABLISHED;
+        let was_open = matches!(
+            error,
+            watcher::Error::WatchFailed(_) | watcher::Error::WatchError(_)
+        );
+        let was_established = has_lasted && was_open;
+        if was_established {
+            self.backoff.reset();
+        }
+        let (verb, error) = request_error(error);
+        self.is_outdated |= is_outage(&error);
+        if verb == "watch" && is_outage(&error) {
+            let is_first_failure = if self.server.list_delay.is_none() {
+                self.list_again();
+                true
+            } else {
+                // A request without a response may have waited for its timeout.
+                let began_at = if was_open { Instant::now() } else { start };
+                let earlier = self.interrupted_at;
+                self.interrupted_at = earlier.or(Some(began_at));
+                earlier.is_none()
+            };
+            if was_established || has_lasted && is_first_failure {
+                return Ok(());
+            }
+        } else if verb == "watch" {
+            // An API server that throttles the watch is up, and more lists would not help it.
+            self.end_interruption();
+        } else {
+            // The list starts again, which settles any earlier interruption.
+            self.list_again();
+        }
+        let code = status_code(&error);
+        match code {
+            // The resource version has expired (410), or the CRD was deleted (404).
+            Some(404 | 410) => self.list_again(),
+            Some(400) if std::mem::take(&mut self.is_selector_optional) => {
+                self.requests.config.field_selector = None;
+                self.list_again();
+                return Ok(());
+            }
+            Some(403) if self.is_optional => {}
+            _ => {
+                let operation = self.requests.operation(verb);
+                self.server.log_rejection(&operation, &error);
+            }
+        }
+        // Evaluate this before the backoff, during which the API server may load its RBAC rules.
+        let is_refused = code == Some(404) || self.server.is_forbidden(&error);
+        if is_refused && self.is_optional {
+            // With MetalLB's RBAC, the controller must not start later by the length of the backoff.
+            let _ = self.known.set(());
+        }
+        self.server.pause(&mut self.backoff, &error).await;
+        if is_refused {
+            self.is_outdated = false;
+            return Err(error);
+        }
+        Ok(())
     }
 
     /// Sends the changes that `handle` makes of the events.

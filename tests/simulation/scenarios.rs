@@ -15,6 +15,7 @@ mod random;
 mod regressions;
 mod restore;
 mod status;
+mod watches;
 
 /// A number from the environment.
 fn variable(name: &str, default: u64) -> u64 {

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use tower::{BoxError, Service};
 
 use super::nodes::Transition;
-use crate::answer::{Answer, respond};
+use crate::answer::{Answer, RESET, respond};
 use ferrolb::telemetry::metrics::Registry;
 
 mod account;
@@ -68,6 +68,10 @@ struct State {
     /// Each with the object before and after it.
     changes: Vec<(usize, Key, [Option<Value>; 2])>,
     watches: Vec<Watch>,
+    /// By client and continue token: the resource version of a list, and the objects of its remaining pages as they were then.
+    continuations: BTreeMap<(String, String), (usize, Vec<Value>)>,
+    /// The share of list requests that get HTTP 429, in percent.
+    throttled_lists: u64,
     has_definitions: bool,
     /// Whether kube-controller-manager updates the EndpointSlices.
     has_controller_manager: bool,
@@ -162,6 +166,8 @@ impl Api {
             objects: BTreeMap::new(),
             changes: Vec::new(),
             watches: Vec::new(),
+            continuations: BTreeMap::new(),
+            throttled_lists: 0,
             has_definitions: true,
             has_controller_manager: true,
             clients: BTreeMap::new(),
@@ -305,6 +311,18 @@ impl Api {
     pub(crate) fn end_watches(&self, client: Option<&str>) {
         let is_other = |watch: &Watch| client.is_some_and(|client| watch.client != client);
         self.lock().watches.retain(is_other);
+    }
+
+    /// Resets the connections of all watches, as a load balancer in front of the API servers does.
+    pub(crate) fn reset_watches(&self) {
+        for watch in std::mem::take(&mut self.lock().watches) {
+            let _ = watch.lines.send(RESET.to_owned());
+        }
+    }
+
+    /// From now on, this share of the pages of all lists gets HTTP 429. Watches keep working.
+    pub(crate) fn throttle_lists(&self, percent: u64) {
+        self.lock().throttled_lists = percent;
     }
 
     pub(crate) fn take_moves(&self) -> BTreeMap<String, Vec<String>> {

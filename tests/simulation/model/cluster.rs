@@ -269,6 +269,13 @@ impl Cluster {
                 self.wait(*seconds).await;
                 api.fail_requests(None);
             }
+            Event::ThrottleLists(percent, seconds) => {
+                api.throttle_lists(*percent);
+                api.reset_watches();
+                self.add_layer2_service(None);
+                self.wait(*seconds).await;
+                api.throttle_lists(0);
+            }
             Event::Restart(index, new_pod, seconds) => {
                 let down = Duration::from_secs(*seconds);
                 self.programs.restart(index % count, *new_pod, down).await;

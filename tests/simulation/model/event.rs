@@ -76,6 +76,9 @@ pub(crate) enum Event {
     RemoveNode,
     /// For these seconds, all requests with this method and this text in their path fail. A Service is created meanwhile.
     FailRequests((&'static str, &'static str), u64),
+    /// The connections of all watches are reset. Then this percentage of the pages of lists gets HTTP 429 for these seconds. A Service is
+    /// created meanwhile.
+    ThrottleLists(u64, u64),
     /// The process of a program crashes, or its pod is replaced. It starts after these seconds.
     Restart(usize, bool, u64),
     RestartSpeakers(u64),

@@ -78,6 +78,35 @@ fn restored_state_applies_within_a_minute() {
     }
 }
 
+/// The connections of the speakers break only when the restored API server runs, so that they see no outage.
+#[test]
+fn speakers_find_a_restore_that_they_notice_only_afterwards() {
+    for setup in SETUPS {
+        for is_reset in [true, false] {
+            in_virtual_time(1, async {
+                let api = Api::new(false);
+                let mut cluster = history(setup, 3).start(&api).await.unwrap();
+                let before = addresses(&api);
+                let snapshot = api.snapshot();
+                api.skip_versions(5000);
+                api.delete("services", "default", "service-3");
+                cluster.wait(70).await;
+                assert!(cluster.programs.lan.owners(before["service-3"]).is_empty());
+                api.restore(snapshot);
+                if is_reset {
+                    api.reset_watches();
+                } else {
+                    api.end_watches(None);
+                }
+                cluster.wait(15).await;
+                assert_eq!(addresses(&api), before, "{setup:?}");
+                let owners = cluster.programs.lan.owners(before["service-3"]);
+                assert_eq!(owners.len(), 1, "{setup:?} {is_reset}");
+            });
+        }
+    }
+}
+
 #[test]
 fn controller_assigns_nothing_until_it_has_listed_the_configuration() {
     in_virtual_time(1, async {

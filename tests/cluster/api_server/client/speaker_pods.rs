@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ferrolb::cluster::{Change, Kind};
+use ferrolb::cluster::{Change, Cluster as _, Kind};
 use ferrolb::process::options::Speaker;
 use serde_json::json;
 
@@ -48,6 +48,21 @@ async fn reports_ips_and_ready_nodes_except_for_terminating_pods() {
     let changes = speaker.until("IPs", |change| *change == ips).await;
     let ready = Change::Speakers(Some(BTreeSet::from(["ready".into()])));
     assert!(changes.contains(&ready), "{changes:?}");
+    drop(speaker);
+
+    // Without memberlist, the chart gives a speaker no labels.
+    for (name, stays) in [("ready", true), ("terminating", false), ("deleted", false)] {
+        let mut options = speaker_options();
+        options.speaker_labels = None;
+        options.common.pod_name = Some(name.to_owned());
+        let speaker = Client::speaker(options).await;
+        // The lab has no kubelet that would start the pod.
+        if stays {
+            let path = format!("namespaces/metallb-system/pods/{name}");
+            patch_status(&path, &json!({"phase": "Running"}));
+        }
+        assert_eq!(speaker.cluster.own_pod_stays().await, stays, "{name}");
+    }
     kubectl(&["delete", "pods", "-l", "app=listed", "--force"]);
 }
 

@@ -1,6 +1,7 @@
 //! How the API server answers requests.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -299,31 +300,43 @@ impl State {
     }
 
     fn list(&mut self, client: &str, call: &Operation) -> Answer {
-        let after = call.parameters.get("continue");
-        let faults = self.clients.entry(client.to_owned()).or_default();
-        if after.is_some() && std::mem::take(&mut faults.interrupt_list) {
-            return status(410, "the continue token is too old");
-        }
-        let id = |(_, namespace, name): &Key| format!("{namespace}/{name}");
-        let all = self
-            .objects
-            .iter()
-            .filter(|(key, object)| call.query.matches(key, object))
-            .filter(|(key, _)| after.is_none_or(|after| id(key) > *after));
         // The API server ignores the limit of a list from its cache.
-        let limit = if call.parameters.contains_key("limit") {
-            PAGE
-        } else {
-            usize::MAX
+        let limit = call.parameters.get("limit");
+        let limit = limit.map(|limit| limit.parse::<usize>().unwrap().min(PAGE));
+        let mut hasher = DefaultHasher::new();
+        (client, &call.query.plural, self.began.elapsed()).hash(&mut hasher);
+        if limit.is_some() && hasher.finish() % 100 < self.throttled_lists {
+            return Answer::TooManyRequests(1);
+        }
+        let (version, mut items) = match call.parameters.get("continue") {
+            None => {
+                let objects = self.objects.iter();
+                let selected = objects.filter(|(key, object)| call.query.matches(key, object));
+                let items = selected.map(|(_, object)| object.clone()).collect();
+                (self.version, items)
+            }
+            Some(token) => {
+                let faults = self.clients.entry(client.to_owned()).or_default();
+                let is_interrupted = std::mem::take(&mut faults.interrupt_list);
+                let key = (client.to_owned(), token.clone());
+                match self.continuations.remove(&key) {
+                    Some(rest) if !is_interrupted => rest,
+                    _ => return status(410, "the continue token is too old"),
+                }
+            }
         };
-        let page: Vec<_> = all.clone().take(limit).collect();
-        let next = if all.count() > page.len() {
-            page.last().map(|(key, _)| id(key))
-        } else {
-            None
-        };
-        let items: Vec<&Value> = page.into_iter().map(|(_, object)| object).collect();
-        let metadata = json!({"resourceVersion": self.version.to_string(), "continue": next.unwrap_or_default()});
+        let rest = items.split_off(limit.unwrap_or(usize::MAX).min(items.len()));
+        let mut token = String::new();
+        if !rest.is_empty() {
+            let nanos = self.began.elapsed().as_nanos();
+            token = format!("{}-{nanos}-{}", call.query.plural, rest.len());
+            // A client that wants one object reads no further page.
+            if limit > Some(1) {
+                let key = (client.to_owned(), token.clone());
+                self.continuations.insert(key, (version, rest));
+            }
+        }
+        let metadata = json!({"resourceVersion": version.to_string(), "continue": token});
         Answer::Json(200, json!({"metadata": metadata, "items": items}))
     }
 

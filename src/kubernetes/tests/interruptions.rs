@@ -1,0 +1,121 @@
+//! When a watch lists again, and how a list survives a busy API server.
+
+use super::super::fake::RESET;
+use super::*;
+
+const DELAY: Duration = Duration::from_secs(7);
+
+const CHECK: &str = "GET /api/v1/services limit=1";
+
+/// A speaker whose watch has lasted for a while and has got a bookmark with the version 40. Then its connection breaks.
+async fn interrupted_speaker(later: Vec<Answer>) -> Running {
+    let bookmark =
+        json!({"apiVersion": "v1", "kind": "Service", "metadata": {"resourceVersion": "40"}});
+    let (connection, watch) = stream(&[("BOOKMARK", bookmark)]);
+    let answers = [list(9, &[service("a", 1)], ""), watch];
+    let mut running = watch_as_speaker(DELAY, answers.into_iter().chain(later).collect());
+    running.expect(&["a@1", "Synced(Services)"]).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    running.requests.lock().unwrap().clear();
+    connection.send(RESET.to_owned()).unwrap();
+    running
+}
+
+#[tokio::test(start_paused = true)]
+async fn speaker_lists_after_a_short_gap_only_if_the_resource_version_is_lower() {
+    for (check, is_listed) in [
+        (list(40, &[], "more"), false),
+        (list(100, &[], ""), false),
+        (list(39, &[], ""), true),
+        (error(403, "forbidden"), true),
+    ] {
+        let running = interrupted_speaker(vec![quiet_watch(), check]).await;
+        tokio::time::sleep(DELAY + Duration::from_secs(1)).await;
+        let requests = running.requests();
+        assert!(requests[0].ends_with("resourceVersion=40"), "{requests:?}");
+        assert_eq!(requests[1], CHECK);
+        assert_eq!(requests.len(), 2 + usize::from(is_listed), "{requests:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn throttled_check_is_repeated_while_the_watch_reports_changes() {
+    let (events, resumed) = stream(&[]);
+    let throttled = || Answer::TooManyRequests(10);
+    // Neither does a throttled watch request make the gap a long one.
+    let answers = vec![
+        throttled(),
+        throttled(),
+        resumed,
+        throttled(),
+        list(41, &[], ""),
+    ];
+    let mut running = interrupted_speaker(answers).await;
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    let event = json!({"type": "ADDED", "object": service("b", 41)});
+    events.send(format!("{event}\n")).unwrap();
+    running.expect(&["b@41"]).await;
+    assert_eq!(running.requests().len(), 3);
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    let mut requests = running.requests();
+    requests.retain(|request| !request.contains("watch=true"));
+    assert_eq!(requests, [CHECK; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_gap_does_not_cancel_the_list_after_a_long_one() {
+    let (connection, resumed) = stream(&[]);
+    let answers = vec![Answer::Silence, resumed, quiet_watch(), list(50, &[], "")];
+    let mut running = interrupted_speaker(answers).await;
+    tokio::time::sleep(Duration::from_secs(33)).await;
+    connection.send(RESET.to_owned()).unwrap();
+    running.expect(&["-a", "Synced(Services)"]).await;
+    assert!(!running.requests().contains(&CHECK.to_owned()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn watch_that_reaches_its_timeout_is_resumed_without_a_check() {
+    let (connection, watch) = stream(&[]);
+    let (server, requests) = {
+        let answers = Mutex::new(VecDeque::from([list(9, &[], ""), watch, quiet_watch()]));
+        server(move |_, _| answers.lock().unwrap().pop_front().unwrap())
+    };
+    let api = Api::<Service>::all(server.client.clone());
+    let watch = Watch::new(&server, api, watch::config().timeout(60));
+    let (sender, _changes) = mpsc::channel::<()>(1);
+    tokio::spawn(async move { watch.send(&sender, |_, _| {}).await });
+    tokio::time::sleep(Duration::from_secs(61)).await;
+    drop(connection);
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert_eq!(requests.lock().unwrap().len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rejected_page_is_repeated_instead_of_the_list() {
+    let start = tokio::time::Instant::now();
+    let mut running = watch_services(vec![
+        list(9, &[service("a", 1)], "second"),
+        Answer::TooManyRequests(3),
+        error(500, "etcd"),
+        error(503, "unavailable"),
+        list(9, &[service("b", 1)], ""),
+    ]);
+    running.expect(&["a@1", "b@1", "Synced(Services)"]).await;
+    let page = "GET /api/v1/services limit=250 continue=second";
+    assert_eq!(running.requests()[1..5], [page; 4]);
+    assert!(start.elapsed() >= Duration::from_secs(3), "Retry-After");
+}
+
+#[tokio::test(start_paused = true)]
+async fn list_starts_again_when_a_page_has_been_repeated_ten_times() {
+    let failures = (0..11).map(|_| error(500, "etcd"));
+    let answers = [list(9, &[service("a", 1)], "second")]
+        .into_iter()
+        .chain(failures)
+        .chain([list(10, &[], "")]);
+    let mut running = watch_services(answers.collect());
+    running.expect(&["a@1", "-a", "Synced(Services)"]).await;
+    let requests = running.requests();
+    assert!(requests[1..12].iter().all(|page| page.ends_with("second")));
+    assert_eq!(requests[12], requests[0]);
+}
