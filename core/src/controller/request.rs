@@ -51,7 +51,8 @@ pub(super) fn interpret(service: &Service, format: Format) -> Cow<'_, Service> {
         return Cow::Borrowed(service);
     }
     let mut service = service.clone();
-    service.prefers_dual_stack &= is_new;
+    // MetalLB 0.12 always assigns both families. A Service that requests one IP cannot get both, so the policy lets it keep that IP.
+    service.prefers_dual_stack &= is_new || matches!(addresses(&service), Ok(Some(_)));
     let annotations = std::mem::take(&mut service.new_annotations);
     for (name, value) in annotations.into_iter().filter(|_| is_new) {
         match name.as_str() {

@@ -87,3 +87,45 @@ fn ip_stays_if_the_service_changes_again_before_the_status_is_written() {
     }
     assert_eq!(fixture.writes(), ["web: 10.0.0.1 fd00:1::"; 2]);
 }
+
+#[test]
+fn requested_ip_stays_when_the_service_prefers_dual_stack() {
+    for (own, kept, other) in [(V4, "10.0.0.1", V6), (V6, "fd00:1::1", V4)] {
+        for is_annotation in [false, true] {
+            for mut fixture in in_both_formats() {
+                let mut web = with_status("web", &[kept]);
+                if is_annotation {
+                    web.annotation_ips = Some(kept.to_owned());
+                } else {
+                    web.load_balancer_ip = kept.to_owned();
+                }
+                set_cluster_ips(&mut web, &[own]);
+                fixture.put(&mut web);
+                web.prefers_dual_stack = true;
+                set_cluster_ips(&mut web, &[own, other]);
+                fixture.put(&mut web);
+                assert_eq!(web.ingress, [kept]);
+
+                web.load_balancer_ip.clear();
+                web.annotation_ips = Some("10.0.0.1,fd00:1::1".to_owned());
+                fixture.put(&mut web);
+                assert_eq!(web.ingress, ["10.0.0.1", "fd00:1::1"]);
+            }
+        }
+    }
+}
+
+#[test]
+fn requested_ip_stays_if_the_service_prefers_dual_stack_when_the_controller_starts() {
+    let mut fixture = Fixture::default();
+    fixture.configure(POOLS);
+    let mut web = with_status("web", &["10.0.0.1"]);
+    web.load_balancer_ip = "10.0.0.1".to_owned();
+    web.prefers_dual_stack = true;
+    set_cluster_ips(&mut web, &[V4, V6]);
+    fixture.apply(Change::Service(Box::new(web)));
+    fixture.apply(Change::Synced(Kind::Services));
+    fixture.settle();
+    assert_eq!(fixture.writes(), [""; 0]);
+    assert_eq!(fixture.in_use(), 1);
+}
