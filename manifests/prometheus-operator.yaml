@@ -77,7 +77,7 @@ spec:
         description: 'the speaker {{ $labels.pod }} is down or cannot be scraped, see ferrolb status'
         message: 'the speaker {{ $labels.pod }} is down or cannot be scraped, see ferrolb status'
     - alert: FerroLBNoSpeaker
-      expr: absent(up{job=~".+/metallb-speaker"} == 1)
+      expr: absent(up{job=~".+/metallb-speaker"} == 1) unless on () ferrolb_controller_only{job=~".+/metallb-controller"} == 1
       for: 2m
       labels: {severity: critical}
       annotations:

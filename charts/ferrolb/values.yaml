@@ -131,6 +131,7 @@ controller:
   readinessProbe: *probe
 
 speaker:
+  # With false, FerroLB only assigns IPs, and the CNI plugin or a static route has to deliver the traffic.
   enabled: true
   logLevel: info
   # Runs a speaker on control plane nodes, too.

@@ -66,6 +66,7 @@ pub struct Stats {
     pub config_loaded: bool,
     /// The newest ConfigMap is invalid, deleted, or cannot be applied until addresses are released.
     pub config_stale: bool,
+    pub is_controller_only: bool,
     pub updates: u64,
     pub update_errors: u64,
 }
@@ -76,6 +77,8 @@ pub struct Controller {
     config: LiveConfig,
     /// For an observer: the controller that it explains uses an earlier configuration if the newest one is invalid.
     pub has_earlier_config: bool,
+    /// See [`Controller::controller_only`].
+    has_no_speakers: bool,
     /// See [`Controller::of_namespace`].
     namespace: Option<Arc<str>>,
     allocator: Allocator,
@@ -114,6 +117,23 @@ impl Controller {
             namespace: Some(name.into()),
             ..self
         }
+    }
+
+    /// Turns the setting `controller-only` on regardless of the configuration. The chart needs this, because it does not always own the
+    /// ConfigMap with the settings.
+    pub fn controller_only(self, has_no_speakers: bool) -> Self {
+        Self {
+            has_no_speakers,
+            ..self
+        }
+    }
+
+    /// Whether something other than the speakers makes the IPs reachable, so that a pool needs no advertisement.
+    pub fn is_controller_only(&self) -> bool {
+        self.has_no_speakers
+            || self
+                .config()
+                .is_some_and(|config| config.settings.is_controller_only)
     }
 
     pub fn apply(&mut self, change: Change) {
@@ -244,6 +264,7 @@ impl Controller {
             pools: self.allocator.usage().collect(),
             config_loaded: self.config.loaded(),
             config_stale: self.config.error().is_some(),
+            is_controller_only: self.is_controller_only(),
             updates: self.updates,
             update_errors: self.config.errors,
         }

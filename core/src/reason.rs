@@ -24,6 +24,7 @@ use crate::view::{KubernetesEvent, ObjectKey, ObjectReference};
 mod allocation;
 mod annotations;
 mod announcement;
+mod api_server;
 mod bgp;
 pub mod causes;
 mod code;
@@ -37,6 +38,7 @@ mod status;
 pub use self::allocation::*;
 pub use self::annotations::*;
 pub use self::announcement::*;
+pub use self::api_server::*;
 pub use self::bgp::*;
 pub use self::code::Code;
 pub use self::configuration::*;
@@ -87,6 +89,7 @@ pub struct Classification {
     code: Code,
     severity: Severity,
     event: &'static str,
+    records_event: bool,
     delay: Duration,
     needs_confirmation: bool,
     /// The least time before another cause is reported, if that differs from `delay`.
@@ -113,6 +116,7 @@ impl Classification {
             code,
             severity: Severity::Error,
             event,
+            records_event: true,
             delay: Duration::ZERO,
             needs_confirmation: false,
             change_delay: None,
@@ -124,6 +128,14 @@ impl Classification {
         Self {
             severity: Severity::Warning,
             ..Self::error(code, event)
+        }
+    }
+
+    /// An error that is only logged, counted in the metrics and served to the commands.
+    const fn error_without_event(code: Code) -> Self {
+        Self {
+            records_event: false,
+            ..Self::error(code, code.as_str())
         }
     }
 

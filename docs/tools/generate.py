@@ -215,7 +215,7 @@ PROBLEM_SECTIONS = {
     ),
 }
 PROBLEM_SOURCES = ("core/src/reason.rs", "core/src/reason/**/*.rs", "src/commands/**/*.rs")
-PROBLEM_CODE = r'(?:Classification|Description)::(error|warning)\(\s*"([\w-]+)"'
+PROBLEM_CODE = r'(?:Classification|Description)::(error|warning)(?:_without_event)?\(\s*"([\w-]+)"'
 
 
 class ManualEntry(NamedTuple):

@@ -301,7 +301,7 @@ fn excuse_errors(group: &Group, report: &mut Report<'_>) {
         let Some(mut cause) = causes.explain(problem.file, problem.diagnostic.clone()) else {
             return false;
         };
-        if cause.code == "unknown-secret" && group.input.is_folder {
+        if cause.code == Diagnostic::UNKNOWN_SECRET && group.input.is_folder {
             // Repositories rarely contain plain Secrets. The error has aborted the check of that peer.
             cause.code = NOT_CHECKED;
         }

@@ -183,6 +183,10 @@ pub async fn drain(
         names(&cannot)
     );
     let speaker = cluster.components.speaker_on(node)?;
+    anyhow::ensure!(
+        speaker.api_server_problem().is_none(),
+        "the speaker on {node} cannot reach the API server, so it would not see the drain: restore that connection, or shut the node down"
+    );
     let before = announced(speaker);
     observer.set_drained(node, true).await?;
     let mut left = before.clone();

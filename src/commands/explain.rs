@@ -24,6 +24,9 @@ pub use output::Explanation;
 /// Speakers ignore the routes that they receive, and routers do not send them all.
 pub(crate) const BGP_CONFLICTS: &str = "whether another cluster or device advertises the same IPs, because conflicts are not detected with BGP: compare the router's next hops for an IP with the nodes that announce it";
 
+/// What the commands cannot check with the setting `controller-only`.
+pub(crate) const EXTERNAL_ROUTING: &str = "whether clients reach the IPs: FerroLB only assigns them (controller-only), and your CNI plugin or a static route has to deliver the traffic";
+
 /// # Errors
 /// There is no connection or no such Service, or the output is closed.
 pub fn run(args: &Args, out: &mut dyn Write) -> anyhow::Result<bool> {
@@ -85,6 +88,8 @@ pub fn explain<'a>(
         ("Node", Some(Code::BgpSessionDown | Code::BfdSessionDown)) => {
             uses_bgp && !is_other_peer(finding)
         }
+        // The snapshot has these only if they concern the Service.
+        ("Node", Some(Code::NoApiServer | Code::NodeNotReady)) => true,
         ("Node", _) => uses_layer2,
         // A pending Service may request a pool of the configuration that is ignored.
         (_, Some(Code::ConfigIgnored)) => service.ingress.is_empty(),
@@ -112,6 +117,14 @@ pub fn explain<'a>(
         moves: &details.moves,
         announcers: announcers.collect(),
         knows_announcers: components.knows_announcers(),
+        hidden_speakers: components
+            .speakers()
+            .filter(|speaker| speaker.is_hidden())
+            .map(|speaker| &*speaker.pod.node)
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .collect(),
+        is_controller_only: assignments.controller.is_controller_only(),
     })
 }
 

@@ -18,6 +18,8 @@ use crate::kubernetes::{DaemonSet, Observer};
 mod architectures;
 mod first_installation;
 mod kernels;
+mod namespace;
+mod newer_fields;
 mod nodes;
 
 pub use first_installation::FirstInstallation;
@@ -71,30 +73,36 @@ impl Preflight {
             permissions::missing_permissions(observer, components, &assignments.controller).await?,
         );
         problems.extend(possible_competitors(&daemon_sets));
-        let daemon_set = daemon_sets.iter().find(|daemon_set| {
-            daemon_set.has_speaker && daemon_set.reference.key.namespace() == observer.namespace
-        });
-        problems.extend(daemon_set.and_then(|speakers| reapplied_manifest(components, speakers)));
-        let speakers = components
-            .speakers()
-            .map(|speaker| &*speaker.pod.node)
+        let pods = components
+            .iter()
+            .map(|component| &*component.pod.name)
             .collect();
-        let architecture = daemon_set.and_then(|speakers| speakers.architecture.as_deref());
-        let (mut outlook, of_nodes) = nodes::outlook(observer, &speakers, architecture).await?;
-        problems.extend(of_nodes);
-        let (handover, rejection) =
-            handover::handover_outlook(observer, components, assignments.config()).await?;
-        outlook.push_str(&handover);
-        match slow_failover(observer, components, assignments.config()).await? {
-            Some(_) if !has_admission_policies(&kubernetes) => writeln!(
+        problems.extend(namespace::other_applications(observer, &pods).await?);
+        problems.extend(newer_fields::findings(observer).await);
+        let (outlook, of_nodes) = if assignments.controller.is_controller_only()
+            && components.speakers().next().is_none()
+        {
+            let (mut outlook, of_nodes) = nodes::controller_outlook(observer).await?;
+            writeln!(
                 outlook,
-                "dead nodes      their pods get connections for 40 s or more, as with MetalLB. From Kubernetes 1.{ADMISSION_POLICIES_SINCE} on, \
-                 manifests/dead-nodes.yaml prevents that; for earlier releases, see {MANUAL}/security.md#permission-to-mark-pods"
-            )?,
-            finding => problems.extend(finding),
-        }
-        problems.extend(installation::pod_security(observer).await?);
-        problems.extend(rejection);
+                "speakers        none, so your CNI plugin or a static route has to deliver the traffic. To keep it that way, install FerroLB with \
+                 the Helm value `speaker.enabled: false`, or with the setting `controller-only: true` and without the DaemonSet: {MANUAL}/install.md#without-speakers"
+            )?;
+            (outlook, of_nodes)
+        } else {
+            let daemon_set = daemon_sets
+                .iter()
+                .find(|daemon_set| daemon_set.has_speakers_in(&observer.namespace));
+            speaker_outlook(
+                observer,
+                components,
+                assignments.config(),
+                daemon_set,
+                &kubernetes,
+            )
+            .await?
+        };
+        problems.extend(of_nodes);
         cluster.findings.extend(problems);
         Ok(Self {
             cluster,
@@ -140,6 +148,38 @@ impl Preflight {
         }
         Ok(is_ready)
     }
+}
+
+/// The lines and findings about the speakers: their nodes, connection handover and failover.
+async fn speaker_outlook(
+    observer: &Observer,
+    components: &Components,
+    config: Option<&Config>,
+    daemon_set: Option<&DaemonSet>,
+    kubernetes: &str,
+) -> anyhow::Result<(String, Vec<Finding>)> {
+    let mut problems = Vec::new();
+    problems.extend(daemon_set.and_then(|speakers| reapplied_manifest(components, speakers)));
+    let speakers = components
+        .speakers()
+        .map(|speaker| &*speaker.pod.node)
+        .collect();
+    let architecture = daemon_set.and_then(|speakers| speakers.architecture.as_deref());
+    let (mut outlook, of_nodes) = nodes::outlook(observer, &speakers, architecture).await?;
+    problems.extend(of_nodes);
+    let (handover, rejection) = handover::handover_outlook(observer, components, config).await?;
+    outlook.push_str(&handover);
+    match slow_failover(observer, components, config).await? {
+        Some(_) if !has_admission_policies(kubernetes) => writeln!(
+            outlook,
+            "dead nodes      their pods get connections for 40 s or more, as with MetalLB. From Kubernetes 1.{ADMISSION_POLICIES_SINCE} on, \
+             manifests/dead-nodes.yaml prevents that; for earlier releases, see {MANUAL}/security.md#permission-to-mark-pods"
+        )?,
+        finding => problems.extend(finding),
+    }
+    problems.extend(installation::pod_security(observer).await?);
+    problems.extend(rejection);
+    Ok((outlook, problems))
 }
 
 /// `version` is that of Kubernetes, such as `1.29.15+k3s1`.

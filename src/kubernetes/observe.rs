@@ -34,6 +34,7 @@ use crate::cluster::Change;
 use crate::http::client as http_client;
 
 mod daemon_set;
+mod discovery;
 mod dry_run;
 mod pod;
 
@@ -94,50 +95,6 @@ impl Observer {
         }
     }
 
-    /// Switches to the load balancer's namespace, unless the load balancer runs in the current one.
-    ///
-    /// Returns false if the cluster is known to have no speakers at all.
-    ///
-    /// # Errors
-    /// There are several load balancers, or RBAC forbids the search.
-    pub async fn find_load_balancer(&mut self) -> anyhow::Result<bool> {
-        let all = self.daemon_sets().await;
-        let found: BTreeSet<&str> = all
-            .iter()
-            .flatten()
-            .filter(|daemon_set| daemon_set.has_speaker)
-            .map(|daemon_set| daemon_set.reference.key.namespace())
-            .collect();
-        let is_here = match &all {
-            Ok(_) => found.contains(&*self.namespace),
-            // The speakers' ServiceAccount may list only the pods of its own namespace.
-            Err(_) => (self.pods().await).is_ok_and(|pods| pods.iter().any(|pod| pod.is_speaker)),
-        };
-        if is_here {
-            return Ok(true);
-        }
-        let may_exist = all.is_err() || !found.is_empty();
-        let mut namespaces = found.iter();
-        self.namespace = match (namespaces.next(), namespaces.next()) {
-            (Some(namespace), None) => (*namespace).to_owned(),
-            (Some(_), Some(_)) if !found.contains(DEFAULT_NAMESPACE) => {
-                let names: Vec<&str> = found.iter().copied().collect();
-                let names = names.join(", ");
-                anyhow::bail!("found several load balancers, choose one with -n: {names}")
-            }
-            _ => DEFAULT_NAMESPACE.to_owned(),
-        };
-        if let Err(error) = all
-            && self.pods().await?.is_empty()
-        {
-            anyhow::bail!(
-                "found no FerroLB or MetalLB in {DEFAULT_NAMESPACE}: name its namespace with -n, because this account cannot look for it: {}",
-                error.root_cause()
-            );
-        }
-        Ok(may_exist)
-    }
-
     async fn text(&self, path: &str) -> anyhow::Result<String> {
         let request = Request::get(path).body(Vec::new())?;
         let answer = self.server.client.request_text(request).await;
@@ -189,15 +146,19 @@ impl Observer {
         Ok(pods.iter().filter_map(Pod::read).collect())
     }
 
-    /// The error that the log of a pod ends with, if the account may read it.
+    /// The last error in the log of a pod, if the account may read it.
     pub async fn last_error(&self, pod: &Pod) -> Option<LoggedError> {
         let (namespace, name, container) = (&pod.namespace, &pod.name, &pod.container);
         let path = format!("/api/v1/namespaces/{namespace}/pods/{name}/log");
         let path = format!("{path}?container={container}&tailLines=10");
         let log = timeout(PAGE_TIMEOUT, self.text(&path)).await.ok()?.ok()?;
         let lines = log.lines().flat_map(serde_json::from_str::<Value>);
-        let mut lines = lines.rev().take_while(|line| line["event"] != "connected");
-        let line = lines.find(|line| line["level"] == "error")?;
+        let line = lines
+            .rev()
+            .take_while(|line| line["event"] != "connected")
+            .filter(|line| line["level"] == "error")
+            // An outage of the API server is logged only once, and causes the errors that follow.
+            .min_by_key(|line| line["op"] != "apiRequest")?;
         let (what, why) = (line["msg"].as_str()?, line["error"].as_str()?);
         Some(LoggedError {
             text: format!("{what}: {why}"),
@@ -210,7 +171,13 @@ impl Observer {
     pub async fn daemon_sets(&self) -> anyhow::Result<Vec<DaemonSet>> {
         let all = self.list("/apis/apps/v1/daemonsets").await;
         let all = all.context("cannot list the DaemonSets")?;
-        Ok(all.iter().map(DaemonSet::read).collect())
+        let mut is_k3s = false;
+        if all.iter().any(daemon_set::has_servicelb_labels) {
+            // RKE2 has the same ServiceLB.
+            let version = self.version().await.unwrap_or_default();
+            is_k3s = version.contains("k3s") || version.contains("rke2");
+        }
+        Ok(all.iter().map(|one| DaemonSet::read(one, is_k3s)).collect())
     }
 
     /// Whether RBAC allows a ServiceAccount of the load balancer an operation in this namespace, or with `None` in all namespaces.

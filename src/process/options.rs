@@ -41,6 +41,8 @@ pub struct Controller {
     pub memberlist_secret: Option<String>,
     /// The controller's Deployment, which owns that Secret.
     pub deployment: Option<String>,
+    /// Whether the installation has no speakers on purpose.
+    pub is_controller_only: bool,
 }
 
 #[derive(Debug, Clone)]

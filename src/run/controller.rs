@@ -336,6 +336,7 @@ pub async fn run(
     tasks.spawn(cluster.clone().keep_conflict_records());
     let controller = Controller::new(classes.clone())
         .of_namespace(&options.common.namespace)
+        .controller_only(options.is_controller_only)
         .with_probes(speaker_deadline.map(Instant::into_std));
     let role = cluster.role();
     drive(controller, changes, cluster, role, context).await;

@@ -90,6 +90,9 @@ pub fn controller_flags(program: &str, env: Environment<'_>) -> FlagSet {
             .usage("name of the memberlist Secret to create"),
         text("deployment", from("METALLB_DEPLOYMENT"))
             .usage("name of the controller's Deployment, which owns the memberlist Secret"),
+        switch("controller-only").usage(
+            "like the setting controller-only; the chart sets this if speaker.enabled is false",
+        ),
         text("webhook-mode", "disabled").usage("enabled or disabled, without effect"),
     ];
     flag_set(program, env, own)
@@ -179,6 +182,7 @@ pub fn controller_options(
         common: common_options(flags, namespace_file)?,
         memberlist_secret: optional(flags, "ml-secret-name"),
         deployment: optional(flags, "deployment"),
+        is_controller_only: flags.bool("controller-only"),
     })
 }
 

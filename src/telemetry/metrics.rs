@@ -281,6 +281,8 @@ impl Controller {
         samples! { out, &[],
             /// 1 if this controller can assign IPs: it is the leader, and reaches the API server.
             Gauge "ferrolb_controller_leader" => self.is_leader.load(Ordering::Relaxed);
+            /// 1 if the setting `controller-only` is on, so that no speakers are expected.
+            Gauge "ferrolb_controller_only" => stats.is_controller_only;
         }
         for pool in &stats.pools {
             let labels = [("pool", &*pool.name)];

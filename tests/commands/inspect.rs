@@ -15,10 +15,14 @@ use ferrolb_protocols::layer2::client::Outcome;
 use serde_json::{Value, json};
 
 mod command_line;
+mod controller_only;
 mod distributions;
 mod k3s;
 mod metallb;
+mod nodes;
+mod preflight;
 mod stalled;
+mod tenants;
 mod verdicts;
 
 const NAMESPACE: &str = "metallb-system";
@@ -292,6 +296,8 @@ impl Cluster {
             Some("namespaces") => "Namespace",
             Some("leases") => "Lease",
             Some("events") => "Event",
+            Some("ipaddresspools") if self.has_crds() => "IPAddressPool",
+            Some("bgpadvertisements") if self.has_crds() => "BGPAdvertisement",
             Some("ingresses") => "Ingress",
             Some("networkpolicies") => "NetworkPolicy",
             Some("validatingwebhookconfigurations") => "ValidatingWebhookConfiguration",
@@ -329,6 +335,10 @@ impl Cluster {
         let items: Vec<&Value> = objects.filter(|object| is_selected(object)).collect();
         let list = json!({"kind": format!("{kind}List"), "metadata": {"resourceVersion": "1"}, "items": items});
         (200, list.to_string())
+    }
+
+    fn has_crds(&self) -> bool {
+        self.api_groups.contains(&"metallb.io")
     }
 
     /// Runs `ferrolb` with the credentials of an administrator, whose context names a namespace.
@@ -388,6 +398,7 @@ fn pod(namespace: &str, name: &str) -> Value {
         "spec": {
             "nodeName": "node-1",
             "serviceAccountName": name,
+            "hostNetwork": name == "speaker",
             "containers": [{"name": name, "image": "ferrolb:v0.1.0", "args": ["--config=config"], "env": memberlist}],
         },
         "status": {"podIP": "192.0.2.100", "conditions": [{"type": "Ready", "status": "True"}]},

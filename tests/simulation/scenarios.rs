@@ -1,5 +1,6 @@
 //! The tests that use the [model](crate::model): random histories, and scenarios by topic.
 
+mod api_outage;
 mod classes;
 mod configuration;
 mod dead_nodes;

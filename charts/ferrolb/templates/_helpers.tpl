@@ -130,6 +130,9 @@ args:
 - --watch-services-without-class
 {{- end }}
 {{- end }}
+{{- if not $root.Values.speaker.enabled }}
+- --controller-only
+{{- end }}
 {{- if $values.ignoreExcludeLB }}
 - --ignore-exclude-lb
 {{- end }}

@@ -181,7 +181,7 @@ spec:
     {{- end }}
     {{- if and $hasMonitor $.Values.speaker.enabled (.noSpeaker).enabled }}
     - alert: FerroLBNoSpeaker
-      expr: {{ printf "absent(up{%s} == 1)" $speakers | quote }}
+      expr: {{ printf "absent(up{%s} == 1) unless on () ferrolb_controller_only{%s} == 1" $speakers $controllers | quote }}
       for: 2m
       labels: {{ toJson .noSpeaker.labels }}
       {{- include "ferrolb.alertTexts" (list "No speaker is up" "no speaker can be scraped, so load balancer IPs may be unreachable, see ferrolb status") | nindent 6 }}

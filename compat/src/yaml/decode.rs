@@ -127,7 +127,7 @@ impl<'d> Decoder<'d> {
                 if format == Format::ConfigMap || !decoder.is_default(value) {
                     let message = format!("unknown field {:?}", first_word(name));
                     let help = suggest(name, &names);
-                    decoder.error("unknown-field", key, &message, help.as_deref());
+                    decoder.error(Diagnostic::UNKNOWN_FIELD, key, &message, help.as_deref());
                 }
                 return;
             };
@@ -216,7 +216,7 @@ impl<'d> Decoder<'d> {
             _ => "a list".to_owned(),
         };
         let message = format!("expected {expected}, found {found}");
-        self.error("wrong-type", id, &message, help);
+        self.error(Diagnostic::WRONG_TYPE, id, &message, help);
     }
 
     /// Reports a scalar that is neither a boolean nor a number, as `expected`.
@@ -255,7 +255,12 @@ impl Decode for String {
             {
                 // Kubernetes rejects such a value. The message omits the value, because it can be a password.
                 let message = "expected text, found a number or a boolean";
-                decoder.error("wrong-type", id, message, Some("write it in quotes"));
+                decoder.error(
+                    Diagnostic::WRONG_TYPE,
+                    id,
+                    message,
+                    Some("write it in quotes"),
+                );
             }
             Some((_, text)) => text.clone_into(self),
             None => {

@@ -42,6 +42,13 @@ pub struct Diagnostic {
 }
 
 impl Diagnostic {
+    // The codes that other modules compare with.
+    pub const DUPLICATE_RESOURCE: &str = "duplicate-resource";
+    pub const SYNTAX: &str = "syntax";
+    pub const UNKNOWN_FIELD: &str = "unknown-field";
+    pub const UNKNOWN_SECRET: &str = "unknown-secret";
+    pub const WRONG_TYPE: &str = "wrong-type";
+
     pub fn new(
         code: &'static str,
         path: impl Into<String>,

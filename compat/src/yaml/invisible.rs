@@ -55,7 +55,7 @@ pub fn in_line(content: &str, line: usize) -> Option<Diagnostic> {
         "replace it with an ordinary space"
     };
     let message = format!("found {name} (U+{:04X})", u32::from(c));
-    Some(Diagnostic::new("syntax", "", Position { line, column }, message).help(help))
+    Some(Diagnostic::new(Diagnostic::SYNTAX, "", Position { line, column }, message).help(help))
 }
 
 /// The error for the first key that starts or ends with an invisible character. A line that is indented with such characters is valid YAML,

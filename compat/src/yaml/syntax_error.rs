@@ -15,14 +15,15 @@ pub(super) fn syntax_error(text: &str, error: &ScanError) -> Diagnostic {
         && let Some(position) = tab_in_indentation(text, position)
     {
         let message = "found a tab in the indentation";
-        return Diagnostic::new("syntax", "", position, message).help("indent with spaces");
+        return Diagnostic::new(Diagnostic::SYNTAX, "", position, message)
+            .help("indent with spaces");
     }
     if let Some(column) = escaped(text.lines().nth(position.line.saturating_sub(1))) {
         let position = Position { column, ..position };
         let message = "found a backslash outside of quotes";
-        return Diagnostic::new("syntax", "", position, message).help("remove it");
+        return Diagnostic::new(Diagnostic::SYNTAX, "", position, message).help("remove it");
     }
-    let diagnostic = |message| Diagnostic::new("syntax", "", position, message);
+    let diagnostic = |message| Diagnostic::new(Diagnostic::SYNTAX, "", position, message);
     match error.kind() {
         ErrorKind::RecursionLimitExceeded => too_deep(position),
         ErrorKind::BlockSequenceEntryNotAllowed => {
@@ -130,7 +131,7 @@ fn missing_blank(text: &str, error: Position) -> Option<Diagnostic> {
     };
     let column = error.column;
     let message = format!("no blank after {before:?}");
-    Some(Diagnostic::new("syntax", "", Position { line, column }, message).help("add it"))
+    Some(Diagnostic::new(Diagnostic::SYNTAX, "", Position { line, column }, message).help("add it"))
 }
 
 /// Explains an error at the beginning of a line that is aligned with none of the lists and mappings that it could belong to.
@@ -184,5 +185,5 @@ fn wrong_indentation(text: &str, error: Position) -> Option<Diagnostic> {
     let position = Position { column, ..error };
     let message = format!("wrong indentation: {found} must {rule}");
     let help = "indent the fields of an object equally";
-    Some(Diagnostic::new("syntax", "", position, message).help(help))
+    Some(Diagnostic::new(Diagnostic::SYNTAX, "", position, message).help(help))
 }

@@ -205,7 +205,7 @@ impl Validation {
                 let first = first.unwrap_or_default().trim().split([':', ' ']).next();
                 let first = excerpt(first.unwrap_or_default());
                 let message = format!("wrong indentation: this line starts left of {first:?}");
-                let error = Diagnostic::new("syntax", "", position, message);
+                let error = Diagnostic::new(Diagnostic::SYNTAX, "", position, message);
                 self.errors
                     .push(error.help("start both in the same column"));
                 return None;

@@ -40,6 +40,8 @@ impl Defaults {
 pub struct Settings {
     /// Only for display: the other fields already have these defaults.
     pub defaults: Defaults,
+    /// Whether no speakers are needed, because the CNI plugin or a static route makes the IPs reachable.
+    pub is_controller_only: bool,
     pub bgp: BgpSettings,
     pub layer2: Layer2Settings,
     /// Whether to detect failed speakers faster than HashiCorp's memberlist does. `None`: only if a false alarm resets no connections.
@@ -62,6 +64,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             defaults: Defaults::default(),
+            is_controller_only: false,
             bgp: BgpSettings::default(),
             layer2: Layer2Settings::default(),
             fast_detection: None,

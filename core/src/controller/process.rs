@@ -116,7 +116,9 @@ impl Controller {
         let addresses = self.allocator.addresses(key).unwrap_or_default();
         let claimed = tracked.claimed_pool.as_ref();
         let is_misread = config.pools.iter().any(|pool| Some(&pool.name) == claimed);
-        found.extend(warnings::why_not_announced(config, pool, &service.labels));
+        if !self.is_controller_only() {
+            found.extend(warnings::why_not_announced(config, pool, &service.labels));
+        }
         found.extend(warnings::ignored_annotations(service, format, is_misread));
         found.extend(warnings::external_ip(config, service));
         found.extend(warnings::one_family(config, service, pool, addresses));

@@ -27,7 +27,8 @@ pub struct NoAdvertisement {
 /// Cause: no L2Advertisement or BGPAdvertisement selects the pool, or the advertisements that select the pool do not select the
 /// Service
 ///
-/// Fix: create an advertisement, or correct its `ipAddressPools` or `serviceSelectors`
+/// Fix: create an advertisement, or correct its `ipAddressPools` or `serviceSelectors`. Without speakers, [set
+/// `controller-only`](install.md#without-speakers)
 impl Describe for NoAdvertisement {
     fn classification(&self) -> Classification {
         Classification::error(Code::NoAdvertisement, ANNOUNCE_FAILED)

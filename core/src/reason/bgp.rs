@@ -27,7 +27,7 @@ pub struct NoBgpPeer(pub String);
 /// # Manual: `no-bgp-peer` (announcement)
 /// Cause: the pool is only announced by BGP, and there is no peer
 ///
-/// Fix: add a peer
+/// Fix: add a peer. Without speakers, [set `controller-only`](install.md#without-speakers)
 impl Describe for NoBgpPeer {
     fn classification(&self) -> Classification {
         Classification::error(Code::NoBgpPeer, ANNOUNCE_FAILED)

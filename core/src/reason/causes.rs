@@ -12,7 +12,20 @@ pub const FAILED_PROBES: [Code; 2] = [Code::NoAnswer, Code::NeverAnswered];
 
 /// The code of a cause, and those of its symptoms. A cause on another object than a Service explains the symptoms of every Service, and
 /// a symptom on such an object is explained by a cause on any Service.
-const SYMPTOMS: [(Code, &[Code]); 8] = [
+const SYMPTOMS: [(Code, &[Code]); 9] = [
+    // The speakers cannot reach each other, so each one announces every IP, and takes the other nodes for external devices.
+    (
+        Code::DuplicateNodeIp,
+        &[
+            Code::AddressConflict,
+            Code::AddressTaken,
+            Code::NeverAnswered,
+            Code::NoAnswer,
+            Code::NoGossip,
+            Code::NoPing,
+            Code::TwoAnnouncers,
+        ],
+    ),
     (Code::AddressConflict, &FAILED_PROBES),
     (Code::AddressOnHost, &FAILED_PROBES),
     (Code::AddressTaken, &FAILED_PROBES),

@@ -28,7 +28,8 @@ const ON_HOST: Classification = Classification::error(Code::AddressOnHost, "Addr
 const LATER_CONFLICT: Classification =
     Classification::error(Code::AddressConflict, CONFLICT).may_flap();
 
-const OPEN_GOSSIP_PORT: &str = "open port 7946 (TCP and UDP) between the nodes";
+/// Why speakers disagree about which of them announces an IP.
+const CHECK_SPEAKERS: &str = "check that the nodes have different IPs, that their speakers reach the API server, and that port 7946 (TCP and UDP) is open between them";
 
 const REQUEST_ANOTHER_IP: &str = "request another IP for the Service with spec.loadBalancerIP, and exclude this one from the address pools";
 
@@ -72,7 +73,9 @@ impl Describe for AddressTaken {
         match (self.result, self.owner) {
             (Taken::Replaced, _) => "exclude it from the address pools",
             (_, Reply::Vip(_) | Reply::Router(_)) => REQUEST_ANOTHER_IP,
-            _ => "remove the IP from that host, or request another IP for the Service with spec.loadBalancerIP",
+            // Speakers that have never reached each other take each other for external devices.
+(Taken::Kept, _) => "remove the IP from that host, or request another IP for the Service with spec.loadBalancerIP; if the host is one of the nodes, check that the nodes have different IPs, and that their speakers reach each other",
+_ => "remove the IP from that host, or request another IP for the Service with spec.loadBalancerIP",
         }.to_owned()
     }
 }
@@ -149,6 +152,13 @@ pub struct AddressConflict {
     pub interface: String,
 }
 
+impl AddressConflict {
+    /// Whether a message of this reason names this node as the other user of the IP.
+    pub fn is_about_node(message: &str, node: &str) -> bool {
+        message.contains(&format!("used by node {node} with"))
+    }
+}
+
 impl Describe for AddressConflict {
     fn classification(&self) -> Classification {
         LATER_CONFLICT
@@ -173,11 +183,11 @@ impl Describe for AddressConflict {
     fn advice(&self) -> String {
         match &self.node {
             Some(node) => format!(
-                "remove the IP from the interfaces of node {node}, and stop other load balancers there; if only its speaker announces the IP, {OPEN_GOSSIP_PORT}"
+                "remove the IP from the interfaces of node {node}, and stop other load balancers there; if only its speaker announces the IP, {CHECK_SPEAKERS}"
             ),
             // A node cannot be identified if its speaker was never a member and its Node lists no IP in this subnet.
             None => format!(
-                "remove the IP from that device, and keep the address pools outside of the DHCP range; if the device is another node, {OPEN_GOSSIP_PORT}"
+                "remove the IP from that device, and keep the address pools outside of the DHCP range; if the device is another node, {CHECK_SPEAKERS}"
             ),
         }
     }
@@ -213,7 +223,7 @@ impl Describe for SpeakersSplit {
 
     fn advice(&self) -> String {
         format!(
-            "after a network outage, this ends as soon as the speakers reach each other again; if it lasts, {OPEN_GOSSIP_PORT}"
+            "after a network outage, this ends as soon as the speakers reach each other again; if it lasts, {CHECK_SPEAKERS}"
         )
     }
 }

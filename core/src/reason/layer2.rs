@@ -330,7 +330,7 @@ impl Describe for NoAnswer {
         match self.why {
             Outcome::Refused => "check that all pods listen on the targetPort, and not only on localhost; `ferrolb explain` shows their ports",
             Outcome::NoConnection => "check network policies, the pod network, and kube-proxy, the firewall and IP forwarding of that node; `ferrolb explain` shows the policies",
-            _ => "check that port security in the switch or hypervisor lets that node use other IPs, and the interfaces of the L2Advertisement",
+            _ => "if that Node is Ready and its speaker reaches the API server, check that port security in the switch or hypervisor lets that node use other IPs, and the interfaces of the L2Advertisement",
         }.to_owned()
     }
 

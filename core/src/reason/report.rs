@@ -59,7 +59,9 @@ impl Reporter {
                     report_at: now + REPEAT,
                     is_reported: true,
                 };
-                events.push(event);
+                if reason.inner.classification().records_event {
+                    events.push(event);
+                }
             }
             entry.insert((record, problem.reason));
         }

@@ -66,6 +66,8 @@ pub enum Input {
     NodesListed(IpNet, BTreeMap<IpAddr, Name>),
     MissingInterfaces(BTreeSet<String>),
     Unrequested(BTreeSet<IpAddr>),
+    /// Whether the API server has responded to the last request. This only affects the problems that the speaker reports.
+    ApiServerReachable(bool),
     /// Whether this speaker's pod exists and is not being deleted, or the API server is down and cannot have deleted it.
     OwnPodStays(bool),
     Left,

@@ -40,6 +40,7 @@ pub(super) struct Reporting {
     pub(super) updates: u64,
     /// The IPs outside the node's subnets for which no device has sent ARP or NDP requests. One that does has an on-link route to the IP.
     pub(super) unrequested: BTreeSet<IpAddr>,
+    pub(super) lacks_api_server: bool,
     /// The addresses of the last [`Command::Routed`].
     routed: BTreeSet<IpAddr>,
     /// The addresses of the last [`Command::Elsewhere`].
@@ -180,6 +181,10 @@ impl Speaker {
         };
         if let Some(Inactive::Dropped(to)) = self.handover.why_inactive() {
             let reason = Reason::new(reason::HandoverDropped(to.clone()));
+            problems.push(about_node(self.announcer.node_name(), reason));
+        }
+        if self.reporting.lacks_api_server {
+            let reason = Reason::new(reason::NoApiServer);
             problems.push(about_node(self.announcer.node_name(), reason));
         }
         // Without fast detection, failover is slow anyway.

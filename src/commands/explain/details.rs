@@ -10,7 +10,7 @@ use ferrolb_core::text::{MAX_NAMES, counted};
 use ferrolb_core::view::Service;
 use ferrolb_protocols::bgp::PeerKey;
 
-use super::BGP_CONFLICTS;
+use super::{BGP_CONFLICTS, EXTERNAL_ROUTING};
 use crate::commands::shared::cluster::backends::Backends;
 use crate::commands::shared::cluster::probes::is_failed_probe;
 use crate::commands::shared::cluster::{
@@ -75,6 +75,9 @@ pub(super) fn lines(
     if !announcers.is_empty() && policy_rules.is_none() {
         let text = "whether replies to clients behind a router leave where their requests arrive: --client ADDRESS checks that";
         lines.add("not known", text.to_owned());
+    }
+    if snapshot.assignments.controller.is_controller_only() && !service.ingress.is_empty() {
+        lines.add("not known", EXTERNAL_ROUTING.to_owned());
     }
     if let Some(decision) = &details.decision {
         add_routers(&mut lines, decision, advertisers);

@@ -47,8 +47,14 @@ impl Args {
         let service = &self.service;
         let mut observer = self.cluster.connect().await?;
         let given = observer.namespace.clone();
-        observer.find_load_balancer().await?;
         let mut prefix = service.namespace();
+        // If the Service is in another namespace, -n can only mean that of the load balancer.
+        let selects_load_balancer = self.cluster.namespace.is_some()
+            && !["", &*given].contains(&prefix)
+            && !SERVICE_KINDS.contains(&prefix);
+        if !(selects_load_balancer && observer.has_load_balancer().await) {
+            observer.find_load_balancer().await?;
+        }
         if SERVICE_KINDS.contains(&prefix) {
             // A namespace can have such a name too. Its Service has precedence, unless -n selects another namespace.
             let path = format!("/api/v1/namespaces/{prefix}/services/{}", service.name());

@@ -23,6 +23,9 @@ pub struct Explanation<'a> {
     pub(super) announcers: Vec<(&'a str, Vec<Arc<str>>)>,
     pub(super) moves: &'a [MoveReport],
     pub(super) knows_announcers: bool,
+    /// The nodes whose speakers run, but cannot be asked what they announce.
+    pub(super) hidden_speakers: Vec<&'a str>,
+    pub(super) is_controller_only: bool,
 }
 
 impl Explanation<'_> {
@@ -45,9 +48,17 @@ impl Explanation<'_> {
                 let ips: Vec<&str> = same.iter().map(|(ip, _)| *ip).collect();
                 let verb = if ips.len() == 1 { "is" } else { "are" };
                 let state = match &same[0].1[..] {
+                    [] if self.is_controller_only => "assigned (controller-only)".to_owned(),
                     [] if self.knows_announcers => format!("not announced{yet}"),
                     [] => "possibly announced".to_owned(),
-                    nodes => format!("announced by {}", names(nodes)),
+                    nodes if self.hidden_speakers.is_empty() => {
+                        format!("announced by {}", names(nodes))
+                    }
+                    nodes => format!(
+                        "announced by {}, and possibly by {}",
+                        names(nodes),
+                        names(&self.hidden_speakers)
+                    ),
                 };
                 format!("{} {verb} {state}", ips.join(" and "))
             })

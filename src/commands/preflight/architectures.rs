@@ -16,7 +16,7 @@ const ARCHITECTURES: [&str; 3] = ["amd64", "arm64", "arm"];
 ///
 /// # Manual: `unsupported-architecture` (installation)
 /// Cause: `ferrolb preflight` found a node that would run FerroLB's pods, but has an architecture without [an
-/// image](requirements.md), such as `arm` or `s390x`
+/// image](requirements.md), such as `ppc64le` or `s390x`
 ///
 /// Fix: keep controller and speakers on other nodes, with a nodeSelector for `kubernetes.io/arch` or with a taint
 pub(super) fn outlook<'a>(

@@ -33,6 +33,25 @@ fn blocking_taint(node: &Value) -> Option<String> {
     })
 }
 
+async fn linux_nodes(observer: &Observer) -> anyhow::Result<Vec<Value>> {
+    let nodes = observer.list("/api/v1/nodes?resourceVersion=0").await;
+    let mut nodes = nodes.context("cannot list the nodes")?;
+    nodes.retain(|node| {
+        let os = node["metadata"]["labels"]["kubernetes.io/os"].as_str();
+        os.is_none_or(|os| os == "linux")
+    });
+    Ok(nodes)
+}
+
+/// Like [`outlook`], for an installation without speakers. The controller has the same tolerations, and needs nothing from the kernel.
+pub(super) async fn controller_outlook(
+    observer: &Observer,
+) -> anyhow::Result<(String, Vec<Finding>)> {
+    let nodes = linux_nodes(observer).await?;
+    let eligible = nodes.iter().filter(|node| blocking_taint(node).is_none());
+    Ok(architectures::outlook(eligible, None))
+}
+
 /// The lines and findings of `preflight` about architectures, kernels, and nodes that gain or lose a speaker. `current` are the nodes that
 /// have one now, and `architecture` is the one that their DaemonSet selects.
 pub(super) async fn outlook(
@@ -40,12 +59,8 @@ pub(super) async fn outlook(
     current: &BTreeSet<&str>,
     architecture: Option<&str>,
 ) -> anyhow::Result<(String, Vec<Finding>)> {
-    let nodes = observer.list("/api/v1/nodes?resourceVersion=0").await;
-    let nodes = nodes.context("cannot list the nodes")?;
-    let linux = nodes.iter().filter(|node| {
-        let os = node["metadata"]["labels"]["kubernetes.io/os"].as_str();
-        os.is_none_or(|os| os == "linux")
-    });
+    let nodes = linux_nodes(observer).await?;
+    let linux = nodes.iter();
     let (mut speakers, mut blocked) = (Vec::new(), Vec::new());
     for node in linux.clone() {
         let name = node["metadata"]["name"].as_str().unwrap_or_default();

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use ferrolb_core::controller::Controller;
 use ferrolb_core::view::{ObjectKey, ObjectReference};
 use futures::future::OptionFuture;
 use futures::{StreamExt as _, stream};
@@ -25,6 +26,7 @@ pub(crate) mod handover;
 pub(crate) mod installation;
 pub(crate) mod legacy;
 pub(crate) mod moves;
+mod nodes;
 pub mod options;
 pub(crate) mod other_load_balancers;
 pub(crate) mod permissions;
@@ -42,6 +44,7 @@ pub(crate) use component::Component;
 pub(crate) use components::Components;
 pub(crate) use finding::Finding;
 use legacy::Replay;
+use nodes::Nodes;
 use report::Report;
 use vip::Vips;
 
@@ -60,8 +63,9 @@ pub struct ClusterSnapshot {
     pub(crate) assignments: Assignments,
     /// The local replay of the speakers' decisions, or `None` if the speakers serve their own.
     pub(crate) replay: Option<Replay>,
-    /// Empty if this account may not list them.
-    pub(crate) daemon_sets: Vec<DaemonSet>,
+    nodes: Nodes,
+    /// `None` if this account may not list them.
+    daemon_sets: Option<Vec<DaemonSet>>,
     pub(crate) vips: Vips,
     /// The Service that `explain` is about. Other Services then have no findings.
     pub(crate) service: Option<ServiceDetails>,
@@ -106,6 +110,7 @@ impl ClusterSnapshot {
         let classes = classes::handled_by(controller);
         let has_config_flag =
             with_our_manifest || controller.is_some_and(|pod| pod.flag("config").is_some());
+        let has_controller_only_flag = controller.is_some_and(|pod| pod.is_on("controller-only"));
         let config_map = Pod::config_map_of(&pods).to_owned();
         let (changes, mut components, daemon_sets, vips, backends) = tokio::join!(
             observer.changes(&config_map, has_config_flag, &classes, only),
@@ -114,17 +119,31 @@ impl ClusterSnapshot {
             Vips::read(observer),
             OptionFuture::from(only.map(|key| Backends::read(observer, key)))
         );
-        let findings = degraded::remove_superseded_speakers(observer, &mut components);
-        let changes = assignments::with_format_in_use(&components, changes?);
-        let replay = (with_our_manifest || !components.speakers_serve_decisions())
+        let (changes, daemon_sets) = (changes?, daemon_sets.ok());
+        let nodes = Nodes::new(&changes);
+        let findings = nodes::examine(observer, &nodes, &mut components);
+        let changes = assignments::with_format_in_use(&components, changes);
+        let mut replay = (with_our_manifest || !components.speakers_serve_decisions())
             .then(|| Replay::new(&components, classes.clone(), &changes));
-        let assignments = Assignments::replay(&observer.namespace, classes, &components, changes);
+        let has_speakers = components.speakers().next().is_some();
+        // MetalLB has no setting that says whether its speakers are left out on purpose.
+        let stays_without_speakers = with_our_manifest
+            && !has_speakers
+            && lacks_speaker_daemon_set(daemon_sets.as_deref(), &observer.namespace);
+        let controller = Controller::new(classes.clone())
+            .of_namespace(&observer.namespace)
+            .controller_only(has_controller_only_flag || stays_without_speakers);
+        let assignments = Assignments::replay(controller, classes, &components, changes);
+        if assignments.controller.is_controller_only() && !has_speakers {
+            replay = None;
+        }
         legacy::correct_announcements(&mut components, &assignments, replay.as_ref());
         let mut snapshot = Self {
             components,
             assignments,
             replay,
-            daemon_sets: daemon_sets.unwrap_or_default(),
+            nodes,
+            daemon_sets,
             vips,
             service: None,
             findings,
@@ -157,7 +176,7 @@ impl ClusterSnapshot {
         for speaker in self
             .components
             .speakers()
-            .filter(|speaker| speaker.pod.is_ready)
+            .filter(|speaker| speaker.pod.is_ready && speaker.api_server_problem().is_none())
             .take(ATTEMPTS)
         {
             if let Ok(decision) = speaker.decision(observer, service).await {
@@ -189,6 +208,11 @@ impl ClusterSnapshot {
     pub(crate) fn report(&self) -> Report<'_> {
         Report::new(&self.findings, &self.assignments.services)
     }
+}
+
+/// Whether the namespace is known to have no DaemonSet of speakers.
+fn lacks_speaker_daemon_set(daemon_sets: Option<&[DaemonSet]>, namespace: &str) -> bool {
+    daemon_sets.is_some_and(|all| !all.iter().any(|one| one.has_speakers_in(namespace)))
 }
 
 /// Whether findings about an object are shown. With `only`, those about other Services are not.

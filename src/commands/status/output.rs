@@ -9,7 +9,7 @@ use ferrolb_core::text::counted;
 use ferrolb_core::view::ObjectKey;
 use serde_json::{Value, json};
 
-use crate::commands::explain::BGP_CONFLICTS;
+use crate::commands::explain::{BGP_CONFLICTS, EXTERNAL_ROUTING};
 use crate::commands::shared::cluster::report::{grouped, write_verdict};
 use crate::commands::shared::cluster::{
     Assignments, ClusterSnapshot, Component, Components, handover, names, reachability, stalled,
@@ -39,6 +39,8 @@ struct Summary {
     not_announced: usize,
     /// Services that have an IP but whose announcement is unknown, because the metrics of a speaker cannot be read.
     unknown: usize,
+    /// Services that have an IP which FerroLB is not meant to announce.
+    only_assigned: usize,
     /// Services that belong to other load balancers by their class.
     others: usize,
     /// Announced addresses that no speaker has probed yet.
@@ -59,10 +61,12 @@ fn summary(components: &Components, assignments: &Assignments) -> Summary {
         .collect();
     let is_refused = assignments.has_earlier_config || assignments.controller.refused().is_some();
     let silent = assigned.saturating_sub(announced.len());
-    let (not_announced, unknown) = if components.knows_announcers() {
-        (silent, 0)
+    let (not_announced, unknown, only_assigned) = if assignments.controller.is_controller_only() {
+        (0, 0, silent)
+    } else if components.knows_announcers() {
+        (silent, 0, 0)
     } else {
-        (0, silent)
+        (0, silent, 0)
     };
     let down = components.nodes_down();
     let is_running = |Component { pod, .. }: &Component| pod.is_ready && !down.contains(&*pod.node);
@@ -82,6 +86,7 @@ fn summary(components: &Components, assignments: &Assignments) -> Summary {
         pending: assignments.services.len() - assigned,
         not_announced,
         unknown,
+        only_assigned,
         others: assignments.others.len(),
         untried: reachability::untried(components, assignments.config()),
     }
@@ -147,9 +152,16 @@ fn pools(components: &Components, assignments: &Assignments) -> Vec<(String, i64
 }
 
 /// What the command cannot check, although it may break Services that look healthy.
-fn blind_spots(components: &Components) -> Vec<&'static str> {
+fn blind_spots(components: &Components, assignments: &Assignments) -> Vec<&'static str> {
     let uses_bgp = !components.announcers("bgp").is_empty();
-    uses_bgp.then_some(BGP_CONFLICTS).into_iter().collect()
+    let is_controller_only = assignments.controller.is_controller_only();
+    [
+        uses_bgp.then_some(BGP_CONFLICTS),
+        is_controller_only.then_some(EXTERNAL_ROUTING),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
 
 /// Writes the state. Returns whether there is no error.
@@ -164,12 +176,17 @@ pub fn write_status(
     let (components, assignments) = (&snapshot.components, &snapshot.assignments);
     let all = summary(components, assignments);
     let share = |(good, all): Share| format!("{good}/{all}");
+    let speakers = match all.speakers {
+        (_, 0) if assignments.controller.is_controller_only() => {
+            "no speakers (controller-only)".to_owned()
+        }
+        speakers => format!("speakers {}", share(speakers)),
+    };
     writeln!(
         out,
-        "{}, controller {}, speakers {}",
+        "{}, controller {}, {speakers}",
         all.program,
-        share(all.controllers),
-        share(all.speakers)
+        share(all.controllers)
     )?;
     writeln!(out, "configuration   {}", all.configuration)?;
     if defaults(assignments) == Defaults::Metallb {
@@ -191,6 +208,7 @@ pub fn write_status(
     snapshot.vips.write_summary(out)?;
     let services = [
         (all.announced, "announced"),
+        (all.only_assigned, "assigned"),
         (all.unknown, "possibly announced"),
         (all.pending, "without an address"),
         (all.not_announced, "not announced"),
@@ -219,7 +237,7 @@ pub fn write_status(
         writeln!(out, "drained         {}", names(&drained))?;
     }
     handover::write_handover(components, out)?;
-    for text in blind_spots(components) {
+    for text in blind_spots(components, assignments) {
         writeln!(out, "not known       {text}")?;
     }
     let report = snapshot.report();
@@ -290,12 +308,13 @@ pub fn status_json(snapshot: &ClusterSnapshot) -> Value {
         "controllers": share(all.controllers),
         "speakers": share(all.speakers),
         "configuration": all.configuration,
+        "controllerOnly": assignments.controller.is_controller_only(),
         "defaults": defaults(assignments).as_str(),
         "pools": all.pools.iter().map(|(name, used, total)| json!({"name": name, "used": used, "total": total})).collect::<Vec<_>>(),
         "bgpSessions": share(all.sessions),
-        "services": {"announced": all.announced, "pending": all.pending, "notAnnounced": all.not_announced, "unknown": all.unknown, "otherClass": all.others},
+        "services": {"announced": all.announced, "pending": all.pending, "notAnnounced": all.not_announced, "unknown": all.unknown, "onlyAssigned": all.only_assigned, "otherClass": all.others},
         "untriedAddresses": all.untried,
-        "notKnown": blind_spots(components),
+        "notKnown": blind_spots(components, assignments),
         "handover": handover::handover_json(components),
         "apiServerAddresses": snapshot.vips.summary_json(),
         "problems": problems.iter().map(|(finding, objects)| finding.to_json(objects)).collect::<Vec<_>>(),

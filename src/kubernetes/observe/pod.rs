@@ -84,6 +84,12 @@ impl Pod {
         })
     }
 
+    /// Whether a boolean flag is set.
+    pub fn is_on(&self, flag: &str) -> bool {
+        self.flag(flag)
+            .is_some_and(|value| !["0", "f", "false"].contains(&&*value.to_lowercase()))
+    }
+
     /// Whether an option has a value, from its flag or else from its environment variable.
     fn has_option(&self, flag: &str, variable: &str) -> bool {
         match self.flag(flag) {

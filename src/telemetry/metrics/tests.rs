@@ -29,6 +29,7 @@ fn lines<const N: usize>(lines: [&str; N]) -> BTreeSet<String> {
 fn controller_metrics_match_0_12() {
     let metrics = Controller::default();
     metrics.publish(controller::Stats {
+        is_controller_only: false,
         pools: [("default", 11, 2), ("a\"b\\\n", i64::MAX, 0)]
             .map(|(name, capacity, in_use)| PoolUsage {
                 name: name.to_owned(),
@@ -48,6 +49,7 @@ fn controller_metrics_match_0_12() {
         samples(move |out| metrics.collect(out)),
         lines([
             "ferrolb_controller_leader 0",
+            "ferrolb_controller_only 0",
             r#"ferrolb_status_writes_total{outcome="conflict"} 1"#,
             r#"ferrolb_status_writes_total{outcome="rejected"} 0"#,
             r#"ferrolb_status_writes_total{outcome="unavailable"} 0"#,

@@ -288,6 +288,26 @@ fn release_with_a_class_can_also_handle_services_without_one() {
     }
 }
 
+#[test]
+#[ignore = "needs helm: tests/run release"]
+fn controller_knows_that_the_release_has_no_speakers() {
+    for has_speakers in [false, true] {
+        // The chart cannot write settings into this ConfigMap.
+        let values = format!("--set=existingConfigMap=config,speaker.enabled={has_speakers}");
+        let objects = template(&[&values]).unwrap();
+        let pod = &objects["Deployment metallb-controller"]["spec"]["template"]["spec"];
+        let args = pod["containers"][0]["args"].as_array().unwrap();
+        assert_eq!(
+            args.iter().any(|arg| arg == "--controller-only"),
+            !has_speakers
+        );
+        assert_eq!(
+            objects.contains_key("DaemonSet metallb-speaker"),
+            has_speakers
+        );
+    }
+}
+
 /// Values that MetalLB's charts after 0.12.1 have, as their users set them.
 const NEW_VALUES: &str = "
 loadBalancerClass: example.com/lb

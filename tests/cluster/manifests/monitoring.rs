@@ -126,6 +126,27 @@ fn alert_names_the_problem_when_it_lasts() {
     promtool(&["test", "rules", "test.yaml"], &files);
 }
 
+#[test]
+#[ignore = "needs promtool: run by tests/run release"]
+fn missing_speakers_are_no_alert_with_controller_only() {
+    let alert = json!([{
+        "exp_labels": {"severity": "critical"},
+        "exp_annotations": annotations("No speaker is up", "no speaker can be scraped, so load balancer IPs may be unreachable, see ferrolb status"),
+    }]);
+    let tests = [("0x10", alert), ("1x10", json!([]))].map(|(values, expected)| {
+        let series = r#"ferrolb_controller_only{job="metallb-system/metallb-controller"}"#;
+        json!({
+            "interval": "1m",
+            "input_series": [{"series": series, "values": values}],
+            "alert_rule_test": [{"eval_time": "6m", "alertname": "FerroLBNoSpeaker", "exp_alerts": expected}],
+        })
+    });
+    let test = json!({"rule_files": ["alerts.yaml"], "tests": tests});
+    let alerts = alerts(&file("prometheus-operator.yaml"));
+    let files = [("alerts.yaml", &alerts), ("test.yaml", &test)];
+    promtool(&["test", "rules", "test.yaml"], &files);
+}
+
 /// Each of two controllers exports the pools, but only the leader knows which addresses are in use. All addresses of `excluded` are.
 fn reports_only_the_full_pool(alerts: &Value, excluded: Option<&str>) {
     let mut series = Vec::new();

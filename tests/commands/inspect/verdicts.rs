@@ -369,6 +369,7 @@ fn speaker_of_a_renamed_node_is_not_a_second_announcer() {
         cluster.serve("default/web", Some("192.0.2.1"));
         cluster.metrics = silent;
         // node-3 is the former name of node-2.
+        cluster.add(&nodes::node("node-3", "Unknown", "192.0.2.100"));
         for pod in ["speaker-2", "speaker-3"] {
             cluster.report(pod, "ferrolb_build_info{version=\"0.1.0\"} 1");
             cluster.report(pod, metric);

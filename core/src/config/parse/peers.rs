@@ -13,6 +13,7 @@ use ferrolb_compat::yaml::decode::{Field, first_word};
 use super::rules::{Result, Rules, defined};
 use super::settings::check_interface;
 use super::{Scope, selectors};
+use crate::config::error::Diagnostic;
 use crate::config::{Peer, Selector};
 
 /// RFC 4271 §10 suggests 90 seconds.
@@ -147,7 +148,7 @@ impl Rules<'_> {
             None => {
                 let message = format!("unknown Secret {:?}", first_word(name));
                 Err(place
-                    .error("unknown-secret", secret.node, message)
+                    .error(Diagnostic::UNKNOWN_SECRET, secret.node, message)
                     .help("it must be of type kubernetes.io/basic-auth, in the same namespace"))
             }
         }

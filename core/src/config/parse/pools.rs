@@ -15,6 +15,7 @@ use super::{Scope, selectors, valid};
 use crate::config::error::Diagnostic;
 use crate::config::sources::DELETED;
 use crate::config::{BgpAdvertisement, L2Advertisement, Pool, ServiceAllocation};
+use crate::reason::Code;
 
 impl Rules<'_> {
     /// Adds a pool, with its advertisements if they are a part of it.
@@ -44,7 +45,7 @@ impl Rules<'_> {
                 _ => protocol.node,
             };
             let message = "an IPAddressPool has neither a protocol nor advertisements";
-            let error = place.error("unknown-field", node, message);
+            let error = place.error(Diagnostic::UNKNOWN_FIELD, node, message);
             return Err(error.help("create an L2Advertisement or a BGPAdvertisement"));
         }
         let bgp_advertisements = match &*protocol.value {
@@ -139,7 +140,7 @@ impl Rules<'_> {
                 let message = format!(
                     "{text} has host bits set, using the whole network {network}, from {first} to {last}"
                 );
-                let warning = place.error("host-bits", entry.node, message);
+                let warning = place.error(Code::HostBits.as_str(), entry.node, message);
                 self.warnings
                     .push(warning.help("write a range to use only some of its addresses"));
             }

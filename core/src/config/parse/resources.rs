@@ -16,9 +16,13 @@ use super::settings::interface_pattern;
 use super::{Scope, Validation, selectors, valid};
 use crate::config::error::Diagnostic;
 use crate::config::{self, InvalidPeer, Selector};
+use crate::reason::Code;
 use crate::view::{Labels, RESOURCE_KINDS};
 
-const SELECTS_NOTHING: &str = "selects-nothing";
+const SELECTS_NOTHING: &str = Code::SelectsNothing.as_str();
+
+/// The advice for an unknown field that resembles no known one.
+const NEWER_FIELD: &str = "the field may come from a newer MetalLB: remove it, or use a release of FerroLB that supports it";
 
 /// The resources of each kind, in the order of the manifests.
 #[derive(Default)]
@@ -264,7 +268,11 @@ impl<'d> Resources<'d> {
             }
             if !known.insert((kind, name)) {
                 let message = format!("duplicate definition of {kind} {name:?}");
-                refuse("duplicate-resource", &["metadata", "name"], message);
+                refuse(
+                    Diagnostic::DUPLICATE_RESOURCE,
+                    &["metadata", "name"],
+                    message,
+                );
                 continue;
             }
             let key = &["metadata", "namespace"];
@@ -328,6 +336,9 @@ impl Validation {
         };
         for error in self.errors.iter_mut().skip(errors) {
             place.locate(error);
+            if error.code == Diagnostic::UNKNOWN_FIELD && error.help.is_none() {
+                error.help = Some(NEWER_FIELD.to_owned());
+            }
         }
         all.extend(spec.map(|spec| Resource { place, name, spec }));
     }

@@ -27,8 +27,6 @@ mod paths;
 #[cfg(test)]
 mod tests;
 
-const UNKNOWN: &str = "unknown-field";
-
 /// RFC 4724 §3: the Restart Time has 12 bits, in seconds.
 const GRACEFUL_RESTART_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(4095);
@@ -52,6 +50,10 @@ record! {
         /// Whose behaviour applies where no setting says otherwise. `metallb` turns FerroLB's additions off, except conflict detection.
         /// Value: `ferrolb` or `metallb`. Default: `ferrolb`.
         "defaults" => defaults: String,
+        /// Whether FerroLB only assigns IPs, because the CNI plugin or a static route delivers the traffic. Missing speakers and
+        /// advertisements are then no problem.
+        /// Value: boolean. Default: `false`, or `true` with the Helm value `speaker.enabled: false`.
+        "controller-only" => controller_only: bool,
         "bgp" => bgp: BgpSection,
         "layer2" => layer2: Layer2Section,
         "gossip" => gossip: GossipSection,
@@ -300,6 +302,7 @@ pub(super) fn parse(
     let fast_detection = raw.gossip.value.fast_detection.value;
     Settings {
         defaults,
+        is_controller_only: raw.controller_only.value,
         bgp,
         layer2: Layer2Settings {
             interfaces,
@@ -323,7 +326,7 @@ pub(super) fn parse(
             .unwrap_or(true),
         remember_released: raw.assignment.value.remember_released.value,
         unknown: (validation.warnings.iter())
-            .filter(|warning| warning.code == UNKNOWN)
+            .filter(|warning| warning.code == Diagnostic::UNKNOWN_FIELD)
             .map(|warning| excerpt(&warning.path))
             .collect(),
     }
@@ -339,7 +342,7 @@ fn read(root: NodeRef<'_>, validation: &mut Validation) -> Option<SettingsFile> 
     } = decode::<SettingsFile>(root, root.id, Format::ConfigMap);
     let mut is_valid = omitted == 0;
     for mut error in errors {
-        if error.code == UNKNOWN && error.help.is_none() {
+        if error.code == Diagnostic::UNKNOWN_FIELD && error.help.is_none() {
             error.help = match quoted_key(&error.path) {
                 Some((parent, key)) => suggest_for_path(parent, key),
                 None => suggest(error.path.rsplit('.').next().unwrap_or_default()),

@@ -674,3 +674,16 @@ fn names_the_advertisements_of_a_shared_ip_if_they_select_different_nodes() {
         assert_eq!(fixture.controller.problems().count(), 0);
     }
 }
+
+#[test]
+fn pool_needs_no_peer_with_controller_only() {
+    let config = "address-pools: [{name: routed, protocol: bgp, addresses: [10.0.0.0/30]}]";
+    let mut fixture = Fixture::running(config);
+    fixture.put(&mut service("web"));
+    for (is_on, problems) in [(false, 1), (true, 0), (false, 1)] {
+        fixture.configure_with(config, &format!("controller-only: {is_on}"));
+        fixture.settle();
+        assert_eq!(fixture.controller.problems().count(), problems, "{is_on}");
+        assert_eq!(fixture.controller.stats().is_controller_only, is_on);
+    }
+}

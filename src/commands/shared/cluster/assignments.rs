@@ -32,7 +32,7 @@ pub(crate) struct Assignments {
 
 impl Assignments {
     pub(super) fn replay(
-        namespace: &str,
+        mut controller: Controller,
         classes: Classes,
         components: &Components,
         objects: Vec<Change>,
@@ -41,7 +41,7 @@ impl Assignments {
             .controllers()
             .filter(|running| running.state.has_config)
             .peekable();
-        let mut controller = Controller::new(classes.clone()).of_namespace(namespace);
+
         controller.has_earlier_config = configured.peek().is_some();
         let (mut services, mut others) = (BTreeMap::new(), BTreeMap::new());
         for change in objects {

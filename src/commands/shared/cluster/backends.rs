@@ -6,8 +6,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use ferrolb_core::reason::{Code, Description};
-use ferrolb_core::text::MAX_NAMES;
-use ferrolb_core::text::list;
+use ferrolb_core::text::{MAX_NAMES, list, suffix};
 use ferrolb_core::view::Labels;
 use serde_json::Value;
 
@@ -108,7 +107,7 @@ fn targets<'a>(service: &'a Value, pods: &[&Value]) -> BTreeSet<Port<'a>> {
 }
 
 /// The workload that owns a pod, such as `Deployment web`.
-fn owner(pod: &Value) -> String {
+pub(crate) fn owner(pod: &Value) -> String {
     let metadata = &pod["metadata"];
     let owner = &metadata["ownerReferences"][0];
     let hash = format!("-{}", text(&metadata["labels"]["pod-template-hash"]));
@@ -336,7 +335,10 @@ impl Backends {
             if pod["metadata"]["deletionTimestamp"].is_string() {
                 return Some(format!("{name} is terminating"));
             }
-            Some(format!("{name} is not ready: {}", why_not_ready(pod)?))
+            Some(format!(
+                "{name} is not ready{}",
+                suffix(&why_not_ready(pod)?)
+            ))
         });
         let about_pods = counts.into_iter().chain(not_ready.take(MAX_PODS));
         let mut lines: Vec<_> = about_pods.map(|line| ("pods", line)).collect();

@@ -9,11 +9,12 @@ use crate::kubernetes::Pod;
 
 /// The classes that a controller's flags select.
 pub(super) fn handled_by(controller: Option<&Pod>) -> Classes {
-    let flag = |name| controller.and_then(|pod| pod.flag(name));
     Classes {
-        class: flag("lb-class").map(str::to_owned),
-        includes_services_without_class: flag("watch-services-without-class")
-            .is_some_and(|value| !["0", "f", "false"].contains(&&*value.to_lowercase())),
+        class: controller
+            .and_then(|pod| pod.flag("lb-class"))
+            .map(str::to_owned),
+        includes_services_without_class: controller
+            .is_some_and(|pod| pod.is_on("watch-services-without-class")),
     }
 }
 

@@ -1,11 +1,12 @@
 //! Reads the state of a running controller, speaker or `ferrolb vip`.
 
+use ferrolb_core::reason::Code;
 use ferrolb_core::view::ObjectKey;
 use tokio::time::error::Elapsed;
 
 use super::legacy::{self, ElectionInputs};
 use crate::kubernetes::{Observer, Pod};
-use crate::telemetry::state::{ComponentState, ServiceDecision};
+use crate::telemetry::state::{ComponentState, ProblemReport, ServiceDecision};
 
 pub(crate) struct Component {
     pub(crate) pod: Pod,
@@ -19,6 +20,8 @@ pub(crate) enum StateOrigin {
     /// The route `/state`.
     State,
     Metrics(ElectionInputs),
+    /// The speaker runs, but requests do not reach it: another node has the same IP, or its node is partitioned from the API server.
+    Hidden,
     Unreachable,
 }
 
@@ -31,7 +34,29 @@ impl Component {
     }
 
     pub(crate) fn is_reachable(&self) -> bool {
-        !matches!(self.source, StateOrigin::Unreachable)
+        !matches!(self.source, StateOrigin::Hidden | StateOrigin::Unreachable)
+    }
+
+    /// Whether the pod is Ready, and does not reply for an unknown reason.
+    pub(super) fn fails_to_reply(&self) -> bool {
+        self.pod.is_ready && matches!(self.source, StateOrigin::Unreachable)
+    }
+
+    pub(crate) fn is_hidden(&self) -> bool {
+        matches!(self.source, StateOrigin::Hidden)
+    }
+
+    /// Whether the process is known to work. On a NotReady node, the pod's status does not tell.
+    pub(super) fn is_running(&self) -> bool {
+        self.state.has_config || self.is_hidden()
+    }
+
+    /// The speaker's report that it cannot reach the API server.
+    pub(crate) fn api_server_problem(&self) -> Option<&ProblemReport> {
+        self.state
+            .problems
+            .iter()
+            .find(|problem| problem.is(Code::NoApiServer))
     }
 
     /// Whether the component is known to be MetalLB's, which reports no version.

@@ -115,7 +115,7 @@ impl Components {
         let replying = self.member_counts().count();
         let are_gone = self.member_counts().map(|(_, members)| members).max() == Some(replying);
         self.speakers()
-            .filter(|speaker| are_gone && speaker.pod.is_ready && !speaker.is_reachable())
+            .filter(|speaker| are_gone && speaker.fails_to_reply())
             .map(|speaker| &*speaker.pod.node)
             .collect()
     }
@@ -124,7 +124,7 @@ impl Components {
     pub(crate) fn knows_announcers(&self) -> bool {
         let down = self.nodes_down();
         self.speakers().all(|speaker| {
-            !speaker.pod.is_ready || speaker.is_reachable() || down.contains(&*speaker.pod.node)
+            !speaker.is_hidden() && (!speaker.fails_to_reply() || down.contains(&*speaker.pod.node))
         })
     }
 

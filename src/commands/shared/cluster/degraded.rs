@@ -6,52 +6,16 @@ use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::text::list;
 use ferrolb_core::view::ObjectKey;
 
+use super::nodes::Nodes;
 use super::{Assignments, Component, Components, Finding, is_in_scope, object};
-use crate::kubernetes::{Observer, Pod, shell_word};
+use crate::kubernetes::{Observer, Pod};
 
 const DEFAULT_GOSSIP_PORT: &str = "7946";
 
-/// Removes the pods in whose place the speaker of another node has replied, and returns a finding for each.
-///
-/// # Manual: `duplicate-node-ip` (installation)
-/// Cause: two Nodes have the same IP, and the speaker of the other one replies there, as after a node was renamed
-///
-/// Fix: delete the Node with the old name
-pub(super) fn remove_superseded_speakers(
-    observer: &Observer,
-    components: &mut Components,
-) -> Vec<Finding> {
-    let nodes: BTreeSet<String> = components
-        .speakers()
-        .map(|speaker| speaker.pod.node.to_string())
-        .collect();
-    let mut findings = Vec::new();
-    components.0.retain(|Component { pod, state, .. }| {
-        let replying = state.node.as_ref();
-        let Some(other) = replying.filter(|node| **node != *pod.node && nodes.contains(*node))
-        else {
-            return true;
-        };
-        let description = Description::warning(
-            Code::DuplicateNodeIp,
-            format!(
-                "has the same IP {} as node {other}, whose speaker replies there",
-                pod.address
-            ),
-            format!(
-                "if the node was renamed, delete the old Node: kubectl delete{} node {}",
-                observer.flags,
-                shell_word(&pod.node)
-            ),
-        );
-        findings.push(Finding::new(object("Node", "", &pod.node), description));
-        false
-    });
-    findings
-}
+const CHECK_NODE: &str = "check the node's power and network, with `kubectl describe node`";
 
 /// # Manual: `node-down` (installation)
-/// Cause: a speaker has left memberlist and cannot be reached, and Kubernetes has not noticed yet
+/// Cause: a speaker cannot be reached, and has left memberlist or its Node is NotReady. Kubernetes still shows its pod as Ready
 ///
 /// Fix: check the node
 ///
@@ -61,6 +25,7 @@ pub(super) fn remove_superseded_speakers(
 /// Fix: open port 7472. MetalLB 0.16 serves metrics only to authenticated clients
 pub(super) fn unreachable_components(
     observer: &Observer,
+    nodes: &Nodes,
     components: &Components,
     assignments: &Assignments,
 ) -> impl Iterator<Item = Finding> {
@@ -73,13 +38,20 @@ pub(super) fn unreachable_components(
     };
     let unreachable = components
         .iter()
-        .filter(|component| component.pod.is_ready && !component.is_reachable());
+        .filter(|component| component.fails_to_reply());
     unreachable.map(move |Component { pod, .. }| {
         if down.contains(&*pod.node) {
             let description = Description::warning(
                 Code::NodeDown,
                 format!("seems to be down: its speaker has left memberlist and cannot be reached{stale_routes}"),
-                "check the node's power and network, with `kubectl describe node`",
+                CHECK_NODE,
+            );
+            Finding::new(object("Node", "", &pod.node), description)
+        } else if nodes.is_not_ready(&pod.node) {
+            let description = Description::warning(
+                Code::NodeDown,
+                format!("is NotReady, and the load balancer's pods there cannot be reached{stale_routes}"),
+                CHECK_NODE,
             );
             Finding::new(object("Node", "", &pod.node), description)
         } else {

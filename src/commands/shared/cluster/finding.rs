@@ -9,6 +9,9 @@ use serde_json::{Value, json};
 use super::object;
 use crate::telemetry::state::ProblemReport;
 
+/// Problems of a node, which break whatever that node announces.
+const NODE_FAULTS: [Code; 3] = [Code::DuplicateNodeIp, Code::NoApiServer, Code::NodeNotReady];
+
 /// Problems that often follow from another one.
 const CONSEQUENCES: [Code; 2] = [Code::AddressConflict, Code::AddressOutsidePools];
 
@@ -84,8 +87,12 @@ impl Finding {
     }
 
     /// The sort key: errors before warnings, causes before consequences.
-    pub(crate) fn weight(&self) -> (Severity, bool) {
-        (self.severity, self.is_any(&CONSEQUENCES))
+    pub(crate) fn weight(&self) -> (Severity, bool, bool) {
+        (
+            self.severity,
+            !self.is_any(&NODE_FAULTS),
+            self.is_any(&CONSEQUENCES),
+        )
     }
 
     pub(crate) fn write(&self, out: &mut dyn Write, objects: &str) -> io::Result<()> {

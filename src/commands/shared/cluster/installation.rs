@@ -1,14 +1,17 @@
 //! What is wrong with the installation: why its pods do not run, and settings that they do not read.
 
-use ferrolb_core::reason::{Code, Description};
+use ferrolb_core::reason::{Code, Description, MANUAL};
 use ferrolb_core::text::MAX_NAMES;
 use ferrolb_core::text::suffix;
 use ferrolb_core::view::SETTINGS_KEY;
 
-use super::{Components, Finding, object};
+use super::nodes::Nodes;
+use super::{Component, Components, Finding, object};
 use crate::kubernetes::{Observer, Pod};
 
 const SEE_POD: &str = "see the Events and the log of the pod";
+
+const CHECK_KUBELET: &str = "check that the node and its kubelet run, with `kubectl describe node`, and then the Events and the log of the pod";
 
 pub(super) const CHECK_API_ACCESS: &str = "check the way to the Service default/kubernetes: NetworkPolicies in the pod's namespace (egress to the API server's port), and kube-proxy, the pod network and the firewall of its node";
 
@@ -27,110 +30,133 @@ pub(super) async fn refusal(observer: &Observer, program: &str) -> String {
     message.unwrap_or_default().to_owned()
 }
 
-/// Why a pod is not ready, and what to do about it. Only the pod's status is used without `reads_log`.
-async fn why_not_ready(observer: &Observer, pod: &Pod, reads_log: bool) -> (String, &'static str) {
-    let state = pod.why_not_ready.clone().unwrap_or_default();
-    let error = if reads_log {
-        observer.last_error(pod).await
-    } else {
-        None
-    };
-    let Some(error) = error else {
-        return (state, SEE_POD);
-    };
-    let advice = if error.is_about_api_server {
-        CHECK_API_ACCESS
-    } else {
-        SEE_POD
-    };
-    (
-        format!("{state}; its log ends with: {}", error.text),
-        advice,
-    )
+/// Why a pod is not ready, and what to do about it. The pod's log is not used without `reads_log`.
+async fn why_not_ready(
+    observer: &Observer,
+    nodes: &Nodes,
+    pod: &Pod,
+    reads_log: bool,
+) -> (String, &'static str) {
+    let mut causes: Vec<String> = pod
+        .why_not_ready
+        .iter()
+        .filter(|why| !why.is_empty())
+        .cloned()
+        .collect();
+    let mut advice = SEE_POD;
+    if nodes.is_not_ready(&pod.node) {
+        causes.insert(0, format!("Node {} is NotReady", pod.node));
+        advice = CHECK_KUBELET;
+    }
+    if reads_log && let Some(error) = observer.last_error(pod).await {
+        causes.push(format!("its log has the error: {}", error.text));
+        if error.is_about_api_server {
+            advice = CHECK_API_ACCESS;
+        }
+    }
+    (causes.join("; "), advice)
 }
 
-/// `needs_speakers` says whether the absence of speakers is a problem.
-///
 /// # Manual: `no-controller` (installation)
 /// Cause: no controller pod is ready, or none renews the Lease; the message has the cause from the pod's status or log
 ///
 /// Fix: see the pod's Events and log
-///
-/// # Manual: `no-speaker` (installation)
-/// Cause: the speaker of a node is not ready, or no speaker runs; the message has the cause from the pod's status or log, or why
-/// Kubernetes rejects the pods
-///
-/// Fix: see the pod's Events and log
-pub(super) async fn missing_components(
+pub(super) async fn missing_controller(
     observer: &Observer,
+    nodes: &Nodes,
     components: &Components,
-    needs_speakers: bool,
-) -> Vec<Finding> {
-    let mut problems = Vec::new();
-    let mut add = |kind, name: &str, description| {
-        problems.push(Finding::new(
-            object(kind, &observer.namespace, name),
-            description,
-        ));
-    };
-    if !components
+) -> Option<Finding> {
+    if components
         .controllers()
         .any(|controller| controller.pod.is_ready)
     {
-        let (why, advice) = match components.controllers().next() {
-            Some(controller) => why_not_ready(observer, &controller.pod, true).await,
-            None => (refusal(observer, "controller").await, SEE_POD),
-        };
-        let message = format!(
-            "no controller is ready, so no Service gets an address{}",
-            suffix(&why)
-        );
-        add(
-            "Deployment",
-            &components.workload("controller"),
-            Description::error(Code::NoController, message, advice),
-        );
+        return None;
     }
-    let waiting = components
+    let (why, advice) = match components.controllers().next() {
+        Some(controller) => why_not_ready(observer, nodes, &controller.pod, true).await,
+        None => (refusal(observer, "controller").await, SEE_POD),
+    };
+    let message = format!(
+        "no controller is ready, so no Service gets an address{}",
+        suffix(&why)
+    );
+    let about = object(
+        "Deployment",
+        &observer.namespace,
+        &components.workload("controller"),
+    );
+    Some(Finding::new(
+        about,
+        Description::error(Code::NoController, message, advice),
+    ))
+}
+
+/// # Manual: `no-speaker` (installation)
+/// Cause: the speaker of a node is not ready, or no speaker runs; the message has the cause from the Node, from the pod's status or log,
+/// or why Kubernetes rejects the pods
+///
+/// Fix: see the pod's Events and log. If you need no speakers, [set `controller-only`](install.md#without-speakers)
+pub(super) async fn unready_speakers(
+    observer: &Observer,
+    nodes: &Nodes,
+    components: &Components,
+) -> Vec<Finding> {
+    // Kubernetes marks all pods of a NotReady node. Those that still run have a finding about their node.
+    let unready = components
         .speakers()
-        .map(|speaker| &speaker.pod)
-        .filter(|pod| !pod.is_ready);
-    for (index, pod) in waiting.enumerate() {
-        let (why, advice) = why_not_ready(observer, pod, index < MAX_NAMES).await;
+        .filter(|speaker| !speaker.pod.is_ready)
+        .filter(|speaker| !(speaker.is_running() && nodes.is_not_ready(&speaker.pod.node)));
+    let mut findings = Vec::new();
+    for (index, Component { pod, .. }) in unready.enumerate() {
+        let (why, advice) = why_not_ready(observer, nodes, pod, index < MAX_NAMES).await;
         let message = format!("the speaker on {} is not ready{}", pod.node, suffix(&why));
-        add(
-            "Pod",
-            &pod.name,
+        let about = object("Pod", &observer.namespace, &pod.name);
+        findings.push(Finding::new(
+            about,
             Description::error(Code::NoSpeaker, message, advice),
-        );
+        ));
     }
-    if needs_speakers && components.speakers().next().is_none() {
-        let why = refusal(observer, "speaker").await;
-        // The level can also be the default of the cluster, as on Talos.
-        let level = why.split_once("violates PodSecurity \"");
-        let level = level.and_then(|(_, rest)| rest.split(':').next());
-        let refusal = match level {
-            Some(level) => Some(refused_by(&observer.namespace, level.to_owned())),
-            // Not everyone may read the namespace.
-            None => pod_security(observer).await.ok().flatten(),
-        };
-        let why = if refusal.is_some() {
-            String::new()
-        } else {
-            why
-        };
-        let message = format!(
-            "no speaker runs, so no address is announced{}",
-            suffix(&why)
+    findings
+}
+
+/// Why there is no speaker pod at all. `lacks_daemon_set`: the speakers are known not to be installed.
+pub(super) async fn missing_speakers(
+    observer: &Observer,
+    components: &Components,
+    lacks_daemon_set: bool,
+) -> Vec<Finding> {
+    let about = object(
+        "DaemonSet",
+        &observer.namespace,
+        &components.workload("speaker"),
+    );
+    if lacks_daemon_set {
+        let description = Description::error(
+            Code::NoSpeaker,
+            "no speaker runs, so no address is announced: the DaemonSet does not exist",
+            format!(
+                "apply FerroLB's manifest or chart again. If your CNI plugin or a static route delivers the traffic instead, set `controller-only: true`: {MANUAL}/install.md#without-speakers"
+            ),
         );
-        add(
-            "DaemonSet",
-            &components.workload("speaker"),
-            Description::error(Code::NoSpeaker, message, "see the Events of the DaemonSet"),
-        );
-        problems.extend(refusal);
+        return vec![Finding::new(about, description)];
     }
-    problems
+    let why = refusal(observer, "speaker").await;
+    // The level can also be the default of the cluster, as on Talos.
+    let level = why
+        .split_once("violates PodSecurity \"")
+        .and_then(|(_, rest)| rest.split(':').next());
+    let rejection = match level {
+        Some(level) => Some(refused_by(&observer.namespace, level.to_owned())),
+        // Not everyone may read the namespace.
+        None => pod_security(observer).await.ok().flatten(),
+    };
+    let why = if rejection.is_some() { "" } else { &why };
+    let message = format!("no speaker runs, so no address is announced{}", suffix(why));
+    let description =
+        Description::error(Code::NoSpeaker, message, "see the Events of the DaemonSet");
+    std::iter::once(Finding::new(about, description))
+        .chain(rejection)
+        .collect()
 }
 
 /// The ConfigMaps of the namespace with settings that no pod reads. `active` is the name of the one that this installation reads.

@@ -9,9 +9,6 @@ use serde_json::json;
 use super::Finding;
 use crate::kubernetes::{DaemonSet, Observer, shell_word};
 
-/// The name prefix of the DaemonSets that k3s's ServiceLB creates, one for each Service.
-const SERVICELB: &str = "svclb-";
-
 /// The name prefixes of the DaemonSets of load balancers that may or may not handle Services, and how to stop them from doing so.
 const OPTIONAL: [(&str, &str); 2] = [
     ("kube-vip", "set svc_enable=false in kube-vip"),
@@ -20,10 +17,6 @@ const OPTIONAL: [(&str, &str); 2] = [
         "uninstall OpenELB, or remove its annotations from the Services",
     ),
 ];
-
-fn has_prefix(daemon_set: &DaemonSet, prefix: &str) -> bool {
-    daemon_set.reference.key.name().starts_with(prefix)
-}
 
 /// ServiceLB writes a status only when endpoints change, so an idle cluster looks healthy. Its DaemonSets are the only lasting evidence.
 ///
@@ -46,16 +39,16 @@ pub(crate) fn servicelb(
     };
     daemon_sets
         .iter()
-        .filter(|daemon_set| has_prefix(daemon_set, SERVICELB))
+        .filter(|daemon_set| daemon_set.is_servicelb)
         .map(move |daemon_set| Finding::new(daemon_set.reference.clone(), description.clone()))
 }
 
 /// Only `preflight` shows these, because kube-vip often provides nothing but the control plane VIP.
 pub(crate) fn possible_competitors(daemon_sets: &[DaemonSet]) -> impl Iterator<Item = Finding> {
     daemon_sets.iter().filter_map(|daemon_set| {
-        let (_, advice) = OPTIONAL
-            .iter()
-            .find(|(prefix, _)| has_prefix(daemon_set, prefix))?;
+        let (_, advice) = OPTIONAL.iter().find(|(prefix, _)| {
+            daemon_set.is_privileged && daemon_set.reference.key.name().starts_with(prefix)
+        })?;
         let message = "another load balancer may write the addresses of Services";
         let description = Description::warning(Code::OtherLoadBalancer, message, *advice);
         Some(Finding::new(daemon_set.reference.clone(), description))
@@ -63,9 +56,7 @@ pub(crate) fn possible_competitors(daemon_sets: &[DaemonSet]) -> impl Iterator<I
 }
 
 fn has_servicelb(daemon_sets: &[DaemonSet]) -> bool {
-    daemon_sets
-        .iter()
-        .any(|daemon_set| has_prefix(daemon_set, SERVICELB))
+    daemon_sets.iter().any(|daemon_set| daemon_set.is_servicelb)
 }
 
 /// Whether a known load balancer is installed besides this one. That includes a second FerroLB or MetalLB.

@@ -60,7 +60,14 @@ async fn may_have_other_policies(observer: &Observer) -> bool {
 pub(super) fn judge_neighbor_discovery(components: &Components, findings: &mut [Finding]) {
     let requested: BTreeSet<String> = components
         .speakers()
-        .flat_map(|speaker| &speaker.state.requests)
+        .flat_map(|speaker| {
+            // A speaker also counts the requests for an IP that it does not announce, and never replies to those.
+            let state = &speaker.state;
+            state
+                .requests
+                .iter()
+                .filter(|(ip, _)| state.announced.iter().any(|announced| announced.ip == **ip))
+        })
         .filter(|(_, count)| **count > 0)
         .map(|(ip, _)| ip.clone())
         .collect();

@@ -14,8 +14,8 @@ use ferrolb_core::view::{ObjectKey, ObjectReference, Service};
 use super::legacy::Replay;
 use super::{
     Assignments, ClusterSnapshot, Components, Finding, ServiceDetails, classes, degraded,
-    installation, is_in_scope, object, other_load_balancers, permissions, probes, reachability,
-    stalled, webhooks,
+    installation, is_in_scope, lacks_speaker_daemon_set, nodes, object, other_load_balancers,
+    permissions, probes, reachability, stalled, webhooks,
 };
 use crate::kubernetes::Observer;
 
@@ -29,9 +29,10 @@ pub(super) async fn collect(
     let ClusterSnapshot {
         components,
         assignments,
-        daemon_sets,
+        nodes,
         ..
     } = snapshot;
+    let daemon_sets = snapshot.daemon_sets.as_deref().unwrap_or_default();
     let (controller, services) = (&assignments.controller, &assignments.services);
     let only = snapshot.service.as_ref().map(|service| &service.key);
     let has_other_load_balancer =
@@ -47,6 +48,7 @@ pub(super) async fn collect(
     ));
     findings.extend(degraded::unreachable_components(
         observer,
+        nodes,
         components,
         assignments,
     ));
@@ -65,7 +67,14 @@ pub(super) async fn collect(
     findings.extend(reported_findings(components, &findings));
     findings.retain(|finding| is_in_scope(only, &finding.about));
     findings.extend(config_warnings(controller));
-    findings.extend(installation::missing_components(observer, components, !is_preflight).await);
+    findings.extend(installation::missing_controller(observer, nodes, components).await);
+    findings.extend(installation::unready_speakers(observer, nodes, components).await);
+    if !is_preflight && !controller.is_controller_only() && components.speakers().next().is_none() {
+        let lacks_daemon_set =
+            lacks_speaker_daemon_set(snapshot.daemon_sets.as_deref(), &observer.namespace);
+        findings
+            .extend(installation::missing_speakers(observer, components, lacks_daemon_set).await);
+    }
     if let Some(details) = &snapshot.service {
         findings.extend(backend_findings(components, services, details, &findings));
     } else {
@@ -75,6 +84,12 @@ pub(super) async fn collect(
         );
         findings.extend(webhooks::leftover_webhooks(observer, components, is_preflight).await);
     }
+    remove_symptoms(&mut findings, |finding| {
+        (finding.code(), &finding.about, finding.severity)
+    });
+    probes::judge_neighbor_discovery(components, &mut findings);
+    probes::judge_connections(observer, components, services, &mut findings).await;
+    nodes::replace_symptoms(components, services, only, &mut findings);
     if !is_preflight {
         findings.extend(stalled::expired_lease(observer, components, &assignments.classes).await);
         let mut waiting = stalled::waiting_services(components, assignments, &findings);
@@ -87,11 +102,6 @@ pub(super) async fn collect(
         // Not every user may create a SubjectAccessReview.
         findings.extend(missing.unwrap_or_default());
     }
-    remove_symptoms(&mut findings, |finding| {
-        (finding.code(), &finding.about, finding.severity)
-    });
-    probes::judge_neighbor_discovery(components, &mut findings);
-    probes::judge_connections(observer, components, services, &mut findings).await;
     findings.sort_by_cached_key(|finding| {
         (
             finding.weight(),

@@ -17,6 +17,7 @@ fn all_speakers(
     setting: fn(&Layer2Settings) -> bool,
 ) -> bool {
     config.is_some_and(|config| setting(&config.settings.layer2))
+        && components.speakers().next().is_some()
         && components
             .speakers()
             .all(|speaker| speaker.state.version.is_some())

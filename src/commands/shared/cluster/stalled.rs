@@ -121,7 +121,9 @@ pub(crate) fn waiting_services<'a>(
         .map(|finding| &finding.about.key)
         .collect();
     let announced = components.announced_services();
-    let expects_announcers = components.knows_announcers() && components.nodes_down().is_empty();
+    let expects_announcers = !assignments.controller.is_controller_only()
+        && components.knows_announcers()
+        && components.nodes_down().is_empty();
     assignments
         .services
         .values()

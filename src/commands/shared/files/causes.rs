@@ -62,7 +62,8 @@ impl<'i> Causes<'i> {
                     ..unchecked::placeholder(kind, &file.text)
                 });
         }
-        let is_about_structure = ["wrong-type", "unknown-field"].contains(&error.code);
+        let is_about_structure =
+            [Diagnostic::WRONG_TYPE, Diagnostic::UNKNOWN_FIELD].contains(&error.code);
         let character = invisible::in_line(line, number).filter(|_| is_about_structure);
         character.or(Some(error))
     }
@@ -77,7 +78,7 @@ fn placeholder(file: &File, line: &str, error: &Diagnostic) -> Option<Placeholde
     // Only these variables can break the structure around them. A dollar sign inside a value may be a part of a password.
     let breaks_syntax = |line: &&str| line.contains("{{") || line.trim_start().starts_with('$');
     let above = (number.saturating_sub(LINES_AFTER_VARIABLE)..number)
-        .filter(|_| error.code == "syntax")
+        .filter(|_| error.code == Diagnostic::SYNTAX)
         .filter_map(|number| file.line(number))
         .filter(breaks_syntax);
     std::iter::once(line).chain(above).find_map(variable_in)

@@ -76,5 +76,5 @@ pub(super) fn check_object(object: NodeRef<'_>) -> Option<Diagnostic> {
     let (key, node) = object.pairs().find(|(key, _)| is_misspelt(key))?;
     let message = format!("unknown field {key:?}");
     let help = "did you mean `apiVersion`?";
-    error("unknown-field", key, node, message, help)
+    error(Diagnostic::UNKNOWN_FIELD, key, node, message, help)
 }

@@ -219,7 +219,7 @@ impl<'i> Source<'i> {
                 return settings.locate(found);
             }
             let file = match files.get(&*found.path) {
-                Some((_, last)) if found.code == "duplicate-resource" => last,
+                Some((_, last)) if found.code == Diagnostic::DUPLICATE_RESOURCE => last,
                 Some((first, _)) => first,
                 None => self.name,
             };
@@ -280,7 +280,7 @@ impl File {
         let NodeValue::Scalar(text, style) = &node.content else {
             return None;
         };
-        if *style == Style::Folded && diagnostic.code == "syntax" {
+        if *style == Style::Folded && diagnostic.code == Diagnostic::SYNTAX {
             *diagnostic = Diagnostic {
                 key: diagnostic.key,
                 position: node.position,

@@ -223,5 +223,6 @@ impl<'i> Assembled<'i> {
 /// The cause of a syntax error in a text that is written as a folded block.
 pub(super) fn folded_text() -> Diagnostic {
     let message = "the lines of this text are joined";
-    Diagnostic::new("syntax", "", Position::default(), message).help("write `|` instead of `>`")
+    Diagnostic::new(Diagnostic::SYNTAX, "", Position::default(), message)
+        .help("write `|` instead of `>`")
 }

@@ -58,6 +58,8 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             Output::PublishProblems => {
                 metrics.publish_handover(self.handover_state());
                 metrics.problems.publish(self.speaker.reporter());
+                // The next report follows in a second.
+                self.handle(Input::ApiServerReachable(cluster.is_reachable()));
             }
             Output::PublishProbeReplies(replies) => metrics.publish_answers(replies),
             Output::Netfilter(request) => self.ask_netfilter(request),

@@ -288,3 +288,12 @@ fn label_sets_the_origin_of_routes() {
         );
     }
 }
+
+#[test]
+fn unknown_field_may_come_from_a_newer_metallb_unless_it_is_a_typo() {
+    for (spec, is_newer) in [("asPathPrepend: 2", true), ("localPreff: 2", false)] {
+        let errors = read(&[("v1beta1", "BGPAdvertisement", spec)]).unwrap_err();
+        let help = errors.first().help.as_deref().unwrap_or_default();
+        assert_eq!(help.contains("newer MetalLB"), is_newer, "{errors}");
+    }
+}
