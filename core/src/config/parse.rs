@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::error::{ConfigError, Diagnostic};
 use super::{BgpType, Config};
+use crate::reason::Code;
 use crate::text::excerpt;
 use crate::view::{ConfigSource, SETTINGS_KEY};
 
@@ -29,6 +30,11 @@ pub(crate) use self::addresses::cidrs;
 pub use self::addresses::request_help;
 pub(crate) use self::peers::DEFAULT_HOLD_TIME;
 pub(crate) use self::selectors::is_subdomain;
+
+const NO_PEERS: &str = "no-peers";
+
+/// The warnings about pools that no speaker would announce.
+const NOT_ANNOUNCED: [&str; 2] = [Code::NoAdvertisement.as_str(), NO_PEERS];
 
 #[derive(Debug, Default)]
 pub struct Validation {
@@ -169,6 +175,14 @@ impl Validation {
             self.omitted += found.omitted;
         }
         self.config = config.filter(|_| self.errors.is_empty());
+        if self
+            .config
+            .as_ref()
+            .is_some_and(|config| config.settings.is_controller_only)
+        {
+            self.warnings
+                .retain(|warning| !NOT_ANNOUNCED.contains(&warning.code));
+        }
         let config = self.config.iter();
         self.warnings
             .extend(config.flat_map(settings::doubtful_peers));

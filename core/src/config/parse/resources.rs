@@ -132,7 +132,7 @@ pub(super) fn read(objects: &[NodeRef<'_>], validation: &mut Validation) {
         .filter(|pool| validation.errors.is_empty() && !announced.contains(pool.name));
     for Resource { place, name, .. } in silent {
         let message = format!("no L2Advertisement or BGPAdvertisement selects pool {name:?}");
-        let warning = place.error("no-advertisement", place.root.id, message);
+        let warning = place.error(Code::NoAdvertisement.as_str(), place.root.id, message);
         rules.warnings.push(warning.help("create one"));
     }
     validation.config = Some(rules.finish(validation));

@@ -61,7 +61,7 @@ impl Rules<'_> {
             && !config.bgp_advertisements.is_empty()
         {
             let message = "address pools are announced by BGP, but no BGP peers are configured";
-            warn("no-peers", message.to_owned(), "add a peer");
+            warn(super::NO_PEERS, message.to_owned(), "add a peer");
         }
         let pools = PoolIndex::new(&config.pools);
         for ip in config.peers.iter().map(|peer| peer.peer_address) {

@@ -533,3 +533,18 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn pool_that_no_speaker_would_announce_is_no_mistake_with_controller_only() {
+    let config = "address-pools: [{name: routed, protocol: bgp, addresses: [192.0.2.0/28]}]";
+    let pool = serde_json::json!({
+        "apiVersion": "metallb.io/v1beta1", "kind": "IPAddressPool",
+        "metadata": {"name": "routed"}, "spec": {"addresses": ["192.0.2.0/28"]},
+    });
+    for (settings, expected) in [(None, 1), (Some("controller-only: true"), 0)] {
+        let of_config_map = super::validate(config, settings, None);
+        let of_resources = super::validate_values(std::slice::from_ref(&pool), settings);
+        assert_eq!(of_config_map.warnings.len(), expected);
+        assert_eq!(of_resources.warnings.len(), expected);
+    }
+}

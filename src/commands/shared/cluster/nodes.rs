@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ferrolb_core::reason::causes::FAILED_PROBES;
-use ferrolb_core::reason::{AddressConflict, Code, Description, Severity};
+use ferrolb_core::reason::{AddressConflict, Code, Description};
 use ferrolb_core::text::counted;
 use ferrolb_core::view::{Change, Node, ObjectKey, Service};
 
@@ -217,10 +217,12 @@ fn not_ready(observer: &Observer, speaker: &Component) -> Finding {
         // MetalLB's speakers cannot be drained.
         None => repair,
     };
-    let mut description = Description::error(Code::NodeNotReady, message, advice);
-    if !speaker.is_hidden() && ips.is_empty() && (is_drained || pod.is_ready) {
-        description.severity = Severity::Warning;
-    }
+    let is_harmless = !speaker.is_hidden() && ips.is_empty() && (is_drained || pod.is_ready);
+    let description = if is_harmless {
+        Description::warning(Code::NodeNotReady, message, advice)
+    } else {
+        Description::error(Code::NodeNotReady, message, advice)
+    };
     Finding::new(object("Node", "", &pod.node), description)
 }
 
