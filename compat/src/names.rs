@@ -9,7 +9,7 @@ pub const ANNOTATION_WITHOUT_ENDPOINTS: &str = "ferrolb.io/announce-without-endp
 
 /// With the value `false`, reachability probes do not connect to the Service.
 pub const ANNOTATION_REACHABILITY_PROBE: &str = "ferrolb.io/reachability-probe";
-/// Annotation of a Node whose addresses move to other nodes. FerroLB only.
+/// Annotation of a Node whose addresses move to other nodes. With the value `reset`, the node also ends their connections. FerroLB only.
 pub const ANNOTATION_DRAIN: &str = "ferrolb.io/drain";
 /// Label of a pod: if `false`, the pod is not marked NotReady when its node is found dead. FerroLB only.
 pub const LABEL_DEAD_NODE_FAILOVER: &str = "ferrolb.io/dead-node-failover";

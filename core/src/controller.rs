@@ -178,6 +178,7 @@ impl Controller {
             // Only speakers need these.
             Change::Endpoints(_)
             | Change::EndpointsDeleted(_)
+            | Change::EndpointsWatched(_)
             | Change::Speakers(_)
             | Change::SpeakerAddresses(_)
             | Change::Synced(_) => {}

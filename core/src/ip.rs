@@ -93,6 +93,13 @@ pub fn union(lists: &[&Arc<[IpAddr]>]) -> Arc<[IpAddr]> {
     if let [only] = lists {
         return Arc::clone(only);
     }
-    let all: BTreeSet<IpAddr> = lists.iter().flat_map(|list| list.iter().copied()).collect();
-    all.into_iter().collect()
+    list(lists.iter().flat_map(|list| list.iter().copied()).collect())
+}
+
+/// A sorted list. An empty one takes no memory, which matters because a speaker keeps two lists for each Service of the cluster.
+pub fn list(ips: BTreeSet<IpAddr>) -> Arc<[IpAddr]> {
+    match ips.is_empty() {
+        true => Arc::default(),
+        false => ips.into_iter().collect(),
+    }
 }

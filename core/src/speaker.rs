@@ -101,7 +101,7 @@ impl Speaker {
             own: OwnNode::default(),
             reboot: RebootHoldDown::new(params.has_just_booted),
             announcer: Announcer::new(params),
-            handover: Handover::new(node.clone()),
+            handover: Handover::new(now, node.clone()),
             conflicts: Conflicts::new(node.clone()),
             prober: Prober::new(Random::seeded(random.next_u64())),
             reachability: Reachability::new(node, now),

@@ -166,11 +166,34 @@ pub struct Endpoints {
     pub service: ObjectKey,
     /// One entry per address and subset or slice: an address may occur several times.
     pub endpoints: Vec<Endpoint>,
-    /// The sorted IPs of all endpoints, also of those that are terminating or not ready. `None`: there are no EndpointSlices, and an
-    /// Endpoints object omits terminating pods.
-    pub ips: Option<Arc<[IpAddr]>>,
+    /// `None`: there are no EndpointSlices, and an Endpoints object omits terminating pods.
+    pub ips: Option<EndpointIps>,
     /// The names of the endpoints' ports, if they are known.
     pub port_names: Option<PortNames>,
+}
+
+/// The sorted IPs of all endpoints of a Service.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct EndpointIps {
+    /// The endpoints that are ready or terminating.
+    pub working: Arc<[IpAddr]>,
+    pub unready: Arc<[IpAddr]>,
+}
+
+impl EndpointIps {
+    /// Merges the IPs of several EndpointSlices.
+    pub fn union(all: &[&Self]) -> Self {
+        let working: Vec<_> = all.iter().map(|ips| &ips.working).collect();
+        let unready: Vec<_> = all.iter().map(|ips| &ips.unready).collect();
+        Self {
+            working: crate::ip::union(&working),
+            unready: crate::ip::union(&unready),
+        }
+    }
+
+    pub fn count(&self) -> usize {
+        self.working.len() + self.unready.len()
+    }
 }
 
 /// A set of names. A speaker keeps two for each Service, and even the smallest `BTreeSet` would take 280 bytes.
@@ -212,11 +235,40 @@ pub struct Node {
     /// Condition `Ready` is `True` (absent counts as ready).
     pub ready: bool,
     pub network: NetworkCondition,
-    /// Whether the node is drained, and so announces nothing that another node can announce.
-    pub is_drained: bool,
+    pub drain: DrainRequest,
     pub addresses: Vec<IpAddr>,
     /// `spec.podCIDRs`.
     pub pod_networks: Vec<IpNet>,
+}
+
+/// The annotation that `ferrolb drain` sets on a Node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum DrainRequest {
+    #[default]
+    None,
+    /// The node announces nothing that another node can announce.
+    Drain,
+    /// The node also ends its connections to the IPs that other nodes announce.
+    Reset,
+}
+
+impl DrainRequest {
+    /// Up to `78cbae12`, speakers read every value but `false` as a drain, and so does this function.
+    pub fn of_annotation(value: Option<&str>) -> Self {
+        match value {
+            None | Some("false") => Self::None,
+            Some("reset") => Self::Reset,
+            Some(_) => Self::Drain,
+        }
+    }
+
+    pub fn annotation(self) -> Option<&'static str> {
+        match self {
+            Self::None => None,
+            Self::Drain => Some("true"),
+            Self::Reset => Some("reset"),
+        }
+    }
 }
 
 /// A Node's condition `NetworkUnavailable`.
@@ -458,6 +510,8 @@ pub enum Change {
     /// All endpoints of a Service, merged from its slices or subsets.
     Endpoints(Endpoints),
     EndpointsDeleted(ObjectKey),
+    /// The watch of the endpoints has been interrupted (`false`), or reports changes again.
+    EndpointsWatched(bool),
     Node(Node),
     NodeDeleted(Arc<str>),
     /// The ConfigMap `ferrolb-taken-addresses`. `None`: it does not exist.

@@ -1,23 +1,24 @@
 //! `ferrolb drain NODE`: moves the addresses of a node to others before maintenance.
 
 use std::collections::BTreeSet;
-use std::io::{IsTerminal as _, Write};
+use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb_core::view::ObjectKey;
+use ferrolb_core::view::{DrainRequest, ObjectKey};
 use tokio::time::{Instant, sleep};
 
+use self::connections::count_connections;
+pub use self::connections::{reset, wait};
 use crate::commands::shared::cluster::handover::{connections_text, why_no_handover};
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
 use crate::commands::shared::cluster::{ClusterSnapshot, Component, names, text_or};
 use crate::kubernetes::Observer;
 
+mod connections;
+
 /// How long to wait for the drain. The speaker withdraws its routes after 5 s.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
-
-/// How long to wait for the speaker to count the connections of the IPs that have moved.
-const COUNT_TIMEOUT: Duration = Duration::from_secs(4);
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -38,6 +39,9 @@ pub struct Args {
     /// Wait until the open connections through the node have ended, at most for TIMEOUT, such as 10m
     #[arg(long, value_name = "TIMEOUT", num_args = 0..=1, require_equals = true, value_parser = humantime::parse_duration, conflicts_with = "undo")]
     wait: Option<Option<Duration>>,
+    /// End the open connections through the node, for example because it is broken; with --wait=TIMEOUT, those that are left by then
+    #[arg(long, conflicts_with = "undo")]
+    reset: bool,
     #[command(flatten)]
     cluster: ClusterOptions,
 }
@@ -54,23 +58,42 @@ fn node_name(text: &str) -> Result<String, &'static str> {
 /// The node cannot be drained, or the output is closed.
 pub fn run(args: &Args, out: &mut dyn Write) -> anyhow::Result<bool> {
     let node = &args.node;
+    anyhow::ensure!(
+        !args.reset || args.wait != Some(None),
+        "with --reset, --wait needs a timeout, such as --wait=10m"
+    );
     block_on(async {
-        if !args.undo {
-            let observer = args.cluster.find().await?;
-            let is_drained = drain(&observer, node, args.wait.is_some(), out).await?;
-            return match args.wait {
-                Some(timeout) if is_drained => wait(&observer, node, timeout, out).await,
-                _ => Ok(is_drained),
-            };
+        if args.undo {
+            return undo(&args.cluster.connect().await?, node, out).await;
         }
-        args.cluster
-            .connect()
-            .await?
-            .set_drained(node, false)
-            .await?;
-        writeln!(out, "{node} announces addresses again")?;
-        Ok(true)
+        let observer = args.cluster.find().await?;
+        let is_drained = drain(&observer, node, args.wait.is_some() || args.reset, out).await?;
+        let is_free = match args.wait {
+            Some(timeout) if is_drained || args.reset => {
+                wait(&observer, node, timeout, out).await?
+            }
+            Some(_) => return Ok(false),
+            None => !args.reset,
+        };
+        if is_free {
+            Ok(is_drained)
+        } else if args.reset {
+            Ok(reset(&observer, node, out).await? && is_drained)
+        } else {
+            let flags = &observer.flags;
+            writeln!(
+                out,
+                "To end the connections: ferrolb drain{flags} --reset {node}"
+            )?;
+            Ok(false)
+        }
     })
+}
+
+async fn undo(observer: &Observer, node: &str, out: &mut dyn Write) -> anyhow::Result<bool> {
+    observer.set_drain(node, DrainRequest::None).await?;
+    writeln!(out, "{node} announces addresses again")?;
+    Ok(true)
 }
 
 fn announced(speaker: &Component) -> Announced {
@@ -91,77 +114,7 @@ async fn poll(observer: &Observer, speaker: &Component) -> anyhow::Result<Compon
     Ok(speaker)
 }
 
-/// The connections that still go through a node, or `None` if its speaker is still counting them.
-/// `moved` are the layer 2 IPs that have just left the node.
-async fn count_connections(
-    observer: &Observer,
-    speaker: &Component,
-    moved: &[&String],
-) -> anyhow::Result<Option<u32>> {
-    let end = Instant::now() + COUNT_TIMEOUT;
-    loop {
-        let speaker = poll(observer, speaker).await?;
-        let is_counted = |ip: &&String| {
-            let moved = speaker
-                .state
-                .handover
-                .as_ref()
-                .and_then(|state| state.moved.get(&ip.parse().ok()?));
-            moved.is_some_and(|moved| moved.connections.is_some())
-        };
-        if moved.iter().all(is_counted) || Instant::now() >= end {
-            return Ok(speaker.counted_connections());
-        }
-    }
-}
-
-/// Waits until no connection goes through a drained node any more. Returns whether that has happened within the timeout.
-///
-/// # Errors
-/// The node's speaker stops replying.
-pub async fn wait(
-    observer: &Observer,
-    node: &str,
-    timeout: Option<Duration>,
-    out: &mut dyn Write,
-) -> anyhow::Result<bool> {
-    let started = Instant::now();
-    let cluster = ClusterSnapshot::read(observer, None).await?;
-    let speaker = cluster.components.speaker_on(node)?;
-    anyhow::ensure!(
-        speaker.is_reachable(),
-        "the speaker on {node} no longer replies"
-    );
-    let is_terminal = std::io::stdout().is_terminal();
-    let (mut count, mut shown) = (speaker.counted_connections(), None);
-    while count != Some(0) && timeout.is_none_or(|timeout| started.elapsed() < timeout) {
-        let elapsed = humantime::format_duration(Duration::from_secs(started.elapsed().as_secs()));
-        let progress = match count {
-            Some(count) => format!("waiting for {} ({elapsed})", connections_text(count)),
-            None => format!("{node} is still counting its connections ({elapsed})"),
-        };
-        if is_terminal {
-            write!(out, "\r{progress}\x1b[K")?;
-        } else if shown != Some(count) {
-            writeln!(out, "{progress}")?;
-        }
-        out.flush()?;
-        shown = Some(count);
-        count = poll(observer, speaker).await?.counted_connections();
-    }
-    if is_terminal && shown.is_some() {
-        writeln!(out)?;
-    }
-    match count {
-        Some(0) if !speaker.has_handover() => {}
-        Some(0) => writeln!(out, "{node} has no open layer 2 connections")?,
-        None => writeln!(out, "timeout: {node} is still counting its connections")?,
-        Some(count) => writeln!(out, "timeout: {node} still has {}", connections_text(count))?,
-    }
-    Ok(count == Some(0))
-}
-
-/// Drains a node. Returns whether it no longer announces anything. `will_wait` says whether [`wait`] follows.
+/// Drains a node. Returns whether it no longer announces anything. `will_wait` says whether [`wait`] or [`reset`] follows.
 ///
 /// # Errors
 /// There is no such node, a speaker does not support draining, or the API server rejects a request.
@@ -188,7 +141,7 @@ pub async fn drain(
         "the speaker on {node} cannot reach the API server, so it would not see the drain: restore that connection, or shut the node down"
     );
     let before = announced(speaker);
-    observer.set_drained(node, true).await?;
+    observer.set_drain(node, DrainRequest::Drain).await?;
     let mut left = before.clone();
     let end = Instant::now() + DRAIN_TIMEOUT;
     while !left.is_empty() && Instant::now() < end {

@@ -1,9 +1,7 @@
 //! The endpoints of each Service, from EndpointSlices or, where they are missing, from Endpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_core::view::{self, ObjectKey};
@@ -12,7 +10,7 @@ use kube::api::ListParams;
 use kube::core::ApiResource;
 use kube::runtime::watcher::Event;
 use kube::{Api, ResourceExt as _};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch as value};
 use tokio::time::{Instant, sleep_until};
 
 use super::Tasks;
@@ -35,6 +33,8 @@ pub(super) const LABEL_SERVICE: &str = "kubernetes.io/service-name";
 pub(super) async fn run(tasks: Tasks, disable_slices: bool) {
     let (server, changes) = (&tasks.server, &tasks.sender);
     let mut services = ServiceEndpoints::default();
+    // The watches of all API versions share it.
+    let is_open = value::Sender::new(true);
     let mut version = if disable_slices {
         None
     } else {
@@ -51,7 +51,8 @@ pub(super) async fn run(tasks: Tasks, disable_slices: bool) {
         // A single slice can have a megabyte.
         let config = watch::config().page_size(100);
         let api = Api::all_with(server.client.clone(), &resource);
-        let watch = Watch::new(server, api, config);
+        let mut watch = Watch::new(server, api, config);
+        watch.is_open = is_open.clone();
         tokio::select! {
             biased;
             () = services.send(watch, version.is_some(), changes) => return,
@@ -142,7 +143,7 @@ struct Slice {
     key: ObjectKey,
     endpoints: Vec<view::Endpoint>,
     /// See [`view::Endpoints::ips`].
-    ips: Option<Arc<[IpAddr]>>,
+    ips: Option<view::EndpointIps>,
     port_names: Option<view::PortNames>,
 }
 
@@ -190,6 +191,7 @@ impl ServiceEndpoints {
         are_slices: bool,
         changes: &mpsc::Sender<Change>,
     ) {
+        let mut is_open = watch.is_open.subscribe();
         let events = stream::unfold(watch, |mut watch| async {
             let event = watch.next().await;
             Some((event, watch))
@@ -201,6 +203,7 @@ impl ServiceEndpoints {
             let next = self.changed.iter().filter_map(merge_at).min();
             tokio::select! {
                 biased;
+                Ok(()) = is_open.changed() => batch.push(Change::EndpointsWatched(*is_open.borrow_and_update())),
                 // Keep the cached endpoints while the objects cannot be read.
                 event = events.next() => if let Some(Ok(event)) = event {
                     self.handle(event, are_slices, &mut batch);
@@ -278,7 +281,7 @@ impl ServiceEndpoints {
                     slice
                         .ips
                         .as_ref()
-                        .map_or(0, |ips| ips.len())
+                        .map_or(0, view::EndpointIps::count)
                         .max(slice.endpoints.len())
                 });
                 let thousands = sizes.sum::<usize>() / 1000;
@@ -289,7 +292,7 @@ impl ServiceEndpoints {
                     service,
                     // Many slices can have endpoints on the same nodes.
                     endpoints: reduce(all.flatten()),
-                    ips: ips.map(|ips| ferrolb_core::ip::union(&ips)),
+                    ips: ips.map(|ips| view::EndpointIps::union(&ips)),
                     port_names: names.collect::<Option<Vec<_>>>().map(|all| {
                         all.into_iter()
                             .flat_map(view::PortNames::iter)

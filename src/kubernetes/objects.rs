@@ -3,7 +3,7 @@
 //! One type serves all API server versions: unknown fields are skipped, every field may be absent or null.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use ferrolb_compat::names;
@@ -168,7 +168,7 @@ fn internal_traffic(spec: &ServiceSpec) -> view::InternalTraffic {
 /// Converts a Node. Use it only for objects from the API server: without `status`, a node would seem healthy.
 pub(crate) fn node(node: Node) -> view::Node {
     let drain = node.annotations().get(names::ANNOTATION_DRAIN);
-    let is_drained = drain.is_some_and(|value| value != "false");
+    let drain = view::DrainRequest::of_annotation(drain.map(String::as_str));
     let status = node.status.unwrap_or_default();
     let conditions = status.conditions.unwrap_or_default();
     let condition = |name: &str| conditions.iter().find(|condition| condition.type_ == name);
@@ -189,7 +189,7 @@ pub(crate) fn node(node: Node) -> view::Node {
             .iter()
             .filter_map(|cidr| cidr.parse().ok())
             .collect(),
-        is_drained,
+        drain,
         name: node.metadata.name.unwrap_or_default().into(),
         labels: node.metadata.labels.unwrap_or_default(),
         ready: condition("Ready").is_none_or(|ready| ready.status == "True"),
@@ -262,8 +262,8 @@ pub(crate) struct Endpoints {
     pub(crate) metadata: ObjectMeta,
     /// See [`reduce`].
     pub(crate) endpoints: Vec<view::Endpoint>,
-    /// See [`view::Endpoints::ips`].
-    pub(crate) ips: Arc<[std::net::IpAddr]>,
+    /// Empty for an Endpoints object.
+    pub(crate) ips: view::EndpointIps,
     pub(crate) port_names: Option<view::PortNames>,
 }
 
@@ -330,6 +330,7 @@ impl From<AllEndpoints> for Endpoints {
         let mut writers = labels.filter(|(key, _)| key.ends_with("/managed-by"));
         let is_complete = writers.any(|(_, name)| name.starts_with("endpointslice-controller"));
         let mut all = Vec::new();
+        let (mut working, mut unready) = (BTreeSet::new(), BTreeSet::new());
         let mut add = |address: String, node: Option<Arc<str>>, ready, serving| {
             all.push(view::Endpoint {
                 address: address.into(),
@@ -348,7 +349,12 @@ impl From<AllEndpoints> for Endpoints {
             let conditions = endpoint.conditions.unwrap_or_default();
             let ready = conditions.ready != Some(false);
             let serving = ready || conditions.serving == Some(true);
+            let ips = match serving || conditions.terminating == Some(true) {
+                true => &mut working,
+                false => &mut unready,
+            };
             for address in endpoint.addresses.into_iter().flatten() {
+                ips.extend(address.parse::<std::net::IpAddr>());
                 add(address, node.clone(), ready, serving);
             }
         }
@@ -360,14 +366,12 @@ impl From<AllEndpoints> for Endpoints {
                 add(address.ip, address.node_name.map(Into::into), false, false);
             }
         }
-        let mut ips: Vec<std::net::IpAddr> = all
-            .iter()
-            .filter_map(|endpoint| endpoint.address.parse().ok())
-            .collect();
-        ips.sort_unstable();
         Self {
             metadata: object.metadata,
-            ips: ips.into(),
+            ips: view::EndpointIps {
+                working: ferrolb_core::ip::list(working),
+                unready: ferrolb_core::ip::list(unready),
+            },
             endpoints: reduce(&all),
             port_names: (is_complete || !names.is_empty()).then(|| names.into_iter().collect()),
         }

@@ -12,7 +12,7 @@ use ferrolb_compat::names::{
     ANNOTATION_DRAIN, ANNOTATION_MOVE_TO, DEFAULT_CONFIG_MAP, LABELS_CONTROL_PLANE,
 };
 use ferrolb_core::classes::Classes;
-use ferrolb_core::view::{ObjectKey, ObjectReference};
+use ferrolb_core::view::{DrainRequest, ObjectKey, ObjectReference};
 use http::Request;
 use http::header::DATE;
 use jiff::Timestamp;
@@ -333,8 +333,8 @@ impl Observer {
 
     /// # Errors
     /// There is no such node, or the API server rejects the change.
-    pub async fn set_drained(&self, node: &str, is_drained: bool) -> anyhow::Result<()> {
-        let value = is_drained.then_some("true");
+    pub async fn set_drain(&self, node: &str, request: DrainRequest) -> anyhow::Result<()> {
+        let value = request.annotation();
         let path = format!("/api/v1/nodes/{node}");
         let changed = self.annotate(&path, ANNOTATION_DRAIN, value).await;
         changed.with_context(|| format!("cannot change node {node}"))

@@ -22,12 +22,13 @@ use futures::future::{BoxFuture, OptionFuture};
 use kube::runtime::watcher::{self, Config, Event};
 use kube::{Api, Resource};
 use serde::de::DeserializeOwned;
-use tokio::sync::{SetOnce, mpsc};
+use tokio::sync::{SetOnce, mpsc, watch as value};
 use tokio::time::{Instant, sleep_until};
 
 use self::requests::{Requests, Step};
 use super::client::{Server, status_code};
 use super::objects::key;
+use super::publish;
 use super::retry::{Backoff, Limits};
 use crate::cluster::{Change, Kind};
 use crate::process::system;
@@ -61,6 +62,8 @@ pub(super) struct Watch<K: Clone> {
     pub(super) known: FirstList,
     /// Whether no list has been completed or rejected since an outage.
     pub(super) is_outdated: bool,
+    /// False from an interruption, or from the start of another list, until the API server reports changes again.
+    pub(super) is_open: value::Sender<bool>,
     /// When the watch was interrupted, if the API server has not responded since.
     interrupted_at: Option<Instant>,
     /// The [check of the resource version](Requests::check_version), which runs beside the resumed watch.
@@ -82,6 +85,7 @@ where
             is_optional: false,
             known: FirstList::default(),
             is_outdated: false,
+            is_open: value::Sender::new(true),
             interrupted_at: None,
             check: None,
             list_at: None,
@@ -91,6 +95,7 @@ where
 
     pub(super) fn list_again(&mut self) {
         (self.interrupted_at, self.check, self.list_at) = (None, None, None);
+        publish(&self.is_open, false);
         self.requests.list_again();
     }
 
@@ -147,9 +152,18 @@ where
                     self.is_outdated &= !matches!(event, Event::InitDone);
                     return Ok(event);
                 }
-                Ok(Step::Watching) => self.end_interruption(),
-                Ok(Step::Closed) => self.interrupted_at = Some(Instant::now()),
-                Err(error) => self.recover(start, error).await?,
+                Ok(Step::Watching) => {
+                    publish(&self.is_open, true);
+                    self.end_interruption();
+                }
+                Ok(Step::Closed) => {
+                    publish(&self.is_open, false);
+                    self.interrupted_at = Some(Instant::now());
+                }
+                Err(error) => {
+                    publish(&self.is_open, false);
+                    self.recover(start, error).await?;
+                }
             }
         }
     }

@@ -163,10 +163,9 @@ pub fn count_connections(count: &Count, tickler: &Tickler) -> Result<ConnectionC
     let (mut counts, mut deleted) = (ConnectionCounts::new(), Vec::new());
     let mut socket = NetlinkSocket::new();
     let result = for_each_entry(&count.ips, |entry, verdict| {
-        let is_gone = |backend| count.is_gone(entry.destination, backend);
         match verdict {
-            // A pod that is gone sends no reset. Its FIN may be stuck behind unsent data, and a client that only writes does not see it.
-            Verdict::Open if entry.backend().is_some_and(is_gone) => {
+            // A pod that is gone or stuck sends no reset. Its FIN may wait behind unsent data, and a client that only writes does not see it.
+            Verdict::Open if count.gives_up(entry.destination, entry.backend()) => {
                 let is_deleted = entry.delete(&mut socket).is_ok();
                 deleted.extend(entry.connection().filter(|_| is_deleted));
             }

@@ -59,6 +59,8 @@ pub struct HandoverState {
     pub why_slow: Option<String>,
     /// The IPs that several nodes have connections to, or that this node has stopped announcing.
     pub moved: BTreeMap<IpAddr, MovedIp>,
+    /// Whether the speaker follows `ferrolb drain --reset`.
+    pub resets_connections: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ferrolb::net::handover::{Job, Rules, Tickler, check};
+use ferrolb::net::handover::{Rules, Tickler, check};
 use ferrolb_core::speaker::handover::{
     ConnectionCounts, Count, ENOUGH_PASSES, Inactive, Ingress, MAX_PASSES, NextHop, NextHops,
 };
@@ -16,7 +16,6 @@ use crate::world::{Namespace, TIMEOUT, eventually};
 
 mod entries;
 mod speakers;
-mod tickles;
 
 const PORT: u16 = 80;
 
@@ -579,10 +578,31 @@ fn thousands_of_next_hops_expire_and_survive_a_flush() {
         assert_eq!(map().matches(": 192.0.2.4").count(), 5);
         assert!(nft(&node, "list chain ip ferrolb-handover pass").contains("dup to"));
     }
-    rules.stop();
-    let tickler = node.enter(|| Tickler::start(None).unwrap());
-    tickler.send(Job::Remove);
-    eventually("the tables are deleted", || {
-        nft(&node, "list ruleset").is_empty()
-    });
+    rules.remove();
+    assert_eq!(nft(&node, "list ruleset"), "");
+}
+
+/// `78cbae12` recorded passed connections in a set, and would tickle its stale entries after a rollback.
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn start_deletes_the_set_of_an_earlier_build_and_keeps_its_next_hops() {
+    for family in FAMILIES {
+        let ring = Ring::new(family);
+        let mut connection = ring.connect(0);
+        ring.close();
+        ring.move_to(1);
+        let (node, table) = (&ring.nodes[1], format!("{} ferrolb-handover", family.table));
+        nft(
+            node,
+            &format!("add set {table} connections {{ type inet_service; flags dynamic; }}"),
+        );
+        nft(
+            node,
+            &format!("insert rule {table} pass update @connections {{ tcp sport }}"),
+        );
+        exchange(&mut connection);
+        node.enter(|| Rules::default().install().unwrap());
+        assert!(!nft(node, "list ruleset").contains("connections"));
+        exchange(&mut connection);
+    }
 }

@@ -18,7 +18,8 @@ use ferrolb::run::speaker::netfilter::Linux;
 use ferrolb::run::speaker::probe;
 use ferrolb::telemetry::metrics;
 use ferrolb_core::view::{
-    ConfigSource, Endpoint, Endpoints, KubernetesEvent, ObjectKey, Port, Service, StatusWrite,
+    self, ConfigSource, DrainRequest, Endpoint, EndpointIps, Endpoints, KubernetesEvent, ObjectKey,
+    Port, Service, StatusWrite,
 };
 use ferrolb_protocols::memberlist::Key;
 use regex::RegexSet;
@@ -344,6 +345,16 @@ impl Lan {
         }
     }
 
+    /// Sets the annotation of `ferrolb drain`.
+    pub(crate) fn set_drain(&self, i: usize, drain: DrainRequest) {
+        self.send_all(&Change::Node(view::Node {
+            name: self.nodes[i].name.as_str().into(),
+            ready: true,
+            drain,
+            ..view::Node::default()
+        }));
+    }
+
     pub(crate) fn serve(&mut self, name: &str, address: &str, local: bool) {
         let service = service(name, address, local);
         let key = service.key.clone();
@@ -369,7 +380,7 @@ impl Lan {
         &mut self,
         name: &str,
         [ready, not_ready]: [&[String]; 2],
-        ips: Option<Arc<[IpAddr]>>,
+        ips: Option<EndpointIps>,
     ) {
         let key = ObjectKey::new("default", name);
         let endpoint = |node: &String, ready| Endpoint {

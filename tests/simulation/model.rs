@@ -11,6 +11,7 @@ pub(crate) mod nodes;
 pub(crate) mod objects;
 pub(crate) mod programs;
 pub(crate) mod routine;
+pub(crate) mod tally;
 
 pub(crate) fn node_name(node: usize) -> String {
     format!("node-{node}")

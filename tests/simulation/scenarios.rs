@@ -5,6 +5,7 @@ mod classes;
 mod configuration;
 mod dead_nodes;
 mod election;
+mod endings;
 mod first_start;
 mod handover;
 mod ip_conflicts;

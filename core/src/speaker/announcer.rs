@@ -29,6 +29,7 @@ use self::shared_ips::Winners;
 use super::conflicts::Conflicts;
 use super::contract::{Output, Params};
 use super::drain::Drain;
+use super::handover::Backends;
 use super::nodes::{CandidateChange, NodeTable};
 use crate::config::live::LiveConfig;
 use crate::view::{self, KubernetesEvent, ObjectKey, ObjectReference, Service};
@@ -214,10 +215,17 @@ impl Announcer {
         }
     }
 
-    pub(super) fn set_endpoints(&mut self, context: &mut Context<'_>, all: view::Endpoints) {
+    pub(super) fn set_endpoints(
+        &mut self,
+        context: &mut Context<'_>,
+        now: Instant,
+        all: view::Endpoints,
+    ) {
         let key = &all.service;
         let entry = self.services.entry(key.clone()).or_default();
-        (entry.port_names, entry.endpoint_ips) = (all.port_names, all.ips);
+        entry.port_names = all.port_names;
+        let before = entry.backends.take();
+        entry.backends = all.ips.map(|ips| Backends::new(now, ips, before.as_ref()));
         entry.endpoints = Endpoints::new(&all.endpoints, &self.params.node_name);
         if entry.service.is_some() {
             self.elect(context, key);

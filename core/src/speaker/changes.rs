@@ -9,7 +9,7 @@ use super::drain::Drain;
 use super::lifecycle::Phase;
 use super::nodes::CandidateChange;
 use super::{Output, Speaker};
-use crate::view::{Change, Endpoints, Node};
+use crate::view::{Change, DrainRequest, Endpoints, Node};
 
 impl Speaker {
     /// The protocols get only the result of the whole batch.
@@ -23,6 +23,9 @@ impl Speaker {
     fn apply(&mut self, now: Instant, change: Change) {
         let this_node = self.announcer.node_name().clone();
         match &change {
+            Change::EndpointsWatched(are_watched) => {
+                return self.handover.set_endpoints_current(now, *are_watched);
+            }
             Change::Synced(kind) => {
                 if self.lifecycle.missing.remove(kind) {
                     self.outputs.push_back(Output::Known(*kind));
@@ -39,7 +42,9 @@ impl Speaker {
             Change::Node(node) => {
                 if node.name == this_node && self.lifecycle.phase <= Phase::Running {
                     self.handover.set_leaving(false);
-                    self.set_drained(now, node.is_drained);
+                    self.handover
+                        .set_reset_requested(now, node.drain == DrainRequest::Reset);
+                    self.set_drained(now, node.drain != DrainRequest::None);
                 }
                 // As in MetalLB, a changed Node may be one that has recovered.
                 self.join();
@@ -70,11 +75,14 @@ impl Speaker {
             Change::ServiceDeleted(key) => self.with_announcer(|announcer, context| {
                 announcer.remove_service(context, &key, "serviceDeleted");
             }),
-            Change::Endpoints(endpoints) => self.set_endpoints(endpoints),
-            Change::EndpointsDeleted(service) => self.set_endpoints(Endpoints {
-                service,
-                ..Endpoints::default()
-            }),
+            Change::Endpoints(endpoints) => self.set_endpoints(now, endpoints),
+            Change::EndpointsDeleted(service) => self.set_endpoints(
+                now,
+                Endpoints {
+                    service,
+                    ..Endpoints::default()
+                },
+            ),
             Change::Node(node) => self.set_node(now, &node.name.clone(), Some(node)),
             Change::NodeDeleted(name) => self.set_node(now, &name, None),
             Change::Speakers(speakers) => {
@@ -86,6 +94,7 @@ impl Speaker {
             // No announcement depends on these.
             Change::ProbesForbidden
             | Change::ServicesOutdated
+            | Change::EndpointsWatched(_)
             | Change::ApiServers(_)
             | Change::ControlPlaneEndpoint(_)
             | Change::Namespace { .. }
@@ -106,8 +115,8 @@ impl Speaker {
         self.elect_all(&CandidateChange::All);
     }
 
-    fn set_endpoints(&mut self, endpoints: Endpoints) {
-        self.with_announcer(|announcer, context| announcer.set_endpoints(context, endpoints));
+    fn set_endpoints(&mut self, now: Instant, endpoints: Endpoints) {
+        self.with_announcer(|announcer, context| announcer.set_endpoints(context, now, endpoints));
     }
 
     /// `None`: the Node was deleted.

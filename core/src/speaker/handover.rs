@@ -6,9 +6,12 @@
 //! The speaker calls [`Handover::follow`] for each layer 2 command, and carries out [`Handover::take_requests`] before it sends the command
 //! on.
 //!
-//! Whoever gives a connection up tells its client, because a client that only reads would hang. The kernel records each connection whose
-//! packet it passes on, and the speaker sends these clients *tickle ACKs* when the IP's successor changes. Their replies are reset, or are
-//! passed on and thereby recorded by the new predecessor of their holder. A needless tickle therefore does no harm.
+//! A former node ends the connections that it should not keep, such as those to a pod that is gone: see [`backends`]. It deletes their
+//! conntrack entries, and sends their clients *tickle ACKs*, because a client that only reads would hang. The replies are reset.
+//!
+//! No other connection may be tickled. A client's repeated replies look like retransmissions, for which conntrack cuts the timeout of an
+//! idle connection to five minutes, and IPVS closes a connection if a NAT router resets a tickle. A node that only passes packets on cannot
+//! know whether a connection is lost, and so tickles nobody.
 //!
 //! The kernel's entries outlast a restart of the speaker, but a node without a speaker cannot update them: if the IP moves twice meanwhile,
 //! or another speaker restarts, some connections can be reset. An unreachable holder delays the connections of the holders behind it, until
@@ -24,31 +27,28 @@ use ferrolb_protocols::layer2::interfaces::Link;
 use ferrolb_protocols::memberlist::{HandoverReport, Metadata, Name};
 use ipnet::IpNet;
 
-use self::holdings::{HAS_RULE, Holdings, RECEIVED};
+use self::backends::STUCK_AFTER;
+pub(crate) use self::backends::{Backends, Keep};
+use self::drops::Drops;
+use self::holdings::Holdings;
 pub use self::inactive::Inactive;
 pub use self::kernel::{
-    ConnectionCounts, Count, ENOUGH_PASSES, Ingress, MAX_PASSES, NextHop, NextHops, Passed,
-    RULE_RENEWAL, RULE_TIMEOUT, Reply, Request, TICKLE_PAUSES, Traffic,
+    ConnectionCounts, Count, ENOUGH_PASSES, Ingress, MAX_PASSES, NextHop, NextHops, RULE_RENEWAL,
+    RULE_TIMEOUT, Reply, Request, TICKLE_PAUSES, TRAFFIC_TIMEOUT, Traffic,
 };
-use self::ring::{Rings, announces, has_flag};
+use self::ring::{Rings, announces};
 use crate::config::Config;
 use crate::speaker::nodes::NodeTable;
 
+mod backends;
+mod drops;
+mod flapping;
 mod holdings;
 mod inactive;
 mod kernel;
 mod ring;
 #[cfg(test)]
 mod tests;
-
-/// For how many of memberlist's timeouts this node may pass packets on before its live successor reports any: 10 s in a small cluster, and
-/// 18 s with 100 nodes, where reports take longer too. A paused speaker reports nothing, so one timeout is not enough.
-///
-/// The seconds in which packets were passed on need not follow each other, because a client's retransmissions grow apart.
-const UNCONFIRMED_TIMEOUTS: u32 = 2;
-
-/// After so many of these seconds, the clients are tickled. Their replies bring the verdict sooner than their retransmissions would.
-const TICKLE_UNCONFIRMED: u64 = 4;
 
 /// The range of the backoff between attempts to activate handover. kube-proxy or a kernel module may come later than the speaker.
 const MIN_ACTIVATION_BACKOFF: Duration = Duration::from_secs(2);
@@ -67,8 +67,12 @@ pub(crate) trait Services {
 
     fn is_assigned(&self, ip: IpAddr) -> bool;
 
-    /// The endpoints of those wanted IPs that BGP does not announce, and whose Services all have EndpointSlices. See [`Count::backends`].
-    fn backends(&self, is_wanted: impl Fn(IpAddr) -> bool) -> BTreeMap<IpAddr, Arc<[IpAddr]>>;
+    /// The [kept](Backends::kept) endpoints of those wanted IPs that BGP does not announce, if they are known for all Services of the IP.
+    fn backends(
+        &self,
+        is_wanted: impl Fn(IpAddr) -> bool,
+        keep: Keep,
+    ) -> BTreeMap<IpAddr, Arc<[IpAddr]>>;
 }
 
 /// An IP whose connections are spread over several nodes, or that this node no longer announces.
@@ -100,8 +104,6 @@ struct Successors {
     next_hops: Arc<NextHops>,
     /// The addresses of the next hops, and of the holders that are not in the ring because they are silent.
     links: BTreeSet<IpAddr>,
-    /// Whether handover was active. If not, the kernel may have had the next hops of the previous process.
-    were_installed: bool,
 }
 
 #[derive(Debug)]
@@ -124,13 +126,16 @@ pub(crate) struct Handover {
     successors: Successors,
     /// When the next hops were calculated. `None`: they are outdated.
     calculated_at: Option<Instant>,
-    /// For each IP, the successor that reports no passed packets, and in how many seconds this node has passed some on.
-    unconfirmed: BTreeMap<IpAddr, (Name, u64)>,
+    drops: Drops,
+    /// Since when the EndpointSlices have been watched without a gap. `None`: they may be outdated.
+    endpoints_current_since: Option<Instant>,
+    /// Whether the Node has the annotation of `ferrolb drain --reset`.
+    is_reset_requested: bool,
     requests: Vec<Request>,
 }
 
 impl Handover {
-    pub(crate) fn new(this_node: Name) -> Self {
+    pub(crate) fn new(now: Instant, this_node: Name) -> Self {
         Self {
             this_node,
             phase: Phase::Unwanted(Inactive::Starting),
@@ -144,7 +149,9 @@ impl Handover {
             counting_since: None,
             successors: Successors::default(),
             calculated_at: None,
-            unconfirmed: BTreeMap::new(),
+            drops: Drops::default(),
+            endpoints_current_since: Some(now),
+            is_reset_requested: false,
             requests: Vec::new(),
         }
     }
@@ -288,7 +295,7 @@ impl Handover {
         };
         tracing::info!(event = "handoverInactive", reason = %why, "connection handover is not active");
         self.invalidate();
-        self.unconfirmed.clear();
+        self.drops.clear();
         self.own.forget_former();
         self.requests.push(Request::Remove);
     }
@@ -308,32 +315,43 @@ impl Handover {
         self.is_leaving = is_leaving;
     }
 
-    /// If the node shuts down, tickles all clients that depend on it, and returns `true`. Call this once the other nodes have taken over.
-    pub(crate) fn tickle_before_shutdown(&mut self) -> bool {
-        let is_needed = self.is_leaving && self.is_active();
-        if is_needed {
-            // The next announcing node has to record these connections anew.
-            self.requests.push(Request::TicklePassed(Passed::All));
-            self.requests
-                .push(Request::TickleOwn(self.own.ips().collect()));
+    pub(crate) fn set_endpoints_current(&mut self, now: Instant, are_current: bool) {
+        self.endpoints_current_since = are_current.then_some(now);
+    }
+
+    /// Follows whether the operator wants this node to end the connections of the IPs that it no longer announces.
+    pub(crate) fn set_reset_requested(&mut self, now: Instant, is_requested: bool) {
+        if is_requested && !self.is_reset_requested {
+            tracing::info!(
+                event = "drainReset",
+                "the annotation of the node requests a reset, ending the connections to the IPs that other nodes announce"
+            );
+            self.own.request_count(now);
         }
-        is_needed
+        self.is_reset_requested = is_requested;
+    }
+
+    pub(crate) fn resets_connections(&self) -> bool {
+        self.is_reset_requested && self.is_active()
+    }
+
+    /// Whether the node shuts down, and has to tell its clients.
+    pub(crate) fn must_tickle(&self) -> bool {
+        self.is_leaving && self.is_active()
+    }
+
+    /// Tickles the clients of this node once the other nodes have taken over. An IP that none of them can announce stays in the clients'
+    /// neighbour caches, and its connections go on working if only the speaker stops.
+    pub(crate) fn tickle_before_shutdown(&mut self, taken_over: &BTreeSet<IpAddr>) {
+        let ips = self.own.ips().filter(|ip| taken_over.contains(ip));
+        self.requests.push(Request::TickleOwn(ips.collect()));
     }
 
     /// Follows which IPs this node announces.
     pub(crate) fn follow(&mut self, now: Instant, command: &Command, nodes: &NodeTable) {
-        let ip = match *command {
-            Command::Announce(ip) | Command::AnnounceOn(ip, _) => {
-                self.own.announce(ip);
-                ip
-            }
-            Command::Withdraw(ip) => {
-                self.own.withdraw(now, ip);
-                if !self.is_active() {
-                    self.own.forget(ip);
-                }
-                ip
-            }
+        let (ip, is_announced) = match *command {
+            Command::Announce(ip) | Command::AnnounceOn(ip, _) => (ip, true),
+            Command::Withdraw(ip) => (ip, false),
             // Other nodes have got connections although this one has never withdrawn the IPs, as in a false alarm.
             Command::AnnounceAgain => {
                 for ip in self.successors.names.keys() {
@@ -343,6 +361,17 @@ impl Handover {
             }
             _ => return,
         };
+        let begins_suspension = self.own.set_announced(now, ip, is_announced);
+        if !self.is_active() {
+            self.own.forget(ip);
+        } else if begins_suspension {
+            tracing::warn!(
+                event = "handoverSuspended",
+                %ip,
+                "the IP keeps moving between nodes, resetting its connections at each move until that stops"
+            );
+            self.invalidate();
+        }
         if self.successors.names.contains_key(&ip) {
             self.own.request_cleanup(now, ip);
         }
@@ -354,6 +383,12 @@ impl Handover {
 
     /// Lets holdings expire, renews the rules, and starts a count if one is due. Call this every second once the speaker announces.
     pub(crate) fn tick(&mut self, now: Instant, nodes: &NodeTable, services: &impl Services) {
+        for ip in self.own.end_suspensions(now) {
+            if self.is_active() {
+                tracing::info!(event = "handoverResumed", %ip, "the IP has stopped moving, handing its connections over again");
+                self.invalidate();
+            }
+        }
         if !self.is_active() {
             return;
         }
@@ -379,14 +414,27 @@ impl Handover {
                     && !self.own.announces(ip)
                     && nodes.rows().any(|(_, row)| announces(row, ip))
             };
-            let backends = services.backends(has_moved_away);
+            let backends = services.backends(has_moved_away, self.keep(now));
             self.count(now, ips, backends);
         }
         if self.successors.next_hops.is_empty() {
             self.own.set_received(BTreeSet::new());
-            self.unconfirmed.clear();
+            self.drops.clear();
         } else {
             self.requests.push(Request::ReadTraffic);
+        }
+    }
+
+    fn keep(&self, now: Instant) -> Keep {
+        if self.is_reset_requested {
+            return Keep::Nothing;
+        }
+        // While the speaker gets no changes, a pod can have become ready again.
+        match self.endpoints_current_since {
+            Some(since) if now >= since + STUCK_AFTER => now
+                .checked_sub(STUCK_AFTER)
+                .map_or(Keep::ListedPods, Keep::UnlessUnreadySince),
+            _ => Keep::ListedPods,
         }
     }
 
@@ -401,45 +449,18 @@ impl Handover {
             .push(Request::Count(now, Count { ips, backends }));
     }
 
-    /// Compares what this node has passed on with what its successors report. If the packets do not arrive, connections hang, which is
-    /// worse than a reset. A successor that does not even reply to probes is no evidence of a filter, and leaves the ring instead.
+    /// Compares what this node has passed on with what its successors report, and gives up if the packets do not arrive.
     pub(crate) fn compare_traffic(&mut self, now: Instant, traffic: Traffic, nodes: &NodeTable) {
         self.own.set_received(traffic.received);
-        let unconfirming_successor = |ip: &IpAddr| {
-            let name = self.successors.names.get(ip)?;
-            let row = nodes.row(name)?;
+        let successor_of = |ip: IpAddr| {
             let has_carrier = self
                 .links
                 .iter()
-                .any(|(own, link)| own.contains(ip) && link.has_carrier);
-            // A node records packets only while it has a rule, for which it needs this node's holdings. Those can be late.
-            let would_report = row.is_present_for(*ip) && has_flag(row, *ip, HAS_RULE);
-            (has_carrier && would_report && !has_flag(row, *ip, RECEIVED)).then_some((name, row))
+                .any(|(own, link)| own.contains(&ip) && link.has_carrier);
+            self.successors.names.get(&ip).filter(|_| has_carrier)
         };
-        self.unconfirmed.retain(|ip, (before, _)| {
-            unconfirming_successor(ip).is_some_and(|(name, _)| name == before)
-        });
-        let max_seconds = (UNCONFIRMED_TIMEOUTS * nodes.tolerated_outage()).as_secs();
-        let (mut to_tickle, mut dropped_for) = (BTreeSet::new(), None);
-        for ip in traffic.passed {
-            let Some((name, _)) =
-                unconfirming_successor(&ip).filter(|(_, row)| row.replies_for(ip))
-            else {
-                continue;
-            };
-            let (_, seconds) = self.unconfirmed.entry(ip).or_insert((name.clone(), 0));
-            *seconds += 1;
-            if *seconds == TICKLE_UNCONFIRMED {
-                to_tickle.insert(ip);
-            } else if *seconds > max_seconds {
-                dropped_for = Some(name.clone());
-            }
-        }
-        if let Some(name) = dropped_for {
+        if let Some(name) = self.drops.observe(traffic.passed, successor_of, nodes) {
             self.fail(now, Inactive::Dropped(name));
-        } else if !to_tickle.is_empty() {
-            self.requests
-                .push(Request::TicklePassed(Passed::To(to_tickle)));
         }
     }
 
@@ -462,25 +483,8 @@ impl Handover {
                 self.own.request_cleanup(now, *ip);
             }
         }
-        let replaced: BTreeSet<IpAddr> = before
-            .names
-            .iter()
-            .filter(|(ip, name)| names.get(ip) != Some(name))
-            .map(|(ip, _)| *ip)
-            .collect();
-        let to_tickle = if before.were_installed && replaced.is_empty() {
-            None
-        } else if names.is_empty() {
-            Some(Passed::AllForTheLastTime)
-        } else if before.were_installed {
-            Some(Passed::To(replaced))
-        } else {
-            Some(Passed::All)
-        };
-        // The replies to the tickles must meet the new rules.
         self.requests
             .push(Request::SetNextHops(self.successors.next_hops.clone()));
-        self.requests.extend(to_tickle.map(Request::TicklePassed));
         true
     }
 
@@ -513,7 +517,6 @@ impl Handover {
             names,
             next_hops: Arc::new(next_hops),
             links,
-            were_installed: true,
         }
     }
 

@@ -262,8 +262,12 @@ impl Speaker {
     }
 
     fn withdraw(&mut self, now: Instant) {
+        let is_tickling = self.handover.must_tickle();
+        if is_tickling {
+            let taken_over = self.announcer.ips_with_other_candidate(&self.nodes);
+            self.handover.tickle_before_shutdown(&taken_over);
+        }
         self.announcer.shut_down();
-        let is_tickling = self.handover.tickle_before_shutdown();
         self.publish(now);
         if is_tickling {
             self.lifecycle

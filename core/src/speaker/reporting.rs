@@ -110,6 +110,11 @@ impl Speaker {
         gap.filter(|_| self.is_slow_by_default())
     }
 
+    /// Whether the speaker follows `ferrolb drain --reset`.
+    pub fn resets_connections(&self) -> bool {
+        self.handover.resets_connections()
+    }
+
     pub fn moved_ips(&self) -> impl Iterator<Item = MovedIp> {
         self.handover.moved_ips()
     }

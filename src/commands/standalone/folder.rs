@@ -166,8 +166,7 @@ impl Folder {
             ready: true,
             network: view::NetworkCondition::Available,
             pod_networks: Vec::new(),
-            is_drained: false,
-            addresses: Vec::new(),
+            ..Default::default()
         });
         let endpoint = view::Endpoint {
             address: Arc::from("127.0.0.1"),

@@ -54,13 +54,15 @@ impl Rules {
                     declare(&self.table, header, batch, like)
                 })
             })
-            .map_err(why_inactive)
+            .map_err(why_inactive)?;
+        self.table.remove_leftover_set(&mut self.socket);
+        Ok(())
     }
 
-    /// Stops passing packets on. The tables stay, with the recorded connections, for [`Job::Remove`](super::Job::Remove).
-    pub fn stop(&mut self) {
+    /// Stops passing packets on, and deletes the tables.
+    pub fn remove(&mut self) {
         self.installed = None;
-        self.table.remove_rules(&mut self.socket);
+        self.table.remove(&mut self.socket);
     }
 
     /// Replaces the next hops. Call this every second: it also renews their timeouts, and installs rules again that have vanished.

@@ -5,13 +5,12 @@
 //!     set moved { type ipv4_addr . iface_index; flags timeout; }
 //!     set withdrawn { type ipv4_addr . iface_index; flags timeout; }
 //!     map next { type ipv4_addr . iface_index : ipv4_addr; flags timeout; }
-//!     set passed { type ipv4_addr; flags dynamic, timeout; timeout 5s; }
-//!     set received { type ipv4_addr; flags dynamic, timeout; timeout 30s; }
-//!     set connections { type ipv4_addr . inet_service . ipv4_addr . inet_service; size 262144; flags dynamic, timeout; timeout 1d; }
+//!     set passed { type ipv4_addr; flags dynamic, timeout; timeout 10s; }
+//!     set received { type ipv4_addr; flags dynamic, timeout; timeout 10s; }
 //!     chain prerouting {
 //!         type filter hook prerouting priority mangle;
 //!         ip daddr . iif != @moved accept
-//!         ip ttl < 22 update @received { ip daddr }
+//!         ip ttl < 22 update @received { ip daddr timeout 10s }
 //!         ct state new tcp flags & (syn | ack) != syn goto pass
 //!         ct state invalid tcp flags & (fin | rst) != 0 goto pass
 //!         ct state invalid icmp type destination-unreachable goto pass
@@ -19,8 +18,7 @@
 //!     chain pass {
 //!         ip ttl > 22 ip ttl set 22
 //!         ip ttl < 17 ip daddr . iif != @withdrawn accept
-//!         ip ttl > 10 update @connections { ip saddr . tcp sport . ip daddr . tcp dport }
-//!         ip ttl > 10 update @passed { ip daddr } counter dup to ip daddr . iif map @next device iif drop
+//!         ip ttl > 10 update @passed { ip daddr timeout 10s } counter dup to ip daddr . iif map @next device iif drop
 //!     }
 //! }
 //! ```
@@ -29,6 +27,8 @@
 //!
 //! `invalid` also matches out-of-window packets of this node's own connections, which must stay here. But conntrack begins no entry for a
 //! FIN, a RST or an ICMP error, so those of other nodes' connections are `invalid` too.
+//!
+//! The rules repeat the timeout of their sets, because before Linux 6.2, a set keeps the timeout with which an earlier build has created it.
 //!
 //! The TTL is the budget of a packet: it only ever falls, so no disagreement between the nodes can cause a loop.
 //!
@@ -44,13 +44,13 @@
 //! }
 //! ```
 
+use std::collections::BTreeSet;
 use std::ffi::{CStr, CString};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
-use std::time::Duration;
 
-use ferrolb_core::speaker::handover::{ENOUGH_PASSES, MAX_PASSES, Traffic};
+use ferrolb_core::speaker::handover::{ENOUGH_PASSES, MAX_PASSES, TRAFFIC_TIMEOUT, Traffic};
 use netlink_bindings::nftables::{Chained, Nfgenmsg, Request, SetFlags};
 use netlink_bindings::traits::Pusher as _;
 use ring::digest::{SHA256, digest};
@@ -58,7 +58,7 @@ use ring::digest::{SHA256, digest};
 use crate::net::netfilter::expressions::{self as nft, ConntrackState, Expressions};
 use crate::net::netfilter::{self, address_type, transaction};
 use crate::net::netlink::NetlinkSocket;
-use crate::net::tickle::{Connection, NUMBER_BIT};
+use crate::net::tickle::NUMBER_BIT;
 
 const TABLE_NAME: &str = "ferrolb-handover";
 
@@ -67,7 +67,6 @@ pub(super) const WITHDRAWN: &CStr = c"withdrawn";
 pub(super) const NEXT: &CStr = c"next";
 const PASSED: &CStr = c"passed";
 const RECEIVED: &CStr = c"received";
-const CONNECTIONS: &CStr = c"connections";
 
 const PREROUTING: &CStr = c"prerouting";
 const PASS: &CStr = c"pass";
@@ -78,27 +77,9 @@ const FIRST_TTL: u8 = 22;
 /// A packet with this TTL is not passed on. It is enough for the way from a node to any pod.
 const LAST_TTL: u8 = FIRST_TTL - MAX_PASSES;
 
-/// Bridges the pauses between a client's first retransmissions.
-const PASSED_TIMEOUT: Duration = Duration::from_secs(5);
-/// Each change of the set `received` is gossiped, so it should change rarely.
-///
-/// The other speakers detect no dropped packets while an IP is in this set.
-const RECEIVED_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The most connections that the kernel records for each IP family. Further packets are passed on unrecorded.
-///
-/// The kernel takes the lowest 16 bits of the size as the number of buckets to allocate in advance. With these all zero, an empty set is small.
-const MAX_RECORDED: u32 = 1 << 18;
-/// kube-proxy lets the conntrack entry of an idle connection expire after the same time.
-const RECORDED_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// By default, the kernel looks for expired elements every second.
-const RECORDED_GC_INTERVAL: Duration = Duration::from_secs(60);
-
-/// linux/netfilter/nf_tables.h: `NFTA_SET_TIMEOUT` and `NFTA_SET_GC_INTERVAL`. netlink-bindings 0.3.5 encodes both in the wrong byte order.
+/// linux/netfilter/nf_tables.h: `NFTA_SET_TIMEOUT`. netlink-bindings 0.3.5 encodes it in the wrong byte order.
 const SET_TIMEOUT: u16 = 11;
-const SET_GC_INTERVAL: u16 = 12;
-/// The numbers by which `nft` knows the types inet_service and iface_index, and the bits of each type in a concatenation.
-const PORT_TYPE: u32 = 13;
+/// The number by which `nft` knows the type iface_index, and the bits of each type in a concatenation.
 const INTERFACE_TYPE: u32 = 20;
 const TYPE_BITS: u32 = 6;
 
@@ -139,11 +120,17 @@ impl Table {
         has_rule_in(&self.name, PASS, socket, like)
     }
 
-    /// Deletes the rules, if they exist and this process may.
-    pub(super) fn remove_rules(&self, socket: &mut NetlinkSocket) {
+    /// Deletes the set in which `78cbae12` recorded passed connections. After a rollback, that build would tickle the stale entries.
+    /// The kernel permits this once no rule refers to the set.
+    pub(super) fn remove_leftover_set(&self, socket: &mut NetlinkSocket) {
         for like in families() {
+            // The set exists only at the first start after an update.
             let _ = transaction(socket, like, |header, batch| {
-                delete_rules(&self.name, header, batch)
+                let mut request = batch.request().op_delset_do(header);
+                request
+                    .encode()
+                    .push_table(&self.name)
+                    .push_name(c"connections");
             });
         }
     }
@@ -157,39 +144,9 @@ impl Table {
 
     /// The IPs for which the rules have lately passed on or received packets.
     pub(super) fn traffic(&self, socket: &mut NetlinkSocket) -> Traffic {
-        let [passed, received] = [PASSED, RECEIVED].map(|set| {
-            let ips = self.list(socket, set, decode_ip).unwrap_or_default();
-            ips.into_iter().collect()
-        });
+        let [passed, received] =
+            [PASSED, RECEIVED].map(|set| self.list(socket, set).unwrap_or_default());
         Traffic { passed, received }
-    }
-
-    /// The connections of which the rules have passed a packet on.
-    pub(super) fn recorded_connections(
-        &self,
-        socket: &mut NetlinkSocket,
-    ) -> io::Result<Vec<Connection>> {
-        self.list(socket, CONNECTIONS, |key| {
-            let (client, server) = key.split_at(key.len() / 2);
-            let decode_end = |end: &[u8]| {
-                // Each part of a key is padded to four bytes.
-                let (ip, [high, low, _, _]) = end.split_last_chunk()?;
-                Some((decode_ip(ip)?, u16::from_be_bytes([*high, *low])))
-            };
-            Some(Connection {
-                server: decode_end(server)?,
-                client: decode_end(client)?,
-            })
-        })
-    }
-
-    pub(super) fn forget_connections(&self, socket: &mut NetlinkSocket) {
-        for like in families() {
-            // If this fails, the elements expire.
-            let _ = transaction(socket, like, |header, batch| {
-                self.flush_set(CONNECTIONS, header, batch)
-            });
-        }
     }
 
     pub(super) fn flush_set(&self, set: &CStr, header: &Nfgenmsg, batch: &mut Chained<'static>) {
@@ -198,14 +155,9 @@ impl Table {
         request.encode().push_table(&self.name).push_set(set);
     }
 
-    /// The keys of a set in all IP families. A set that is missing, as after a flush of the ruleset, counts as empty.
-    fn list<T>(
-        &self,
-        socket: &mut NetlinkSocket,
-        set: &CStr,
-        decode: impl Fn(&[u8]) -> Option<T>,
-    ) -> io::Result<Vec<T>> {
-        let mut keys = Vec::new();
+    /// The IPs of a set in all IP families. A set that is missing, as after a flush of the ruleset, counts as empty.
+    fn list(&self, socket: &mut NetlinkSocket, set: &CStr) -> io::Result<BTreeSet<IpAddr>> {
+        let mut keys = BTreeSet::new();
         for like in families() {
             let mut request = Request::new().op_getsetelem_dump(&netfilter::header(like));
             request.encode().push_table(&self.name).push_set(set);
@@ -221,7 +173,7 @@ impl Table {
                 keys.extend(
                     elements
                         .get_elem()
-                        .filter_map(|element| decode(element.get_key().ok()?.get_value().ok()?)),
+                        .filter_map(|element| decode_ip(element.get_key().ok()?.get_value().ok()?)),
                 );
             }
         }
@@ -319,7 +271,7 @@ fn add_sets(table: &Table, header: &Nfgenmsg, batch: &mut Chained<'static>, like
         }
     }
     // These sets only get IPs of `moved`, and need no size. With a size, the kernel would allocate all buckets, and walk them every second.
-    for (id, name, timeout) in [(3, PASSED, PASSED_TIMEOUT), (4, RECEIVED, RECEIVED_TIMEOUT)] {
+    for (id, name) in [(3, PASSED), (4, RECEIVED)] {
         let mut request = batch.request().set_create().op_newset_do(header);
         let mut set = request
             .encode()
@@ -332,28 +284,9 @@ fn add_sets(table: &Table, header: &Nfgenmsg, batch: &mut Chained<'static>, like
         nft::push(
             set.as_vec_mut(),
             SET_TIMEOUT,
-            &netfilter::milliseconds(timeout),
+            &netfilter::milliseconds(TRAFFIC_TIMEOUT),
         );
     }
-
-    let end_type = ip_type << TYPE_BITS | PORT_TYPE;
-    let mut request = batch.request().set_create().op_newset_do(header);
-    let mut set = request
-        .encode()
-        .push_table(&table.name)
-        .push_name(CONNECTIONS)
-        .push_id(6)
-        .push_flags(expiring | SetFlags::Eval as u32)
-        .push_key_type(end_type << (2 * TYPE_BITS) | end_type)
-        .push_key_len(2 * (ip_length + 4))
-        .nested_desc()
-        .push_size(MAX_RECORDED)
-        .end_nested();
-    let timeout = netfilter::milliseconds(RECORDED_TIMEOUT);
-    nft::push(set.as_vec_mut(), SET_TIMEOUT, &timeout);
-    // This attribute has only 32 bits.
-    let interval = netfilter::milliseconds(RECORDED_GC_INTERVAL);
-    nft::push(set.as_vec_mut(), SET_GC_INTERVAL, &interval[4..]);
 }
 
 fn add_table(name: &CStr, header: &Nfgenmsg, batch: &mut Chained<'static>) {
@@ -423,7 +356,7 @@ fn rules(like: IpAddr) -> Vec<(&'static CStr, Vec<Expressions>)> {
             PREROUTING,
             vec![
                 nft::ttl_is_below(FIRST_TTL, like),
-                nft::record_destination_in(RECEIVED, like),
+                nft::record_destination_in(RECEIVED, TRAFFIC_TIMEOUT, like),
             ],
         ),
         pass_if(ConntrackState::New, nft::tcp_flags_are_not(SYN | ACK, SYN)),
@@ -446,19 +379,11 @@ fn rules(like: IpAddr) -> Vec<(&'static CStr, Vec<Expressions>)> {
                 nft::accept_packet(),
             ],
         ),
-        // A full set ends the evaluation of a rule, so this cannot be a part of the next one.
         (
             PASS,
             vec![
                 nft::ttl_is_above(LAST_TTL, like),
-                nft::record_tcp_connection_in(CONNECTIONS, like),
-            ],
-        ),
-        (
-            PASS,
-            vec![
-                nft::ttl_is_above(LAST_TTL, like),
-                nft::record_destination_in(PASSED, like),
+                nft::record_destination_in(PASSED, TRAFFIC_TIMEOUT, like),
                 nft::counter(),
                 nft::duplicate_by(NEXT, like),
                 nft::drop_packet(),

@@ -1,4 +1,4 @@
-//! The thread `tickler`, which finds the connections that this node gives up, and sends their clients [tickle ACKs](crate::net::tickle).
+//! The thread `tickler`, which sends [tickle ACKs](crate::net::tickle) to the clients of the connections that this node gives up.
 //!
 //! Listing and tickling 200,000 connections takes seconds, which must not delay the speaker.
 
@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::time::Instant;
 
-use ferrolb_core::speaker::handover::{Passed, TICKLE_PAUSES};
+use ferrolb_core::speaker::handover::TICKLE_PAUSES;
 use tokio::sync::oneshot;
 
 use super::table::Table;
@@ -20,9 +20,6 @@ use crate::net::tickle::{self, Connection};
 pub enum Job {
     /// The connections whose conntrack entries were deleted.
     Deleted(Vec<Connection>),
-    Passed(Passed),
-    /// Tickle all recorded connections, and delete the table that has them.
-    Remove,
     /// Tickle the open connections of external clients to these IPs. The sender is dropped when no further round is due.
     Own(BTreeSet<IpAddr>, oneshot::Sender<()>),
 }
@@ -116,7 +113,7 @@ impl Worker {
                 break;
             }
             std::thread::sleep(tickle::BURST_PAUSE);
-            // The speaker may install the table again soon after `Job::Remove`, so jobs must not wait for the end of the round.
+            // A round can take seconds, and the thread must exit in time.
             self.take_jobs()?;
         }
         ControlFlow::Continue(())
@@ -126,11 +123,9 @@ impl Worker {
         let Some(jobs) = self.jobs.take() else {
             return ControlFlow::Break(());
         };
-        // The jobs that have arrived during one listing share the next one.
-        let mut recorded = None;
         for job in jobs {
             let connections = self
-                .connections_of(job, &mut recorded)
+                .connections_of(job)
                 .inspect_err(warn)
                 .unwrap_or_default();
             if !connections.is_empty() {
@@ -148,32 +143,9 @@ impl Worker {
         ControlFlow::Continue(())
     }
 
-    /// `recorded` keeps the listing of the kernel's set.
-    fn connections_of(
-        &mut self,
-        job: Job,
-        recorded: &mut Option<Vec<Connection>>,
-    ) -> io::Result<Vec<Connection>> {
-        let (table, socket) = (&self.table, &mut self.socket);
+    fn connections_of(&mut self, job: Job) -> io::Result<Vec<Connection>> {
         match job {
             Job::Deleted(connections) => Ok(connections),
-            Job::Passed(passed) => {
-                let all = match recorded {
-                    Some(all) => all,
-                    None => recorded.insert(table.recorded_connections(socket)?),
-                };
-                if passed == Passed::AllForTheLastTime && !all.is_empty() {
-                    table.forget_connections(socket);
-                }
-                let is_selected = |connection: &Connection| passed.includes(connection.server.0);
-                Ok(all.iter().copied().filter(is_selected).collect())
-            }
-            Job::Remove => {
-                // Every speaker without handover does this at its start, even if it may not use nftables.
-                let connections = table.recorded_connections(socket).unwrap_or_default();
-                table.remove(socket);
-                Ok(connections)
-            }
             Job::Own(ips, sender) => {
                 self.waiting.push(sender);
                 super::open_connections(&ips)

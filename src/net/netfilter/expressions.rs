@@ -2,6 +2,7 @@
 
 use std::ffi::CStr;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use ipnet::IpNet;
 
@@ -125,38 +126,12 @@ pub(crate) fn duplicate_by(map: &CStr, like: IpAddr) -> Expressions {
     .concat()
 }
 
-/// `update @SET { ip daddr }`
-pub(crate) fn record_destination_in(set: &CStr, like: IpAddr) -> Expressions {
-    [load_destination(like), record_in(set)].concat()
-}
-
-/// `update @SET { ip saddr . tcp sport . ip daddr . tcp dport }`
-pub(crate) fn record_tcp_connection_in(set: &CStr, like: IpAddr) -> Expressions {
-    let (network, transport) = (
-        libc::NFT_PAYLOAD_NETWORK_HEADER,
-        libc::NFT_PAYLOAD_TRANSPORT_HEADER,
-    );
-    let (ip, port) = (octets(like), [0; 2]);
-    let parts: [(i32, u32, &[u8]); 4] = [
-        (network, source_offset(like), &ip),
-        (transport, 0, &port),
-        (network, destination_offset(like), &ip),
-        (transport, 2, &port),
-    ];
-    let mut expressions = protocol_is(libc::IPPROTO_TCP);
-    // The parts of a key are in consecutive registers of four bytes. The first of them is the beginning of `REG_1`.
-    let mut register = libc::NFT_REG32_00.cast_unsigned();
-    for (header, offset, part) in parts {
-        expressions.extend(payload_to(register.to_be_bytes(), header, offset, part));
-        register += u32::from_be_bytes(length_of(part)).div_ceil(4);
-    }
-    [expressions, record_in(set)].concat()
-}
-
-/// Adds what was loaded last to a set, or renews its timeout there.
-fn record_in(set: &CStr) -> Expressions {
+/// `update @SET { ip daddr timeout TIMEOUT }`
+pub(crate) fn record_destination_in(set: &CStr, timeout: Duration, like: IpAddr) -> Expressions {
     let update = libc::NFT_DYNSET_OP_UPDATE.to_be_bytes();
-    expression(c"dynset", &[set.to_bytes_with_nul(), &[], &update, &REG_1])
+    let timeout = super::milliseconds(timeout);
+    let attributes: [&[u8]; 6] = [set.to_bytes_with_nul(), &[], &update, &REG_1, &[], &timeout];
+    [load_destination(like), expression(c"dynset", &attributes)].concat()
 }
 
 /// The bits of `ct state`, from linux/netfilter/nf_conntrack_common.h.
@@ -355,12 +330,8 @@ fn meta(key: i32) -> Expressions {
 
 /// Loads as many bytes of the packet as `like` has.
 fn payload(header: i32, offset: u32, like: &[u8]) -> Expressions {
-    payload_to(REG_1, header, offset, like)
-}
-
-fn payload_to(register: [u8; 4], header: i32, offset: u32, like: &[u8]) -> Expressions {
     let (header, offset) = (header.to_be_bytes(), offset.to_be_bytes());
-    expression(c"payload", &[&register, &header, &offset, &length_of(like)])
+    expression(c"payload", &[&REG_1, &header, &offset, &length_of(like)])
 }
 
 fn source_offset(like: IpAddr) -> u32 {

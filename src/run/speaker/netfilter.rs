@@ -5,9 +5,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use ferrolb_core::speaker::handover::{
-    ConnectionCounts, Count, Inactive, NextHops, Passed, Traffic,
-};
+use ferrolb_core::speaker::handover::{ConnectionCounts, Count, Inactive, NextHops, Traffic};
 use ferrolb_core::speaker::nodes::LinkProbe;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -39,8 +37,6 @@ pub trait Netfilter: Send {
     fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive>;
 
     fn traffic(&mut self) -> Traffic;
-
-    fn tickle_passed(&self, passed: Passed);
 
     /// See [`Job::Own`]. Completes after the last round.
     fn tickle_own(&self, ips: BTreeSet<IpAddr>) -> BoxFuture<'static, ()>;
@@ -95,8 +91,7 @@ impl Netfilter for Linux {
     }
 
     fn remove(&mut self) {
-        self.rules.stop();
-        self.tickler.send(Job::Remove);
+        self.rules.remove();
     }
 
     fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive> {
@@ -105,10 +100,6 @@ impl Netfilter for Linux {
 
     fn traffic(&mut self) -> Traffic {
         self.rules.traffic()
-    }
-
-    fn tickle_passed(&self, passed: Passed) {
-        self.tickler.send(Job::Passed(passed));
     }
 
     fn tickle_own(&self, ips: BTreeSet<IpAddr>) -> BoxFuture<'static, ()> {

@@ -22,6 +22,7 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
+use self::outcome::Outcome;
 use self::products::Product;
 use self::rule::Rule;
 use self::workload::{OWNER, POD_NODE, SUBSTITUTE};
@@ -48,6 +49,12 @@ enum Start {
 
 /// Runs an event in layer 2 mode, prints the results, and panics if FerroLB breaks the rule.
 fn compare(start: Start, rule: &Rule, event: impl FnOnce(Ips<'_>)) {
+    let [ours, control] = observe(start, event);
+    rule.judge(&ours, &control);
+}
+
+/// Runs an event in layer 2 mode. The outcomes are in the order of [`Product::BOTH`].
+fn observe(start: Start, event: impl FnOnce(Ips<'_>)) -> [Outcome; 2] {
     let ips = Product::BOTH.map(|_| workload::unused_ip());
     let ips = ips.each_ref().map(String::as_str);
     let (policy, announcer) = match start {
@@ -76,12 +83,12 @@ fn compare(start: Start, rule: &Rule, event: impl FnOnce(Ips<'_>)) {
         products::wait_until_ready();
         connections
     });
-    let [ours, control] = clients::side_by_side(ips, || {
+    let outcomes = clients::side_by_side(ips, || {
         event(ips);
         thread::sleep(AFTERMATH);
     });
     delete_services();
-    rule.judge(&ours, &control);
+    outcomes
 }
 
 fn wait_for_announcer(ips: Ips<'_>, announcer: usize) {

@@ -63,6 +63,8 @@ fn cluster_options_work_before_and_after_the_command() {
         ("explain service/web -n shop", 0),
         ("--context test drain node/node-1 --undo", 0),
         ("drain pod/node-1 --undo", 2),
+        ("drain node-1 --undo --reset", 2),
+        ("drain node-1 --wait --reset", 2),
         ("-n shop version", 2),
         ("-n", 2),
     ] {

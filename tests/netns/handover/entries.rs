@@ -150,7 +150,7 @@ fn speaker_of_another_class_leaves_the_rules_alone() {
     let mut other = Rules::of_class(Some("example.com/other"));
     ring.nodes[1].enter(|| other.set_next_hops(&Arc::default()).unwrap());
     exchange(&mut connection);
-    other.stop();
+    other.remove();
     exchange(&mut connection);
 }
 

@@ -1,4 +1,4 @@
-//! Real speakers, kernels and clients, in IPv4 and IPv6 at once: a connection that was handed over works, or is reset.
+//! Real speakers, kernels and clients, in IPv4 and IPv6 at once: the promises of `docs/handover.md`.
 //!
 //! The Services have the policy `Local`, so the ready pod decides which node announces. The nodes gossip on a network of their own.
 
@@ -7,12 +7,15 @@ use std::net::Shutdown;
 use std::thread::sleep;
 use std::time::Instant;
 
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use socket2::SockRef;
+use ferrolb_core::view::{DrainRequest, EndpointIps};
+use socket2::{SockRef, TcpKeepalive};
 
 use super::*;
 use crate::lan::Lan;
 use crate::latency;
+
+mod endings;
+mod idle;
 
 const CONFIG: &str =
     "address-pools: [{name: a, protocol: layer2, addresses: [10.0.1.0/28, 'fd10::100/124']}]";
@@ -110,12 +113,25 @@ impl Cluster {
 
     /// Makes the pod on one node the only ready one, and waits until the client sends its packets there.
     fn move_to(&mut self, node: usize, running: &[usize]) {
-        let ips: BTreeSet<IpAddr> = running.iter().flat_map(|node| pod_ips(*node)).collect();
-        let ready = [self.lan.nodes[node].name.clone()];
+        self.set_pods(&[node], running, &[]);
+        self.wait_until_sent_to(node);
+    }
+
+    /// The lists have the nodes whose pod is ready, is ready or terminating, and is neither.
+    fn set_pods(&mut self, ready: &[usize], working: &[usize], unready: &[usize]) {
+        let [working, unready] = [working, unready].map(|nodes| {
+            ferrolb_core::ip::list(nodes.iter().flat_map(|node| pod_ips(*node)).collect())
+        });
+        let ips = EndpointIps { working, unready };
+        let name_of = |node: &usize| self.lan.nodes[*node].name.clone();
+        let ready: Vec<String> = ready.iter().map(name_of).collect();
         for (name, _) in SERVICES {
-            let ips = Some(ips.iter().copied().collect());
-            self.lan.set_endpoints_with_ips(name, [&ready, &[]], ips);
+            self.lan
+                .set_endpoints_with_ips(name, [&ready, &[]], Some(ips.clone()));
         }
+    }
+
+    fn wait_until_sent_to(&self, node: usize) {
         let mac = format!("02:00:00:00:01:0{}", node + 1);
         for (_, ip) in SERVICES {
             eventually("the client has the node's MAC address", || {
@@ -158,6 +174,14 @@ impl Cluster {
         let (cluster, mut connections) = Self::with_quiet_subscribers(count);
         publish(&mut connections);
         (cluster, connections)
+    }
+
+    fn wait_until_holdings_are_known(&self) {
+        let speaker = self.lan.nodes[NEXT].speaker.as_ref().unwrap();
+        eventually("the former node gossips that it holds the IPs", || {
+            let holdings = speaker.gossip.hosts().borrow()["node-1"].holdings.clone();
+            holdings.is_some_and(|holdings| holdings.len() == SERVICES.len())
+        });
     }
 
     /// The first gossip about a new IP can come later than its move.
@@ -217,7 +241,14 @@ fn keep_publishing(connections: &mut [Ends], time: Duration) {
     }
 }
 
-/// The clients only read, and have no timeout of their own.
+/// Each client sends one byte, which its TCP retransmits with backoff until it is acknowledged.
+fn send_requests(connections: &mut [Ends]) {
+    for [client, _] in connections {
+        client.write_all(b"x").unwrap();
+    }
+}
+
+/// The clients send nothing more, and have no timeout of their own.
 #[track_caller]
 fn assert_reset(connections: Vec<Ends>, case: &str, since: Instant, limit: u64) {
     // A server that is dropped would close its connection.
@@ -226,6 +257,9 @@ fn assert_reset(connections: Vec<Ends>, case: &str, since: Instant, limit: u64) 
         .map(|[client, server]| (client, server))
         .unzip();
     for mut client in clients {
+        client
+            .set_read_timeout(Some(Duration::from_secs(limit) + TIMEOUT))
+            .unwrap();
         let result = std::io::copy(&mut client, &mut std::io::sink());
         let kind = result.map_err(|error| error.kind());
         assert_eq!(kind, Err(ErrorKind::ConnectionReset), "{case}");
@@ -288,72 +322,57 @@ fn quiet_subscribers_are_reset_before_the_announcing_node_is_off() {
     for (name, _) in SERVICES {
         cluster.lan.set_endpoints(name, &names, &[]);
     }
-    eventually("the node gossips that it holds the IPs", || {
-        let hosts = cluster.lan.nodes[NEXT]
-            .speaker
-            .as_ref()
-            .unwrap()
-            .gossip
-            .hosts();
-        let holdings = hosts.borrow()["node-1"].holdings.clone();
-        holdings.is_some_and(|holdings| holdings.len() == SERVICES.len())
-    });
+    cluster.wait_until_holdings_are_known();
     cluster.lan.shut_down(FORMER);
     cluster.crash(FORMER);
     assert_reset(subscribers, "shutdown of a node", Instant::now(), 1);
 }
 
-fn subscribers_are_reset_after_a_crash(count: usize) {
-    let (mut cluster, subscribers) = Cluster::with_subscribers(count);
+/// The former node leaves the ring within 10 s. Linux retransmits after 6.4, 13 and 26 s, and then after 52 s.
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn clients_that_send_are_reset_when_the_former_node_crashes() {
+    let (mut cluster, mut connections) = Cluster::with_subscribers(3);
     let crashed_at = Instant::now();
     cluster.crash(FORMER);
-    let case = format!("the former node of {} connections crashes", 2 * count);
-    assert_reset(subscribers, &case, crashed_at, 10);
-    for table in ["ip", "ip6"] {
-        eventually("the recorded connections are forgotten", || {
-            let list = format!("list set {table} ferrolb-handover connections");
-            !nft(cluster.node(NEXT), &list).contains("elements")
-        });
+    send_requests(&mut connections);
+    assert_reset(connections, "the former node crashes", crashed_at, 14);
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn readers_with_keepalive_are_reset_when_the_former_node_crashes() {
+    let (mut cluster, subscribers) = Cluster::with_subscribers(3);
+    let keepalive = TcpKeepalive::new()
+        .with_time(Duration::from_secs(1))
+        .with_interval(Duration::from_secs(1))
+        .with_retries(100);
+    for [client, _] in &subscribers {
+        SockRef::from(client).set_tcp_keepalive(&keepalive).unwrap();
     }
-}
-
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn subscribers_are_reset_when_the_former_node_crashes() {
-    subscribers_are_reset_after_a_crash(3);
-}
-
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn slow_thousands_of_subscribers_are_reset_when_the_former_node_crashes() {
-    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-    setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
-    // This process has both ends of each connection, and some machines allow it only 20,000 files.
-    subscribers_are_reset_after_a_crash(4_900);
-}
-
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn records_outlast_a_restart_of_the_announcing_speaker() {
-    let (mut cluster, subscribers) = Cluster::with_subscribers(3);
-    cluster.lan.terminate(NEXT);
-    cluster.crash(FORMER);
     let crashed_at = Instant::now();
-    cluster.lan.start(NEXT);
-    assert_reset(subscribers, "a crash during a restart", crashed_at, 10);
+    cluster.crash(FORMER);
+    assert_reset(
+        subscribers,
+        "a crash, with a keepalive each second",
+        crashed_at,
+        11,
+    );
 }
 
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
-fn subscribers_are_reset_when_the_former_node_freezes() {
-    let (mut cluster, subscribers) = Cluster::with_subscribers(3);
+fn clients_that_send_are_reset_when_the_former_node_freezes() {
+    let (mut cluster, mut connections) = Cluster::with_subscribers(3);
     let frozen_at = Instant::now();
     // The kernel still replies to all probes.
     cluster.drop_on(FORMER, "output", "th dport 7946");
     cluster.drop_on(FORMER, "input", "th dport 7946");
     cluster.drop_on(FORMER, "output", "th sport 7946");
+    cluster.pods[FORMER].ip("link set eth0 down");
+    send_requests(&mut connections);
     cluster.lan.terminate(FORMER);
-    assert_reset(subscribers, "the former node freezes", frozen_at, 25);
+    assert_reset(connections, "the former node freezes", frozen_at, 28);
 }
 
 /// Drops the packets that [`NEXT`] passes on.
@@ -363,34 +382,38 @@ fn guard_source_ips(cluster: &Cluster) {
     }
 }
 
-/// Each client acknowledges a message, and the ACK gets lost. The pod does not repeat the message, so only a tickle can cause a reset.
-fn publish_in_vain(cluster: &Cluster, connections: &mut [Ends]) {
-    for [client, server] in connections {
-        server.write_all(b"x").unwrap();
-        client.read_exact(&mut [0]).unwrap();
-    }
-    cluster.pods[FORMER].ip("link set eth0 down");
-}
-
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
-fn subscribers_behind_a_source_guard_are_reset_a_minute_after_the_speaker_has_exited() {
-    let (mut cluster, mut subscribers) = Cluster::with_quiet_subscribers(3);
+fn first_packet_behind_a_source_guard_is_reset_a_minute_after_the_speaker_has_exited() {
+    let (mut cluster, mut connections) = Cluster::with_quiet_subscribers(3);
     guard_source_ips(&cluster);
     cluster.lan.terminate(FORMER);
     let exited_at = Instant::now();
-    publish_in_vain(&cluster, &mut subscribers);
-    assert_reset(subscribers, "source guard without a speaker", exited_at, 65);
+    sleep(Duration::from_secs(62));
+    send_requests(&mut connections);
+    assert_reset(connections, "source guard without a speaker", exited_at, 65);
+}
+
+/// The former node still confirms the earlier packets when the drops begin.
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn single_client_with_backoff_is_reset_when_a_source_guard_begins_to_drop() {
+    let (cluster, mut connections) = Cluster::with_subscribers(1);
+    connections.truncate(1);
+    guard_source_ips(&cluster);
+    let dropped_at = Instant::now();
+    send_requests(&mut connections);
+    assert_reset(connections, "a source guard begins to drop", dropped_at, 75);
 }
 
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
-fn subscribers_behind_a_source_guard_are_reset_when_handover_gives_up() {
-    let (cluster, mut subscribers) = Cluster::with_quiet_subscribers(3);
+fn clients_behind_a_source_guard_are_reset_when_handover_gives_up() {
+    let (cluster, mut connections) = Cluster::with_quiet_subscribers(3);
     guard_source_ips(&cluster);
     let dropped_at = Instant::now();
-    publish_in_vain(&cluster, &mut subscribers);
-    assert_reset(subscribers, "source guard", dropped_at, 20);
+    send_requests(&mut connections);
+    assert_reset(connections, "source guard", dropped_at, 28);
     eventually("the speaker reports the filter", || {
         let warnings = cluster.lan.nodes[NEXT].events.warnings();
         warnings
@@ -401,15 +424,13 @@ fn subscribers_behind_a_source_guard_are_reset_when_handover_gives_up() {
 
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
-fn subscribers_are_reset_and_handover_stays_on_when_an_uplink_fails_with_a_carrier() {
+fn clients_that_send_are_reset_and_handover_stays_on_when_an_uplink_fails_with_a_carrier() {
     let (mut cluster, mut subscribers) = Cluster::with_subscribers(3);
     let failed_at = Instant::now();
     cluster.lan.hub.ip(&format!("link set q{FORMER} nomaster"));
     // These packets are passed on, and the live speaker confirms none of them.
-    for [client, _] in subscribers.iter_mut().step_by(2) {
-        client.write_all(b"x").unwrap();
-    }
-    assert_reset(subscribers, "an uplink fails", failed_at, 20);
+    send_requests(&mut subscribers);
+    assert_reset(subscribers, "an uplink fails", failed_at, 28);
     sleep(ALL_VERDICTS.saturating_sub(failed_at.elapsed()));
     cluster.assert_handover_stays_on();
 

@@ -26,6 +26,7 @@ mod rate;
 mod requests;
 mod restore;
 mod retries;
+mod views;
 
 pub(crate) use account::Account;
 use rate::RequestRates;
@@ -131,6 +132,7 @@ struct Watch {
     query: Query,
     /// The watch reports only later versions. After a restore of etcd, this one can lie in the future.
     since: usize,
+    began: Instant,
     until: Instant,
     bookmarks: Option<Instant>,
     lines: mpsc::UnboundedSender<String>,

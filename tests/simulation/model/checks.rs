@@ -181,7 +181,7 @@ impl Model {
             assigned.insert(ip);
             let (owners, routes) = (lan.owners(ip), lan.routes(ip));
             let is_routed = ip.to_string().starts_with("10.2.");
-            let only_candidate = lan.only_candidate(ip, programs.speakers.len());
+            let only_candidate = lan.only_candidate(ip);
             let has_no_candidate = only_candidate
                 .is_some_and(|node| !nodes.contains(&node) || !lan.is_reachable(node));
             if has_no_candidate {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ferrolb_core::view::DrainRequest;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -13,11 +14,11 @@ use super::event::{Deletion, Event};
 use super::history::History;
 use super::lan::{Lan, Site};
 use super::objects::{
-    TAKEN_ADDRESSES, create_nodes, create_service, create_service_with, delete, set_drained, spoil,
-    write,
+    TAKEN_ADDRESSES, create_nodes, create_service, create_service_with, create_sharing_service,
+    delete, set_drain, set_drained, spoil, write,
 };
 use super::programs::{Manifest, Programs};
-use super::routine::LocalPod;
+use super::routine::LocalService;
 
 /// How long everything must be as it should be.
 const STABLE: u64 = 10;
@@ -31,8 +32,7 @@ pub(crate) struct Cluster {
     pub(crate) services: usize,
     nodes: usize,
     pub(crate) written_at: Instant,
-    /// The pod of the Service `local`.
-    pub(crate) local_pod: Option<LocalPod>,
+    pub(crate) local: LocalService,
 }
 
 impl Cluster {
@@ -58,7 +58,7 @@ impl Cluster {
             services,
             nodes: history.nodes,
             written_at: Instant::now(),
-            local_pod: None,
+            local: LocalService::default(),
         };
         let started = cluster.recover().await;
         started.map_err(|error| format!("at the start: {error}"))?;
@@ -239,6 +239,15 @@ impl Cluster {
                     self.wait(2).await;
                 }
             }
+            Event::RollOutUnseen(nodes, seconds) => self.roll_out_unseen(*nodes, *seconds).await,
+            Event::StuckPod(next, seconds) => self.replace_stuck_pod(*next, *seconds).await,
+            Event::ShareIp => {
+                for _ in 0..2 {
+                    self.services += 1;
+                    create_sharing_service(&api, self.services);
+                }
+            }
+            Event::ShareLocalIp => self.share_local_ip().await,
             Event::Reboot(node, seconds) => self.reboot(node % self.nodes, true, *seconds).await,
             Event::Crash(node, seconds) => self.reboot(node % self.nodes, false, *seconds).await,
             Event::Freeze(node, seconds) => self.freeze(node % self.nodes, *seconds).await,
@@ -308,6 +317,14 @@ impl Cluster {
                 self.programs.run_for(Duration::from_millis(100)).await;
                 self.wait(*seconds).await;
                 set_drained(&api, node % self.nodes, false);
+            }
+            Event::DrainAndReset(node, seconds) => {
+                let node = node % self.nodes;
+                self.programs.lan.set_reset_requested(node, true);
+                set_drain(&api, node, DrainRequest::Reset);
+                self.wait(*seconds).await;
+                set_drain(&api, node, DrainRequest::None);
+                self.programs.lan.set_reset_requested(node, false);
             }
             Event::CutProgram(index, seconds) => {
                 let client = client(*index);

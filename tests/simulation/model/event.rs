@@ -5,7 +5,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use ferrolb_protocols::random::Random;
 
 use super::checks::Format;
-use super::invariants::{Exception, JOINT_RESTART, LONG_PARTITION, SOURCE_GUARD};
 use super::programs::Manifest;
 
 /// Each kind of request that controllers and speakers send: its method, and a part of its path.
@@ -60,6 +59,15 @@ pub(crate) enum Event {
     RequestNodeIp,
     /// The only pod of a Service with the policy `Local` moves to one node, and then to another one.
     RollOut([usize; 2]),
+    /// The same, while the speaker of the first node does not reach the API server. It does so again after these seconds.
+    RollOutUnseen([usize; 2], u64),
+    /// The pod of that Service stops replying and turns unready, and one on this node replaces it. The first pod is ready again after these
+    /// seconds, or stays until the end.
+    StuckPod(usize, Option<u64>),
+    /// Two Services are created that share an IP.
+    ShareIp,
+    /// A second Service with the same pod shares the IP of the one with the policy `Local`.
+    ShareLocalIp,
     /// A node shuts down in order, and is off for these seconds.
     Reboot(usize, u64),
     /// A node crashes, and is down for these seconds.
@@ -92,6 +100,8 @@ pub(crate) enum Event {
     Unplug(usize),
     /// A node is drained for these seconds.
     Drain(usize, u64),
+    /// The same with `--reset`.
+    DrainAndReset(usize, u64),
     /// A program does not reach the API server for these seconds.
     CutProgram(usize, u64),
     /// The API server is down for these seconds. Then it has forgotten the last changes, and forbids everything until it has loaded its roles.
@@ -134,7 +144,7 @@ impl Event {
                 [Deletion::Resources, Deletion::Pools, Deletion::Definitions][random.index(3)]
             }
         };
-        match random.index(52) {
+        match random.index(62) {
             0 | 1 => Self::Write(format, u8::try_from(2 + random.below(200)).unwrap()),
             2 => Self::Break(format),
             // With its roles, a controller that restarts accepts it.
@@ -173,6 +183,13 @@ impl Event {
             47 => Self::ChangeSelector,
             48 => Self::SourceGuard,
             49 | 50 => Self::BlockUplink(program, 2 * seconds),
+            51 | 52 => Self::RollOutUnseen([random.index(3), random.index(3)], seconds / 2),
+            53 | 54 => Self::StuckPod(random.index(3), (random.index(3) == 0).then_some(seconds)),
+            55 => Self::ShareIp,
+            56 => Self::ShareLocalIp,
+            57 | 58 => Self::DrainAndReset(program, seconds),
+            59 => Self::ThrottleLists([5, 50, 100][random.index(3)], seconds),
+            60 => Self::Crash(program, 10 + seconds),
             _ => Self::fault(random, program),
         }
     }
@@ -185,36 +202,11 @@ impl Event {
             | Self::DeleteService(_)
             | Self::Delete(_)
             | Self::RestoreEtcd(_)
+            | Self::RollOutUnseen(..)
             | Self::BlockUplink(..) => false,
             Self::Replace(.., Some(meanwhile)) => meanwhile.is_survived(),
             _ => true,
         }
-    }
-
-    /// Why the event may reset connections whose node and pod work.
-    pub(crate) fn exception(&self) -> Option<Exception> {
-        match self {
-            Self::RestartSpeakers(_) => Some(JOINT_RESTART),
-            Self::CutNode(_, seconds) | Self::BlockUplink(_, seconds) if *seconds > 4 => {
-                Some(LONG_PARTITION)
-            }
-            Self::SourceGuard => Some(SOURCE_GUARD),
-            _ => None,
-        }
-    }
-
-    /// The event that happens during a replacement, or this one.
-    pub(crate) fn fault_within(&self) -> &Self {
-        match self {
-            Self::Replace(.., Some(meanwhile)) => meanwhile,
-            _ => self,
-        }
-    }
-
-    /// Whether a program gets as many server errors in a row as make a speaker believe that the API server is down.
-    pub(crate) fn fails_three_requests(&self) -> bool {
-        let are_errors = |codes: &[u16]| codes.iter().all(|code| *code >= 500);
-        matches!(self, Self::Refuse(_, codes) if codes.windows(3).any(are_errors))
     }
 
     /// Whether controller and speakers can exchange probes and their results throughout.
@@ -228,7 +220,11 @@ impl Event {
                 | Self::RequestGatewayIp
                 | Self::RequestNodeIp
                 | Self::RollOut(_)
+                | Self::StuckPod(..)
+                | Self::ShareIp
+                | Self::ShareLocalIp
                 | Self::Drain(..)
+                | Self::DrainAndReset(..)
         )
     }
 

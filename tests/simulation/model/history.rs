@@ -10,12 +10,10 @@ use super::api::Api;
 use super::checks::{Format, Source};
 pub(crate) use super::cluster::Cluster;
 use super::event::Event;
-use super::invariants::{
-    API_SERVER_DOWN, Exception, FAST_FAILOVER, OVERLAPPING_RESTARTS, RESET_WITHOUT_SPEAKER,
-    SLOW_FAILOVER,
-};
+use super::invariants::{FAST_FAILOVER, RESET_WITHOUT_SPEAKER, SLOW_FAILOVER};
 use super::objects::{create_service, write};
 use super::programs::Manifest;
+use super::tally::Tally;
 
 /// How long a deleted configuration stays in force.
 const DELETION: u64 = 45;
@@ -97,10 +95,25 @@ impl History {
 
     /// Runs it in virtual time. Returns what went wrong, and the log.
     pub(crate) fn run(&self, has_log: bool) -> (Result<(), String>, Vec<String>) {
+        self.run_counting(has_log, &mut Tally::default())
+    }
+
+    /// The same, and adds what it has judged to `tally`.
+    pub(crate) fn run_counting(
+        &self,
+        has_log: bool,
+        tally: &mut Tally,
+    ) -> (Result<(), String>, Vec<String>) {
+        tally.histories += 1;
         in_virtual_time(self.seed, async {
             let api = Api::new(has_log);
-            let result = self.play(&api).await;
-            (result, api.take_log())
+            let result = async {
+                let mut cluster = self.start(&api).await?;
+                let result = self.play(&mut cluster, &api).await;
+                tally.add(cluster.programs.lan.tally());
+                result
+            };
+            (result.await, api.take_log())
         })
     }
 
@@ -132,34 +145,8 @@ impl History {
         }
     }
 
-    /// Why the history may reset connections whose node and pod work. `controllers` is their number at the start.
-    fn exception(&self, controllers: usize) -> Option<Exception> {
-        let speaker = |index: &usize| (index % (controllers + self.nodes)).checked_sub(controllers);
-        let has_overlapping_restarts = self.events.windows(2).any(|pair| match pair {
-            [(Event::Restart(one, ..), 0), (Event::Restart(other, ..), _)] => {
-                let speakers = speaker(one).zip(speaker(other));
-                speakers.is_some_and(|(one, other)| one != other)
-            }
-            _ => false,
-        });
-        let events = self.events.iter().map(|(event, _)| event.fault_within());
-        // The refusals wait for a program's next requests.
-        let may_take_exit_for_shutdown = events
-            .clone()
-            .skip_while(|event| !event.fails_three_requests())
-            .any(|event| matches!(event, Event::UpdateSpeakers | Event::Restart(_, true, _)));
-        events
-            .filter_map(Event::exception)
-            .chain(has_overlapping_restarts.then_some(OVERLAPPING_RESTARTS))
-            .chain(may_take_exit_for_shutdown.then_some(API_SERVER_DOWN))
-            .next()
-    }
-
-    async fn play(&self, api: &Api) -> Result<(), String> {
-        let mut cluster = self.start(api).await?;
-        let promises_handover = self.manifest != Manifest::Metallb
-            && self.exception(cluster.programs.controllers.len()).is_none();
-        self.play_events(&mut cluster).await;
+    async fn play(&self, cluster: &mut Cluster, api: &Api) -> Result<(), String> {
+        self.play_events(cluster).await;
         cluster.recover().await?;
         if let [(event, _)] = &self.events[..]
             && event.is_survived()
@@ -203,7 +190,7 @@ impl History {
         let experience = lan.take_experience();
         lan.check_invariants()?;
         let mut losses = experience.values().flat_map(|one| &one.losses);
-        if promises_handover && let Some(loss) = losses.next() {
+        if let Some(loss) = losses.next() {
             return Err(loss.clone());
         }
         if let Some(ip) = cluster.programs.lan.hijacked().first() {

@@ -1,16 +1,17 @@
 //! What the clients of layer 2 IPs can rely on in every history:
 //!
-//! 1. A connection whose IP has never left its node is not disturbed while that node and its pod work.
-//! 2. A connection of which a packet was passed on works again or is reset, within a [`TimeLimit`].
-//! 3. Updates, drains, failbacks and short outages lose no connection.
+//! 1. A connection whose IP has never left its node is not disturbed while that node and its pod work. No working connection is tickled.
+//! 2. A connection that stalls works again or is reset, within a [`TimeLimit`]. A client that only reads is reset only if its node ends the
+//!    connection: because of its pod, on request, or before a shutdown.
+//! 3. No connection is lost while its node and its pod work.
 //! 4. An IP moves only for a reason, and is served again within a [`TimeLimit`]. No node takes an IP whose conflict probe got a reply.
 //!
-//! `lan::clients` checks the first two, [`History`](super::history::History) the third, and `lan::owners` the fourth. They apply only the
-//! exceptions and limits that are declared here, and `docs/comparison.md` lists the same ones.
+//! `lan::losses` checks the first and third, `lan::stalls` the second, and `lan::owners` the fourth. They apply only the exceptions and
+//! limits that are declared here, and `tests/README.md` lists the same ones.
 
 use std::time::Duration;
 
-/// What exempts a connection, an IP or a history from an invariant. `docs/comparison.md` explains each.
+/// What exempts one reset, hang, move or outage from an invariant. `tests/README.md` explains each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Exception(pub(crate) &'static str);
 
@@ -22,27 +23,36 @@ macro_rules! exceptions {
 }
 
 exceptions![
-    IP_IN_USE,
-    HOLDER_CRASHES,
-    NO_LINK,
-    FALSE_ALARM_HANDSHAKE,
-    JOINT_RESTART,
-    OVERLAPPING_RESTARTS,
-    LONG_PARTITION,
-    SOURCE_GUARD,
-    POD_UNLISTED,
     API_SERVER_DOWN,
+    DRAIN_RESET,
+    FALSE_ALARM_HANDSHAKE,
+    HOLDER_CRASHES,
+    IP_IN_USE,
+    JOINT_RESTART,
     LONG_ABSENCE,
-    UNSHARED_CONFLICT,
+    LONG_PARTITION,
+    NO_API_SERVER,
     NO_CANDIDATE,
+    NO_HANDOVER,
+    NO_LINK,
+    OVERLAPPING_RESTARTS,
+    POD_FAILS_ON_OWNER,
+    POD_UNLISTED,
+    PROBE_UNANSWERED,
+    SILENT_READER,
     SILENT_UPLINK,
+    SOURCE_GUARD,
+    STALE_SUSPICION,
+    STUCK_POD,
+    TICKLES_LOST,
+    UNSHARED_CONFLICT,
 ];
 
-/// How long clients may wait. The time starts anew whenever a fault begins or ends, or the IP moves.
+/// How long clients may wait. The time starts anew when the IP moves, or a fault begins or ends on a node on which they depend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TimeLimit {
     pub(crate) time: Duration,
-    name: &'static str,
+    pub(crate) name: &'static str,
 }
 
 macro_rules! time_limits {
@@ -64,6 +74,7 @@ time_limits![
     RESET_WITHOUT_UPLINK = 20,
     RESET_AFTER_FREEZE = 25,
     RESET_BEHIND_GUARD = 45,
+    RESET_WITH_STUCK_POD = 45,
     RESET_WITHOUT_SPEAKER = 65,
 ];
 
@@ -105,7 +116,7 @@ impl Client {
 pub(crate) struct Experience {
     /// The longest time without progress, by [`Client`].
     pauses: [Duration; 8],
-    /// The connections that were reset although their node and their pod were alive.
+    /// The resets that no exception explains.
     pub(crate) losses: Vec<String>,
     /// The exceptions that have applied to other resets.
     pub(crate) excuses: Vec<Exception>,
@@ -123,7 +134,7 @@ impl Experience {
 
 #[test]
 fn manual_lists_the_exceptions_and_time_limits() {
-    let page = include_str!("../../../docs/comparison.md");
+    let page = include_str!("../../README.md");
     for Exception(name) in EXCEPTIONS {
         assert!(page.contains(&format!("| `{name}` |")), "{name}");
     }

@@ -17,6 +17,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use crate::model::api::Api;
 use crate::model::invariants::NO_LINK;
+use crate::model::tally::Tally;
 use ferrolb::net::memberlist::Hosts;
 use ferrolb::run::speaker::driver::Protocol;
 
@@ -24,12 +25,18 @@ mod clients;
 mod connection;
 mod devices;
 mod kernel;
+mod losses;
 mod owners;
+mod past;
+mod pods;
+mod stalls;
 mod state;
 
 use clients::Clients;
 use connection::{Connection, Plug};
 use devices::SentProbes;
+use past::Past;
+use pods::Pods;
 pub(crate) use state::mac_of;
 
 /// All nodes have a BGP session with it. Configurations have other peers, too.
@@ -112,11 +119,12 @@ struct Faults {
     is_cut: bool,
     /// Whether the switch port towards the clients has a carrier, but forwards nothing, as with spanning tree.
     is_blocked: bool,
+    blocked_at: Option<Instant>,
     link_returned_at: Option<Instant>,
     /// The last time at which the node had a reason to give its IPs up.
     unfit_at: Option<Instant>,
-    /// Until when a speaker has to join again if the node is to keep its connections.
-    awaited_until: Option<Instant>,
+    /// Whether the node has left the cluster.
+    is_removed: bool,
     /// The last time at which its speaker was cut off from the only other one. A false alarm is then mutual.
     cut_from_only_peer_at: Option<Instant>,
     /// Whether its processes have stopped, as after the failure of a disk. Its kernel still replies, and acknowledges data.
@@ -162,15 +170,17 @@ struct State {
     password: String,
     site: Site,
     clients: Clients,
+    pods: Pods,
     tables: BTreeMap<usize, kernel::Tables>,
     /// The IPs of the gateway and of live nodes that another node has announced.
     hijacked: BTreeSet<IpAddr>,
     /// The first violation of an [invariant](crate::model::invariants) that the network has seen.
     violation: Option<String>,
-    /// The last time at which a running speaker had been partitioned for so long that MetalLB's can declare the others dead.
-    long_partition_at: Option<Instant>,
-    /// With it, speakers cannot tell each other of an IP conflict.
-    has_rbac_of_metallb: bool,
+    /// The node and the time of the last fault, if all was well before it and the speakers had fast detection.
+    isolated_fault: Option<(usize, Instant)>,
+    /// With it, speakers have no handover, and cannot tell each other of an IP conflict.
+    is_manifest_of_metallb: bool,
+    tally: Tally,
 }
 
 /// What a speaker advertises to each peer.
@@ -193,6 +203,7 @@ struct Host {
     /// Counts processes, so that nothing reaches a former one.
     life: u32,
     faults: Faults,
+    past: Past,
     list: Option<Memberlist>,
     /// Whether the speaker has begun to leave memberlist.
     is_leaving: bool,
@@ -267,11 +278,13 @@ impl Lan {
             password: String::new(),
             site: Site::default(),
             clients: Clients::default(),
+            pods: Pods::default(),
             tables: BTreeMap::new(),
             hijacked: BTreeSet::new(),
             violation: None,
-            long_partition_at: None,
-            has_rbac_of_metallb: false,
+            isolated_fault: None,
+            is_manifest_of_metallb: false,
+            tally: Tally::default(),
         };
         let lan = Self(Arc::new((Mutex::new(state), Notify::new())));
         tokio::spawn(lan.clone().run());
@@ -317,12 +330,13 @@ impl Lan {
         let mut state = self.lock();
         state.log(node, || "speaker starts".to_owned());
         state.probes.begin_process(node);
-        state.clients.faults_changed();
+        state.node_changed(node);
         let (networks, local_network) = (state.networks(node), state.local_network(node));
         let host = &mut state.hosts[node];
         *host = Host {
             life: host.life + 1,
             faults: host.faults.clone(),
+            past: host.past.clone(),
             // As in `net::memberlist`.
             metadata: Metadata {
                 fast_detection: true,
@@ -371,15 +385,10 @@ impl Lan {
     /// Cuts a node off from all others and from the router, or connects it again.
     pub(crate) fn cut(&self, node: usize, is_cut: bool) {
         self.act(|state| {
-            state.log(node, || format!("is partitioned: {is_cut}"));
-            state.hosts[node].faults.is_cut = is_cut;
-            state.clients.faults_changed();
-            for ip in state.hosts[node].layer2.clone() {
-                state.repeat_gratuitous(ip);
+            if is_cut {
+                state.begin_fault(node);
             }
-            let life = state.hosts[node].life;
-            state.schedule(now() + BFD, node, Event::Bfd(life));
-            state.update_gaps();
+            state.set_cut(node, is_cut);
         });
     }
 
@@ -398,15 +407,19 @@ impl Lan {
     pub(crate) fn unplug(&self, node: impl Into<Option<usize>>) {
         let node = node.into();
         self.act(|state| {
+            if let Some(node) = node {
+                state.begin_fault(node);
+                state.node_changed(node);
+            }
             if let Some(before) = std::mem::replace(&mut state.unplugged, node) {
+                state.node_changed(before);
                 if let Some(node) = node {
                     // One link returns at the instant at which another one fails, so that the rings change twice.
-                    state.clients.excuse_connections_through(node, NO_LINK);
+                    state.hosts[node].past.leave_rings(NO_LINK);
                 }
                 state.hosts[before].faults.link_returned_at = Some(now());
                 state.announce_again(before);
             }
-            state.clients.faults_changed();
             state.publish_networks();
             state.update_gaps();
         });
@@ -415,8 +428,13 @@ impl Lan {
     /// Lets the switch port of a node drop all packets of clients, or forward them again.
     pub(crate) fn block(&self, node: usize, is_blocked: bool) {
         self.act(|state| {
-            state.hosts[node].faults.is_blocked = is_blocked;
-            state.clients.faults_changed();
+            let host = &mut state.hosts[node];
+            host.faults.is_blocked = is_blocked;
+            let blocked_at = std::mem::replace(&mut host.faults.blocked_at, is_blocked.then(now));
+            state.node_changed(node);
+            if let Some(blocked_at) = blocked_at {
+                state.expire_outdated_neighbours(node, blocked_at);
+            }
             state.exchange_packets();
         });
     }
@@ -436,10 +454,15 @@ impl Lan {
 
     pub(crate) fn set_site(&self, site: Site) {
         self.act(|state| {
-            if std::mem::replace(&mut state.site, site) != site {
-                state.clients.faults_changed();
+            let before = std::mem::replace(&mut state.site, site);
+            if before != site {
+                let changes_paths = before.network != site.network
+                    || before.has_source_guard != site.has_source_guard;
                 state.publish_networks();
                 for node in 0..state.hosts.len() {
+                    if changes_paths {
+                        state.node_changed(node);
+                    }
                     state.schedule(now(), node, Event::Bfd(state.hosts[node].life));
                 }
             }
@@ -465,7 +488,7 @@ impl Lan {
     pub(crate) fn set_forwarding_after_boot(&self, node: usize, forwards: bool) {
         let mut state = self.lock();
         state.hosts[node].faults.forwards_after_boot = Some(forwards);
-        state.clients.faults_changed();
+        state.node_changed(node);
         state.exchange_packets();
     }
 
@@ -482,8 +505,12 @@ impl Lan {
         self.lock().stolen.clone()
     }
 
-    pub(crate) fn set_rbac_of_metallb(&self, is_used: bool) {
-        self.lock().has_rbac_of_metallb = is_used;
+    pub(crate) fn set_manifest_of_metallb(&self, is_used: bool) {
+        self.lock().is_manifest_of_metallb = is_used;
+    }
+
+    pub(crate) fn tally(&self) -> Tally {
+        self.lock().tally.clone()
     }
 
     pub(crate) fn set_loss(&self, loss: usize) {

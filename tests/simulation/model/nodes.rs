@@ -235,7 +235,7 @@ impl Programs {
         for index in self.programs_on(node) {
             self.stop(index, true).await;
         }
-        self.lan.power_off(node);
+        self.lan.remove(node);
         self.kubelets.pop();
         self.speakers.pop();
         self.api.delete("nodes", "", &name);

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use ferrolb_core::view::DrainRequest;
 use serde_json::{Value, json};
 
 use super::api::{Api, NAMESPACE};
@@ -18,11 +19,24 @@ const REQUESTED: &str = "10.1.0.16/31";
 /// The ConfigMap for IP conflicts, which our manifests create.
 pub(crate) const TAKEN_ADDRESSES: &str = "ferrolb-taken-addresses";
 
+/// The last IP of the layer 2 pool that the simulated devices do not use. Automatic assignment rarely reaches it.
+const SHARED_IP: &str = "10.1.0.12";
+
+pub(crate) const ALLOW_SHARED_IP: &str = "metallb.universe.tf/allow-shared-ip";
+
 pub(crate) fn set_drained(api: &Api, node: usize, is_drained: bool) {
+    let request = match is_drained {
+        true => DrainRequest::Drain,
+        false => DrainRequest::None,
+    };
+    set_drain(api, node, request);
+}
+
+pub(crate) fn set_drain(api: &Api, node: usize, request: DrainRequest) {
     api.change("nodes", "", &super::node_name(node), |node| {
-        node["metadata"]["annotations"] = match is_drained {
-            true => json!({"ferrolb.io/drain": "true"}),
-            false => json!({}),
+        node["metadata"]["annotations"] = match request.annotation() {
+            Some(value) => json!({"ferrolb.io/drain": value}),
+            None => json!({}),
         };
     });
 }
@@ -67,6 +81,20 @@ pub(crate) fn create_service_with(api: &Api, number: usize, requested: Option<Ip
         spec["loadBalancerIP"] = json!(ip);
     }
     let service = json!({"metadata": {"annotations": annotations}, "spec": spec});
+    api.put("services", "default", &name, service);
+}
+
+/// All these Services share one IP, each with a port of its own.
+pub(crate) fn create_sharing_service(api: &Api, number: usize) {
+    let name = format!("service-{number}");
+    create_endpoints(api, ("default", &name), "app-");
+    let spec = json!({
+        "type": "LoadBalancer",
+        "clusterIP": format!("10.96.0.{number}"),
+        "loadBalancerIP": SHARED_IP,
+        "ports": [{"port": 1000 + number, "protocol": "TCP"}],
+    });
+    let service = json!({"metadata": {"annotations": {ALLOW_SHARED_IP: "shared"}}, "spec": spec});
     api.put("services", "default", &name, service);
 }
 

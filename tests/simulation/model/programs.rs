@@ -189,7 +189,7 @@ fn replica_set(revision: usize) -> String {
 
 impl Programs {
     pub(crate) fn new(api: Api, lan: Lan, manifest: Manifest, nodes: usize) -> Self {
-        lan.set_rbac_of_metallb(manifest == Manifest::Metallb);
+        lan.set_manifest_of_metallb(manifest == Manifest::Metallb);
         let mut programs = Self {
             api,
             lan,
@@ -302,6 +302,11 @@ impl Programs {
             let step = time.min(Duration::from_secs(1));
             tokio::time::sleep(step).await;
             time -= step;
+            for (node, pod) in self.speakers.iter().enumerate() {
+                if pod.is_running() && !self.api.follows_changes(&pod.client) {
+                    self.lan.note_missing_watch(node);
+                }
+            }
             self.api.tick();
             self.update_nodes();
             let api = self.api.clone();
@@ -337,9 +342,12 @@ impl Programs {
 
     /// The deletion of a pod, or a crash of its process. `index` counts controllers first.
     pub(crate) async fn stop(&mut self, index: usize, with_signal: bool) {
-        let api = self.api.clone();
+        let (api, lan) = (self.api.clone(), self.lan.clone());
         let pod = self.pods().nth(index).unwrap();
-        if with_signal && pod.node.is_some() {
+        if with_signal && let Some(node) = pod.node {
+            if api.seems_down(&pod.client) {
+                lan.assume_shutdown(node);
+            }
             api.change("pods", NAMESPACE, &pod.name, |pod| {
                 pod["metadata"]["deletionTimestamp"] = json!("2026-06-01T00:00:00Z");
             });

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::history::Cluster;
 use super::node_name;
+use super::objects::ALLOW_SHARED_IP;
 use super::programs::Manifest;
 
 /// Automatic assignment and the simulated devices do not reach this IP.
@@ -18,10 +19,31 @@ const GRACE: u64 = 3;
 const BOOT: u64 = 4;
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LocalPod {
+struct LocalPod {
     node: usize,
     /// Counts the pods. As with the usual CNI plugins, a new pod does not get the IP of one that has just exited.
     number: u8,
+}
+
+/// The Service `local`.
+#[derive(Debug, Default)]
+pub(crate) struct LocalService {
+    /// `None`: the Service does not exist yet.
+    ready: Option<LocalPod>,
+    stuck: Vec<LocalPod>,
+    created_pods: u8,
+    /// Whether the Service `local-udp` has the same IP and pods.
+    is_shared: bool,
+}
+
+impl LocalService {
+    fn new_pod(&mut self, node: usize) -> LocalPod {
+        self.created_pods += 1;
+        LocalPod {
+            node,
+            number: self.created_pods,
+        }
+    }
 }
 
 impl LocalPod {
@@ -33,64 +55,125 @@ impl LocalPod {
 impl Cluster {
     /// Starts the only pod of the Service `local` on a node, and stops the former one. The first call creates the Service.
     pub(crate) async fn roll_out(&mut self, node: usize) {
-        let before = self.local_pod;
-        if before.is_some_and(|pod| pod.node == node) {
-            return;
+        if self.local.ready.is_none_or(|pod| pod.node != node) {
+            let pod = self.local.new_pod(node);
+            self.change_ready_pod(pod).await;
         }
-        let number = before.map_or(1, |pod| pod.number + 1);
-        let pod = LocalPod { node, number };
-        self.local_pod = Some(pod);
-        self.publish_local_pods(pod, before);
+    }
+
+    async fn change_ready_pod(&mut self, pod: LocalPod) {
+        let before = self.local.ready.replace(pod);
+        self.publish_local_pods(before);
         if before.is_none() {
-            let spec = json!({
-                "type": "LoadBalancer",
-                "clusterIP": "10.96.200.1",
-                "loadBalancerIP": LOCAL_IP,
-                "externalTrafficPolicy": "Local",
-                "ports": [{"port": 80, "protocol": "TCP"}],
-            });
-            let api = &self.programs.api;
-            api.put("services", "default", "local", json!({"spec": spec}));
+            self.create_local_service("local", 1, "TCP");
         }
         self.wait(GRACE).await;
-        self.publish_local_pods(pod, None);
+        self.publish_local_pods(None);
+    }
+
+    fn create_local_service(&self, name: &str, number: u8, protocol: &str) {
+        let spec = json!({
+            "type": "LoadBalancer",
+            "clusterIP": format!("10.96.200.{number}"),
+            "loadBalancerIP": LOCAL_IP,
+            "externalTrafficPolicy": "Local",
+            "ports": [{"port": 80, "protocol": protocol}],
+        });
+        let service =
+            json!({"metadata": {"annotations": {ALLOW_SHARED_IP: "local"}}, "spec": spec});
+        self.programs.api.put("services", "default", name, service);
+    }
+
+    /// Makes sure that the Service `local` has its pod on another node than this one, and returns that pod.
+    async fn run_local_pod_beside(&mut self, node: usize) -> LocalPod {
+        if self.local.ready.is_none_or(|pod| pod.node == node) {
+            self.roll_out((node + 1) % 3).await;
+        }
+        self.local.ready.unwrap()
+    }
+
+    /// See [`Event::RollOutUnseen`](super::event::Event::RollOutUnseen).
+    pub(crate) async fn roll_out_unseen(&mut self, nodes: [usize; 2], seconds: u64) {
+        self.run_local_pod_beside(nodes[0]).await;
+        let (api, client) = (self.programs.api.clone(), format!("speaker-{}", nodes[0]));
+        api.change_faults(&client, |faults| faults.is_cut = true);
+        for node in nodes {
+            self.roll_out(node).await;
+        }
+        self.wait(seconds).await;
+        api.change_faults(&client, |faults| faults.is_cut = false);
+    }
+
+    /// See [`Event::StuckPod`](super::event::Event::StuckPod).
+    pub(crate) async fn replace_stuck_pod(&mut self, next: usize, recovers_after: Option<u64>) {
+        let stuck = self.run_local_pod_beside(next).await;
+        self.programs.lan.make_pod_stuck(stuck.ip());
+        self.local.stuck.push(stuck);
+        self.local.ready = Some(self.local.new_pod(next));
+        self.publish_local_pods(None);
+        if let Some(seconds) = recovers_after {
+            self.wait(seconds).await;
+            self.local.stuck.pop();
+            self.change_ready_pod(stuck).await;
+        }
+    }
+
+    pub(crate) async fn share_local_ip(&mut self) {
+        if self.local.ready.is_none() {
+            self.roll_out(0).await;
+        }
+        if !std::mem::replace(&mut self.local.is_shared, true) {
+            self.publish_local_pods(None);
+            self.create_local_service("local-udp", 2, "UDP");
+        }
     }
 
     /// Makes the Service `local` select a new pod on the same node, as in a blue-green release. The former pod keeps running.
     pub(crate) fn change_selector(&mut self) {
-        if let Some(before) = self.local_pod {
-            let number = before.number + 1;
-            let pod = LocalPod { number, ..before };
-            self.local_pod = Some(pod);
+        if let Some(before) = self.local.ready {
+            self.local.ready = Some(self.local.new_pod(before.node));
             self.programs.lan.keep_unlisted_pod(before.ip());
-            self.publish_local_pods(pod, None);
+            self.publish_local_pods(None);
         }
     }
 
-    fn publish_local_pods(&self, ready: LocalPod, terminating: Option<LocalPod>) {
-        let pods = [ready]
-            .into_iter()
-            .chain(terminating)
-            .map(|pod| (pod.node, pod.ip()));
-        let endpoints = pods.clone().map(|(node, ip)| {
-            let is_ready = node == ready.node;
+    fn publish_local_pods(&self, terminating: Option<LocalPod>) {
+        let ready = self.local.ready.unwrap();
+        let endpoint = |pod: LocalPod, is_ready: bool, is_terminating: bool| {
             json!({
-                "addresses": [ip],
-                "nodeName": node_name(node),
-                "conditions": {"ready": is_ready, "serving": is_ready, "terminating": !is_ready},
+                "addresses": [pod.ip()],
+                "nodeName": node_name(pod.node),
+                "conditions": {"ready": is_ready, "serving": is_ready, "terminating": is_terminating},
             })
-        });
-        let slice = json!({
-            "metadata": {"labels": {"kubernetes.io/service-name": "local"}},
-            "addressType": "IPv4",
-            "endpoints": endpoints.collect::<Vec<_>>(),
-        });
+        };
+        let endpoints: Vec<_> = [endpoint(ready, true, false)]
+            .into_iter()
+            .chain(terminating.map(|pod| endpoint(pod, false, true)))
+            .chain(
+                self.local
+                    .stuck
+                    .iter()
+                    .map(|pod| endpoint(*pod, false, false)),
+            )
+            .collect();
+        let serving = [ready].into_iter().chain(terminating);
+        let serving = serving.map(|pod| (pod.node, pod.ip())).collect();
         self.programs
             .lan
-            .set_local_pods(LOCAL_IP, pods.collect(), ready.node);
-        self.programs
-            .api
-            .put("endpointslices", "default", "local", slice);
+            .set_local_pods(LOCAL_IP, serving, ready.node);
+        for name in ["local"]
+            .into_iter()
+            .chain(self.local.is_shared.then_some("local-udp"))
+        {
+            let slice = json!({
+                "metadata": {"labels": {"kubernetes.io/service-name": name}},
+                "addressType": "IPv4",
+                "endpoints": endpoints,
+            });
+            self.programs
+                .api
+                .put("endpointslices", "default", name, slice);
+        }
     }
 
     /// Freezes a node for some seconds, until an operator resets it.

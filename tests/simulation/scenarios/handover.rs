@@ -16,7 +16,7 @@ use crate::model::programs::Manifest;
 use crate::model::routine::LOCAL_IP;
 
 /// The first IP of the layer 2 pool.
-const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 1, 0, 0));
+pub(super) const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 1, 0, 0));
 
 /// The test gets the node that announces [`IP`].
 pub(super) fn simulate(
@@ -184,7 +184,7 @@ fn former_node_keeps_its_connections_until_the_timeout() {
 }
 
 #[test]
-fn faults_of_a_former_node_leave_no_client_hanging() {
+fn faults_of_a_former_node_leave_no_client_hanging_that_sends() {
     let faults: [fn(usize) -> Event; 4] = [
         |node| Event::Crash(node, 20),
         |node| Event::Reboot(node, 20),

@@ -1,44 +1,60 @@
 //! Random histories, each of which follows from its seed.
 
+use std::ops::Range;
+use std::sync::Mutex;
+
 use super::variable;
 use crate::model::history::History;
+use crate::model::invariants::FAST_FAILOVER;
+use crate::model::tally::Tally;
 
-/// Runs histories in two threads, and returns the shortest of each that fails.
-fn run_all(seeds: std::ops::Range<u64>) -> Vec<String> {
-    let run = |seed| {
-        let history = History::random(seed);
-        history.run(false).0.err()?;
-        let shortest = history.shrink();
-        let error = shortest.run(false).0.err().unwrap_or_default();
-        let failure = format!("{error}\n  {shortest:?}");
-        println!("{failure}");
-        Some(failure)
+/// How many histories `.ci/run` includes. They take about two minutes on two cores.
+const QUICK_HISTORIES: u64 = 120;
+
+/// Runs histories on all cores, and prints what they have judged. Panics with the shortest form of each that fails.
+fn run_all(seeds: Range<u64>) -> Tally {
+    let seeds = Mutex::new(seeds);
+    let run = || {
+        let (mut tally, mut failures) = (Tally::default(), Vec::new());
+        for seed in std::iter::from_fn(|| seeds.lock().unwrap().next()) {
+            let history = History::random(seed);
+            if history.run_counting(false, &mut tally).0.is_err() {
+                let shortest = history.shrink();
+                let error = shortest.run(false).0.err().unwrap_or_default();
+                let failure = format!("{error}\n  {shortest:?}");
+                println!("{failure}");
+                failures.push(failure);
+            }
+        }
+        (tally, failures)
     };
+    let (mut total, mut failures) = (Tally::default(), Vec::new());
     std::thread::scope(|scope| {
-        let threads = [0, 1].map(|thread| {
-            let seeds = seeds.clone().skip(thread).step_by(2);
-            scope.spawn(move || seeds.filter_map(run).collect::<Vec<_>>())
-        });
-        let found = threads
-            .into_iter()
-            .flat_map(|thread| thread.join().unwrap());
-        found.collect()
-    })
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let threads: Vec<_> = (0..cores).map(|_| scope.spawn(run)).collect();
+        for thread in threads {
+            let (tally, failed) = thread.join().unwrap();
+            total.add(tally);
+            failures.extend(failed);
+        }
+    });
+    println!("{total}{:9} histories failed", failures.len());
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    total
 }
 
 #[test]
+#[ignore = "takes two minutes: run by tests/run scenarios"]
 fn cluster_recovers_from_random_events() {
-    let first = variable("SEED", 0);
-    let failures = run_all(first..first + 8);
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    let tally = run_all(0..QUICK_HISTORIES);
+    assert!(tally.failovers_within(FAST_FAILOVER) > 0);
 }
 
 #[test]
 #[ignore = "takes half an hour: run by tests/run simulation"]
 fn cluster_recovers_from_many_random_events() {
     let first = variable("SEED", 0);
-    let failures = run_all(first..first + variable("HISTORIES", 10_000));
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    run_all(first..first + variable("HISTORIES", 10_000));
 }
 
 #[test]

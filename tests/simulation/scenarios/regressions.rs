@@ -302,3 +302,61 @@ fn node_that_returns_repeats_no_announcement_before_it_knows_all_members() {
     };
     assert_eq!(history.run(false).0, Ok(()));
 }
+
+#[track_caller]
+fn assert_passes(seed: u64, manifest: Manifest, nodes: usize, events: &[(Event, u64)]) {
+    let history = History {
+        seed,
+        manifest,
+        nodes,
+        first: Format::ConfigMap,
+        events: events.to_vec(),
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+fn device(last: u8) -> Event {
+    Event::Device {
+        ip: [10, 1, 0, last].into(),
+        is_requested: false,
+        seconds: None,
+    }
+}
+
+#[test]
+fn prober_that_is_cut_off_takes_a_device_for_gone() {
+    let events = [(device(2), 9), (Event::CutNode(0, 13), 5)];
+    assert_passes(208_180_231, Manifest::Metallb, 3, &events);
+}
+
+#[test]
+fn clients_miss_the_announcement_of_a_node_that_returns_behind_a_blocked_uplink() {
+    let events = [(Event::CutNode(3, 9), 0), (Event::BlockUplink(3, 40), 8)];
+    assert_passes(208_180_628, Manifest::ConfigMap, 4, &events);
+}
+
+#[test]
+fn crash_ends_the_connections_to_a_pod_that_is_no_longer_selected() {
+    let events = [
+        (Event::RollOut([0, 0]), 12),
+        (Event::ChangeSelector, 18),
+        (Event::Crash(0, 28), 4),
+    ];
+    assert_passes(208_181_887, Manifest::ConfigMap, 3, &events);
+}
+
+#[test]
+fn speaker_with_a_late_watch_does_not_announce_for_a_pod_that_has_left() {
+    let events = [(Event::RollOutUnseen([2, 0], 5), 14)];
+    assert_passes(208_181_602, Manifest::ConfigMap, 3, &events);
+}
+
+#[test]
+fn conflict_that_only_a_speaker_has_found_holds_after_a_drain() {
+    let events = [
+        (device(3), 9),
+        (Event::FailRequests(("PATCH", "/configmaps"), 32), 19),
+        (Event::Drain(0, 2), 6),
+    ];
+    assert_passes(208_181_788, Manifest::ConfigMap, 3, &events);
+}

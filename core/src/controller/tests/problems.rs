@@ -444,8 +444,7 @@ fn address_in_a_pod_network_is_reported() {
         ready: true,
         network: crate::view::NetworkCondition::Available,
         pod_networks: vec!["10.0.0.0/24".parse().unwrap()],
-        is_drained: false,
-        addresses: Vec::new(),
+        ..Default::default()
     };
     fixture.apply(Change::Node(node));
     fixture.put(&mut service("a"));

@@ -332,6 +332,12 @@ impl<'a> Election<'a> {
         order.into_values().cloned().collect()
     }
 
+    /// Whether another node than this one can announce a Service.
+    pub(super) fn has_other_candidate(&self, state: ServiceState<'_>) -> bool {
+        let mut able = self.able(self.nodes_for(state), state);
+        state.endpoints.any && able.any(|(_, node)| *node != self.rules.this_node)
+    }
+
     /// Why nodes cannot announce a Service, or rank last. Nodes with an endpoint are listed first.
     pub(super) fn why_none(&self, state: ServiceState<'_>) -> Vec<(Arc<str>, NodeReason)> {
         let ready = &state.endpoints.nodes;

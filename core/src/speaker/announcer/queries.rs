@@ -9,7 +9,7 @@ use super::{Announcer, MoveCause, Phase};
 use crate::config::Config;
 use crate::config::live::LiveConfig;
 use crate::speaker::contract::Announcement;
-use crate::speaker::handover;
+use crate::speaker::handover::{self, Backends, Keep};
 use crate::speaker::nodes::NodeTable;
 use crate::speaker::reachability::Target;
 use crate::status::ResourceStatus;
@@ -45,6 +45,19 @@ impl Announcer {
         let entry = self.services.get(service);
         let state = entry.and_then(|entry| self.pools.state_of(entry).ok());
         state.map_or(&[], |state| &state.endpoints.nodes)
+    }
+
+    /// The IPs that another node can announce by layer 2.
+    pub(in crate::speaker) fn ips_with_other_candidate(
+        &self,
+        nodes: &NodeTable,
+    ) -> BTreeSet<IpAddr> {
+        self.services
+            .values()
+            .filter_map(|entry| self.pools.state_of(entry).ok())
+            .filter(|state| self.election(nodes).has_other_candidate(*state))
+            .flat_map(|state| state.service.addresses.iter().copied())
+            .collect()
     }
 
     /// Whether this node's name sorts first among the live speakers.
@@ -141,25 +154,32 @@ impl handover::Services for Announcer {
         Self::is_assigned(self, ip)
     }
 
-    fn backends(&self, is_wanted: impl Fn(IpAddr) -> bool) -> BTreeMap<IpAddr, Arc<[IpAddr]>> {
+    fn backends(
+        &self,
+        is_wanted: impl Fn(IpAddr) -> bool,
+        keep: Keep,
+    ) -> BTreeMap<IpAddr, Arc<[IpAddr]>> {
         // Services can share an IP.
-        let mut lists: BTreeMap<IpAddr, Vec<Option<&Arc<[IpAddr]>>>> = BTreeMap::new();
+        let mut lists: BTreeMap<IpAddr, Vec<Option<Arc<[IpAddr]>>>> = BTreeMap::new();
         for entry in self.services.values() {
             let ips = entry
                 .service
                 .iter()
                 .flat_map(|service| service.addresses.iter());
             for ip in ips.filter(|ip| is_wanted(**ip)) {
-                let state = self.pools.state_of(entry);
-                let is_unrouted = state.is_ok_and(|state| state.pool.bgp.is_empty());
-                let list = entry.endpoint_ips.as_ref().filter(|_| is_unrouted);
+                let state = self.pools.state_of(entry).ok();
+                let list = state
+                    .filter(|state| state.pool.bgp.is_empty())
+                    .and_then(|state| {
+                        Backends::kept(entry.backends.as_ref(), keep, state.service.is_local)
+                    });
                 lists.entry(*ip).or_default().push(list);
             }
         }
         lists
             .into_iter()
             .filter_map(|(ip, lists)| {
-                let lists: Vec<_> = lists.into_iter().collect::<Option<_>>()?;
+                let lists: Vec<_> = lists.iter().map(Option::as_ref).collect::<Option<_>>()?;
                 Some((ip, crate::ip::union(&lists)))
             })
             .collect()

@@ -12,6 +12,7 @@ use super::claims::Interfaces;
 use super::election::ElectionRules;
 use super::moves::Move;
 use crate::config::Protocol;
+use crate::speaker::handover::Backends;
 use crate::view::{Endpoint, Labels, ObjectKey, ObjectReference, PortNames};
 
 /// Endpoints may arrive before their Service.
@@ -22,8 +23,8 @@ pub(super) struct Entry {
     /// The port names of the endpoints, if known.
     pub(super) port_names: Option<PortNames>,
     pub(super) endpoints: Endpoints,
-    /// See [`crate::view::Endpoints::ips`].
-    pub(super) endpoint_ips: Option<Arc<[IpAddr]>>,
+    /// `None`: the Service has no EndpointSlices.
+    pub(super) backends: Option<Backends>,
 }
 
 #[derive(Debug, Default)]

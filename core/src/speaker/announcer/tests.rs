@@ -473,8 +473,7 @@ fn node(name: &str, ready: bool) -> Event {
         ready,
         network: NetworkCondition::Available,
         pod_networks: Vec::new(),
-        is_drained: false,
-        addresses: Vec::new(),
+        ..Default::default()
     }))
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use ferrolb_protocols::memberlist::Held;
 
 use super::ConnectionCounts;
+use super::flapping::Flapping;
 
 /// The gossiped flags of a holding: the node announces the IP, has lately received passed packets for it, and has a rule for it.
 pub(super) const ANNOUNCED: u32 = 1;
@@ -39,6 +40,7 @@ pub(super) struct Holdings {
     announced: BTreeSet<IpAddr>,
     former: BTreeMap<IpAddr, Former>,
     received: BTreeSet<IpAddr>,
+    flapping: Flapping,
     /// The IPs to count even if this node announces them, and until when.
     requested: BTreeMap<IpAddr, Instant>,
     /// When the last count began and ended.
@@ -46,14 +48,30 @@ pub(super) struct Holdings {
 }
 
 impl Holdings {
-    pub(super) fn announce(&mut self, ip: IpAddr) {
+    /// Records whether this node announces an IP. Returns whether the IP has just lost its handover because it keeps moving.
+    pub(super) fn set_announced(&mut self, now: Instant, ip: IpAddr, is_announced: bool) -> bool {
+        let has_moved = match is_announced {
+            true => self.announced.insert(ip),
+            false => self.announced.remove(&ip),
+        };
+        let begins_suspension = has_moved && self.flapping.record_move(now, ip);
         self.former.remove(&ip);
-        self.announced.insert(ip);
+        if !is_announced {
+            self.add_former(now, ip, None);
+        }
+        begins_suspension
     }
 
-    pub(super) fn withdraw(&mut self, now: Instant, ip: IpAddr) {
-        self.announced.remove(&ip);
-        self.add_former(now, ip, None);
+    /// Returns the IPs that have stopped moving, and get handover again.
+    pub(super) fn end_suspensions(&mut self, now: Instant) -> Vec<IpAddr> {
+        self.flapping.expire(now)
+    }
+
+    /// The announced IPs that have handover.
+    fn held_as_owner(&self) -> impl Iterator<Item = &IpAddr> {
+        self.announced
+            .iter()
+            .filter(|ip| !self.flapping.is_suspended(**ip))
     }
 
     /// Adds the IPs with connections that this process has not announced.
@@ -82,7 +100,9 @@ impl Holdings {
             connections,
             ended_at: None,
         };
-        self.former.insert(ip, former);
+        if !self.flapping.is_suspended(ip) {
+            self.former.insert(ip, former);
+        }
     }
 
     pub(super) fn forget(&mut self, ip: IpAddr) {
@@ -103,7 +123,7 @@ impl Holdings {
 
     /// The IPs for which this node needs a rule if there are other holders.
     pub(super) fn ips(&self) -> impl Iterator<Item = IpAddr> {
-        self.announced.iter().chain(self.former.keys()).copied()
+        self.held_as_owner().chain(self.former.keys()).copied()
     }
 
     pub(super) fn connections(&self, ip: IpAddr) -> Option<u32> {
@@ -119,7 +139,7 @@ impl Holdings {
     /// The holdings as they are gossiped.
     pub(super) fn flags(&self, has_rule: impl Fn(&IpAddr) -> bool) -> Held {
         let flag = |is_set: bool, flag| if is_set { flag } else { 0 };
-        let announced = self.announced.iter().map(|ip| (ip, ANNOUNCED));
+        let announced = self.held_as_owner().map(|ip| (ip, ANNOUNCED));
         announced
             .chain(self.open().map(|(ip, _)| (ip, 0)))
             .map(|(ip, flags)| {
@@ -136,6 +156,13 @@ impl Holdings {
     /// Has the stale conntrack entries of an IP deleted. That takes several counts, because a handshake only becomes stale after a second.
     pub(super) fn request_cleanup(&mut self, now: Instant, ip: IpAddr) {
         self.requested.insert(ip, now + SETTLING);
+    }
+
+    /// Has the connections of all former IPs counted at once.
+    pub(super) fn request_count(&mut self, now: Instant) {
+        let until = now + SETTLING;
+        self.requested
+            .extend(self.former.keys().map(|ip| (*ip, until)));
     }
 
     pub(super) fn take_ips_to_count(&mut self, now: Instant) -> Option<BTreeSet<IpAddr>> {

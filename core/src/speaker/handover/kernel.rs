@@ -19,6 +19,10 @@ pub const MAX_PASSES: u8 = 12;
 pub const RULE_TIMEOUT: Duration = Duration::from_secs(115);
 pub const RULE_RENEWAL: Duration = Duration::from_secs(15);
 
+/// How long an IP stays in [`Traffic`] after its last packet. That bridges the pauses between a client's first seven retransmissions, and one
+/// lost packet is too little for the verdict that the network drops passed packets.
+pub const TRAFFIC_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The pauses between the rounds of tickle ACKs for one connection. A tickle or its reply can get lost, and other nodes may change their rules
 /// a moment later. Linux replies at most once in 500 ms (`tcp_invalid_ratelimit`).
 pub const TICKLE_PAUSES: [Duration; 4] = [
@@ -60,35 +64,18 @@ pub struct Traffic {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Count {
     pub ips: BTreeSet<IpAddr>,
-    /// The sorted IPs of all endpoints, also of terminating ones. Only for those load balancer IPs that another node announces and BGP does
-    /// not, because MetalLB would have reset their connections through this node.
+    /// The sorted IPs of the endpoints whose connections this node keeps. Only for those load balancer IPs that another node announces and
+    /// BGP does not, because MetalLB would have reset their connections through this node.
     pub backends: BTreeMap<IpAddr, Arc<[IpAddr]>>,
 }
 
 impl Count {
-    /// Whether the pod behind a handed-over connection is gone.
-    pub fn is_gone(&self, ip: IpAddr, backend: IpAddr) -> bool {
-        self.backends
-            .get(&ip)
-            .is_some_and(|all| all.binary_search(&backend).is_err())
-    }
-}
-
-/// A selection from the connections that the kernel has recorded when it passed their packets on.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Passed {
-    To(BTreeSet<IpAddr>),
-    All,
-    /// The kernel also forgets them, because no IP has another holder.
-    AllForTheLastTime,
-}
-
-impl Passed {
-    pub fn includes(&self, ip: IpAddr) -> bool {
-        match self {
-            Self::To(ips) => ips.contains(&ip),
-            Self::All | Self::AllForTheLastTime => true,
-        }
+    /// Whether this node gives a handed-over connection up. `backend` is `None` if conntrack does not know the connection's pod.
+    pub fn gives_up(&self, ip: IpAddr, backend: Option<IpAddr>) -> bool {
+        self.backends.get(&ip).is_some_and(|kept| match backend {
+            Some(backend) => kept.binary_search(&backend).is_err(),
+            None => kept.is_empty(),
+        })
     }
 }
 
@@ -97,14 +84,13 @@ pub enum Request {
     /// Find out whether conntrack can tell this node's connections from others.
     Check,
     Install,
-    /// Stop passing packets on, tickle all recorded connections, and delete the tables.
+    /// Stop passing packets on, and delete the tables.
     Remove,
     /// Replace or renew the next hops before any later layer 2 command is sent.
     SetNextHops(Arc<NextHops>),
     ReadTraffic,
     /// The time identifies the request.
     Count(Instant, Count),
-    TicklePassed(Passed),
     /// Tickle the external clients of this node's open connections to these IPs.
     TickleOwn(BTreeSet<IpAddr>),
 }

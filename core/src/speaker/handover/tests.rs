@@ -1,7 +1,8 @@
 use ferrolb_protocols::memberlist::{Hosts, Metadata};
 
-use super::holdings::{ANNOUNCED, HAS_RULE};
+use super::holdings::{ANNOUNCED, HAS_RULE, RECEIVED};
 use super::*;
+use crate::view::EndpointIps;
 
 const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 100));
 const SECOND: Duration = Duration::from_secs(1);
@@ -25,7 +26,7 @@ impl Speaker {
     fn new(node: u8) -> Self {
         #[expect(clippy::disallowed_methods, reason = "only the start of virtual time")]
         let now = Instant::now();
-        let (mut handover, nodes) = (Handover::new(name(node)), NodeTable::new(name(node)));
+        let (mut handover, nodes) = (Handover::new(now, name(node)), NodeTable::new(name(node)));
         handover.timeout = Some(3600 * SECOND);
         handover.pools = vec!["10.0.0.96/28".parse().unwrap()];
         let link = Link {
@@ -58,8 +59,59 @@ impl Speaker {
             .map(|hop| hop.address)
     }
 
+    fn set_cluster_size(&mut self, size: u8, successor: (Name, Metadata)) {
+        let others = (3..=size).map(|node| (name(node), Metadata::default()));
+        let members: BTreeMap<_, _> = others.chain([successor]).collect();
+        self.nodes.set_speakers(members.clone());
+        self.set_members(members);
+        self.next_hop();
+    }
+
+    /// Lets a second pass in which the kernel has [`IP`] among the passed IPs or not. Returns whether handover has given up.
+    fn gives_up(&mut self, has_passed: bool) -> bool {
+        let traffic = Traffic {
+            passed: has_passed.then_some(IP).into_iter().collect(),
+            ..Traffic::default()
+        };
+        self.handover
+            .compare_traffic(self.now, traffic, &self.nodes);
+        self.handover.why_inactive().is_some()
+    }
+
+    /// Moves [`IP`] away or back after a pause. Returns whether this node then has a rule and gossips a holding, which must agree.
+    fn move_after(&mut self, pause: Duration) -> bool {
+        self.now += pause;
+        self.handover.tick(self.now, &self.nodes, &NoServices);
+        let command = match self.handover.own.announces(IP) {
+            true => Command::Withdraw(IP),
+            false => Command::Announce(IP),
+        };
+        self.handover.follow(self.now, &command, &self.nodes);
+        self.handover.update_next_hops(self.now, &self.nodes);
+        let has_rule = !self.handover.successors.next_hops.is_empty();
+        let holdings = self.handover.report().unwrap().holdings.unwrap();
+        assert_eq!(holdings.contains_key(&IP), has_rule);
+        has_rule
+    }
+
     fn gap(&self) -> Option<String> {
         self.handover.gap(self.now, &self.nodes)
+    }
+}
+
+struct NoServices;
+
+impl Services for NoServices {
+    fn layer2_ips(&self) -> BTreeSet<IpAddr> {
+        BTreeSet::new()
+    }
+
+    fn is_assigned(&self, _: IpAddr) -> bool {
+        false
+    }
+
+    fn backends(&self, _: impl Fn(IpAddr) -> bool, _: Keep) -> BTreeMap<IpAddr, Arc<[IpAddr]>> {
+        BTreeMap::new()
     }
 }
 
@@ -160,21 +212,8 @@ fn only_packets_that_never_arrive_are_evidence_of_a_filter() {
 fn verdict_about_a_filter_waits_longer_than_memberlist_in_a_cluster_of_any_size() {
     for (size, expected_seconds) in [(3, 11), (100, 19)] {
         let mut speaker = Speaker::new(1);
-        let others = (3..=size).map(|node| (name(node), Metadata::default()));
-        let members: BTreeMap<_, _> = others.chain([holder(2, HAS_RULE)]).collect();
-        speaker.nodes.set_speakers(members.clone());
-        speaker.set_members(members);
-        speaker.next_hop();
-        let seconds = (1..60).find(|_| {
-            let traffic = Traffic {
-                passed: [IP].into_iter().collect(),
-                ..Traffic::default()
-            };
-            speaker
-                .handover
-                .compare_traffic(speaker.now, traffic, &speaker.nodes);
-            speaker.handover.why_inactive().is_some()
-        });
+        speaker.set_cluster_size(size, holder(2, HAS_RULE));
+        let seconds = (1..60).find(|_| speaker.gives_up(true));
         assert_eq!(seconds, Some(expected_seconds), "{size} nodes");
     }
 }
@@ -243,18 +282,16 @@ fn silent_holder_leaves_the_ring_until_it_replies_again() {
         speaker
             .nodes
             .link_probed(speaker.now, address(2).addr(), has_replied);
-        speaker.handover.take_requests();
         let next = speaker.next_hop().unwrap();
         assert!(speaker.handover.depends_on_link(address(2).addr()));
         assert_eq!(speaker.gap(), None);
-        let tickle = Request::TicklePassed(Passed::To([IP].into()));
-        (next, speaker.handover.take_requests().contains(&tickle))
+        next
     };
-    assert_eq!(probe(0, false), (address(2).addr(), false));
-    assert_eq!(probe(4, false), (address(2).addr(), false));
-    assert_eq!(probe(2, false), (address(3).addr(), true));
-    assert_eq!(probe(1, false), (address(3).addr(), false));
-    assert_eq!(probe(1, true), (address(2).addr(), true));
+    assert_eq!(probe(0, false), address(2).addr());
+    assert_eq!(probe(4, false), address(2).addr());
+    assert_eq!(probe(2, false), address(3).addr());
+    assert_eq!(probe(1, false), address(3).addr());
+    assert_eq!(probe(1, true), address(2).addr());
 }
 
 #[test]
@@ -268,4 +305,102 @@ fn backoff_starts_anew_after_a_success() {
     handover.activate();
     handover.fail(now, Inactive::NoTranslation);
     assert!(matches!(handover.phase, Phase::Failed(_, at) if at == now + MIN_ACTIVATION_BACKOFF));
+}
+
+/// The drops begin at second 0. If packets have arrived until then, the successor confirms them for a while longer.
+#[test]
+fn single_client_with_backoff_is_reset_within_75_seconds_of_the_first_drop() {
+    let small = (200..=3000).step_by(10).map(|timeout| (3, timeout));
+    for (size, milliseconds) in small.chain([(100, 204)]) {
+        let timeout = Duration::from_millis(milliseconds);
+        let packets: Vec<Duration> = (0..12).map(|count| timeout * ((1 << count) - 1)).collect();
+        for confirmed_for in [Duration::ZERO, TRAFFIC_TIMEOUT + 2 * SECOND] {
+            let mut speaker = Speaker::new(1);
+            let verdict_at = (0..300).map(|second| second * SECOND).find(|now| {
+                let received = if *now < confirmed_for { RECEIVED } else { 0 };
+                speaker.set_cluster_size(size, holder(2, HAS_RULE | received));
+                let is_recent = |at: &Duration| (*at..*at + TRAFFIC_TIMEOUT).contains(now);
+                speaker.gives_up(packets.iter().any(is_recent))
+            });
+            let reset_at = packets
+                .iter()
+                .find(|at| **at > verdict_at.unwrap())
+                .unwrap();
+            assert!(
+                *reset_at <= 75 * SECOND,
+                "{size} nodes, {timeout:?}: {reset_at:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn one_lost_packet_or_a_paused_speaker_is_no_evidence_of_a_filter() {
+    let mut speaker = Speaker::new(1);
+    speaker.set_cluster_size(3, holder(2, HAS_RULE));
+    for second in 0..100 {
+        // A pause of this speaker counts as one second.
+        speaker.now += 20 * SECOND;
+        assert!(!speaker.gives_up(second < TRAFFIC_TIMEOUT.as_secs()));
+    }
+    // Memberlist declares a paused successor dead after 8 s at the latest.
+    for _ in 0..3 {
+        speaker.set_cluster_size(3, holder(2, HAS_RULE | RECEIVED));
+        assert!(!speaker.gives_up(true));
+        speaker.set_cluster_size(3, holder(2, HAS_RULE));
+        assert!((0..9).all(|_| !speaker.gives_up(true)));
+    }
+}
+
+#[test]
+fn ip_that_keeps_moving_has_no_rule_and_no_holding_until_it_rests() {
+    let mut speaker = Speaker::new(1);
+    speaker.set_members([holder(2, HAS_RULE)].into());
+    let with_rule = (0..1000)
+        .filter(|_| speaker.move_after(SECOND / 12))
+        .count();
+    assert_eq!(with_rule, 19);
+    assert!((0..100).all(|_| !speaker.gives_up(true)));
+    assert!(!speaker.move_after(55 * SECOND));
+    assert!(speaker.move_after(60 * SECOND));
+}
+
+#[test]
+fn ip_that_moves_every_two_seconds_keeps_its_handover() {
+    let mut speaker = Speaker::new(1);
+    speaker.set_members([holder(2, HAS_RULE)].into());
+    assert!((0..10).all(|_| speaker.move_after(Duration::ZERO)));
+    assert!((0..1000).all(|_| speaker.move_after(2 * SECOND)));
+}
+
+#[test]
+fn unready_pod_is_stuck_only_with_policy_local_and_current_endpoints() {
+    let Speaker {
+        mut handover,
+        now: start,
+        ..
+    } = Speaker::new(1);
+    let [stuck, later] = [1, 2].map(|host| IpAddr::from([10, 244, 0, host]));
+    let unready = |ips: &[IpAddr]| EndpointIps {
+        unready: ips.into(),
+        ..EndpointIps::default()
+    };
+    let first = Backends::new(start, unready(&[stuck]), None);
+    let backends = Backends::new(start + 20 * SECOND, unready(&[stuck, later]), Some(&first));
+    let kept = |handover: &Handover, seconds: u32, is_local| {
+        let keep = handover.keep(start + seconds * SECOND);
+        Backends::kept(Some(&backends), keep, is_local)
+            .unwrap()
+            .to_vec()
+    };
+
+    assert_eq!(kept(&handover, 29, true), [stuck, later]);
+    assert_eq!(kept(&handover, 30, true), [later]);
+    assert_eq!(kept(&handover, 600, false), [stuck, later]);
+
+    handover.set_endpoints_current(start + 10 * SECOND, false);
+    assert_eq!(kept(&handover, 600, true), [stuck, later]);
+    handover.set_endpoints_current(start + 600 * SECOND, true);
+    assert_eq!(kept(&handover, 629, true), [stuck, later]);
+    assert!(kept(&handover, 630, true).is_empty());
 }

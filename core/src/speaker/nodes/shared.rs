@@ -12,7 +12,7 @@ use ipnet::IpNet;
 
 use super::signals::{Gossip, NodeObjects, Nodes};
 use crate::reason::NodeReason;
-use crate::view::{NetworkCondition, Node};
+use crate::view::{DrainRequest, NetworkCondition, Node};
 
 /// How fit a node is to announce one IP.
 #[derive(Debug, Clone, Copy)]
@@ -167,7 +167,11 @@ impl SharedView {
     /// Replaces a Node. `None`: it was deleted.
     pub(super) fn set_node(&mut self, name: &Arc<str>, node: Option<Node>) -> CandidateChange {
         // Speakers exchange this by memberlist. An observer has only the Nodes.
-        if self.this_node.is_empty() && node.as_ref().is_some_and(|node| node.is_drained) {
+        if self.this_node.is_empty()
+            && node
+                .as_ref()
+                .is_some_and(|node| node.drain != DrainRequest::None)
+        {
             self.drained_others.insert(name.clone());
             self.update_drained(false);
         }

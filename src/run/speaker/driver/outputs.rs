@@ -137,7 +137,6 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
                 let finished = kernel.tickle_own(ips);
                 return self.spawn(finished.map(|()| Input::Netfilter(Reply::Tickled)));
             }
-            (Request::TicklePassed(passed), Some(kernel)) => return kernel.tickle_passed(passed),
             (Request::Install, Some(kernel)) => kernel
                 .install()
                 .map_or_else(Reply::Failed, |()| Reply::Installed),
@@ -167,6 +166,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             is_needed: why_inactive != Some(&Inactive::NoLayer2),
             why_slow: self.speaker.why_slow(),
             moved: moved.collect(),
+            resets_connections: self.speaker.resets_connections(),
         }
     }
 }

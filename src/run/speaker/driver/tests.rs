@@ -242,8 +242,7 @@ impl Driven {
             ready: true,
             network: NetworkCondition::Available,
             pod_networks: Vec::new(),
-            is_drained: false,
-            addresses: Vec::new(),
+            ..Default::default()
         }))
         .await;
         self.send(Change::Service(Box::new(service()))).await;

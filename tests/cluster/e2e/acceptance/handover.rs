@@ -2,13 +2,16 @@
 
 #![expect(clippy::print_stdout, reason = "the commands' output is of interest")]
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use super::echo::{self, wait_for_handover, wait_until_moved_from, wait_until_sent_to};
 use super::long_lived::{self, Client};
 use super::{
-    configure, ferrolb, ips_announced_by, judge, on_node, prepare, wait_until_served, worker,
+    configure, ferrolb, ips_announced_by, judge, on_node, prepare, proxy_timeout,
+    wait_until_served, worker,
 };
 use crate::lab::FERROLB;
 use crate::namespace::{Namespace, ip as run_ip};
@@ -162,6 +165,39 @@ fn connections_survive_drains() {
         let outcome = long_lived::during(&[&ip], |client| drain_and_undo(client, &ip, node));
         judge("drain and undo with IPv6", outcome.all_survive());
     }
+}
+
+/// A NAT router resets a tickle ACK that it finds invalid. IPVS would then close the connection, and forget it after 10 s of silence.
+#[test]
+#[ignore = "needs the lab: tests/run stacks"]
+fn idle_connections_behind_nat_survive_a_drain_and_a_failback() {
+    const SILENCE: Duration = Duration::from_secs(25);
+
+    let node = worker();
+    prepare_echo();
+    let ip = echo::serve_from(node, "Cluster");
+    let far = client_behind_a_router();
+    let masquerade = "table ip far { chain out { type nat hook postrouting priority 100; iifname far0 masquerade; }; }";
+    lab_command("client", &["nft", masquerade]);
+    let connect = |_| TcpStream::connect((&*ip, long_lived::PORT)).unwrap();
+    let mut connections: Vec<TcpStream> = far.enter(|| (0..5).map(connect).collect());
+    let mut echo_on_each = || {
+        connections.iter_mut().try_for_each(|connection| {
+            connection.set_read_timeout(Some(proxy_timeout(LATER)))?;
+            connection.write_all(b"x")?;
+            connection.read_exact(&mut [0])
+        })
+    };
+    echo_on_each().unwrap();
+    ferrolb(&["drain", &name(node)]);
+    wait_until_moved_from(&ip, &[node]);
+    echo_on_each().unwrap();
+    ferrolb(&["drain", "--undo", &name(node)]);
+    wait_until_sent_to(&ip, node);
+    thread::sleep(SILENCE);
+    let verdict = echo_on_each().map_err(|error| error.to_string());
+    lab_command("client", &["nft", "delete table ip far"]);
+    judge("idle connections behind NAT", verdict);
 }
 
 #[test]
@@ -496,7 +532,7 @@ fn resets_connections_of_drained_node(
     );
 }
 
-/// A node confirms passed packets for 30 s, also those of an earlier test. Until then, the other nodes do not notice drops.
+/// A node confirms passed packets for 10 s, also those of an earlier test. Until then, the other nodes do not notice drops.
 fn wait_until_passed_packets_are_forgotten(node: usize) {
     let started = Instant::now();
     let list = ["nft", "list set ip ferrolb-handover received"];
@@ -531,6 +567,35 @@ fn slow_source_guard_causes_resets_and_a_report() {
     println!("{}", lab::run(FERROLB, &["status"]));
     drop(filter);
     restart_speakers();
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run stacks"]
+fn drain_counts_and_resets_the_connections_of_a_node_that_does_not_forward() {
+    let node = worker();
+    prepare_echo();
+    let set_forwarding = |value| {
+        on_node(
+            node,
+            &["sysctl", "-qw", &format!("net.ipv4.ip_forward={value}")],
+        )
+        .unwrap()
+    };
+    resets_connections_of_drained_node(
+        "drain --reset",
+        || {},
+        || {
+            set_forwarding(0);
+            let drain =
+                |flags: &[&str]| lab::try_run(FERROLB, &[&["drain", &name(node)], flags].concat());
+            let (timed_out, reset) = (drain(&["--wait=1s"]), drain(&["--wait=1s", "--reset"]));
+            set_forwarding(1);
+            let (timed_out, reset) = (timed_out.unwrap_err(), reset.unwrap());
+            println!("{timed_out}\n{reset}");
+            assert!(timed_out.contains("--reset") && reset.contains("has reset"));
+        },
+    );
+    ferrolb(&["drain", "--undo", &name(node)]);
 }
 
 #[test]

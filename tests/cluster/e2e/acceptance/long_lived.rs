@@ -150,7 +150,7 @@ impl Outcome {
         self.survive(|_| true)
     }
 
-    /// A handshake may be reset, but must not hang: see `FALSE_ALARM_HANDSHAKE` in `docs/comparison.md`.
+    /// A handshake may be reset, but must not hang: see `FALSE_ALARM_HANDSHAKE` in `tests/README.md`.
     pub(super) fn survive_a_false_alarm(&self) -> Result<(), String> {
         self.survive(|connection| {
             connection.has_echo || !connection.error.as_ref().is_some_and(is_reset)

@@ -93,6 +93,10 @@ impl Kind {
         matches!(self, Self::Short | Self::ShortReusedPort)
     }
 
+    pub(super) fn only_reads(self) -> bool {
+        matches!(self, Self::Reader | Self::Subscriber | Self::Download)
+    }
+
     pub(super) fn reuses_port(self) -> bool {
         matches!(self, Self::ShortReusedPort | Self::SessionReusedPort)
     }
@@ -287,7 +291,7 @@ impl Client {
     /// Moves some data, and returns when the data has arrived.
     async fn exchange(&mut self, stream: &mut TcpStream) -> io::Result<()> {
         let began = Instant::now();
-        let is_reader = matches!(self.kind, Kind::Reader | Kind::Subscriber | Kind::Download);
+        let is_reader = self.kind.only_reads();
         if !is_reader {
             stream.write_all(b"x").await?;
         }

@@ -4,14 +4,15 @@ use std::thread;
 use std::time::Duration;
 
 use super::exceptions::{
-    FALSE_ALARM_HANDSHAKE, FALSE_ALARM_UDP, HUNG_WITH_POD, LOST_WITH_POD, RESET_AFTER_CRASH,
-    RESET_AFTER_POD_EXIT, SHORT_IN_CRASH, SHORT_IN_MOVE, UDP_REBALANCED,
+    FALSE_ALARM_HANDSHAKE, FALSE_ALARM_UDP, HUNG_WITH_POD, LOST_WITH_POD, READERS_IN_CRASH,
+    RESET_AFTER_BACKOFF, RESET_AFTER_POD_EXIT, SHORT_IN_CRASH, SHORT_IN_MOVE, UDP_REBALANCED,
 };
+use super::outcome::Outcome;
 use super::products::{self, Product};
 use super::rule::{Promise, Rule};
 use super::server::MESSAGE_INTERVAL;
 use super::workload::{OWNER, POD_NODE, SUBSTITUTE, run_servers_on};
-use super::{Ips, Start, compare, nodes};
+use super::{Ips, Start, compare, nodes, observe};
 use crate::acceptance::echo;
 use crate::acceptance::handover::drop_frames;
 use crate::lab_command;
@@ -122,18 +123,32 @@ fn crash() {
     compare(Start::OnOwner, &rule, |ips| crash_node(OWNER, ips));
 }
 
-/// A node crashes that announces nothing, but has handed-over connections. The control has lost the same ones in the failback.
+/// After a failback, each node crashes in turn.
+///
+/// FerroLB's connections go through the former node, and the control's through the announcing one. Clients that only read hang when that node
+/// crashes, so only their totals can be compared. Clients that send must be reset when the former node crashes.
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn holder_crash() {
-    let rule = Rule {
-        pause_margin: RESET_AFTER_CRASH,
+    let runs = [SUBSTITUTE, OWNER, POD_NODE].map(|node| {
+        observe(Start::OnSubstitute, |ips| {
+            fail_back(ips);
+            crash_node(node, ips);
+        })
+    });
+    let judge = |rule: &Rule, runs: &[[Outcome; 2]], only_read: bool| {
+        let [ours, control] = [0, 1].map(|product| {
+            let outcomes = runs.iter().map(|run| &run[product]);
+            Outcome::of_kinds(outcomes, |kind| kind.only_reads() == only_read)
+        });
+        rule.judge(&ours, &control);
+    };
+    let senders = Rule {
+        pause_margin: RESET_AFTER_BACKOFF,
         ..CLIENTS_ARE_RESET
     };
-    compare(Start::OnSubstitute, &rule, |ips| {
-        fail_back(ips);
-        crash_node(SUBSTITUTE, ips);
-    });
+    judge(&senders, &runs[..1], false);
+    judge(&Rule::new(Promise::None, &[READERS_IN_CRASH]), &runs, true);
 }
 
 #[test]

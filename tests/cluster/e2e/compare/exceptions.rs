@@ -1,6 +1,6 @@
 //! The exceptions and time limits of the comparison.
 //!
-//! Only this module can define them, and each panics when it is used unless `docs/comparison.md` has its row.
+//! Only this module can define them, and each panics when it is used unless `tests/README.md` has its row.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::clients::Kind;
 use super::outcome::Cause;
 use super::rule::{Excess, Harm};
 
-const MANUAL: &str = include_str!("../../../../docs/comparison.md");
+const MANUAL: &str = include_str!("../../../README.md");
 
 /// Chance explains a difference of up to so many standard deviations. Equal products exceed that in about one of 700 comparisons.
 const CHANCE_DEVIATIONS: f64 = 3.0;
@@ -91,6 +91,12 @@ pub(super) const SHORT_IN_CRASH: Exception = Exception {
     extent: Extent::Chance,
 };
 
+pub(super) const READERS_IN_CRASH: Exception = Exception {
+    name: "READERS_IN_CRASH",
+    covers: |harm| matches!(harm, Harm::Hang(kind, _) if kind.only_reads()),
+    extent: Extent::Chance,
+};
+
 pub(super) const BGP_REHASH: Exception = Exception {
     name: "BGP_REHASH",
     covers: |harm| match harm {
@@ -133,9 +139,10 @@ pub(super) const MARGIN: TimeLimit = TimeLimit {
     seconds: 5.0,
 };
 
-pub(super) const RESET_AFTER_CRASH: TimeLimit = TimeLimit {
-    name: "RESET_AFTER_CRASH",
-    seconds: 10.0,
+/// The former node leaves the ring within 10 s, and TCP's next retransmission comes after 13 s.
+pub(super) const RESET_AFTER_BACKOFF: TimeLimit = TimeLimit {
+    name: "RESET_AFTER_BACKOFF",
+    seconds: 15.0,
 };
 
 pub(super) const RESET_AFTER_POD_EXIT: TimeLimit = TimeLimit {
@@ -144,7 +151,7 @@ pub(super) const RESET_AFTER_POD_EXIT: TimeLimit = TimeLimit {
 };
 
 fn assert_in_manual(row: &str) {
-    assert!(MANUAL.contains(row), "docs/comparison.md has no row {row}");
+    assert!(MANUAL.contains(row), "tests/README.md has no row {row}");
 }
 
 /// Finds a missing row without a lab.
@@ -158,6 +165,7 @@ fn manual_lists_the_exceptions_and_time_limits() {
         HUNG_WITH_POD,
         SHORT_IN_MOVE,
         SHORT_IN_CRASH,
+        READERS_IN_CRASH,
         BGP_REHASH,
     ] {
         exception.name();
@@ -166,7 +174,7 @@ fn manual_lists_the_exceptions_and_time_limits() {
         RECOVERY,
         SLOW_HANDSHAKE,
         MARGIN,
-        RESET_AFTER_CRASH,
+        RESET_AFTER_BACKOFF,
         RESET_AFTER_POD_EXIT,
     ] {
         limit.time();

@@ -70,6 +70,20 @@ impl Outcome {
         }
     }
 
+    /// The clients of some kinds in several runs.
+    pub(super) fn of_kinds<'a>(
+        runs: impl Iterator<Item = &'a Self> + Clone,
+        is_wanted: impl Fn(Kind) -> bool,
+    ) -> Self {
+        let records = runs.clone().flat_map(|run| &run.records);
+        let records = records.filter(|record| is_wanted(record.kind)).cloned();
+        // Only clients that send open new connections all the time.
+        let outages = runs
+            .map(|run| run.outage)
+            .filter(|_| is_wanted(Kind::Short));
+        Self::new(records.collect(), outages.max().unwrap_or_default())
+    }
+
     pub(super) fn records_of(&self, kind: Kind) -> Vec<&Record> {
         self.records
             .iter()

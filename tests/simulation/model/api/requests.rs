@@ -363,6 +363,7 @@ impl State {
             client: client.to_owned(),
             query: call.query.clone(),
             since,
+            began: now,
             until: now + Duration::from_secs(number("timeoutSeconds").unwrap_or(300) as u64),
             bookmarks: (call.parameters.contains_key("allowWatchBookmarks"))
                 .then(|| now + Duration::from_secs(60)),

@@ -184,17 +184,18 @@ impl Drop for Plug {
     fn drop(&mut self) {
         self.act(|state| {
             state.log(self.node, || "speaker exits".to_owned());
-            state.clients.faults_changed();
+            state.node_changed(self.node);
             let host = &mut state.hosts[self.node];
             let absence = if host.is_leaving {
                 AFTER_EXIT
             } else {
                 AFTER_CRASH
             };
-            host.faults.awaited_until.get_or_insert(now() + absence);
+            host.past.awaited_until.get_or_insert(now() + absence);
             *host = Host {
                 life: host.life + 1,
                 faults: host.faults.clone(),
+                past: host.past.clone(),
                 ..Host::default()
             };
         });
@@ -222,6 +223,9 @@ impl Membership for Member {
         let peers = addresses.map(|all| all.iter().map(|ip| SocketAddr::new(*ip, PORT)).collect());
         self.0.act(|state| {
             let random = Random::seeded(state.random.next_u64());
+            if state.hosts[node].list.is_none() {
+                state.note_join(node);
+            }
             let host = &mut state.hosts[node];
             let metadata = &host.metadata;
             host.list.get_or_insert_with(|| {

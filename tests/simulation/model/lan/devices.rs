@@ -19,6 +19,8 @@ pub(super) struct SentProbes {
     /// The IPs for which a device has replied before any node announced them, and that it still has. With each, the node and the life
     /// of the speakers that have got the reply.
     pub(super) answered: BTreeMap<IpAddr, BTreeSet<(usize, u32)>>,
+    /// Those of these IPs that were probed again by a node from which no packet reaches the device.
+    pub(super) unanswered: BTreeSet<IpAddr>,
     /// The times of the requests within the last second, by node.
     recent: BTreeMap<usize, VecDeque<Instant>>,
     /// The most requests that any node has sent within a second.
@@ -79,6 +81,10 @@ impl State {
                 .or_default()
                 .insert((node, self.hosts[node].life));
         }
+        if !is_connected {
+            let known = ips.iter().filter(|ip| sent.answered.contains_key(ip));
+            sent.unanswered.extend(known);
+        }
         sent.ips.extend(ips);
         let recent = sent.recent.entry(node).or_default();
         recent.retain(|time| now() - *time < Duration::from_secs(1));
@@ -97,7 +103,8 @@ impl Lan {
             let mut state = self.lock();
             state.others.remove(&ip);
             state.probes.answered.remove(&ip);
-            state.clients.faults_changed();
+            state.probes.unanswered.remove(&ip);
+            state.clients.ip_changed(ip);
         }
     }
 

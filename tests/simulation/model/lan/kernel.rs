@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_core::speaker::handover::{
-    ConnectionCounts, Count, ENOUGH_PASSES, Inactive, Ingress, MAX_PASSES, NextHops, Passed,
-    RULE_TIMEOUT, TICKLE_PAUSES, Traffic,
+    ConnectionCounts, Count, ENOUGH_PASSES, Inactive, Ingress, MAX_PASSES, NextHops, RULE_TIMEOUT,
+    TICKLE_PAUSES, TRAFFIC_TIMEOUT, Traffic,
 };
 use ferrolb_core::speaker::nodes::LinkProbe;
 use ferrolb_protocols::layer2::MacAddr;
@@ -18,10 +18,6 @@ use super::clients::{Connection, Progress};
 use super::connection::Plug;
 use super::{Event, INTERFACE_INDEX, Lan, ROUTER, State, mac_of, node_at, now};
 use ferrolb::run::speaker::netfilter::Netfilter;
-
-/// As in `net::handover::rules`.
-const PASSED_TIMEOUT: Duration = Duration::from_secs(5);
-const RECEIVED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// As in `net::liveness`.
 const LINK_TIMEOUT: Duration = Duration::from_millis(300);
@@ -49,8 +45,8 @@ impl Tables {
 /// What happens to a packet of a client.
 pub(super) enum Fate {
     Delivered,
-    /// The client repeats the packet.
-    Dropped,
+    /// With the nodes that the packet has visited, or at which it was lost. The client repeats the packet.
+    Dropped(Vec<usize>),
     /// With the nodes that the packet has visited.
     Reset(Vec<usize>),
 }
@@ -72,7 +68,7 @@ impl State {
         &mut self,
         mut node: usize,
         connection: &Connection,
-        progress: &mut Progress,
+        progress: &Progress,
     ) -> Fate {
         let (now, ip) = (now(), connection.ip);
         let mut path = Vec::new();
@@ -110,26 +106,21 @@ impl State {
                 return if is_served {
                     Fate::Reset(path)
                 } else {
-                    Fate::Dropped
+                    Fate::Dropped(path)
                 };
             };
             tables.passed.insert(ip, now);
-            progress.recorded_by.insert(node);
-            progress.is_owed_an_end = true;
+            node = node_at(SocketAddr::new(next.address, 0));
             if self.site.has_source_guard {
                 break;
             }
-            node = node_at(SocketAddr::new(next.address, 0));
         }
-        Fate::Dropped
+        path.push(node);
+        Fate::Dropped(path)
     }
 
     /// As `net::handover::tickler`. Returns the time until the last round, which is zero without any connection.
-    fn tickle(
-        &mut self,
-        node: usize,
-        is_selected: impl Fn(&Connection, &Progress) -> bool,
-    ) -> Duration {
+    fn tickle(&mut self, node: usize, is_selected: impl Fn(&Connection) -> bool) -> Duration {
         let mut rounds = vec![now()];
         for pause in TICKLE_PAUSES {
             rounds.push(rounds[rounds.len() - 1] + pause);
@@ -137,7 +128,7 @@ impl State {
         let life = self.hosts[node].life;
         let mut has_any = false;
         for (connection, progress) in &mut self.clients.open {
-            if is_selected(connection, progress) {
+            if is_selected(connection) {
                 progress
                     .tickles
                     .extend(rounds.iter().map(|at| (*at, node, life)));
@@ -152,15 +143,6 @@ impl State {
             self.schedule(at, node, Event::Tickle);
         }
         TICKLE_PAUSES.iter().sum()
-    }
-
-    fn tickle_passed(&mut self, node: usize, passed: &Passed) {
-        self.tickle(node, |connection, progress| {
-            progress.recorded_by.contains(&node) && passed.includes(connection.ip)
-        });
-        if *passed == Passed::AllForTheLastTime {
-            self.clients.forget_records_of(node);
-        }
     }
 
     /// The MAC addresses that reply to a node's ARP request for another node. `None`: it has no carrier.
@@ -181,11 +163,14 @@ impl State {
     /// As `net::handover::count_connections`.
     fn count_connections(&mut self, node: usize, count: &Count) -> ConnectionCounts {
         let ips = &count.ips;
-        let has_lost_its_pod = |one: &Connection| {
-            one.node == Some(node) && one.pod.is_some_and(|pod| count.is_gone(one.ip, pod))
+        let is_given_up = |one: &Connection| {
+            one.node == Some(node) && ips.contains(&one.ip) && count.gives_up(one.ip, one.pod)
         };
-        self.tickle(node, |one, _| has_lost_its_pod(one));
-        self.clients.forget(has_lost_its_pod);
+        self.tickle(node, is_given_up);
+        for connection in self.clients.through(node).into_iter().filter(is_given_up) {
+            let exception = self.why_ended(node, &connection);
+            self.clients.forget(connection, exception);
+        }
         let tables = self.tables.entry(node).or_default();
         tables.closed.retain(|ip, _| !ips.contains(ip));
         let mut counts = ConnectionCounts::new();
@@ -265,7 +250,6 @@ impl Netfilter for Kernel {
 
     fn remove(&mut self) {
         self.set_rules(None);
-        self.tickle_passed(Passed::AllForTheLastTime);
     }
 
     fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive> {
@@ -276,25 +260,21 @@ impl Netfilter for Kernel {
     fn traffic(&mut self) -> Traffic {
         let mut state = self.plug.lan.lock();
         let tables = state.tables.entry(self.plug.node).or_default();
-        let recent = |times: &BTreeMap<IpAddr, Instant>, timeout| {
-            let recent = times.iter().filter(|(_, at)| now() < **at + timeout);
+        let recent = |times: &BTreeMap<IpAddr, Instant>| {
+            let recent = times
+                .iter()
+                .filter(|(_, at)| now() < **at + TRAFFIC_TIMEOUT);
             recent.map(|(ip, _)| *ip).collect()
         };
         Traffic {
-            passed: recent(&tables.passed, PASSED_TIMEOUT),
-            received: recent(&tables.received, RECEIVED_TIMEOUT),
+            passed: recent(&tables.passed),
+            received: recent(&tables.received),
         }
-    }
-
-    fn tickle_passed(&self, passed: Passed) {
-        let node = self.plug.node;
-        self.plug.act(|state| state.tickle_passed(node, &passed));
     }
 
     fn tickle_own(&self, ips: BTreeSet<IpAddr>) -> BoxFuture<'static, ()> {
         let node = self.plug.node;
-        let is_own =
-            |one: &Connection, _: &Progress| one.node == Some(node) && ips.contains(&one.ip);
+        let is_own = |one: &Connection| one.node == Some(node) && ips.contains(&one.ip);
         let time = self.plug.lan.act(|state| state.tickle(node, is_own));
         tokio::time::sleep(time).boxed()
     }

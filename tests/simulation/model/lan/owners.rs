@@ -5,9 +5,11 @@ use std::time::{Duration, Instant};
 
 use ring::digest::{SHA256, digest};
 
+use super::past::is_recent;
 use super::{State, address, now};
 use crate::model::invariants::{
-    Exception, IP_IN_USE, NO_CANDIDATE, SECOND_FAILOVER, SILENT_UPLINK, SLOW_FAILOVER,
+    Exception, FAST_FAILOVER, IP_IN_USE, LONG_PARTITION, NO_API_SERVER, NO_CANDIDATE,
+    PROBE_UNANSWERED, SECOND_FAILOVER, SILENT_UPLINK, SLOW_FAILOVER, STALE_SUSPICION, TimeLimit,
     UNSHARED_CONFLICT,
 };
 use crate::model::node_name;
@@ -15,10 +17,29 @@ use crate::model::node_name;
 /// As in `announcer::networks`: IPs avoid a node for this long after its link has returned.
 const SPANNING_TREE: Duration = Duration::from_secs(35);
 
-/// Whether MetalLB prefers one node to another for an IP.
-fn ranks_before(one: usize, other: usize, ip: IpAddr) -> bool {
-    let hash = |node| digest(&SHA256, format!("{}#{ip}", node_name(node)).as_bytes());
-    hash(one).as_ref() < hash(other).as_ref()
+/// A crash is isolated if nothing has happened to any node for this long. Heartbeats need a second to begin after a speaker has joined.
+const ISOLATION: Duration = Duration::from_secs(3);
+
+/// After a false alarm, detection is slow for a minute, which begins when the node has been found alive.
+const SLOW_AFTER_FALSE_ALARM: Duration = Duration::from_secs(65);
+
+/// The time in which the clients of an IP are unserved.
+#[derive(Debug)]
+pub(super) struct Outage {
+    since: Instant,
+    /// The node to which the clients send their packets.
+    node: usize,
+    /// When the time limit last began.
+    waits_since: Instant,
+    /// The longest limit that has applied.
+    limit: Option<TimeLimit>,
+    was_excused: bool,
+}
+
+/// MetalLB prefers the node with the lowest hash.
+fn hash(node: usize, ip: IpAddr) -> Vec<u8> {
+    let text = format!("{}#{ip}", node_name(node));
+    digest(&SHA256, text.as_bytes()).as_ref().to_vec()
 }
 
 impl State {
@@ -59,54 +80,156 @@ impl State {
     /// Checks a change of the clients' neighbour entry.
     pub(super) fn check_move(&mut self, ip: IpAddr, from: usize, to: usize) {
         self.follow_fitness();
-        let is_recent = |at: Option<Instant>| at.is_some_and(|at| now() <= at + SLOW_FAILOVER.time);
-        let has_reason = ranks_before(to, from, ip)
+        self.tally.moves += 1;
+        let has_reason = hash(to, ip) < hash(from, ip)
             || is_recent(self.hosts[from].faults.unfit_at)
             || is_recent(self.hosts[to].faults.cut_from_only_peer_at)
-            // As with MetalLB, the speaker that returns has taken all IPs, and tells the others that they are dead.
-            || is_recent(self.long_partition_at)
             || self.only_candidate(ip) == Some(to);
-        if !has_reason {
-            self.violate(format!(
+        if has_reason {
+            return;
+        }
+        match self.why_moved(from, to) {
+            Some(exception) => self.tally.excuse_ip(exception),
+            None => self.violate(format!(
                 "{ip} has moved from {from} to {to} without a reason"
-            ));
+            )),
+        }
+    }
+
+    fn why_moved(&self, from: usize, to: usize) -> Option<Exception> {
+        let past = &self.hosts[to].past;
+        // The speaker that returns tells the others whom it has found dead.
+        let has_partition_ended = self
+            .hosts
+            .iter()
+            .any(|host| is_recent(host.past.partitioned_at));
+        if is_recent(past.partitioned_at) && is_recent(past.long_outage_at) {
+            Some(LONG_PARTITION)
+        } else if has_partition_ended && !self.has_member(to, from) {
+            Some(STALE_SUSPICION)
+        } else {
+            past.has_outdated_view().then_some(NO_API_SERVER)
         }
     }
 
     /// The only node that can announce an IP: the one with the ready pod, or the one that has the IP itself.
-    fn only_candidate(&self, ip: IpAddr) -> Option<usize> {
-        let owner = (0..self.hosts.len()).find(|node| address(*node) == ip);
-        self.clients.ready_nodes.get(&ip).copied().or(owner)
+    pub(super) fn only_candidate(&self, ip: IpAddr) -> Option<usize> {
+        let owner = self.nodes().find(|node| address(*node) == ip);
+        self.pods.ready_nodes.get(&ip).copied().or(owner)
+    }
+
+    /// The node that should take an IP over, and those that it has to find unable first.
+    fn successors(&self, ip: IpAddr) -> Vec<usize> {
+        if let Some(only) = self.only_candidate(ip) {
+            return vec![only];
+        }
+        let mut nodes: Vec<usize> = self.nodes().collect();
+        nodes.sort_by_cached_key(|node| hash(*node, ip));
+        let is_fit = |node: &usize| self.hosts[*node].faults.unfit_at != Some(now());
+        let first_fit = nodes.iter().position(is_fit);
+        nodes.truncate(first_fit.map_or(usize::MAX, |index| index + 1));
+        nodes
     }
 
     /// Why no failover can help an IP whose clients send their packets to this node.
-    fn why_unserved(&self, ip: IpAddr, node: usize) -> Option<Exception> {
-        let is_candidate = |other: &usize| {
-            self.can_announce(*other) && self.only_candidate(ip).is_none_or(|only| only == *other)
-        };
+    fn why_unserved(&self, ip: IpAddr, node: usize, successors: &[usize]) -> Option<Exception> {
+        let is_outdated = |node: &usize| self.hosts[*node].past.has_outdated_view();
+        let is_blocked = |node: &usize| self.hosts[*node].faults.is_blocked;
         if self.others.contains_key(&ip) || self.site.gateway == Some(ip) {
             Some(IP_IN_USE)
-        } else if self.hosts[node].faults.is_blocked {
+        } else if is_blocked(&node) || successors.last().is_some_and(is_blocked) {
             Some(SILENT_UPLINK)
+        } else if !successors.iter().any(|other| self.can_announce(*other)) {
+            Some(NO_CANDIDATE)
         } else {
-            let mut candidates = (0..self.hosts.len()).filter(is_candidate);
-            candidates.next().is_none().then_some(NO_CANDIDATE)
+            // A failover needs no API server, but a speaker has to learn of a new pod.
+            let is_local = self.pods.serving.contains_key(&ip);
+            (is_local && successors.iter().any(is_outdated)).then_some(NO_API_SERVER)
         }
     }
 
-    /// Checks for how long the clients of an IP have been unserved.
-    pub(super) fn check_outage(&mut self, ip: IpAddr, node: usize, since: Instant) {
-        let waited = now() - since.max(self.clients.changed_at(ip));
-        let mut hosts = self.hosts.iter().enumerate();
-        let is_second_failure = hosts.any(|(other, host)| other != node && host.list.is_none());
-        let limit = if is_second_failure {
+    /// Call this before a node crashes, is partitioned or loses its link.
+    pub(super) fn begin_fault(&mut self, node: usize) {
+        let is_calm = |other: usize| {
+            let host = &self.hosts[other];
+            let is_before = |at: Option<Instant>, time| at.is_none_or(|at| at + time <= now());
+            self.has_speaker(other)
+                && self.can_announce(other)
+                && self.works(other)
+                && host.metadata.fast_detection
+                && host.faults.closed.is_empty()
+                && host.faults.delay.is_zero()
+                && is_before(host.past.changed_at, ISOLATION)
+                && is_before(host.past.partitioned_at, SLOW_AFTER_FALSE_ALARM)
+        };
+        let is_isolated = self.loss == 0 && self.nodes().all(is_calm);
+        self.isolated_fault = is_isolated.then(|| (node, now()));
+    }
+
+    fn failover_limit(&self, outage: &Outage) -> TimeLimit {
+        let others = self.nodes().filter(|other| *other != outage.node);
+        let is_isolated = self.isolated_fault == Some((outage.node, outage.since))
+            && self.last_change(others.clone()) < Some(outage.since);
+        let is_missing = |other: usize| !self.has_speaker(other) || self.hosts[other].faults.is_cut;
+        if is_isolated {
+            FAST_FAILOVER
+        } else if others.clone().any(is_missing) {
             SECOND_FAILOVER
         } else {
             SLOW_FAILOVER
-        };
-        if waited > limit.time && self.why_unserved(ip, node).is_none() {
-            self.violate(format!("{ip} is unserved on {node} for {waited:?}"));
         }
+    }
+
+    /// Checks whether the node to which the clients send their packets serves an IP. Returns for how long they have been unserved.
+    pub(super) fn follow_service(&mut self, ip: IpAddr, node: usize) -> Duration {
+        let is_served = self.is_served_by(node, ip);
+        let mut outage = match self.clients.outages.remove(&ip) {
+            Some(outage) => outage,
+            None if is_served => return Duration::ZERO,
+            None => Outage {
+                since: now(),
+                node,
+                waits_since: now(),
+                limit: None,
+                was_excused: false,
+            },
+        };
+        if !is_served {
+            outage.node = node;
+            self.set_deadline(ip, &mut outage);
+        }
+        let waited = now() - outage.waits_since;
+        if let Some(limit) = outage.limit {
+            if waited > limit.time {
+                let node = outage.node;
+                self.violate(format!(
+                    "{ip} is unserved on {node} for {waited:?}: {limit:?}"
+                ));
+            } else if is_served {
+                self.tally.judge_failover(limit);
+            }
+        }
+        let pause = now() - outage.since;
+        if !is_served {
+            self.clients.outages.insert(ip, outage);
+        }
+        pause
+    }
+
+    fn set_deadline(&mut self, ip: IpAddr, outage: &mut Outage) {
+        let successors = self.successors(ip);
+        if let Some(exception) = self.why_unserved(ip, outage.node, &successors) {
+            if !std::mem::replace(&mut outage.was_excused, true) {
+                self.tally.excuse_ip(exception);
+            }
+            (outage.waits_since, outage.limit) = (now(), None);
+            return;
+        }
+        outage.limit = outage.limit.max(Some(self.failover_limit(outage)));
+        let changed_at = self
+            .last_change(successors.into_iter().chain([outage.node]))
+            .max(self.clients.changed_at(ip));
+        outage.waits_since = changed_at.map_or(outage.waits_since, |at| at.max(outage.waits_since));
     }
 
     /// Checks a new announcement.
@@ -114,9 +237,12 @@ impl State {
         let Some(probers) = self.probes.answered.get(&ip) else {
             return;
         };
-        let has_probed = probers.contains(&(node, self.hosts[node].life));
-        let exception = (self.has_rbac_of_metallb && !has_probed).then_some(UNSHARED_CONFLICT);
-        if exception.is_none() {
+        let prober = (node, self.hosts[node].life);
+        if self.probes.unanswered.contains(&ip) {
+            self.tally.excuse_ip(PROBE_UNANSWERED);
+        } else if self.is_manifest_of_metallb && !probers.contains(&prober) {
+            self.tally.excuse_ip(UNSHARED_CONFLICT);
+        } else {
             self.violate(format!(
                 "{node} has taken {ip} from a device that had replied"
             ));

@@ -96,6 +96,17 @@ impl State {
         }
     }
 
+    pub(super) fn set_cut(&mut self, node: usize, is_cut: bool) {
+        self.log(node, || format!("is partitioned: {is_cut}"));
+        self.hosts[node].faults.is_cut = is_cut;
+        self.node_changed(node);
+        for ip in self.hosts[node].layer2.clone() {
+            self.repeat_gratuitous(ip);
+        }
+        self.schedule(now() + BFD, node, Event::Bfd(self.hosts[node].life));
+        self.update_gaps();
+    }
+
     pub(super) fn announce_again(&mut self, node: usize) {
         for ip in self.hosts[node].layer2.clone() {
             self.send_gratuitous(node, ip);

@@ -44,8 +44,7 @@ fn labelled(name: &str, labels: &[(&str, &str)]) -> Event {
         ready: true,
         network: NetworkCondition::Available,
         pod_networks: Vec::new(),
-        is_drained: false,
-        addresses: Vec::new(),
+        ..Default::default()
     }))
 }
 

@@ -182,8 +182,7 @@ impl Step {
                 ready: true,
                 network: NetworkCondition::Available,
                 pod_networks: Vec::new(),
-                is_drained: false,
-                addresses: Vec::new(),
+                ..Default::default()
             })),
             Self::NodeGone(name) => Event::Change(Change::NodeDeleted((*name).into())),
             Self::Speakers(None) => Event::Change(Change::Speakers(None)),

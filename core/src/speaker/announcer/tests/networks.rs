@@ -205,8 +205,7 @@ fn node_without_network_says_so() {
         ready: true,
         network: NetworkCondition::Unavailable,
         pod_networks: Vec::new(),
-        is_drained: false,
-        addresses: Vec::new(),
+        ..Default::default()
     })));
     assert!(host.speaker.metadata(now()).unwrap().has_no_network);
 }

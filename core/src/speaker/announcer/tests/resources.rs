@@ -81,8 +81,7 @@ fn labelled_node(node: &str, label: &str) -> Event {
         ready: true,
         network: NetworkCondition::Available,
         pod_networks: Vec::new(),
-        is_drained: false,
-        addresses: Vec::new(),
+        ..Default::default()
     }))
 }
 
@@ -155,8 +154,7 @@ fn excluded_nodes_announce_nothing() {
                     false => NetworkCondition::Available,
                 },
                 pod_networks: Vec::new(),
-                is_drained: false,
-                addresses: Vec::new(),
+                ..Default::default()
             }))
         });
     }
@@ -859,8 +857,7 @@ fn control_plane_announces_if_no_other_node_has_a_speaker() {
             ready: true,
             network: NetworkCondition::Available,
             pod_networks: Vec::new(),
-            is_drained: false,
-            addresses: Vec::new(),
+            ..Default::default()
         }))
     };
     let (ours, theirs) = (won_by("a", &["b"]), won_by("b", &["a"]));

@@ -83,8 +83,7 @@ impl Lab {
                     ready: true,
                     network: NetworkCondition::Available,
                     pod_networks: Vec::new(),
-                    is_drained: false,
-                    addresses: Vec::new(),
+                    ..Default::default()
                 })));
             }
             other => panic!("unknown step {other}"),

@@ -144,8 +144,7 @@ fn peer_that_selects_no_node_is_a_problem() {
             ready: true,
             network: NetworkCondition::Available,
             pod_networks: Vec::new(),
-            is_drained: false,
-            addresses: Vec::new(),
+            ..Default::default()
         })));
         session_up(&mut host, LEFT, Families::ALL);
         assert_eq!(problem(&host), None);

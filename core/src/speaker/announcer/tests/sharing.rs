@@ -83,7 +83,8 @@ fn dual_stack_service_shares_one_address() {
 /// Handover gives up the connections to any other backend.
 #[test]
 fn backends_are_known_only_from_the_slices_of_all_services_and_without_bgp() {
-    use crate::speaker::handover::Services as _;
+    use crate::speaker::handover::{Keep, Services as _};
+    use crate::view::EndpointIps;
 
     let bgp = ("BGPAdvertisement", "two", "ipAddressPools: [two]");
     let mut host = resources::running(&[resources::ALL_OF_LAYER2, bgp]);
@@ -97,14 +98,24 @@ fn backends_are_known_only_from_the_slices_of_all_services_and_without_bgp() {
         host.handle(cluster(name, &[address]));
         host.handle(Event::Change(Change::Endpoints(Endpoints {
             service: key(name),
-            ips: pod.map(|pod| [ip(pod)].into()),
+            ips: pod.map(|pod| EndpointIps {
+                working: [ip(pod)].into(),
+                ..EndpointIps::default()
+            }),
             ..Endpoints::default()
         })));
     }
     let pods = [ip("10.244.0.1"), ip("10.244.0.2")].into();
     assert_eq!(
-        host.speaker.announcer.backends(|_| true),
+        host.speaker.announcer.backends(|_| true, Keep::ListedPods),
         [(ip("10.0.1.1"), pods)].into()
+    );
+    // A reset needs no EndpointSlices.
+    assert_eq!(
+        host.speaker.announcer.backends(|_| true, Keep::Nothing),
+        ["10.0.1.1", "10.0.1.2"]
+            .map(|address| (ip(address), [].into()))
+            .into()
     );
 }
 

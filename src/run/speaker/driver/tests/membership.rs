@@ -1,6 +1,7 @@
 //! Joining and leaving memberlist, and failures of other speakers.
 
 use ferrolb_core::speaker::{LEAVE_TIMEOUT, LINGER_TIME, MOVE_EVENT};
+use ferrolb_core::view::DrainRequest;
 use std::fmt::Display;
 
 use super::*;
@@ -79,8 +80,7 @@ async fn joins_memberlist_before_announcing() {
             ready: true,
             network: NetworkCondition::Available,
             pod_networks: Vec::new(),
-            is_drained: false,
-            addresses: Vec::new(),
+            ..Default::default()
         }))
         .await;
     driven
@@ -438,18 +438,18 @@ fn rejects_invalid_memberlist_options() {
 #[tokio::test(start_paused = true)]
 async fn takes_nothing_when_it_starts_on_a_drained_node() {
     let driven = with_memberlist().await;
-    let node = |is_drained| {
+    let node = |drain| {
         Change::Node(Node {
             name: "node-1".into(),
             labels: BTreeMap::new(),
             ready: true,
             network: NetworkCondition::Available,
             pod_networks: Vec::new(),
-            is_drained,
-            addresses: Vec::new(),
+            drain,
+            ..Default::default()
         })
     };
-    driven.send(node(true)).await;
+    driven.send(node(DrainRequest::Drain)).await;
     settle().await;
     // Without the drain, node-1 would announce.
     let mut others = (2..).map(|number| format!("node-{number}"));
@@ -463,7 +463,7 @@ async fn takes_nothing_when_it_starts_on_a_drained_node() {
     driven.gossip.status.send_replace(status);
     settle().await;
     assert_eq!(driven.commands(), []);
-    driven.send(node(false)).await;
+    driven.send(node(DrainRequest::None)).await;
     driven
         .until("the announcement", |driven| !driven.commands().is_empty())
         .await;

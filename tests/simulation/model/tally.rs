@@ -1,0 +1,86 @@
+//! How much a run of histories has judged, and how much each exception has excused.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::invariants::{Exception, TimeLimit};
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Tally {
+    pub(crate) histories: u64,
+    /// A connection stands for all those of one kind of client through one node.
+    pub(crate) connections: u64,
+    /// The connections whose IP has left their node.
+    pub(crate) moved_connections: u64,
+    pub(crate) moves: u64,
+    /// The outages of an IP, and the stalls of a connection, by the limit that they had to keep.
+    failovers: BTreeMap<&'static str, u64>,
+    stalls: BTreeMap<&'static str, u64>,
+    excused_connections: BTreeMap<&'static str, u64>,
+    /// Moves, outages and conflicts.
+    excused_ips: BTreeMap<&'static str, u64>,
+}
+
+impl Tally {
+    pub(crate) fn judge_failover(&mut self, limit: TimeLimit) {
+        *self.failovers.entry(limit.name).or_default() += 1;
+    }
+
+    pub(crate) fn judge_stall(&mut self, limit: TimeLimit) {
+        *self.stalls.entry(limit.name).or_default() += 1;
+    }
+
+    pub(crate) fn excuse_connection(&mut self, Exception(name): Exception) {
+        *self.excused_connections.entry(name).or_default() += 1;
+    }
+
+    pub(crate) fn excuse_ip(&mut self, Exception(name): Exception) {
+        *self.excused_ips.entry(name).or_default() += 1;
+    }
+
+    pub(crate) fn failovers_within(&self, limit: TimeLimit) -> u64 {
+        self.failovers.get(limit.name).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn add(&mut self, other: Self) {
+        self.histories += other.histories;
+        self.connections += other.connections;
+        self.moved_connections += other.moved_connections;
+        self.moves += other.moves;
+        for (sums, counts) in [
+            (&mut self.failovers, other.failovers),
+            (&mut self.stalls, other.stalls),
+            (&mut self.excused_connections, other.excused_connections),
+            (&mut self.excused_ips, other.excused_ips),
+        ] {
+            for (name, count) in counts {
+                *sums.entry(name).or_default() += count;
+            }
+        }
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{:9} histories", self.histories)?;
+        writeln!(f, "{:9} connections judged", self.connections)?;
+        writeln!(
+            f,
+            "{:9} times that an IP left the node of a connection",
+            self.moved_connections
+        )?;
+        writeln!(f, "{:9} moves judged", self.moves)?;
+        for (title, counts) in [
+            ("failovers judged", &self.failovers),
+            ("stalls of connections judged", &self.stalls),
+            ("resets and hangs excused", &self.excused_connections),
+            ("moves, outages and conflicts excused", &self.excused_ips),
+        ] {
+            writeln!(f, "{:9} {title}", counts.values().sum::<u64>())?;
+            for (name, count) in counts {
+                writeln!(f, "{count:13} {name}")?;
+            }
+        }
+        Ok(())
+    }
+}
