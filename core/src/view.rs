@@ -236,6 +236,8 @@ pub struct Node {
     pub ready: bool,
     pub network: NetworkCondition,
     pub drain: DrainRequest,
+    /// `spec.unschedulable`, which `kubectl cordon` and `kubectl drain` set.
+    pub is_cordoned: bool,
     pub addresses: Vec<IpAddr>,
     /// `spec.podCIDRs`.
     pub pod_networks: Vec<IpNet>,

@@ -64,7 +64,12 @@ pub fn run(args: &Args, out: &mut dyn Write) -> anyhow::Result<bool> {
     );
     block_on(async {
         if args.undo {
-            return undo(&args.cluster.connect().await?, node, out).await;
+            let mut observer = args.cluster.connect().await?;
+            if args.cluster.namespace.is_none() {
+                // The annotation can be removed without a load balancer.
+                let _ = observer.find_load_balancer().await;
+            }
+            return undo(&observer, node, out).await;
         }
         let observer = args.cluster.find().await?;
         let is_drained = drain(&observer, node, args.wait.is_some() || args.reset, out).await?;
@@ -90,9 +95,33 @@ pub fn run(args: &Args, out: &mut dyn Write) -> anyhow::Result<bool> {
     })
 }
 
-async fn undo(observer: &Observer, node: &str, out: &mut dyn Write) -> anyhow::Result<bool> {
+/// Removes the annotation of a drain.
+///
+/// # Errors
+/// There is no such node, or the API server rejects the change.
+pub async fn undo(observer: &Observer, node: &str, out: &mut dyn Write) -> anyhow::Result<bool> {
     observer.set_drain(node, DrainRequest::None).await?;
-    writeln!(out, "{node} announces addresses again")?;
+    let pods = observer.pods().await.unwrap_or_default();
+    let speaker = pods
+        .into_iter()
+        .find(|pod| pod.is_speaker && *pod.node == *node);
+    let is_cordoned = match speaker {
+        Some(pod) => {
+            Component::read(observer, pod)
+                .await
+                .state
+                .is_drained_by_cordon
+        }
+        None => false,
+    };
+    if is_cordoned {
+        writeln!(
+            out,
+            "{node} stays drained, because it is cordoned and failover.drain-cordoned-nodes is on. To end that: kubectl uncordon {node}"
+        )?;
+    } else {
+        writeln!(out, "{node} announces addresses again")?;
+    }
     Ok(true)
 }
 

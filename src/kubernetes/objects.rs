@@ -180,16 +180,15 @@ pub(crate) fn node(node: Node) -> view::Node {
         Some(_) => view::NetworkCondition::Unavailable,
     };
     let addresses = status.addresses.iter().flatten();
-    let networks = node
-        .spec
-        .and_then(|spec| spec.pod_cidrs)
-        .unwrap_or_default();
+    let spec = node.spec.unwrap_or_default();
+    let networks = spec.pod_cidrs.unwrap_or_default();
     view::Node {
         pod_networks: networks
             .iter()
             .filter_map(|cidr| cidr.parse().ok())
             .collect(),
         drain,
+        is_cordoned: spec.unschedulable == Some(true),
         name: node.metadata.name.unwrap_or_default().into(),
         labels: node.metadata.labels.unwrap_or_default(),
         ready: condition("Ready").is_none_or(|ready| ready.status == "True"),

@@ -358,6 +358,7 @@ impl Speaker {
         (state.has_config, state.is_config_stale) = (stats.config_loaded, stats.config_stale);
         state.node = Some(self.node.to_string());
         state.is_drained = Some(stats.is_drained);
+        state.is_drained_by_cordon = stats.is_drained_by_cordon;
         state.handover = self.handover.load().as_deref().cloned();
         self.problems.fill(state);
         state

@@ -41,6 +41,9 @@ pub struct ComponentState {
     pub outside_subnets: Vec<String>,
     /// Whether the speaker's node is drained. `None`: the component cannot drain a node.
     pub is_drained: Option<bool>,
+    /// Whether the node is cordoned, and the settings make that a drain.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_drained_by_cordon: bool,
     /// The members of memberlist, including this component.
     pub members: Option<u64>,
     pub vip: Option<VipState>,

@@ -3,6 +3,7 @@
 mod api_outage;
 mod classes;
 mod configuration;
+mod cordon;
 mod dead_nodes;
 mod election;
 mod endings;

@@ -52,6 +52,8 @@ pub struct Settings {
     pub network_hold_down: Option<Duration>,
     /// For how long at most a rebooted node ranks last while it cannot forward.
     pub reboot_hold_down: Option<Duration>,
+    /// Whether a Node with `spec.unschedulable` counts as drained.
+    pub drains_cordoned_nodes: bool,
     /// Whether Services avoid IPs that nodes and other devices use.
     pub detects_conflicts: bool,
     /// Whether a recreated Service gets its previous address back, and other Services get that address last.
@@ -71,6 +73,7 @@ impl Default for Settings {
             dead_nodes: true,
             network_hold_down: Some(DEFAULT_NETWORK_HOLD_DOWN),
             reboot_hold_down: Some(DEFAULT_REBOOT_HOLD_DOWN),
+            drains_cordoned_nodes: false,
             detects_conflicts: true,
             remember_released: false,
             unknown: Vec::new(),

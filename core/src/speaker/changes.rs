@@ -42,9 +42,8 @@ impl Speaker {
             Change::Node(node) => {
                 if node.name == this_node && self.lifecycle.phase <= Phase::Running {
                     self.handover.set_leaving(false);
-                    self.handover
-                        .set_reset_requested(now, node.drain == DrainRequest::Reset);
-                    self.set_drained(now, node.drain != DrainRequest::None);
+                    self.own.object = Some(node.clone());
+                    self.follow_drain_request(now);
                 }
                 // As in MetalLB, a changed Node may be one that has recovered.
                 self.join();
@@ -112,6 +111,7 @@ impl Speaker {
         };
         self.nodes.set_selects_nodes(config.format.select_nodes());
         self.conflicts.is_off = !config.settings.detects_conflicts;
+        self.follow_drain_request(self.now);
         self.elect_all(&CandidateChange::All);
     }
 
@@ -137,7 +137,30 @@ impl Speaker {
         self.elect_all(&change);
     }
 
-    fn set_drained(&mut self, now: Instant, is_drained: bool) {
+    /// Whether this node counts as drained because it is cordoned.
+    pub(super) fn is_drained_by_cordon(&self) -> bool {
+        let config = self.announcer.config();
+        config.is_some_and(|config| config.settings.drains_cordoned_nodes)
+            && self
+                .own
+                .object
+                .as_ref()
+                .is_some_and(|node| node.is_cordoned)
+    }
+
+    /// Follows the annotation and the cordon of this speaker's Node.
+    fn follow_drain_request(&mut self, now: Instant) {
+        let Some(node) = self
+            .own
+            .object
+            .as_ref()
+            .filter(|_| self.lifecycle.phase <= Phase::Running)
+        else {
+            return;
+        };
+        self.handover
+            .set_reset_requested(now, node.drain == DrainRequest::Reset);
+        let is_drained = node.drain != DrainRequest::None || self.is_drained_by_cordon();
         let has_started = self.announcer.has_started();
         let Some(step) = self.drain.set(now, is_drained, has_started) else {
             return;

@@ -28,7 +28,7 @@ pub(super) struct DrainSteps {
 }
 
 impl DrainSteps {
-    /// Follows the annotation of the Node, and returns the new step if there is one.
+    /// Follows whether the node should be drained, and returns the new step if there is one.
     pub(super) fn set(
         &mut self,
         now: Instant,
@@ -41,7 +41,7 @@ impl DrainSteps {
         tracing::info!(
             event = "drained",
             is_drained,
-            "drained by the annotation of the node"
+            "drained by the annotation or the cordon of the node"
         );
         (self.step, self.next_at) = match (is_drained, has_started) {
             (false, _) => (Drain::No, None),

@@ -29,6 +29,7 @@ pub struct Stats {
     pub updates: u64,
     pub update_errors: u64,
     pub is_drained: bool,
+    pub is_drained_by_cordon: bool,
     /// The layer 2 IPs that this node has taken over, by [`MoveCause`].
     pub moves: [u64; MoveCause::ALL.len()],
 }
@@ -63,6 +64,7 @@ impl Speaker {
             updates: self.reporting.updates,
             update_errors: config.errors,
             is_drained: self.drain.step != Drain::No,
+            is_drained_by_cordon: self.is_drained_by_cordon(),
             moves: self.announcer.move_counts(),
         }
     }

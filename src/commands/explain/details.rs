@@ -81,7 +81,7 @@ pub(super) fn lines(
     }
     if let Some(decision) = &details.decision {
         add_routers(&mut lines, decision, advertisers);
-        add_election(&mut lines, decision, announcers);
+        add_election(&mut lines, components, decision, announcers);
     }
     for rule in policy_rules.into_iter().flatten() {
         lines.add("ip rule", format!("{rule}, can send answers another way"));
@@ -278,7 +278,12 @@ fn add_routers(lines: &mut Lines, decision: &ServiceDecision, advertisers: &BTre
 }
 
 /// The nodes that would announce the Service next, and why others would not.
-fn add_election(lines: &mut Lines, decision: &ServiceDecision, announcers: &BTreeSet<Arc<str>>) {
+fn add_election(
+    lines: &mut Lines,
+    components: &Components,
+    decision: &ServiceDecision,
+    announcers: &BTreeSet<Arc<str>>,
+) {
     let mut next = decision.candidates.clone();
     next.retain(|node| !announcers.contains(node.as_str()));
     if announcers.is_empty() && !next.is_empty() {
@@ -290,6 +295,17 @@ fn add_election(lines: &mut Lines, decision: &ServiceDecision, announcers: &BTre
     }
     for (node, why) in decision.passed_over.iter().take(MAX_NODES) {
         lines.add(node, why.clone());
+    }
+    let cordoned = components
+        .speakers()
+        .filter(|speaker| speaker.state.is_drained_by_cordon);
+    let cordoned: Vec<_> = cordoned.map(|speaker| speaker.pod.node.clone()).collect();
+    if !cordoned.is_empty() {
+        let text = format!(
+            "{}: drained until kubectl uncordon, because failover.drain-cordoned-nodes is on",
+            names(&cordoned)
+        );
+        lines.add("cordoned", text);
     }
 }
 

@@ -232,7 +232,11 @@ pub fn write_status(
     }
     let drained = components.speakers();
     let drained = drained.filter(|speaker| speaker.state.is_drained == Some(true));
-    let drained: Vec<_> = drained.map(|speaker| speaker.pod.node.clone()).collect();
+    let describe = |speaker: &Component| match speaker.state.is_drained_by_cordon {
+        true => format!("{} (cordoned)", speaker.pod.node),
+        false => speaker.pod.node.to_string(),
+    };
+    let drained: Vec<String> = drained.map(describe).collect();
     if !drained.is_empty() {
         writeln!(out, "drained         {}", names(&drained))?;
     }

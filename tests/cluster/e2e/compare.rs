@@ -49,21 +49,22 @@ enum Start {
 
 /// Runs an event in layer 2 mode, prints the results, and panics if FerroLB breaks the rule.
 fn compare(start: Start, rule: &Rule, event: impl FnOnce(Ips<'_>)) {
-    let [ours, control] = observe(start, event);
+    let [ours, control] = observe("{}", start, event);
     rule.judge(&ours, &control);
 }
 
-/// Runs an event in layer 2 mode. The outcomes are in the order of [`Product::BOTH`].
-fn observe(start: Start, event: impl FnOnce(Ips<'_>)) -> [Outcome; 2] {
+/// Runs an event in layer 2 mode, with these settings for FerroLB. The outcomes are in the order of [`Product::BOTH`].
+fn observe(settings: &str, start: Start, event: impl FnOnce(Ips<'_>)) -> [Outcome; 2] {
     let ips = Product::BOTH.map(|_| workload::unused_ip());
     let ips = ips.each_ref().map(String::as_str);
     let (policy, announcer) = match start {
         Start::OnPodNode => ("Local", POD_NODE),
         _ => ("Cluster", OWNER),
     };
-    products::install(ips.map(|ip| {
+    let configs = ips.map(|ip| {
         format!("address-pools: [{{name: lan, protocol: layer2, addresses: [{ip}/32]}}]")
-    }));
+    });
+    products::install(configs, settings);
     wait_for_handover(true);
     for (product, ip) in Product::BOTH.into_iter().zip(ips) {
         product.apply_service(ip, policy);

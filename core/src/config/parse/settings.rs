@@ -205,6 +205,9 @@ record! {
         /// community GRACEFUL_SHUTDOWN.
         /// Value: 1s to 1h, or 0. Default: `2m`.
         "reboot-hold-down" => reboot_hold_down: String,
+        /// Whether a cordoned node counts as drained, for tools that run `kubectl drain` before a reboot.
+        /// Value: boolean. Default: `false`.
+        "drain-cordoned-nodes" => drain_cordoned_nodes: bool,
     }
 }
 
@@ -318,6 +321,7 @@ pub(super) fn parse(
         dead_nodes: is_on(&failover.dead_nodes),
         network_hold_down,
         reboot_hold_down,
+        drains_cordoned_nodes: failover.drain_cordoned_nodes.value,
         detects_conflicts: raw
             .assignment
             .value

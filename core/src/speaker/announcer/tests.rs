@@ -664,6 +664,7 @@ fn counts_updates() {
             updates: before + 3,
             update_errors: 0,
             is_drained: false,
+            is_drained_by_cordon: false,
             moves: Default::default(),
         }
     );

@@ -15,7 +15,8 @@ use super::workload::{OWNER, POD_NODE, SUBSTITUTE, run_servers_on};
 use super::{Ips, Start, compare, nodes, observe};
 use crate::acceptance::echo;
 use crate::acceptance::handover::drop_frames;
-use crate::lab_command;
+use crate::lab::{self, FERROLB};
+use crate::{LATER, lab_command, wait_for};
 
 mod bgp;
 
@@ -26,6 +27,11 @@ const FALSE_ALARM: Rule = Rule::new(Promise::None, &[FALSE_ALARM_HANDSHAKE, FALS
 
 /// A node goes down whose clients FerroLB can tell.
 const CLIENTS_ARE_RESET: Rule = Rule::new(Promise::NoHang, &[SHORT_IN_MOVE, UDP_REBALANCED]);
+
+const EACH_NODE_REBOOTS: Rule = Rule::new(
+    Promise::None,
+    &[LOST_WITH_POD, HUNG_WITH_POD, SHORT_IN_MOVE, UDP_REBALANCED],
+);
 
 fn wait_until_sent_to(ips: Ips<'_>, node: usize) {
     for ip in ips {
@@ -101,16 +107,36 @@ fn reboot() {
 #[test]
 #[ignore = "needs the lab: tests/run compare"]
 fn rolling_reboot() {
-    let rule = Rule::new(
-        Promise::None,
-        &[LOST_WITH_POD, HUNG_WITH_POD, SHORT_IN_MOVE, UDP_REBALANCED],
-    );
-    compare(Start::OnOwner, &rule, |ips| {
+    compare(Start::OnOwner, &EACH_NODE_REBOOTS, |ips| {
         reboot_node(OWNER, ips);
         reboot_node(SUBSTITUTE, ips);
         run_servers_on(SUBSTITUTE);
         reboot_node(POD_NODE, ips);
     });
+}
+
+/// FerroLB's IP leaves each node when `kubectl drain` cordons it, and the control's only when the node shuts down.
+#[test]
+#[ignore = "needs the lab: tests/run compare"]
+fn cordon() {
+    let [ours, control] = observe(
+        "failover.drain-cordoned-nodes: true",
+        Start::OnOwner,
+        |ips| {
+            nodes::reboot_each(|node| {
+                wait_for("status names the cordon", LATER, || {
+                    let output = lab::try_run(FERROLB, &["status", "-n", "metallb-system"])
+                        .unwrap_or_else(|output| output);
+                    output
+                        .contains(&format!("node-{node} (cordoned)"))
+                        .then_some(())
+                });
+                echo::wait_until_sent_to(ips[0], if node == OWNER { SUBSTITUTE } else { OWNER });
+            });
+            wait_until_sent_to(ips, OWNER);
+        },
+    );
+    EACH_NODE_REBOOTS.judge(&ours, &control);
 }
 
 #[test]
@@ -131,7 +157,7 @@ fn crash() {
 #[ignore = "needs the lab: tests/run compare"]
 fn holder_crash() {
     let runs = [SUBSTITUTE, OWNER, POD_NODE].map(|node| {
-        observe(Start::OnSubstitute, |ips| {
+        observe("{}", Start::OnSubstitute, |ips| {
             fail_back(ips);
             crash_node(node, ips);
         })

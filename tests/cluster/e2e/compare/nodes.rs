@@ -4,6 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::products::Product;
+use super::workload::{OWNER, POD_NODE, SUBSTITUTE, run_servers_on};
 use crate::acceptance::on_node;
 use crate::{LATER, get, is_ready, kubectl, lab, lab_command, wait_for};
 
@@ -35,6 +36,19 @@ pub(super) fn drain(node: usize) {
         "--delete-emptydir-data",
         "--timeout=180s",
     ]);
+}
+
+/// Drains and reboots each node as kured does, after the servers have left it. `when_drained` gets the node before it shuts down.
+pub(super) fn reboot_each(when_drained: impl Fn(usize)) {
+    for node in [OWNER, SUBSTITUTE, POD_NODE] {
+        if node == POD_NODE {
+            run_servers_on(SUBSTITUTE);
+        }
+        drain(node);
+        when_drained(node);
+        shut_down(node);
+        power_on(node);
+    }
 }
 
 /// Shuts a node down as systemd does: the kubelet stops, and the remaining processes get SIGTERM.

@@ -86,7 +86,7 @@ fn metallb_folder() -> Option<String> {
 }
 
 /// Installs both products with these pools and peers, and the servers. The speakers are new, because they remember a node that has flapped.
-pub(super) fn install(configs: [String; 2]) {
+pub(super) fn install(configs: [String; 2], settings: &str) {
     static CONTROL_INSTALLED: Once = Once::new();
 
     repair_nodes();
@@ -102,7 +102,7 @@ pub(super) fn install(configs: [String; 2]) {
     acceptance::install();
     CONTROL_INSTALLED.call_once(install_control);
     for (product, config) in Product::BOTH.into_iter().zip(configs) {
-        product.configure(&config, "{}");
+        product.configure(&config, settings);
     }
     workload::run_servers_on(workload::POD_NODE);
     wait_until_ready();

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use crate::acceptance::handover::drop_frames;
-use crate::compare::exceptions::BGP_REHASH;
+use crate::compare::exceptions::{BGP_REHASH, HUNG_WITH_POD, LOST_WITH_POD};
 use crate::compare::outcome::Outcome;
 use crate::compare::products::{self, Product};
 use crate::compare::rule::{Promise, Rule};
@@ -32,7 +32,7 @@ const SECOND_POD: &str = "compare-second";
 ///
 /// The event gets the product, the router and the load balancer IP.
 fn compare(settings: &str, policy: &str, rule: &Rule, event: impl Fn(Product, &Router, &str)) {
-    products::install(Product::BOTH.map(|_| NO_POOLS.to_owned()));
+    products::install(Product::BOTH.map(|_| NO_POOLS.to_owned()), "{}");
     let [ours, control] = Product::BOTH.map(|product| observe(product, settings, policy, &event));
     rule.judge(&ours, &control);
 }
@@ -47,6 +47,7 @@ fn observe(
     static NEXT_HOST: AtomicUsize = AtomicUsize::new(1);
 
     let ip = format!("198.51.100.{}", NEXT_HOST.fetch_add(1, Ordering::Relaxed));
+    workload::run_servers_on(POD_NODE);
     let router = Router::start();
     client(&["sysctl", "-qw", "net.ipv4.fib_multipath_hash_policy=1"]).unwrap();
     let config = format!(
@@ -103,6 +104,27 @@ fn reboot() {
         router.wait_for_next_hops(ip, SOON, &others);
         nodes::power_on(OWNER);
     });
+}
+
+/// FerroLB withdraws each node's route when `kubectl drain` cordons it, and the control only when the node shuts down.
+#[test]
+#[ignore = "needs the lab and FRR: tests/run compare"]
+fn cordon() {
+    let rule = Rule::new(Promise::None, &[BGP_REHASH, LOST_WITH_POD, HUNG_WITH_POD]);
+    compare(
+        "failover.drain-cordoned-nodes: true",
+        "Cluster",
+        &rule,
+        |product, router, ip| {
+            nodes::reboot_each(|node| {
+                let mut next_hops = NODES.to_vec();
+                if product == Product::FerroLb {
+                    next_hops.remove(node - 1);
+                }
+                router.wait_for_next_hops(ip, LATER, &next_hops);
+            });
+        },
+    );
 }
 
 /// The frames of a node with a pod are dropped.
