@@ -53,6 +53,25 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- coalesce .Values.speaker.bgpType $frr $frrK8s $running | default "" }}
 {{- end }}
 
+{{- /*
+The first few applications with pods in the release's namespace, except for MetalLB, FerroLB and frr-k8s. Empty without access to the cluster.
+Whoever installs the chart's RBAC may list these pods, because one of its Roles grants that.
+*/ -}}
+{{- define "ferrolb.otherApplications" -}}
+{{- $own := list "ferrolb" "frr-k8s" "metallb" (include "ferrolb.name" .) }}
+{{- $others := list }}
+{{- range $pod := lookup "v1" "Pod" .Release.Namespace "" | dig "items" list }}
+{{- $labels := $pod.metadata.labels | default dict }}
+{{- $name := coalesce (get $labels "app.kubernetes.io/name") (get $labels "app") (get $labels "k8s-app") $pod.metadata.name }}
+{{- /* Another release of this chart can have any name. */}}
+{{- if not (or (has $name $own) (toJson $pod.spec.containers | contains "\"METALLB_")) }}
+{{- $others = append $others $name }}
+{{- end }}
+{{- end }}
+{{- $others = uniq $others | sortAlpha }}
+{{- slice $others 0 (min 5 (len $others)) | join ", " }}
+{{- end }}
+
 {{- /* The following take a list: the root context, and "controller" or "speaker". */ -}}
 
 {{- define "ferrolb.serviceAccountName" -}}

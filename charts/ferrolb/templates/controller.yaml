@@ -55,7 +55,10 @@ spec:
             app.kubernetes.io/component: controller
       {{- end }}
       terminationGracePeriodSeconds: 0
-      {{- with .Values.controller.securityContext }}
+      {{- /* Up to Kubernetes 1.24, a PodSecurityPolicy that does not list this seccomp profile would reject the pod. */}}
+      {{- $hasNoPolicies := semverCompare ">=1.25.0-0" .Capabilities.KubeVersion.Version }}
+      {{- $defaults := $hasNoPolicies | ternary (dict "seccompProfile" (dict "type" "RuntimeDefault")) dict }}
+      {{- with merge dict (.Values.controller.securityContext | default dict) $defaults }}
       securityContext:
         {{- toYaml . | nindent 8 }}
       {{- end }}

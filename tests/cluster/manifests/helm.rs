@@ -388,15 +388,17 @@ fn values_of_later_charts_keep_their_meaning() {
     );
 }
 
+/// What Helm prints after an installation.
+fn notes(args: &[&str]) -> String {
+    let chart = chart();
+    let common = ["install", "metallb", &chart, "--dry-run=client"];
+    let output = run("helm", &[&common[..], args].concat());
+    output.split_once("\nNOTES:\n").unwrap().1.to_owned()
+}
+
 #[test]
 #[ignore = "needs helm: tests/run release"]
 fn notes_list_values_without_effect() {
-    let notes = |values: &[&str]| {
-        let chart = chart();
-        let common = ["install", "metallb", &chart, "--dry-run=client"];
-        let output = run("helm", &[&common[..], values].concat());
-        output.split_once("\nNOTES:\n").unwrap().1.to_owned()
-    };
     let text = notes(&[
         "--set=tls.minVersion=VersionTLS12",
         "--set=speaker.frr.image.tag=10.5.3",
@@ -411,6 +413,43 @@ fn notes_list_values_without_effect() {
         assert_eq!(text.contains(value), is_listed, "{value}: {text}");
     }
     assert!(!notes(&[]).contains("no effect"));
+    let text = notes(&["--set=frrk8s.secretPassthrough=true"]);
+    assert!(
+        text.contains("\n  frrk8s.secretPassthrough\n") && text.contains("passwordSecret"),
+        "{text}"
+    );
+}
+
+#[test]
+#[ignore = "needs helm: tests/run release"]
+fn notes_warn_of_namespaces_that_are_always_shared() {
+    for (namespace, is_shared) in [
+        ("kube-system", true),
+        ("default", true),
+        ("metallb-system", false),
+    ] {
+        let text = notes(&["-n", namespace]);
+        assert_eq!(text.contains("all Secrets"), is_shared, "{text}");
+    }
+}
+
+#[test]
+#[ignore = "needs helm: tests/run release"]
+fn controller_has_a_seccomp_profile_where_no_policy_can_reject_it() {
+    let profile = |args: &[&str]| {
+        let objects = template(args).unwrap();
+        let pod = &objects["Deployment metallb-controller"]["spec"]["template"]["spec"];
+        pod["securityContext"]["seccompProfile"]["type"].clone()
+    };
+    let new = "--kube-version=1.25.0";
+    assert_eq!(profile(&[new]), "RuntimeDefault");
+    assert_eq!(
+        profile(&[new, "--set=controller.securityContext=null"]),
+        "RuntimeDefault"
+    );
+    let own = "--set=controller.securityContext.seccompProfile.type=Unconfined";
+    assert_eq!(profile(&[new, own]), "Unconfined");
+    assert_eq!(profile(&["--kube-version=1.24.17"]), Value::Null);
 }
 
 /// Kubernetes mounts it unless the container mounts something else there.
@@ -722,6 +761,44 @@ fn two_releases_share_a_namespace() {
         records["metadata"]["annotations"]["meta.helm.sh/release-name"],
         "first"
     );
+    // Neither release counts as another application.
+    let notes = || {
+        helm(&[
+            "upgrade",
+            "second",
+            &chart(),
+            "--reuse-values",
+            "--dry-run=server",
+        ])
+    };
+    wait_for("both releases have pods", LATER, || {
+        let pods = kubectl(&["get", "pods", "-n", "two-releases", "-o", "name"]);
+        releases
+            .iter()
+            .all(|name| pods.contains(name))
+            .then_some(())
+    });
+    assert!(!notes().contains("all Secrets"));
+    kubectl(&[
+        "run",
+        "shop",
+        "-n",
+        "two-releases",
+        "--image=localhost/absent",
+    ]);
+    let text = notes();
+    assert!(
+        text.contains("other applications: shop.") && text.contains("all Secrets"),
+        "{text}"
+    );
+    kubectl(&[
+        "delete",
+        "pod",
+        "shop",
+        "-n",
+        "two-releases",
+        "--wait=false",
+    ]);
     for name in releases {
         helm(&["uninstall", name]);
         assert_eq!(get(&shared)["data"], entries);
