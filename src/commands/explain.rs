@@ -94,6 +94,7 @@ pub fn explain<'a>(
         // A pending Service may request a pool of the configuration that is ignored.
         (_, Some(Code::ConfigIgnored)) => service.ingress.is_empty(),
         (_, Some(Code::SelectsNothing)) => uses_bgp || layer2.is_empty() || has_problem,
+        (_, Some(Code::PasswordLineBreak)) => uses_bgp,
         (_, Some(Code::HostBits)) => pool.is_some_and(|pool| {
             finding.about.kind == "ConfigMap" || finding.about.key.name() == pool
         }),

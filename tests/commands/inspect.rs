@@ -1129,6 +1129,18 @@ fn shows_warnings_about_the_configuration() {
     assert_eq!(status["healthy"], true);
 }
 
+#[test]
+fn shows_that_a_password_ends_with_a_line_break() {
+    let mut cluster = Cluster::new(NAMESPACE);
+    let peer =
+        r#"{my-asn: 64512, peer-asn: 64513, peer-address: 198.51.100.1, password: "S3CRET\n"}"#;
+    let config = format!("{CONFIG}\npeers: [{peer}]\n");
+    cluster.add(&config_map(NAMESPACE, "config", &config));
+    let status = cluster.read(&["status"]);
+    assert_eq!(codes(&status), ["password-line-break"]);
+    assert!(!status.to_string().contains("S3CRET"), "{status}");
+}
+
 /// Adds the nodes 2 and 3. Each speaker sees so many members, or cannot be reached.
 fn three_speakers(members: [Option<u8>; 3]) -> Cluster {
     let mut cluster = Cluster::new(NAMESPACE);

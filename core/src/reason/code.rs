@@ -86,6 +86,7 @@ codes! {
     OtherWayBack => "other-way-back",
     OtherWriter => "other-writer",
     OutsideNetworks => "outside-networks",
+    PasswordLineBreak => "password-line-break",
     PodNetwork => "pod-network",
     PodSecurity => "pod-security",
     PoolReserved => "pool-reserved",

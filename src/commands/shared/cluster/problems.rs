@@ -288,7 +288,12 @@ fn config_warnings(controller: &Controller) -> Vec<Finding> {
     parse::warnings(source)
         .into_iter()
         .filter_map(|warning| Some((Code::from_name(warning.code)?, warning)))
-        .filter(|(code, _)| matches!(code, Code::SelectsNothing | Code::HostBits))
+        .filter(|(code, _)| {
+            matches!(
+                code,
+                Code::SelectsNothing | Code::HostBits | Code::PasswordLineBreak
+            )
+        })
         .map(|(code, warning)| {
             let about = source.object(&warning.path);
             Finding::new(
