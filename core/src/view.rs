@@ -122,6 +122,8 @@ pub struct Service {
     pub internal_traffic: InternalTraffic,
     /// Whether `spec.loadBalancerSourceRanges` allows only some clients.
     pub has_source_ranges: bool,
+    /// The entries of `spec.loadBalancerSourceRanges` that are valid subnets.
+    pub source_ranges: Vec<IpNet>,
     /// Whether an annotation disables all TCP probes of the Service: those for reachability, and the check after a reboot.
     pub declines_probes: bool,
     /// `spec.publishNotReadyAddresses`.

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use ferrolb_protocols::layer2::MacAddr;
-use ferrolb_protocols::layer2::echo::answer;
+use ferrolb_protocols::layer2::echo::{Reply, answer};
 use libfuzzer_sys::fuzz_target;
 
 mod checksum;
@@ -40,7 +40,12 @@ fn with_sums(frame: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn check(frame: &[u8]) {
-    let Some((ip, reply)) = answer(frame, HERE) else {
+    let Some(Reply {
+        target: ip,
+        frame: reply,
+        ..
+    }) = answer(frame, HERE)
+    else {
         return;
     };
     assert!(reply.len() <= frame.len());

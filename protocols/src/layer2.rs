@@ -44,6 +44,8 @@ pub enum Command {
     RefreshEvery(Option<Duration>),
     /// Whether to reply to ping for announced addresses. Enabled until this command disables it.
     AnswerPing(bool),
+    /// Replies to ping for this address only to clients in these subnets; `None`: to all clients.
+    RestrictPing(IpAddr, Option<Arc<[IpNet]>>),
     /// The addresses that are announced by BGP, for which only ping is answered.
     Routed(BTreeSet<IpAddr>),
     /// The addresses that other nodes announce, which this node must not have.

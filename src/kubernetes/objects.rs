@@ -143,6 +143,12 @@ pub(crate) fn service(service: Service) -> view::Service {
         internal_traffic,
         declines_probes: probes.is_some_and(|value| value == "false"),
         has_source_ranges: !source_ranges.is_empty(),
+        // The API server accepts blanks around an entry.
+        source_ranges: exactly(
+            source_ranges
+                .iter()
+                .filter_map(|range| range.trim().parse().ok()),
+        ),
         publishes_not_ready: spec.publish_not_ready_addresses == Some(true),
         selector: spec.selector.unwrap_or_default(),
         ports: exactly(ports.filter_map(port)),

@@ -1259,7 +1259,7 @@ fn reads_services_of_all_api_versions() {
         },
         "spec": {
             "type": "LoadBalancer", "ipFamilyPolicy": "PreferDualStack", "clusterIP": "10.96.0.7", "clusterIPs": ["10.96.0.7", "fd00::7"],
-            "loadBalancerIP": "10.0.0.9", "loadBalancerClass": "x/y", "externalTrafficPolicy": "Local", "loadBalancerSourceRanges": ["10.0.0.0/8"],
+            "loadBalancerIP": "10.0.0.9", "loadBalancerClass": "x/y", "externalTrafficPolicy": "Local", "loadBalancerSourceRanges": [" 10.0.0.0/8"],
             "selector": {"app": "web"},
             "ports": [{"port": 80, "targetPort": 8080}, {"protocol": "UDP", "port": 53}, {"port": 70000}],
             "futureField": {"deep": [1, 2, 3]},
@@ -1294,6 +1294,7 @@ fn reads_services_of_all_api_versions() {
             local_traffic_policy: true,
             internal_traffic: view::InternalTraffic::Spread,
             has_source_ranges: true,
+            source_ranges: vec!["10.0.0.0/8".parse().unwrap()],
             declines_probes: false,
             publishes_not_ready: false,
             selector: [("app".to_owned(), "web".to_owned())].into(),

@@ -101,6 +101,8 @@ struct State {
     /// The addresses that are announced by BGP.
     routed: BTreeSet<IpAddr>,
     ignores_ping: bool,
+    /// See [`Command::RestrictPing`].
+    ping_clients: BTreeMap<IpAddr, Arc<[IpNet]>>,
     replies: Replies,
     malformed: u64,
 }

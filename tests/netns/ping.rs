@@ -65,6 +65,32 @@ fn does_not_answer_ping_if_switched_off() {
 
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
+fn answers_ping_only_from_the_source_ranges() {
+    let (lan, running) = ready();
+    for (address, own, other) in [
+        (VIP, "192.0.2.0/31", "192.0.2.2/31"),
+        (VIP6, "2001:db8::/127", "2001:db8::2/127"),
+    ] {
+        let restrict = |ranges: Option<&[&str]>| {
+            let parse =
+                |ranges: &[&str]| ranges.iter().map(|range| range.parse().unwrap()).collect();
+            let command = Command::RestrictPing(address.parse().unwrap(), ranges.map(parse));
+            running.layer2.send(command);
+        };
+        let replies = || ping(&lan, address, 1, &[]) == 1;
+        running.announce(address);
+        eventually("the first reply", replies);
+        for allowed in [Some(&[other, own][..]), None] {
+            restrict(Some(&[other]));
+            eventually("no reply outside the ranges", || !replies());
+            restrict(allowed);
+            eventually("a reply", replies);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
 fn leaves_ping_to_the_kernel_for_addresses_of_the_host() {
     let (lan, running) = ready();
     running.announce(VIP);

@@ -21,6 +21,7 @@ use self::election::{Election, ElectionRules};
 use self::moves::Moves;
 pub(super) use self::moves::Trigger;
 pub use self::moves::{MOVE_EVENT, Move, MoveCause};
+use self::ping::PingClients;
 pub(super) use self::problems::Diagnosis;
 pub use self::problems::Explanation;
 use self::service::{Announced, Endpoints, Entry, Freedom, LoadBalancer};
@@ -41,6 +42,7 @@ mod configuration;
 mod election;
 mod moves;
 mod ownership;
+mod ping;
 mod problems;
 mod queries;
 mod service;
@@ -69,6 +71,7 @@ pub(super) struct Announcer {
     election: ElectionRules,
     winners: Winners,
     layer2: AnnouncedAddresses,
+    ping_clients: PingClients,
     bgp: Bgp,
     moves: Moves,
     /// The outputs for the protocols.
@@ -113,8 +116,18 @@ impl Announcer {
 
     /// Queues the commands for all that differs since the last call.
     pub(super) fn queue_commands(&mut self) {
-        self.commands
-            .extend(self.layer2.take_commands().map(Output::Layer2));
+        let ownership = &self.election.ownership;
+        // A restriction precedes the announcement of its IP, and ends only after the withdrawal.
+        let (restrictions, releases): (Vec<_>, Vec<_>) = self
+            .ping_clients
+            .take_commands(|ip| ownership.services_with(ip))
+            .into_iter()
+            .partition(|command| matches!(command, Command::RestrictPing(_, Some(_))));
+        let commands = restrictions
+            .into_iter()
+            .chain(self.layer2.take_commands())
+            .chain(releases);
+        self.commands.extend(commands.map(Output::Layer2));
         self.update_bgp();
     }
 
@@ -160,6 +173,7 @@ impl Announcer {
             let addresses: Result<Arc<[IpAddr]>, &str> = addresses.collect();
             let entry = self.services.entry(key.clone()).or_default();
             let known = entry.service.get_or_insert_default();
+            self.ping_clients.count(known, -1);
             known.uid = service.uid;
             known.has_other_class = !has_our_class;
             known.needs_no_endpoint = service.needs_no_endpoint;
@@ -175,6 +189,10 @@ impl Announcer {
                 (known.owner, known.former_owner, known.moves) = Default::default();
             }
             known.open_port = open_port;
+            known.source_ranges = service
+                .has_source_ranges
+                .then(|| service.source_ranges.into());
+            self.ping_clients.count(known, 1);
             known.requests_ip = requests_ip;
             known.labels = service.labels;
             let is_moved = service.move_to.as_ref() == Some(&self.params.node_name);
@@ -205,6 +223,7 @@ impl Announcer {
             self.services.remove(key);
         }
         if let Some(mut service) = service {
+            self.ping_clients.count(&service, -1);
             service.set_winner(None, None, &mut self.winners);
             service.update_owner(&self.winners, &mut self.election);
             self.follow_winners(context, None);

@@ -17,8 +17,17 @@ use super::{ip, is_host};
 #[cfg(test)]
 mod tests;
 
-/// If the frame is an echo request to `mac`, returns the requested address and the reply.
-pub fn answer(frame: &[u8], mac: MacAddr) -> Option<(IpAddr, Vec<u8>)> {
+/// The reply to an echo request.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Reply {
+    /// The address that was pinged.
+    pub target: IpAddr,
+    pub client: IpAddr,
+    pub frame: Vec<u8>,
+}
+
+/// Returns the reply if the frame is an echo request to `mac`.
+pub fn answer(frame: &[u8], mac: MacAddr) -> Option<Reply> {
     let request = ip::Packet::decode(frame)?;
     let (client, target) = (request.source, request.destination);
     let is_unicast = |ip: IpAddr| {
@@ -47,7 +56,11 @@ pub fn answer(frame: &[u8], mac: MacAddr) -> Option<(IpAddr, Vec<u8>)> {
         hop_limit,
         payload: &[&[reply_type, 0, 0, 0], request.payload.get(4..)?].concat(),
     };
-    Some((target.1, reply.encode()?))
+    Some(Reply {
+        target: target.1,
+        client: client.1,
+        frame: reply.encode()?,
+    })
 }
 
 /// The ICMP types of an echo request and of its reply.

@@ -162,6 +162,13 @@ impl Announcer {
             Command::AnswerPing(is_enabled) => {
                 self.shared.state().ignores_ping = !is_enabled;
             }
+            Command::RestrictPing(ip, subnets) => {
+                let clients = &mut self.shared.state().ping_clients;
+                match subnets {
+                    Some(subnets) => clients.insert(ip, subnets),
+                    None => clients.remove(&ip),
+                };
+            }
             Command::Routed(addresses) => self.shared.state().routed = addresses,
             Command::Elsewhere(addresses) => {
                 self.elsewhere = addresses;

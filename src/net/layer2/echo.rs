@@ -46,15 +46,25 @@ pub(super) fn respond(shared: &Shared, id: ResponderId, frame: &[u8]) {
     let Some(responder) = shared.responder(id) else {
         return;
     };
-    let Some((ip, reply)) = echo::answer(frame, responder.mac) else {
+    let Some(echo::Reply {
+        target: ip,
+        client,
+        frame: reply,
+    }) = echo::answer(frame, responder.mac)
+    else {
         return;
     };
     let is_announced = shared.count(ip, &responder.name, |_| {});
     let mut state = shared.state();
     let is_ours = is_announced || state.routed.contains(&ip);
+    let is_allowed = state
+        .ping_clients
+        .get(&ip)
+        .is_none_or(|subnets| subnets.iter().any(|subnet| subnet.contains(&client)));
     // Compare without the Ethernet header, because the request may come back through another device.
     let content = reply.get(14..).unwrap_or_default();
     if is_ours
+        && is_allowed
         && !state.ignores_ping
         && !state.on_host.contains(&ip)
         && state.replies.add(Instant::now(), content)

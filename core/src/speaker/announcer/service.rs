@@ -11,6 +11,7 @@ use super::bgp::routes::Advertisement;
 use super::claims::Interfaces;
 use super::election::ElectionRules;
 use super::moves::Move;
+use super::ping::SourceRanges;
 use crate::config::Protocol;
 use crate::speaker::handover::Backends;
 use crate::view::{Endpoint, Labels, ObjectKey, ObjectReference, PortNames};
@@ -45,6 +46,8 @@ pub(super) struct LoadBalancer {
     pub(super) port_names: Vec<String>,
     /// See [`crate::view::Service::open_port`].
     pub(super) open_port: Option<u16>,
+    /// `None`: the Service admits all clients.
+    pub(super) source_ranges: Option<SourceRanges>,
     /// The Service's labels, by which advertisements select it.
     pub(super) labels: Labels,
     /// Whether the Service requests that its addresses move to this node.

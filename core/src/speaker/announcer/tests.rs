@@ -38,6 +38,7 @@ mod later_conflicts;
 mod model;
 mod networks;
 mod ownership;
+mod ping;
 mod problems;
 mod reasons;
 mod reboot;
@@ -162,6 +163,7 @@ impl Host {
                             continue;
                         }
                         Command::AnswerPing(_) => continue,
+                        Command::RestrictPing(..) => {}
                         Command::AnnounceAgain
                         | Command::Leave
                         | Command::Routed(_)

@@ -63,7 +63,12 @@ fn is_valid(octets: &[u8]) -> bool {
 
 #[test]
 fn answers_echo_requests() {
-    let (ip, reply) = answer(&request(&[]), HERE).unwrap();
+    let Reply {
+        target: ip,
+        client,
+        frame: reply,
+    } = answer(&request(&[]), HERE).unwrap();
+    assert_eq!(client, IpAddr::from([192, 0, 2, 1]));
     assert_eq!(ip, IpAddr::from([192, 0, 2, 10]));
     assert_eq!(reply[..14], [2, 0, 0, 0, 0, 2, 2, 0, 0, 0, 0, 1, 8, 0]);
     assert_eq!(reply[26..34], [192, 0, 2, 10, 192, 0, 2, 1]);
@@ -71,7 +76,11 @@ fn answers_echo_requests() {
     assert_eq!(reply[38..], REQUEST[38..]);
     assert!(is_valid(&reply[14..34]) && is_valid(&reply[34..]));
 
-    let (ip, reply) = answer(&request6(&[]), HERE).unwrap();
+    let Reply {
+        target: ip,
+        frame: reply,
+        ..
+    } = answer(&request6(&[]), HERE).unwrap();
     assert_eq!(ip, "2001:db8::10".parse::<IpAddr>().unwrap());
     assert_eq!(
         reply[..14],

@@ -86,6 +86,7 @@ impl Connection {
                     layer2::Command::AnnounceAgain => state.announce_again(plug.node),
                     layer2::Command::RefreshEvery(_)
                     | layer2::Command::AnswerPing(_)
+                    | layer2::Command::RestrictPing(..)
                     | layer2::Command::Routed(_)
                     | layer2::Command::Elsewhere(_)
                     | layer2::Command::Leave => {}
