@@ -828,6 +828,7 @@ async fn reports_endpoints_only_after_a_complete_list() {
     ];
     let mut running = run(answers, watch_endpoints);
     running.expect(&["web: n1 n2", "Synced(Endpoints)"]).await;
+    running.expect(&["EndpointsWatched(false)"]).await;
     running.expect(&["web: n3", "Synced(Endpoints)"]).await;
 }
 
