@@ -164,7 +164,6 @@ impl Announcer {
     }
 
     pub(super) fn set_service(&mut self, context: &mut Context<'_>, service: Service) {
-        let requests_ip = service.requests_ip();
         let has_our_class = self.params.classes.contains(&service);
         let (open_port, key) = (service.open_port(), service.key);
         if service.is_load_balancer && (has_our_class || self.params.classes.class.is_none()) {
@@ -193,7 +192,6 @@ impl Announcer {
                 .has_source_ranges
                 .then(|| service.source_ranges.into());
             self.ping_clients.count(known, 1);
-            known.requests_ip = requests_ip;
             known.labels = service.labels;
             let is_moved = service.move_to.as_ref() == Some(&self.params.node_name);
             let was_moved = std::mem::replace(&mut known.is_moved, is_moved);

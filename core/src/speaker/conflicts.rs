@@ -64,15 +64,6 @@ impl Conflicts {
         self.to_probe.push(ip);
     }
 
-    /// Probes the requested IPs that have an entry in the ConfigMap. `aa74c831` may have held back their announcement.
-    pub(super) fn probe_withheld_ips(&mut self, requested: impl Iterator<Item = IpAddr>) {
-        for ip in requested {
-            if !self.is_off && self.reporter.is_taken(ip) {
-                self.probe(ip);
-            }
-        }
-    }
-
     /// Call this for an IP that this speaker does not announce. If the IP has an entry in the ConfigMap, another speaker or an earlier
     /// process may have withheld it, so it counts as new.
     pub(super) fn follow_entry(&mut self, ip: IpAddr) {

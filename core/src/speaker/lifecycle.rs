@@ -149,8 +149,6 @@ impl Speaker {
         if self.nodes.shared().live().is_none() {
             self.log_speakers(&CandidateChange::All);
         }
-        self.conflicts
-            .probe_withheld_ips(self.announcer.requested_ips());
         self.start_forwarding_checks();
         self.elect_all(&CandidateChange::All);
         self.settle(now, Trigger::OwnReturn);

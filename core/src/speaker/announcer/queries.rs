@@ -33,13 +33,6 @@ impl Announcer {
         self.election.ownership.services_with(ip) > 0
     }
 
-    /// The IPs of the Services that have requested them.
-    pub(in crate::speaker) fn requested_ips(&self) -> impl Iterator<Item = IpAddr> + '_ {
-        self.load_balancers()
-            .filter(|(_, service)| service.requests_ip)
-            .flat_map(|(_, service)| service.addresses.iter().copied())
-    }
-
     /// The nodes with a ready endpoint of a Service. Empty if this speaker ignores the Service.
     pub(in crate::speaker) fn nodes_with_endpoint(&self, service: &ObjectKey) -> &[Arc<str>] {
         let entry = self.services.get(service);

@@ -36,7 +36,6 @@ pub(super) struct LoadBalancer {
     /// Whether externalTrafficPolicy is Local.
     pub(super) is_local: bool,
     pub(super) has_selector: bool,
-    pub(super) requests_ip: bool,
     /// Whether the Service is announced without endpoints, for example because a proxy in the network of the nodes serves it.
     pub(super) needs_no_endpoint: bool,
     /// The addresses in the Service's status. Empty if one is invalid.
