@@ -71,7 +71,7 @@ spec:
                 default: false
               serviceAllocation:
                 type: object
-                description: Restricts the pool to some Services. Others only get its addresses if they ask for them.
+                description: Restricts the pool to some Services. Others get none of its addresses, even if they request one.
                 properties:
                   priority:
                     type: integer
@@ -333,6 +333,7 @@ spec:
                   properties:
                     preference:
                       type: object
+                      description: Selects the preferred nodes by their labels.
                       properties:
                         matchExpressions:
                           type: array
@@ -361,6 +362,7 @@ spec:
                             type: string
                     weight:
                       type: integer
+                      description: Nodes with a higher sum of weights are preferred.
                       format: int32
                       minimum: 1
                       maximum: 100
@@ -793,8 +795,10 @@ spec:
                 properties:
                   name:
                     type: string
+                    description: Name of the Secret.
                   namespace:
                     type: string
+                    description: Has no effect.
                 x-kubernetes-map-type: atomic
               bfdProfile:
                 type: string
@@ -807,7 +811,7 @@ spec:
                 description: The router is not on the same link.
               vrf:
                 type: string
-                description: Not supported by FerroLB.
+                description: The Linux VRF device through which the router is reached.
               disableMP:
                 type: boolean
                 description: 'Deprecated: has no effect.'
@@ -901,7 +905,7 @@ spec:
                 description: Wait for the first packet of the router.
               minimumTtl:
                 type: integer
-                description: 'Lowest TTL that is accepted from peers several hops away that have ttl-security in the ConfigMap. Others may have any. Default: 254.'
+                description: 'Lowest TTL that is accepted from peers several hops away that have the setting ttl-security. Other peers may use any TTL. Default: 254.'
                 format: int32
                 minimum: 1
                 maximum: 254
@@ -944,13 +948,16 @@ spec:
             properties:
               communities:
                 type: array
+                description: Aliases for BGP communities.
                 items:
                   type: object
                   properties:
                     name:
                       type: string
+                      description: The alias that a BGPAdvertisement can use.
                     value:
                       type: string
+                      description: For example 64512:100 or large:64512:100:1.
           status:
             type: object
     subresources:

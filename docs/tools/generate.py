@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes the reference pages of the manual from the binary's help, the Rust sources and the alert rules.
+"""Writes the reference pages of the manual from the binary's help, the Rust sources, the CRDs and the alert rules.
 
 The sources are read with regular expressions. A definition in a form that they do not cover is an error, so that nothing is left out silently.
 """
@@ -9,6 +9,7 @@ import difflib
 import re
 import subprocess
 import sys
+import textwrap
 import tomllib
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -112,6 +113,87 @@ def settings_page() -> Iterator[str]:
     )
     yield "Write durations like `500ms`, `1m30s` or `2 minutes`. MetalLB's own fields, such as `hold-time`, do not accept the last form."
     yield from setting_sections(records, "SettingsFile", "")
+
+
+class Block(NamedTuple):
+    """A value of a manifest in YAML's block style, which is all that the CRDs use. Python's standard library has no YAML parser."""
+
+    text: str
+
+    def fields(self) -> dict[str, "Block"]:
+        entries = re.findall(r"(?m)^(\w[\w-]*):(.*(?:\n[ -].*)*)", self.text)
+        return {key: Block(textwrap.dedent(value).strip()) for key, value in entries}
+
+    def entries(self) -> list["Block"]:
+        return [Block(textwrap.dedent(f"  {entry}").strip()) for entry in re.split(r"(?m)^- ", self.text)[1:]]
+
+    def at(self, *path: str) -> "Block":
+        """The value under these keys, which is empty if one of them is missing."""
+        return self.fields().get(path[0], Block("")).at(*path[1:]) if path else self
+
+    def scalar(self) -> str:
+        if "\n" in self.text or self.text.startswith(tuple('"[{|>&*')):
+            raise SourceError(f"cannot read {self.text!r} in a CRD: write it on one line, plain or in single quotes")
+        return self.text[1:-1].replace("''", "'") if self.text.startswith("'") else self.text
+
+
+def is_label_selector(schema: Block) -> bool:
+    return "matchLabels" in schema.at("properties").fields()
+
+
+def value_of(schema: Block) -> str:
+    kind = schema.at("type").scalar()
+    if kind == "array":
+        return f"list of {value_of(schema.at('items'))}s"
+    if is_label_selector(schema):
+        return "label selector"
+    if choices := schema.at("enum").entries():
+        return " or ".join(f"`{choice.scalar()}`" for choice in choices)
+    if schema.at("minimum").text and schema.at("maximum").text:
+        return f"{schema.at('minimum').scalar()} to {schema.at('maximum').scalar()}"
+    return kind
+
+
+def field_rows(schema: Block, prefix: str = "") -> Iterator[list[str]]:
+    required = [entry.scalar() for entry in schema.at("required").entries()]
+    for key, field in schema.at("properties").fields().items():
+        name = prefix + key
+        meaning = field.at("description").scalar()
+        if not meaning:
+            raise SourceError(f"the field {name} of a CRD has no description")
+        default = field.at("default").scalar()
+        notes = ["Required."] if key in required else [f"Default: `{default}`."] if default else []
+        yield [f"`{name}`", value_of(field), " ".join([meaning, *notes])]
+        element = field.fields().get("items", field)
+        if not is_label_selector(element):
+            yield from field_rows(element, f"{name}." if element is field else f"{name}[].")
+
+
+# FerroLB writes the first three. AddressPools are read only for clusters that come from MetalLB 0.13.
+UNLISTED_KINDS = ("ConfigurationState", "ServiceL2Status", "ServiceBGPStatus", "AddressPool")
+
+
+def resources_page() -> Iterator[str]:
+    yield "# Custom resources"
+    yield (
+        "These are the fields under `spec`, as `kubectl explain` shows them. Create the objects in FerroLB's namespace. "
+        "[Pools and settings](configuration.md) and [BGP](bgp.md) have examples.\n"
+        "The fields are those of MetalLB 0.16, with [a few differences](../DEVIATIONS.md#custom-resources). "
+        "A label selector has `matchLabels` and `matchExpressions`, as everywhere in Kubernetes."
+    )
+    for document in map(Block, (ROOT / "manifests/metallb-native.yaml").read_text().split("\n---\n")):
+        kind = document.at("spec", "names", "kind").scalar()
+        if not kind or kind in UNLISTED_KINDS:
+            continue
+        for version in document.at("spec", "versions").entries():
+            if version.at("storage").scalar() != "true":
+                continue
+            rows = list(field_rows(version.at("schema", "openAPIV3Schema", "properties", "spec")))
+            if not rows:
+                raise SourceError(f"cannot find the fields of {kind}")
+            yield f"## {kind}"
+            yield f"`apiVersion: {document.at('spec', 'group').scalar()}/{version.at('name').scalar()}`"
+            yield table(["field", "value", "meaning"], rows)
 
 
 class Metric(NamedTuple):
@@ -307,6 +389,7 @@ def main() -> int:
     pages = {
         "commands.md": commands_page(arguments.binary.absolute()),
         "settings.md": settings_page(),
+        "custom-resources.md": resources_page(),
         "metrics.md": metrics_page(),
         "alerts.md": alerts_page(),
         "problems.md": problems_page(),
