@@ -1,5 +1,5 @@
 # The values of MetalLB's charts 0.12.1 to 0.16.1 have the same names and meaning here. After an upgrade, Helm prints which ones have no effect.
-# Only `settings`, `deadNodes`, `controller.replicas` and `speaker.bgpType` are new.
+# FerroLB adds values of its own, such as `settings`, `deadNodes`, `controller.replicas`, `speaker.bgpType`, `speaker.netAdmin` and some alerts.
 
 # The configuration: either `configInline`, or the name of a ConfigMap that you manage yourself, or custom resources.
 configInline: {}
