@@ -56,9 +56,9 @@ fn program(name: &str) -> Option<fn(&str, &[String]) -> ExitCode> {
     after_help = "Commands that read a cluster take -n, --context and --kubeconfig, before or after their name.\n\nExit codes: 0 success, 1 failure, 2 usage error"
 )]
 enum Cli {
-    /// Assign addresses to Services (see `ferrolb controller -h` for its flags)
+    /// Assign IPs to Services (see `ferrolb controller -h` for its flags)
     Controller,
-    /// Announce addresses from this node (see `ferrolb speaker -h` for its flags)
+    /// Announce IPs from this node (see `ferrolb speaker -h` for its flags)
     Speaker,
     Standalone(standalone::Args),
     Check(check::Args),

@@ -27,7 +27,7 @@ type Announced = BTreeSet<(String, ObjectKey)>;
 /// kubectl's names for the kind in `KIND/NAME`.
 const NODE_KINDS: [&str; 3] = ["no", "node", "nodes"];
 
-/// Move the addresses of a node to others, before maintenance
+/// Move a node's load balancer IPs to other nodes, before maintenance
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
     /// `NAME` or `node/NAME`

@@ -302,7 +302,8 @@ pub struct HandoverDropped(pub Arc<str>);
 /// Cause: the packets that the node passes on for [connection handover](handover.md#networks-that-check-source-ips) do not arrive, so
 /// handover is off there for an hour
 ///
-/// Fix: let the nodes send packets with the clients' source IPs, replace the qdisc `fq`, or set `layer2.handover: false`
+/// Fix: let the nodes send packets with the clients' source IPs, replace the qdisc `fq`, or set `layer2.handover: false`, which
+/// slows failover unless you also set `gossip.fast-detection: true`
 impl Describe for HandoverDropped {
     fn classification(&self) -> Classification {
         Classification::warning(Code::HandoverDropped, "HandoverFailed")
@@ -316,6 +317,6 @@ impl Describe for HandoverDropped {
     }
 
     fn advice(&self) -> String {
-        "let the nodes send packets with the source IPs of clients (IP source guard of the switch, port security of the hypervisor, the node's output firewall), replace the qdisc fq if `tc -s qdisc` shows horizon_drops, or set `layer2.handover: false` in FerroLB's settings".to_owned()
+        "let the nodes send packets with the source IPs of clients (IP source guard of the switch, port security of the hypervisor, the node's output firewall), replace the qdisc fq if `tc -s qdisc` shows horizon_drops, or set `layer2.handover: false` in FerroLB's settings, which slows failover unless you also set `gossip.fast-detection: true`".to_owned()
     }
 }

@@ -187,7 +187,7 @@ record! {
 record! {
     pub struct GossipSection {
         /// Whether heartbeats detect a dead node, in addition to memberlist's slower probes.
-        /// Value: boolean. Default: `true` only if a failover would follow, and a false alarm resets no connections.
+        /// Value: boolean. Default: `true` where handover is active; [Failover](failover.md#when-failover-is-fast) has the other cases.
         "fast-detection" => fast_detection: Option<bool>,
     }
 }
