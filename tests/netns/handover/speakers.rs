@@ -28,7 +28,7 @@ const FORMER: usize = 0;
 const NEXT: usize = 1;
 
 /// Longer than the speakers wait for a silent holder, and for a confirmation of passed packets.
-const ALL_VERDICTS: Duration = Duration::from_secs(16);
+const ALL_VERDICTS: Duration = Duration::from_secs(20);
 
 type Ends = [TcpStream; 2];
 

@@ -271,7 +271,7 @@ fn dropped_packets_end_in_a_reset_a_report_and_slow_detection() {
             ..Site::default()
         });
         set_drained(api, owner, true);
-        cluster.wait(15).await;
+        cluster.wait(19).await;
         assert_ne!(cluster.programs.lan.take_lost_connections(), [""; 0]);
         let problems = cluster.programs.problems();
         assert!(

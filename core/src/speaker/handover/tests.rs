@@ -210,7 +210,7 @@ fn only_packets_that_never_arrive_are_evidence_of_a_filter() {
 
 #[test]
 fn verdict_about_a_filter_waits_longer_than_memberlist_in_a_cluster_of_any_size() {
-    for (size, expected_seconds) in [(3, 11), (100, 19)] {
+    for (size, expected_seconds) in [(3, 15), (100, 19)] {
         let mut speaker = Speaker::new(1);
         speaker.set_cluster_size(size, holder(2, HAS_RULE));
         let seconds = (1..60).find(|_| speaker.gives_up(true));
@@ -350,6 +350,19 @@ fn one_lost_packet_or_a_paused_speaker_is_no_evidence_of_a_filter() {
         speaker.set_cluster_size(3, holder(2, HAS_RULE));
         assert!((0..9).all(|_| !speaker.gives_up(true)));
     }
+}
+
+#[test]
+fn packet_that_went_to_an_earlier_successor_is_no_evidence_of_a_filter() {
+    let mut speaker = Speaker::new(1);
+    speaker.set_cluster_size(2, holder(3, HAS_RULE | RECEIVED));
+    assert!(!speaker.gives_up(true));
+    speaker.set_cluster_size(2, holder(2, HAS_RULE));
+    for second in 0..60 {
+        assert!(!speaker.gives_up(second < TRAFFIC_TIMEOUT.as_secs()));
+    }
+    // The next packet arrives, and its report takes a while.
+    assert!((0..3).all(|_| !speaker.gives_up(true)));
 }
 
 #[test]
