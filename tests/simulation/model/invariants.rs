@@ -25,6 +25,7 @@ macro_rules! exceptions {
 exceptions![
     API_SERVER_DOWN,
     DRAIN_RESET,
+    EARLY_REPETITION,
     FALSE_ALARM_HANDSHAKE,
     HOLDER_CRASHES,
     IP_IN_USE,
@@ -45,6 +46,7 @@ exceptions![
     STALE_SUSPICION,
     STUCK_POD,
     TICKLES_LOST,
+    UNCORRECTED_CLAIM,
     UNSHARED_CONFLICT,
 ];
 

@@ -360,3 +360,45 @@ fn conflict_that_only_a_speaker_has_found_holds_after_a_drain() {
     ];
     assert_passes(208_181_788, Manifest::ConfigMap, 3, &events);
 }
+
+#[test]
+fn failover_is_slower_while_memberlist_still_counts_a_removed_node() {
+    let events = [(Event::RemoveNode, 9), (Event::Crash(3, 28), 19)];
+    assert_passes(208_190_581, Manifest::Metallb, 4, &events);
+}
+
+#[test]
+fn node_repeats_its_announcement_before_it_hears_of_a_false_alarm() {
+    let events = [
+        (Event::StuckPod(1, Some(19)), 18),
+        (Event::CutNode(0, 12), 2),
+        (Event::CutNode(3, 1), 10),
+    ];
+    assert_passes(208_190_004, Manifest::ConfigMap, 4, &events);
+}
+
+#[test]
+fn node_returns_from_a_partition_and_freezes_before_it_has_joined() {
+    let events = [(Event::CutNode(4, 9), 1), (Event::Freeze(4, 34), 15)];
+    assert_passes(208_191_102, Manifest::Metallb, 3, &events);
+}
+
+#[test]
+fn packets_to_an_earlier_successor_do_not_turn_handover_off() {
+    let history = History {
+        seed: 208_191_231,
+        manifest: Manifest::Resources,
+        nodes: 8,
+        first: Format::Resources,
+        events: vec![
+            (Event::RequestNodeIp, 8),
+            (Event::RequestGatewayIp, 16),
+            (Event::DrainAndReset(0, 5), 2),
+            (Event::BlockUplink(5, 38), 6),
+            (Event::RestartSpeakers(3), 4),
+            (Event::Freeze(9, 23), 10),
+            (Event::Drain(9, 6), 0),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}

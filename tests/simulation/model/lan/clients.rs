@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use super::kernel::Fate;
 use super::owners::Outage;
+use super::past::is_recent;
 use super::stalls::Stall;
 use super::{Lan, State, now};
 use crate::model::invariants::{
@@ -62,6 +63,8 @@ pub(super) struct Clients {
     /// The node whose gratuitous ARP came last. Entries never expire, so that a missing announcement shows.
     pub(super) neighbours: BTreeMap<IpAddr, usize>,
     first_announced: BTreeMap<IpAddr, Instant>,
+    /// The IPs whose clients a node has drawn away from another owner when it returned from a long outage.
+    pub(super) drawn_by_claim: BTreeSet<IpAddr>,
     /// When each node last began to send gratuitous ARP for an IP.
     gratuitous: BTreeMap<(IpAddr, usize), Instant>,
     pub(super) open: BTreeMap<Connection, Progress>,
@@ -161,6 +164,12 @@ impl State {
         }
     }
 
+    /// Whether a node had begun to send gratuitous ARP for an IP before an instant, and had repetitions left.
+    pub(super) fn was_repeating_gratuitous(&self, node: usize, ip: IpAddr, at: Instant) -> bool {
+        let sent_at = self.clients.gratuitous.get(&(ip, node));
+        sent_at.is_some_and(|sent_at| *sent_at < at && at < *sent_at + REPETITIONS)
+    }
+
     pub(super) fn send_gratuitous(&mut self, node: usize, ip: IpAddr) {
         // A repetition can arrive although the first packet is lost.
         self.clients.gratuitous.insert((ip, node), now());
@@ -185,6 +194,11 @@ impl State {
 
     fn follow_neighbour(&mut self, ip: IpAddr, node: usize) {
         self.clients.neighbours.insert(ip, node);
+        if is_recent(self.hosts[node].past.long_outage_at) && self.owners(ip).len() > 1 {
+            self.clients.drawn_by_claim.insert(ip);
+        } else {
+            self.clients.drawn_by_claim.remove(&ip);
+        }
         self.clients.ip_changed(ip);
         for (connection, progress) in &mut self.clients.open {
             if connection.ip == ip && !std::mem::replace(&mut progress.has_moved, true) {

@@ -6,12 +6,15 @@ use super::clients::{Connection, Progress};
 use super::past::is_recent;
 use super::{State, now};
 use crate::model::invariants::{
-    DRAIN_RESET, Exception, FALSE_ALARM_HANDSHAKE, HOLDER_CRASHES, LONG_PARTITION, NO_HANDOVER,
-    POD_UNLISTED, SOURCE_GUARD, STUCK_POD,
+    DRAIN_RESET, EARLY_REPETITION, Exception, FALSE_ALARM_HANDSHAKE, HOLDER_CRASHES,
+    LONG_PARTITION, NO_HANDOVER, POD_UNLISTED, SOURCE_GUARD, STUCK_POD,
 };
 
 /// Three packets, each with the longest delay of the simulated network.
 const HANDSHAKE: Duration = Duration::from_millis(3);
+
+/// A node that returns from a partition gets the holdings of the others with their next heartbeats.
+const FIRST_GOSSIP: Duration = Duration::from_millis(200);
 
 /// How long a pod has to be unready before its connections may be ended.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
@@ -49,11 +52,15 @@ impl State {
         let has_just_returned = path
             .iter()
             .any(|node| is_recent(past(*node).long_outage_at));
+        let is_early = past(path[0]).partitioned_at.is_some_and(|at| {
+            now() < at + FIRST_GOSSIP && self.was_repeating_gratuitous(path[0], connection.ip, at)
+        });
         let unmet = |one: usize, other: usize| past(one).unmet.get(&other).copied();
         past(holder)
             .why_outside_rings()
             .or(is_false_alarm.then_some(FALSE_ALARM_HANDSHAKE))
             .or(has_just_returned.then_some(LONG_PARTITION))
+            .or(is_early.then_some(EARLY_REPETITION))
             .or_else(|| {
                 path.iter()
                     .find_map(|node| unmet(*node, holder).or(unmet(holder, *node)))

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use ring::digest::{SHA256, digest};
 
 use super::past::is_recent;
-use super::{State, address, now};
+use super::{Host, State, address, now};
 use crate::model::invariants::{
     Exception, FAST_FAILOVER, IP_IN_USE, LONG_PARTITION, NO_API_SERVER, NO_CANDIDATE,
     PROBE_UNANSWERED, SECOND_FAILOVER, SILENT_UPLINK, SLOW_FAILOVER, STALE_SUSPICION, TimeLimit,
-    UNSHARED_CONFLICT,
+    UNCORRECTED_CLAIM, UNSHARED_CONFLICT,
 };
 use crate::model::node_name;
 
@@ -22,6 +22,9 @@ const ISOLATION: Duration = Duration::from_secs(3);
 
 /// After a false alarm, detection is slow for a minute, which begins when the node has been found alive.
 const SLOW_AFTER_FALSE_ALARM: Duration = Duration::from_secs(65);
+
+/// memberlist counts a member that has left for 30 s, and forgets it at the end of the next round of probes.
+const REMEMBER_DEPARTED: Duration = Duration::from_secs(35);
 
 /// The time in which the clients of an IP are unserved.
 #[derive(Debug)]
@@ -141,6 +144,8 @@ impl State {
             Some(SILENT_UPLINK)
         } else if !successors.iter().any(|other| self.can_announce(*other)) {
             Some(NO_CANDIDATE)
+        } else if self.clients.drawn_by_claim.contains(&ip) && !self.has_speaker(node) {
+            Some(UNCORRECTED_CLAIM)
         } else {
             // A failover needs no API server, but a speaker has to learn of a new pod.
             let is_local = self.pods.serving.contains_key(&ip);
@@ -171,9 +176,13 @@ impl State {
         let is_isolated = self.isolated_fault == Some((outage.node, outage.since))
             && self.last_change(others.clone()) < Some(outage.since);
         let is_missing = |other: usize| !self.has_speaker(other) || self.hosts[other].faults.is_cut;
+        let is_remembered = |host: &Host| {
+            let removed_at = host.past.changed_at.filter(|_| host.faults.is_removed);
+            removed_at.is_some_and(|at| now() < at + REMEMBER_DEPARTED)
+        };
         if is_isolated {
             FAST_FAILOVER
-        } else if others.clone().any(is_missing) {
+        } else if others.clone().any(is_missing) || self.hosts.iter().any(is_remembered) {
             SECOND_FAILOVER
         } else {
             SLOW_FAILOVER
