@@ -402,3 +402,21 @@ fn packets_to_an_earlier_successor_do_not_turn_handover_off() {
     };
     assert_eq!(history.run(false).0, Ok(()));
 }
+
+#[test]
+fn drain_resets_connections_whose_clients_have_not_heard_of_the_move() {
+    let history = History {
+        seed: 208_200_013,
+        manifest: Manifest::Resources,
+        nodes: 4,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::ThrottleLists(5, 19), 6),
+            (Event::StuckPod(0, Some(1)), 0),
+            (Event::Drain(1, 15), 3),
+            (Event::CutNode(1, 7), 0),
+            (Event::DrainAndReset(5, 2), 16),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}

@@ -236,6 +236,9 @@ impl State {
             }
             let pod = self.pods.serving.get(&ip).map(|pods| pods[&node]);
             let with_closed_entries = self.close_short_connection(ip, node);
+            // An IP has moved even if its clients have not heard of that.
+            let owners = self.owners(ip);
+            let has_moved = !owners.is_empty() && !owners.contains(&node);
             for client in Client::LONG_LIVED {
                 let connection = Connection {
                     ip,
@@ -247,7 +250,7 @@ impl State {
                 self.tally.connections += u64::from(progress.opened_at.is_none());
                 progress.opened_at.get_or_insert(now);
                 progress.sent_at.get_or_insert(now);
-                (progress.stall, progress.has_moved) = (None, false);
+                (progress.stall, progress.has_moved) = (None, has_moved);
                 if client == Client::ReusesPort {
                     progress.captured_by.clone_from(&with_closed_entries);
                 }

@@ -52,6 +52,10 @@ impl State {
         let has_just_returned = path
             .iter()
             .any(|node| is_recent(past(*node).long_outage_at));
+        // The others do not know yet that it has taken an IP.
+        let began_on_return = past(holder)
+            .long_outage_at
+            .is_some_and(|at| is_recent(Some(at)) && progress.opened_at >= Some(at));
         let is_early = past(path[0]).partitioned_at.is_some_and(|at| {
             now() < at + FIRST_GOSSIP && self.was_repeating_gratuitous(path[0], connection.ip, at)
         });
@@ -59,7 +63,7 @@ impl State {
         past(holder)
             .why_outside_rings()
             .or(is_false_alarm.then_some(FALSE_ALARM_HANDSHAKE))
-            .or(has_just_returned.then_some(LONG_PARTITION))
+            .or((has_just_returned || began_on_return).then_some(LONG_PARTITION))
             .or(is_early.then_some(EARLY_REPETITION))
             .or_else(|| {
                 path.iter()
