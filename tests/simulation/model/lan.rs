@@ -33,7 +33,7 @@ mod stalls;
 mod state;
 
 use clients::Clients;
-use connection::{Connection, Plug};
+use connection::{AFTER_CRASH, Connection, Plug};
 use devices::SentProbes;
 use past::Past;
 use pods::Pods;
@@ -333,6 +333,10 @@ impl Lan {
         state.node_changed(node);
         let (networks, local_network) = (state.networks(node), state.local_network(node));
         let host = &mut state.hosts[node];
+        // A speaker that is killed and started at the same instant has not been dropped yet.
+        if host.list.is_some() {
+            host.past.awaited_until.get_or_insert(now() + AFTER_CRASH);
+        }
         *host = Host {
             life: host.life + 1,
             faults: host.faults.clone(),

@@ -420,3 +420,12 @@ fn drain_resets_connections_whose_clients_have_not_heard_of_the_move() {
     };
     assert_eq!(history.run(false).0, Ok(()));
 }
+
+#[test]
+fn killed_speaker_that_cannot_list_pods_is_absent_for_too_long() {
+    let events = [
+        (Event::Restart(7, false, 0), 0),
+        (Event::FailRequests(("GET", "/pods"), 32), 9),
+    ];
+    assert_passes(208_210_327, Manifest::ConfigMap, 7, &events);
+}

@@ -25,7 +25,7 @@ use ferrolb::run::speaker::netfilter::Netfilter;
 
 /// How soon a speaker has to be back for its node's connections to survive. After an exit, the time has begun a moment earlier.
 const AFTER_EXIT: Duration = Duration::from_secs(59);
-const AFTER_CRASH: Duration = Duration::from_secs(15);
+pub(super) const AFTER_CRASH: Duration = Duration::from_secs(15);
 
 /// The process of a speaker in the network.
 pub(super) struct Plug {
