@@ -86,7 +86,7 @@ impl<'t> Reader<'t> {
         Ok(())
     }
 
-    /// What the aliases stand for if a scalar is read as YAML. A text with an error costs nothing, because nobody gets its document.
+    /// The expanded size of the aliases in a scalar that is parsed as YAML. Invalid YAML costs nothing, because it is never expanded.
     fn cost_inside(&self, text: &str) -> usize {
         let may_have_alias = self.nested_texts > 0 && text.contains('&') && text.contains('*');
         let Some(Ok(mut inner)) = may_have_alias.then(|| Reader::new(text)) else {

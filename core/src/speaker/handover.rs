@@ -11,7 +11,7 @@
 //!
 //! No other connection may be tickled. A client's repeated replies look like retransmissions, for which conntrack cuts the timeout of an
 //! idle connection to five minutes, and IPVS closes a connection if a NAT router resets a tickle. A node that only passes packets on cannot
-//! know whether a connection is lost, and so tickles nobody.
+//! know whether a connection is lost, and so sends no tickle ACKs for it.
 //!
 //! The kernel's entries outlast a restart of the speaker, but a node without a speaker cannot update them: if the IP moves twice meanwhile,
 //! or another speaker restarts, some connections can be reset. An unreachable holder delays the connections of the holders behind it, until

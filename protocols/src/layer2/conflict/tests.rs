@@ -150,7 +150,7 @@ fn exchange_with_a_device_that_ignores_probes_ends() {
             }
         }
         assert_eq!(simulation.announced, 2);
-        // A claim after a quiet time is no reaction.
+        // A claim that follows a long pause does not count as a reply to this speaker's announcement.
         simulation.claim();
         simulation.run_for(3);
         assert_eq!(simulation.announced, 3);
