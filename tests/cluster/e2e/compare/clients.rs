@@ -161,6 +161,8 @@ struct Client {
     pod: Option<String>,
     was_served: bool,
     waiting_since: Instant,
+    /// When a download last got data. Its pod can exit in the middle of a chunk.
+    received_at: Instant,
     longest_pause: Duration,
     hang: Option<Incident>,
     losses: Vec<Incident>,
@@ -177,6 +179,7 @@ impl Client {
             pod: None,
             was_served: false,
             waiting_since: Instant::now(),
+            received_at: Instant::now(),
             longest_pause: Duration::ZERO,
             hang: None,
             losses: Vec::new(),
@@ -190,7 +193,7 @@ impl Client {
             () = deadline => {
                 let description = format!("has hung for {:.1?}", client.waiting_since.elapsed());
                 client.hang = Some(Incident {
-                    time: client.waiting_since,
+                    time: client.waiting_since.max(client.received_at),
                     ..client.incident(&description, false)
                 });
             }
@@ -302,12 +305,7 @@ impl Client {
         }
         match self.kind {
             Kind::Writer => return acknowledgement(stream).await,
-            Kind::Download => {
-                return stream
-                    .read_exact(&mut vec![0; DOWNLOAD_CHUNK])
-                    .await
-                    .map(drop);
-            }
+            Kind::Download => return self.download_chunk(stream).await,
             _ => {}
         }
         if stream.read(&mut [0; 1024]).await? == 0 {
@@ -318,6 +316,19 @@ impl Client {
             let mut last_alive = self.run.last_alive.borrow_mut();
             let time = last_alive.entry(pod.clone()).or_insert(began);
             *time = began.max(*time);
+        }
+        Ok(())
+    }
+
+    async fn download_chunk(&mut self, stream: &mut TcpStream) -> io::Result<()> {
+        let mut chunk = vec![0; DOWNLOAD_CHUNK];
+        let mut filled = 0;
+        while filled < chunk.len() {
+            match stream.read(&mut chunk[filled..]).await? {
+                0 => return Err(ErrorKind::UnexpectedEof.into()),
+                length => filled += length,
+            }
+            self.received_at = Instant::now();
         }
         Ok(())
     }

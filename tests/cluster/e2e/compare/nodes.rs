@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::products::Product;
 use super::workload::{OWNER, POD_NODE, SUBSTITUTE, run_servers_on};
 use crate::acceptance::on_node;
-use crate::{LATER, get, is_ready, kubectl, lab, lab_command, wait_for};
+use crate::{LATER, get, is_ready, kubectl, lab, lab_command, stack, wait_for};
 
 /// How long a node that shuts down still forwards packets after its speakers have got SIGTERM.
 const SHUTDOWN_TIME: Duration = Duration::from_secs(3);
@@ -63,9 +63,24 @@ pub(super) fn power_off(node: usize) {
     lab_command("node", &["off", &node.to_string()]);
 }
 
+/// Closes the servers' sockets that were connected through a node that is off, as TCP keepalive would in the end. No client notices that.
+///
+/// After its boot, the node can masquerade the packet of a lost connection to the port of such a socket. The pod then replies with an ACK
+/// instead of a reset, and the client hangs. kube-proxy picks that port at random, so chance would decide which product has more hangs.
+fn close_orphaned_sockets(node: usize) {
+    let script = format!(
+        "for server in $(pgrep -x server); do nsenter --target $server --net ss --kill --tcp dst 172.30.0.{}; done",
+        10 + node
+    );
+    for other in stack::nodes().filter(|other| *other != node) {
+        on_node(other, &["sh", "-ec", &script]).unwrap();
+    }
+}
+
 /// Starts and uncordons a node, and waits until its speakers run.
 pub(super) fn power_on(node: usize) {
     let name = format!("node-{node}");
+    close_orphaned_sockets(node);
     lab_command("node", &["start", &node.to_string()]);
     lab_command("node", &["wait", &node.to_string()]);
     wait_for("the speakers start", LATER, || {
