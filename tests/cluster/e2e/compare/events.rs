@@ -4,8 +4,9 @@ use std::thread;
 use std::time::Duration;
 
 use super::exceptions::{
-    FALSE_ALARM_HANDSHAKE, FALSE_ALARM_UDP, HUNG_WITH_POD, LOST_WITH_POD, READERS_IN_CRASH,
-    RESET_AFTER_BACKOFF, RESET_AFTER_POD_EXIT, SHORT_IN_CRASH, SHORT_IN_MOVE, UDP_REBALANCED,
+    FALSE_ALARM_HANDSHAKE, FALSE_ALARM_UDP, HUNG_WITH_POD, LOST_WITH_POD, PORT_OF_EXITED_POD,
+    READERS_IN_CRASH, RESET_AFTER_BACKOFF, RESET_AFTER_POD_EXIT, SHORT_IN_CRASH, SHORT_IN_MOVE,
+    UDP_REBALANCED,
 };
 use super::outcome::Outcome;
 use super::products::{self, Product};
@@ -30,7 +31,13 @@ const CLIENTS_ARE_RESET: Rule = Rule::new(Promise::NoHang, &[SHORT_IN_MOVE, UDP_
 
 const EACH_NODE_REBOOTS: Rule = Rule::new(
     Promise::None,
-    &[LOST_WITH_POD, HUNG_WITH_POD, SHORT_IN_MOVE, UDP_REBALANCED],
+    &[
+        LOST_WITH_POD,
+        HUNG_WITH_POD,
+        PORT_OF_EXITED_POD,
+        SHORT_IN_MOVE,
+        UDP_REBALANCED,
+    ],
 );
 
 fn wait_until_sent_to(ips: Ips<'_>, node: usize) {
@@ -77,7 +84,12 @@ fn speaker_update() {
 fn cluster_rollout() {
     let rule = Rule::new(
         Promise::None,
-        &[LOST_WITH_POD, HUNG_WITH_POD, UDP_REBALANCED],
+        &[
+            LOST_WITH_POD,
+            HUNG_WITH_POD,
+            PORT_OF_EXITED_POD,
+            UDP_REBALANCED,
+        ],
     );
     compare(Start::OnOwner, &rule, |_| run_servers_on(SUBSTITUTE));
 }

@@ -79,6 +79,16 @@ pub(super) const HUNG_WITH_POD: Exception = Exception {
     extent: Extent::Chance,
 };
 
+/// After a reset from the server without a FIN, conntrack keeps the entry for 10 s, and sends a new SYN from that port to the same pod.
+pub(super) const PORT_OF_EXITED_POD: Exception = Exception {
+    name: "PORT_OF_EXITED_POD",
+    covers: |harm| match harm {
+        Harm::Pause(kind, length) => kind.reuses_port() && length <= CLOSED_ENTRY.time(),
+        _ => false,
+    },
+    extent: Extent::Chance,
+};
+
 pub(super) const SHORT_IN_MOVE: Exception = Exception {
     name: "SHORT_IN_MOVE",
     covers: |harm| matches!(harm, Harm::Loss(kind, _) | Harm::Pause(kind, _) if kind.is_short()),
@@ -150,6 +160,12 @@ pub(super) const RESET_AFTER_POD_EXIT: TimeLimit = TimeLimit {
     seconds: 15.0,
 };
 
+/// The first SYN after 10 s comes after 11 s, or after 15 s on kernels without `tcp_syn_linear_timeouts`.
+const CLOSED_ENTRY: TimeLimit = TimeLimit {
+    name: "CLOSED_ENTRY",
+    seconds: 16.0,
+};
+
 fn assert_in_manual(row: &str) {
     assert!(MANUAL.contains(row), "tests/README.md has no row {row}");
 }
@@ -163,6 +179,7 @@ fn manual_lists_the_exceptions_and_time_limits() {
         UDP_REBALANCED,
         LOST_WITH_POD,
         HUNG_WITH_POD,
+        PORT_OF_EXITED_POD,
         SHORT_IN_MOVE,
         SHORT_IN_CRASH,
         READERS_IN_CRASH,
@@ -174,6 +191,7 @@ fn manual_lists_the_exceptions_and_time_limits() {
         RECOVERY,
         SLOW_HANDSHAKE,
         MARGIN,
+        CLOSED_ENTRY,
         RESET_AFTER_BACKOFF,
         RESET_AFTER_POD_EXIT,
     ] {

@@ -5,6 +5,7 @@
 #![expect(clippy::print_stdout, reason = "the table is the result")]
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::clients::Kind;
@@ -193,10 +194,11 @@ impl Rule {
             })
     }
 
-    /// Each long pause needs a client of its own in the control that has waited almost as long. Returns the length at which most are missing.
+    /// Each long pause needs a client of its own in the control that has waited almost as long. Returns the length at which most are missing,
+    /// and the greatest one at which any is, because an exception may cover only the shorter pauses.
     ///
     /// A hang counts as a pause only as far as the control has more hangs, because [`Self::hangs`] compares the rest.
-    fn pauses(&self, kind: Kind, ours: &[&Record], control: &[&Record]) -> Option<Excess> {
+    fn pauses(&self, kind: Kind, ours: &[&Record], control: &[&Record]) -> Vec<Excess> {
         let margin = self.pause_margin.time();
         let hung = |records: &[&Record]| {
             records
@@ -210,17 +212,23 @@ impl Rule {
                 .filter(|record| record.hang.is_none() && record.longest_pause >= length)
                 .count()
         };
-        ours.iter()
+        let count = |pause: Duration| Excess {
+            harm: Harm::Pause(kind, pause),
+            ours: paused(ours, pause),
+            control: paused(control, pause.saturating_sub(margin))
+                + hung(control).saturating_sub(hung(ours)),
+            trials: ours.len() + control.len(),
+        };
+        let missing = |pause: &Duration| {
+            let count = count(*pause);
+            count.ours.saturating_sub(count.control)
+        };
+        let unmatched = ours
+            .iter()
             .map(|record| record.longest_pause)
-            .filter(|pause| *pause > margin)
-            .map(|pause| Excess {
-                harm: Harm::Pause(kind, pause),
-                ours: paused(ours, pause),
-                control: paused(control, pause.saturating_sub(margin))
-                    + hung(control).saturating_sub(hung(ours)),
-                trials: ours.len() + control.len(),
-            })
-            .max_by_key(|count| count.ours.saturating_sub(count.control))
+            .filter(|pause| *pause > margin && missing(pause) > 0);
+        let lengths = BTreeSet::from([unmatched.clone().max_by_key(missing), unmatched.max()]);
+        lengths.into_iter().flatten().map(count).collect()
     }
 }
 

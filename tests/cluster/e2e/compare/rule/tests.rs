@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{Harm, Promise, Rule};
-use crate::compare::clients::Kind::Writer;
-use crate::compare::exceptions::{HUNG_WITH_POD, LOST_WITH_POD};
+use crate::compare::clients::Kind::{ShortReusedPort, Writer};
+use crate::compare::exceptions::{HUNG_WITH_POD, LOST_WITH_POD, PORT_OF_EXITED_POD};
 use crate::compare::outcome::Cause::{self, Other, PodExit};
 use crate::compare::outcome::{Outcome, Record};
 
@@ -105,6 +105,24 @@ fn pauses_and_outages_may_exceed_the_controls_by_the_margin() {
     assert_eq!(
         PLAIN.violations(&unserved(9), &unserved(3)),
         [Harm::Unserved]
+    );
+}
+
+#[test]
+fn excused_pauses_do_not_hide_a_longer_one() {
+    let rule = Rule::new(Promise::None, &[PORT_OF_EXITED_POD]);
+    let with_pauses = |pauses: &[u64]| {
+        let mut records = writers(50, |record| record.kind = ShortReusedPort).records;
+        for (record, seconds) in records.iter_mut().zip(pauses) {
+            record.longest_pause = Duration::from_secs(*seconds);
+        }
+        Outcome::new(records, Duration::ZERO)
+    };
+    let control = with_pauses(&[]);
+    assert_eq!(rule.violations(&with_pauses(&[7, 7, 11]), &control), []);
+    assert_eq!(
+        rule.violations(&with_pauses(&[7, 7, 27]), &control),
+        [Harm::Pause(ShortReusedPort, Duration::from_secs(27))]
     );
 }
 
