@@ -107,6 +107,26 @@ pub(super) fn patch_records(patch: &str) {
     kubectl(&[&["patch", "--type=merge", "-p", patch], &RECORDS[..]].concat());
 }
 
+/// Removes FerroLB's rule for the ConfigMap of IP conflicts from a Role, and waits until its ServiceAccount has lost the permission.
+fn forbid_writing_records(role: &str, account: &str) {
+    let mut role = get(&["role", "-n", "metallb-system", role]);
+    let rules = role["rules"].as_array_mut().unwrap();
+    rules.retain(|rule| rule["resources"][0] != "configmaps");
+    apply(&role.to_string());
+    let account = format!("--as=system:serviceaccount:metallb-system:{account}");
+    let review = [
+        "auth",
+        "can-i",
+        "patch",
+        "configmap/ferrolb-taken-addresses",
+        "--namespace=metallb-system",
+        &account,
+    ];
+    wait_for("the rule is gone", SOON, || {
+        lab::try_run("kubectl", &review).err()
+    });
+}
+
 fn annotation(name: &str) -> Option<String> {
     let annotation = &get(&RECORDS)["metadata"]["annotations"][format!("probes.ferrolb.io/{name}")];
     annotation.as_str().map(str::to_owned)
@@ -375,27 +395,9 @@ fn first_installation_probes_the_ips_of_waiting_services() {
 #[ignore = "needs the lab: tests/run cluster"]
 fn with_the_rbac_of_metallb_the_speaker_withholds_the_ip_of_a_device() {
     prepare();
-    // Of FerroLB's additions to MetalLB's RBAC, this rule is the one that lets the controller ask for probes.
-    let mut role = get(&["role", "-n", "metallb-system", "controller"]);
-    let rules = role["rules"].as_array_mut().unwrap();
-    rules.retain(|rule| rule["resources"][0] != "configmaps");
-    apply(&role.to_string());
+    forbid_writing_records("controller", "controller");
+    forbid_writing_records("pod-lister", "speaker");
     apply(&layer2_pool(&format!("{ADDRESS}/32, {ROUTER}/32")));
-    wait_for("the rule is gone", SOON, || {
-        let account = "--as=system:serviceaccount:metallb-system:controller";
-        let question = [
-            "auth",
-            "can-i",
-            "patch",
-            "configmap/ferrolb-taken-addresses",
-            account,
-        ];
-        lab::try_run(
-            "kubectl",
-            &[&question[..], &["-n", "metallb-system"]].concat(),
-        )
-        .err()
-    });
     apply(&service("unlucky"));
     wait_for_ip("unlucky", ROUTER);
     wait_for_event("unlucky", "AddressConflict", "so it is not announced");
