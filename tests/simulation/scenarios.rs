@@ -10,6 +10,7 @@ mod endings;
 mod first_start;
 mod handover;
 mod ip_conflicts;
+mod limits;
 mod memory;
 mod mistakes;
 mod moves;

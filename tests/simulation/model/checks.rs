@@ -100,6 +100,14 @@ impl Model {
         }
     }
 
+    /// A controller starts while these objects are being replaced. If the invalid pool is among them, the last valid configuration for
+    /// that controller is the one in which the pools are deleted.
+    pub(crate) fn start_controller_without(&mut self, what: Deletion) {
+        self.has_deleted_pools |= matches!(what, Deletion::Pools | Deletion::Resources)
+            && self.format() == Format::Resources
+            && self.resources == Source::Invalid;
+    }
+
     /// Whether users should learn that something is wrong. `None`: resources beside the ConfigMap in force may be found later.
     fn has_problem(&self) -> Option<bool> {
         let format = self.format();

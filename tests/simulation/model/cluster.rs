@@ -68,6 +68,10 @@ impl Cluster {
     pub(crate) async fn wait(&mut self, seconds: u64) {
         self.programs.run_for(Duration::from_secs(seconds)).await;
         self.programs.continue_update();
+        self.forget_released_ips();
+    }
+
+    fn forget_released_ips(&self) {
         let services = self.programs.api.all("services");
         let ips: BTreeSet<IpAddr> = services
             .iter()
@@ -159,11 +163,14 @@ impl Cluster {
                 self.model.delete(*what);
             }
             Event::Replace(what, seconds, meanwhile) => {
-                let deleted = delete(&api, *what);
+                let (deleted, deleted_at) = (delete(&api, *what), Instant::now());
                 if let Some(meanwhile) = meanwhile {
                     Box::pin(self.play(meanwhile)).await;
                 }
                 self.wait(*seconds).await;
+                if self.programs.has_started_controller_since(deleted_at) {
+                    self.model.start_controller_without(*what);
+                }
                 if *what == Deletion::Definitions {
                     api.set_definitions(true);
                 }
@@ -180,6 +187,8 @@ impl Cluster {
                 let name = format!("service-{}", 3 + index % (self.services - 2));
                 api.delete("services", "default", &name);
                 api.delete("endpointslices", "default", &name);
+                // The next Service can get the same IP at once, but does not inherit the connections.
+                self.forget_released_ips();
             }
             Event::Conflict(index, seconds) => {
                 let services = api.all("services");

@@ -6,8 +6,8 @@
 //! 3. No connection is lost while its node and its pod work.
 //! 4. An IP moves only for a reason, and is served again within a [`TimeLimit`]. No node takes an IP whose conflict probe got a reply.
 //!
-//! `lan::losses` checks the first and third, `lan::stalls` the second, and `lan::owners` the fourth. They apply only the exceptions and
-//! limits that are declared here, and `tests/README.md` lists the same ones.
+//! `lan::losses` checks the first and third, `lan::stalls` the second, and `lan::owners` and `lan::devices` the fourth. They apply only
+//! the exceptions and limits that are declared here, and `tests/README.md` lists the same ones.
 
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ exceptions![
     EARLY_REPETITION,
     FALSE_ALARM_HANDSHAKE,
     HOLDER_CRASHES,
+    INHERITED_RULE,
     IP_IN_USE,
     JOINT_RESTART,
     LONG_ABSENCE,
@@ -39,6 +40,7 @@ exceptions![
     OVERLAPPING_RESTARTS,
     POD_FAILS_ON_OWNER,
     POD_UNLISTED,
+    POD_UNSEEN,
     PROBE_UNANSWERED,
     SILENT_READER,
     SILENT_UPLINK,
@@ -47,6 +49,7 @@ exceptions![
     STUCK_POD,
     TICKLES_LOST,
     UNCORRECTED_CLAIM,
+    UNRECORDED_CONFLICT,
     UNSHARED_CONFLICT,
 ];
 

@@ -124,6 +124,7 @@ pub(crate) struct Pod {
 struct Process {
     task: AbortOnDropHandle<()>,
     stop: CancellationToken,
+    started_at: Instant,
     health: Arc<Health>,
     /// Of a controller.
     metrics: Option<Arc<metrics::Controller>>,
@@ -140,6 +141,7 @@ impl Process {
         Self {
             task: AbortOnDropHandle::new(tokio::spawn(task)),
             stop,
+            started_at: Instant::now(),
             health,
             metrics: None,
             registry: Arc::new(registry),
@@ -307,6 +309,7 @@ impl Programs {
                     self.lan.note_missing_watch(node);
                 }
             }
+            self.lan.follow_conflicts();
             self.api.tick();
             self.update_nodes();
             let api = self.api.clone();
@@ -469,6 +472,11 @@ impl Programs {
         if self.controllers.len() < before {
             self.update_deployment();
         }
+    }
+
+    pub(crate) fn has_started_controller_since(&self, time: Instant) -> bool {
+        let mut processes = self.controllers.iter().flat_map(|pod| &pod.process);
+        processes.any(|process| process.started_at >= time)
     }
 
     /// Whether the kubelet finds the pod of a program ready.

@@ -38,6 +38,10 @@ impl Tally {
         *self.excused_ips.entry(name).or_default() += 1;
     }
 
+    pub(crate) fn has_excused(&self, Exception(name): Exception) -> bool {
+        self.excused_connections.contains_key(name) || self.excused_ips.contains_key(name)
+    }
+
     pub(crate) fn failovers_within(&self, limit: TimeLimit) -> u64 {
         self.failovers.get(limit.name).copied().unwrap_or_default()
     }

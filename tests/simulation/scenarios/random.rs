@@ -51,7 +51,7 @@ fn cluster_recovers_from_random_events() {
 }
 
 #[test]
-#[ignore = "takes half an hour: run by tests/run simulation"]
+#[ignore = "takes 45 minutes: run by tests/run simulation"]
 fn cluster_recovers_from_many_random_events() {
     let first = variable("SEED", 0);
     run_all(first..first + variable("HISTORIES", 10_000));

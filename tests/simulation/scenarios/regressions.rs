@@ -429,3 +429,42 @@ fn killed_speaker_that_cannot_list_pods_is_absent_for_too_long() {
     ];
     assert_passes(208_210_327, Manifest::ConfigMap, 7, &events);
 }
+
+#[test]
+fn controller_starts_while_invalid_pools_are_replaced() {
+    let update = Some(Box::new(Event::UpdateControllers));
+    let history = History {
+        seed: 208_210_893,
+        manifest: Manifest::Resources,
+        nodes: 3,
+        first: Format::Resources,
+        events: vec![
+            (Event::Break(Format::Resources), 18),
+            (Event::Replace(Deletion::Pools, 10, update), 8),
+            (Event::AddService, 14),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn new_service_gets_the_ip_of_a_deleted_one_at_once() {
+    let history = History {
+        seed: 208_300_161,
+        manifest: Manifest::Resources,
+        nodes: 3,
+        first: Format::Resources,
+        events: vec![
+            (Event::CutNode(0, 1), 13),
+            (Event::Restart(0, false, 3), 2),
+            (Event::RestoreEtcd(7), 8),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn node_freezes_before_it_has_reported_its_lost_link() {
+    let events = [(Event::Unplug(4), 0), (Event::Freeze(4, 29), 12)];
+    assert_passes(208_301_297, Manifest::ConfigMap, 3, &events);
+}

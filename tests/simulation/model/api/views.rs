@@ -1,8 +1,10 @@
 //! What one client can know about the cluster, as the API server sees it.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::Api;
+use crate::model::objects::TAKEN_ADDRESSES;
 
 impl Api {
     /// Whether a speaker gets the changes of Services and Nodes, and has got those of the endpoints for the last second.
@@ -20,6 +22,13 @@ impl Api {
         has_watch("services", Duration::ZERO)
             && has_watch("nodes", Duration::ZERO)
             && has_watch("endpointslices", Duration::from_secs(1))
+    }
+
+    /// Whether the ConfigMap of IP conflicts has an entry for an IP.
+    pub(crate) fn has_recorded_conflict(&self, ip: IpAddr) -> bool {
+        self.all("configmaps")
+            .iter()
+            .any(|(name, map)| name == TAKEN_ADDRESSES && map["data"][ip.to_string()].is_string())
     }
 
     /// Whether a client's next requests fail in a way that makes a speaker believe that the API server is down.

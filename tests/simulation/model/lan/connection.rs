@@ -186,6 +186,10 @@ impl Drop for Plug {
         self.act(|state| {
             state.log(self.node, || "speaker exits".to_owned());
             state.node_changed(self.node);
+            // The exit is a second fault, unless it is part of the node's crash.
+            if !state.hosts[self.node].faults.is_cut {
+                state.isolated_fault = None;
+            }
             let host = &mut state.hosts[self.node];
             let absence = if host.is_leaving {
                 AFTER_EXIT

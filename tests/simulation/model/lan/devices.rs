@@ -1,4 +1,4 @@
-//! The devices that share the subnet with the nodes, and what they reply to the speakers' probes for IP conflicts.
+//! The devices that share the subnet with the nodes, what they reply to the speakers' probes, and whether a node takes their IPs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -8,19 +8,32 @@ use ferrolb_core::speaker::conflicts::prober::Replies;
 
 use super::state::mac_of;
 use super::{Lan, Occupant, ROUTER, State, address, now};
+use crate::model::invariants::{
+    Exception, PROBE_UNANSWERED, UNRECORDED_CONFLICT, UNSHARED_CONFLICT,
+};
 
 /// Cisco's ARP inspection disables a port at more than 15 packets per second, and probes are not the only ARP packets of a node.
 const MAX_PROBES_PER_SECOND: usize = 8;
+
+/// From a device's first reply to its entry in the ConfigMap: a probe takes up to 1.5 s, and the speaker writes at its next tick.
+const RECORDING: Duration = Duration::from_millis(2600);
+
+/// A device has replied for an IP before any node announced that IP, and still has it.
+#[derive(Default)]
+struct Conflict {
+    /// When each speaker got its first reply, by node and life.
+    replied_at: BTreeMap<(usize, u32), Instant>,
+    /// Whether one of these speakers has run for long enough to record the device.
+    must_be_recorded: bool,
+    /// Whether the IP was probed again by a node from which no packet reaches the device.
+    is_unanswered: bool,
+}
 
 /// The ARP requests that speakers have sent as probes.
 #[derive(Default)]
 pub(super) struct SentProbes {
     ips: BTreeSet<IpAddr>,
-    /// The IPs for which a device has replied before any node announced them, and that it still has. With each, the node and the life
-    /// of the speakers that have got the reply.
-    pub(super) answered: BTreeMap<IpAddr, BTreeSet<(usize, u32)>>,
-    /// Those of these IPs that were probed again by a node from which no packet reaches the device.
-    pub(super) unanswered: BTreeSet<IpAddr>,
+    conflicts: BTreeMap<IpAddr, Conflict>,
     /// The times of the requests within the last second, by node.
     recent: BTreeMap<usize, VecDeque<Instant>>,
     /// The most requests that any node has sent within a second.
@@ -76,14 +89,12 @@ impl State {
         let answered: Vec<IpAddr> = replies.keys().filter(is_of_device).copied().collect();
         let sent = &mut self.probes;
         for ip in answered {
-            sent.answered
-                .entry(ip)
-                .or_default()
-                .insert((node, self.hosts[node].life));
+            let conflict = sent.conflicts.entry(ip).or_default();
+            let speaker = (node, self.hosts[node].life);
+            conflict.replied_at.entry(speaker).or_insert_with(now);
         }
-        if !is_connected {
-            let known = ips.iter().filter(|ip| sent.answered.contains_key(ip));
-            sent.unanswered.extend(known);
+        for (ip, conflict) in &mut sent.conflicts {
+            conflict.is_unanswered |= !is_connected && ips.contains(ip);
         }
         sent.ips.extend(ips);
         let recent = sent.recent.entry(node).or_default();
@@ -92,9 +103,46 @@ impl State {
         sent.peak = sent.peak.max(recent.len());
         replies
     }
+
+    /// Checks a new announcement.
+    pub(super) fn check_conflict(&mut self, node: usize, ip: IpAddr) {
+        let Some(conflict) = self.probes.conflicts.get(&ip) else {
+            return;
+        };
+        match self.why_taken(node, ip, conflict) {
+            Some(exception) => self.tally.excuse_ip(exception),
+            None => self.violate(format!(
+                "{node} has taken {ip} from a device that had replied"
+            )),
+        }
+    }
+
+    fn why_taken(&self, node: usize, ip: IpAddr, conflict: &Conflict) -> Option<Exception> {
+        let speaker = (node, self.hosts[node].life);
+        if conflict.is_unanswered {
+            Some(PROBE_UNANSWERED)
+        } else if conflict.replied_at.contains_key(&speaker) {
+            None
+        } else if self.is_manifest_of_metallb {
+            Some(UNSHARED_CONFLICT)
+        } else {
+            let is_known = conflict.must_be_recorded || self.api.has_recorded_conflict(ip);
+            (!is_known).then_some(UNRECORDED_CONFLICT)
+        }
+    }
 }
 
 impl Lan {
+    /// Call this every second, so that a conflict is excused only until a speaker could have recorded it.
+    pub(crate) fn follow_conflicts(&self) {
+        let state = &mut *self.lock();
+        for conflict in state.probes.conflicts.values_mut() {
+            conflict.must_be_recorded |= conflict.replied_at.iter().any(|((node, life), at)| {
+                state.hosts[*node].life == *life && now() >= *at + RECORDING
+            });
+        }
+    }
+
     /// Starts a host that is no node, or stops it.
     pub(crate) fn set_host(&self, ip: IpAddr, is_on: bool) {
         if is_on {
@@ -102,8 +150,7 @@ impl Lan {
         } else {
             let mut state = self.lock();
             state.others.remove(&ip);
-            state.probes.answered.remove(&ip);
-            state.probes.unanswered.remove(&ip);
+            state.probes.conflicts.remove(&ip);
             state.clients.ip_changed(ip);
         }
     }

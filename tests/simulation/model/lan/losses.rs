@@ -7,13 +7,14 @@ use super::past::is_recent;
 use super::{State, now};
 use crate::model::invariants::{
     DRAIN_RESET, EARLY_REPETITION, Exception, FALSE_ALARM_HANDSHAKE, HOLDER_CRASHES,
-    LONG_PARTITION, NO_HANDOVER, POD_UNLISTED, SOURCE_GUARD, STUCK_POD,
+    INHERITED_RULE, LONG_PARTITION, NO_HANDOVER, NO_LINK, POD_UNLISTED, POD_UNSEEN, SOURCE_GUARD,
+    STUCK_POD,
 };
 
 /// Three packets, each with the longest delay of the simulated network.
 const HANDSHAKE: Duration = Duration::from_millis(3);
 
-/// A node that returns from a partition gets the holdings of the others with their next heartbeats.
+/// A node that joins, or returns from a partition, has exchanged its holdings with the others by their next heartbeats.
 const FIRST_GOSSIP: Duration = Duration::from_millis(200);
 
 /// How long a pod has to be unready before its connections may be ended.
@@ -23,10 +24,14 @@ impl State {
     /// Why a speaker may delete the conntrack entry of an open connection whose pod has not exited.
     pub(super) fn why_ended(&self, node: usize, connection: &Connection) -> Option<Exception> {
         let stuck_since = self.pods.stuck_since(connection);
-        if self.hosts[node].past.may_reset() {
+        let started_at = self.pods.started_at(connection);
+        let past = &self.hosts[node].past;
+        if past.may_reset() {
             Some(DRAIN_RESET)
         } else if stuck_since.is_some_and(|since| now() >= since + STUCK_AFTER) {
             Some(STUCK_POD)
+        } else if started_at.is_some_and(|at| past.has_missed(at)) {
+            Some(POD_UNSEEN)
         } else {
             self.pods.is_unlisted(connection).then_some(POD_UNLISTED)
         }
@@ -59,16 +64,28 @@ impl State {
         let is_early = past(path[0]).partitioned_at.is_some_and(|at| {
             now() < at + FIRST_GOSSIP && self.was_repeating_gratuitous(path[0], connection.ip, at)
         });
+        // A node gossips no IP of a link without a carrier, so a new speaker cannot pass packets to it.
+        let is_link_unknown = self.unplugged == Some(holder)
+            && path
+                .iter()
+                .any(|node| past(*node).joined_at >= past(holder).unreachable_since);
+        // A new speaker gossips that it has no rule until it knows the members, although the kernel still has that of the killed one.
+        let has_inherited_rule = path.len() > 1
+            && past(path[0]).joined_at.is_some_and(|at| {
+                now() < at + FIRST_GOSSIP && self.clients.changed_at(connection.ip) < Some(at)
+            });
         let unmet = |one: usize, other: usize| past(one).unmet.get(&other).copied();
         past(holder)
             .why_outside_rings()
             .or(is_false_alarm.then_some(FALSE_ALARM_HANDSHAKE))
             .or((has_just_returned || began_on_return).then_some(LONG_PARTITION))
             .or(is_early.then_some(EARLY_REPETITION))
+            .or(is_link_unknown.then_some(NO_LINK))
             .or_else(|| {
                 path.iter()
                     .find_map(|node| unmet(*node, holder).or(unmet(holder, *node)))
             })
+            .or(has_inherited_rule.then_some(INHERITED_RULE))
             .or(self.site.has_source_guard.then_some(SOURCE_GUARD))
     }
 

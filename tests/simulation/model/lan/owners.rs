@@ -9,8 +9,7 @@ use super::past::is_recent;
 use super::{Host, State, address, now};
 use crate::model::invariants::{
     Exception, FAST_FAILOVER, IP_IN_USE, LONG_PARTITION, NO_API_SERVER, NO_CANDIDATE,
-    PROBE_UNANSWERED, SECOND_FAILOVER, SILENT_UPLINK, SLOW_FAILOVER, STALE_SUSPICION, TimeLimit,
-    UNCORRECTED_CLAIM, UNSHARED_CONFLICT,
+    SECOND_FAILOVER, SILENT_UPLINK, SLOW_FAILOVER, STALE_SUSPICION, TimeLimit, UNCORRECTED_CLAIM,
 };
 use crate::model::node_name;
 
@@ -239,22 +238,5 @@ impl State {
             .last_change(successors.into_iter().chain([outage.node]))
             .max(self.clients.changed_at(ip));
         outage.waits_since = changed_at.map_or(outage.waits_since, |at| at.max(outage.waits_since));
-    }
-
-    /// Checks a new announcement.
-    pub(super) fn check_conflict(&mut self, node: usize, ip: IpAddr) {
-        let Some(probers) = self.probes.answered.get(&ip) else {
-            return;
-        };
-        let prober = (node, self.hosts[node].life);
-        if self.probes.unanswered.contains(&ip) {
-            self.tally.excuse_ip(PROBE_UNANSWERED);
-        } else if self.is_manifest_of_metallb && !probers.contains(&prober) {
-            self.tally.excuse_ip(UNSHARED_CONFLICT);
-        } else {
-            self.violate(format!(
-                "{node} has taken {ip} from a device that had replied"
-            ));
-        }
     }
 }

@@ -22,7 +22,7 @@ const CATCHING_UP: Duration = Duration::from_secs(2);
 pub(super) struct Past {
     /// When a fault last began or ended, or a speaker started or exited.
     pub(super) changed_at: Option<Instant>,
-    unreachable_since: Option<Instant>,
+    pub(super) unreachable_since: Option<Instant>,
     /// The last time at which the node was partitioned while its speaker ran.
     pub(super) partitioned_at: Option<Instant>,
     /// The last time at which the node had been partitioned or blocked for over [`LONGEST_OUTAGE`] while its speaker ran.
@@ -33,10 +33,11 @@ pub(super) struct Past {
     pub(super) awaited_until: Option<Instant>,
     /// Whether the last speaker could not tell its exit from a shutdown.
     pub(super) has_assumed_shutdown: bool,
-    joined_at: Option<Instant>,
+    pub(super) joined_at: Option<Instant>,
     /// The nodes that had no speaker when this one joined, until they have been introduced.
     pub(super) unmet: BTreeMap<usize, Exception>,
-    /// The last time at which the speaker lacked a watch of Services, endpoints or Nodes.
+    /// The first and the last time of the latest period in which the speaker lacked a watch of Services, endpoints or Nodes.
+    unwatched_since: Option<Instant>,
     unwatched_at: Option<Instant>,
     /// Whether the Node has the annotation of `ferrolb drain --reset`, and the last time at which its speaker may have seen it.
     is_reset_requested: bool,
@@ -66,6 +67,11 @@ impl Past {
     pub(super) fn has_outdated_view(&self) -> bool {
         self.unwatched_at
             .is_some_and(|at| now() <= at + CATCHING_UP)
+    }
+
+    /// Whether the speaker has not got a change that happened at this time.
+    pub(super) fn has_missed(&self, changed_at: Instant) -> bool {
+        self.has_outdated_view() && self.unwatched_since <= Some(changed_at + CATCHING_UP)
     }
 
     pub(super) fn may_reset(&self) -> bool {
@@ -172,7 +178,11 @@ impl Lan {
 
     /// The speaker of a node gets no changes of Services, endpoints or Nodes now, or has only just resumed its watch of the endpoints.
     pub(crate) fn note_missing_watch(&self, node: usize) {
-        self.lock().hosts[node].past.unwatched_at = Some(now());
+        let past = &mut self.lock().hosts[node].past;
+        if !past.has_outdated_view() {
+            past.unwatched_since = Some(now());
+        }
+        past.unwatched_at = Some(now());
     }
 
     pub(crate) fn set_reset_requested(&self, node: usize, is_requested: bool) {

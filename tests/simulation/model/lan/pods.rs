@@ -13,6 +13,7 @@ pub(super) struct Pods {
     pub(super) serving: BTreeMap<IpAddr, BTreeMap<usize, IpAddr>>,
     /// For each IP, the node with the ready pod.
     pub(super) ready_nodes: BTreeMap<IpAddr, usize>,
+    started_at: BTreeMap<IpAddr, Instant>,
     /// The pods that still work, but are in no EndpointSlice.
     unlisted: BTreeSet<IpAddr>,
     /// Since when pods have been unready. Their kernel acknowledges data, but their server does not reply.
@@ -24,6 +25,10 @@ impl Pods {
         connection
             .pod
             .is_some_and(|pod| self.unlisted.contains(&pod))
+    }
+
+    pub(super) fn started_at(&self, connection: &Connection) -> Option<Instant> {
+        self.started_at.get(&connection.pod?).copied()
     }
 
     pub(super) fn stuck_since(&self, connection: &Connection) -> Option<Instant> {
@@ -49,6 +54,7 @@ impl Lan {
         let mut state = self.lock();
         for pod in pods.values() {
             state.pods.stuck.remove(pod);
+            state.pods.started_at.entry(*pod).or_insert_with(now);
         }
         state.pods.serving.insert(ip, pods);
         state.pods.ready_nodes.insert(ip, ready);

@@ -1,0 +1,106 @@
+//! Histories that meet a limit of FerroLB. Each passes only because of the exception that describes the limit.
+
+use crate::model::checks::Format;
+use crate::model::event::{Deletion, Event};
+use crate::model::history::History;
+use crate::model::invariants::{
+    Exception, INHERITED_RULE, NO_LINK, POD_UNSEEN, UNRECORDED_CONFLICT,
+};
+use crate::model::programs::Manifest;
+use crate::model::tally::Tally;
+
+fn history(seed: u64, events: &[(Event, u64)]) -> History {
+    History {
+        seed,
+        manifest: Manifest::Resources,
+        nodes: 3,
+        first: Format::Resources,
+        events: events.to_vec(),
+    }
+}
+
+#[track_caller]
+fn assert_excused(history: &History, exception: Exception) {
+    let mut tally = Tally::default();
+    assert_eq!(history.run_counting(false, &mut tally).0, Ok(()));
+    assert!(tally.has_excused(exception), "{tally}");
+}
+
+fn device(last: u8, is_requested: bool) -> Event {
+    Event::Device {
+        ip: [10, 1, 0, last].into(),
+        is_requested,
+        seconds: None,
+    }
+}
+
+#[test]
+fn all_speakers_are_killed_while_one_probes_a_device() {
+    let events = [
+        (device(3, false), 12),
+        (Event::ThrottleLists(100, 5), 3),
+        (Event::RestartSpeakers(2), 5),
+    ];
+    assert_excused(&history(208_210_472, &events), UNRECORDED_CONFLICT);
+}
+
+#[test]
+fn ip_moves_before_its_speaker_has_recorded_the_device() {
+    let events = [
+        (Event::FailRequests(("GET", "/configmaps"), 38), 1),
+        (device(14, true), 2),
+        (Event::Unplug(0), 16),
+    ];
+    assert_excused(&history(208_211_063, &events), UNRECORDED_CONFLICT);
+}
+
+#[test]
+fn speaker_starts_while_a_former_node_has_no_link() {
+    let events = [(Event::Unplug(1), 1), (Event::UpdateSpeakers, 7)];
+    assert_excused(&history(208_300_561, &events), NO_LINK);
+}
+
+#[test]
+fn ip_leaves_a_node_whose_speaker_has_not_seen_the_pod() {
+    let events = [
+        (Event::Unplug(7), 5),
+        (Event::StuckPod(1, None), 9),
+        (Event::RollOutUnseen([2, 2], 9), 2),
+        (Event::StuckPod(2, Some(13)), 18),
+    ];
+    let history = History {
+        nodes: 6,
+        ..history(208_303_050, &events)
+    };
+    assert_excused(&history, POD_UNSEEN);
+}
+
+#[test]
+fn killed_speaker_rejoins_a_ring_with_several_former_nodes() {
+    let during_replacement =
+        |seconds, event| Event::Replace(Deletion::ConfigMap, seconds, Some(Box::new(event)));
+    let device = Event::Device {
+        ip: [10, 1, 0, 14].into(),
+        is_requested: true,
+        seconds: Some(8),
+    };
+    let history = History {
+        seed: 208_304_302,
+        manifest: Manifest::ConfigMap,
+        nodes: 8,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::Drain(9, 15), 19),
+            (Event::Drain(0, 0), 19),
+            (Event::ShareIp, 16),
+            (during_replacement(14, Event::LosePackets), 15),
+            (Event::DrainAndReset(5, 8), 8),
+            (Event::Restart(7, true, 0), 15),
+            (Event::RollOut([2, 2]), 19),
+            (device, 15),
+            (Event::RestartSpeakers(2), 17),
+            (during_replacement(6, Event::Restart(7, false, 0)), 15),
+        ],
+    };
+    assert_excused(&history, INHERITED_RULE);
+}
