@@ -16,7 +16,11 @@ stacks() {
 # Each of two nodes passes packets on to the other, and neither has a third one to confirm a failure.
 two_nodes() { test_with_root "two nodes: open connections" e2e --test-threads=1 --nocapture handover::connections_survive; }
 
-on_stack() { STACK=$1 in_lab "" acceptance; } # STACK
+on_stack() { # STACK
+  # Inside its namespaces, the lab cannot download anything.
+  [[ $1 != ipvs ]] || step "QEMU and Debian's kernel" lab/guest build || return
+  STACK=$1 in_lab "" acceptance
+}
 
 acceptance() {
   local without=(--skip guide::)
