@@ -26,12 +26,16 @@ const STABLE: u64 = 10;
 /// How long it may take until everything works again after the last event.
 const RECOVERY: u64 = 180;
 
+/// As in `kubernetes::configuration`: the longest interval at which a process that has started without the CRDs looks for them.
+const CRD_SEARCH: Duration = Duration::from_secs(15);
+
 pub(crate) struct Cluster {
     pub(crate) programs: Programs,
     pub(crate) model: Model,
     pub(crate) services: usize,
     nodes: usize,
-    pub(crate) written_at: Instant,
+    /// From when controllers and speakers can read the last valid configuration that a user has written.
+    pub(crate) readable_at: Instant,
     pub(crate) local: LocalService,
 }
 
@@ -57,7 +61,7 @@ impl Cluster {
             model,
             services,
             nodes: history.nodes,
-            written_at: Instant::now(),
+            readable_at: Instant::now(),
             local: LocalService::default(),
         };
         let started = cluster.recover().await;
@@ -140,7 +144,7 @@ impl Cluster {
         };
         match event {
             Event::Write(format, number) => {
-                self.written_at = Instant::now();
+                self.readable_at = self.readable_at.max(Instant::now());
                 write(&api, *format, *number);
                 self.model.set(*format, Source::Valid(*number));
             }
@@ -168,11 +172,15 @@ impl Cluster {
                     Box::pin(self.play(meanwhile)).await;
                 }
                 self.wait(*seconds).await;
-                if self.programs.has_started_controller_since(deleted_at) {
+                let has_new_controller = self.programs.has_started_controller_since(deleted_at);
+                if has_new_controller {
                     self.model.start_controller_without(*what);
                 }
                 if *what == Deletion::Definitions {
                     api.set_definitions(true);
+                    if has_new_controller {
+                        self.readable_at = Instant::now() + CRD_SEARCH;
+                    }
                 }
                 for (plural, name, object) in deleted {
                     api.put(&plural, NAMESPACE, &name, object);

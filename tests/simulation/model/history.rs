@@ -132,8 +132,8 @@ impl History {
                 let restarted = cluster.programs.started_at + Duration::from_secs(DELETION);
                 let restarted = Some(restarted).filter(|_| has_deleted);
                 let since = cluster
-                    .written_at
-                    .max(restarted.unwrap_or(cluster.written_at));
+                    .readable_at
+                    .max(restarted.unwrap_or(cluster.readable_at));
                 cluster
                     .wait((since + READING - Instant::now()).as_secs())
                     .await;

@@ -61,6 +61,16 @@ fn speaker_starts_while_a_former_node_has_no_link() {
 }
 
 #[test]
+fn speaker_starts_while_a_former_node_is_partitioned() {
+    let events = [
+        (Event::Drain(4, 5), 13),
+        (Event::Restart(3, false, 0), 0),
+        (Event::CutNode(3, 9), 12),
+    ];
+    assert_excused(&history(208_305_446, &events), NO_LINK);
+}
+
+#[test]
 fn ip_leaves_a_node_whose_speaker_has_not_seen_the_pod() {
     let events = [
         (Event::Unplug(7), 5),

@@ -468,3 +468,19 @@ fn node_freezes_before_it_has_reported_its_lost_link() {
     let events = [(Event::Unplug(4), 0), (Event::Freeze(4, 29), 12)];
     assert_passes(208_301_297, Manifest::ConfigMap, 3, &events);
 }
+
+#[test]
+fn controller_that_starts_without_the_crds_follows_a_later_deletion() {
+    let restart = Some(Box::new(Event::Restart(0, true, 3)));
+    let history = History {
+        seed: 208_305_186,
+        manifest: Manifest::Resources,
+        nodes: 4,
+        first: Format::Resources,
+        events: vec![
+            (Event::Replace(Deletion::Definitions, 16, restart), 7),
+            (Event::Delete(Deletion::Resources), 65),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}

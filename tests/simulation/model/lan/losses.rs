@@ -64,8 +64,8 @@ impl State {
         let is_early = past(path[0]).partitioned_at.is_some_and(|at| {
             now() < at + FIRST_GOSSIP && self.was_repeating_gratuitous(path[0], connection.ip, at)
         });
-        // A node gossips no IP of a link without a carrier, so a new speaker cannot pass packets to it.
-        let is_link_unknown = self.unplugged == Some(holder)
+        // A new speaker learns the IP of a node's link from gossip, which lacks it without a carrier and in a partition.
+        let is_link_unknown = (self.unplugged == Some(holder) || self.hosts[holder].faults.is_cut)
             && path
                 .iter()
                 .any(|node| past(*node).joined_at >= past(holder).unreachable_since);
