@@ -567,9 +567,11 @@ fn thousands_of_next_hops_expire_and_survive_a_flush() {
             map.matches(&format!(": 192.0.2.{next}")).count(),
             count as usize
         );
+        let inherited = node.enter(|| Rules::default().install().unwrap());
+        let ips = next_hops(count, next).into_keys().map(|key| key.ip);
+        assert_eq!(inherited, ips.collect());
     }
     // A new speaker leaves the next hops of its predecessor in place until it has its own.
-    node.enter(|| Rules::default().install().unwrap());
     assert_eq!(map().matches(": 192.0.2.4").count(), 5);
 
     for flush in ["flush ruleset", "flush table ip ferrolb-handover"] {
@@ -601,7 +603,8 @@ fn start_deletes_the_set_of_an_earlier_build_and_keeps_its_next_hops() {
             &format!("insert rule {table} pass update @connections {{ tcp sport }}"),
         );
         exchange(&mut connection);
-        node.enter(|| Rules::default().install().unwrap());
+        let inherited = node.enter(|| Rules::default().install().unwrap());
+        assert_eq!(inherited, [ring.ip(100)].into());
         assert!(!nft(node, "list ruleset").contains("connections"));
         exchange(&mut connection);
     }

@@ -104,6 +104,15 @@ struct Successors {
     next_hops: Arc<NextHops>,
     /// The addresses of the next hops, and of the holders that are not in the ring because they are silent.
     links: BTreeSet<IpAddr>,
+    /// The IPs with a next hop of the previous process, until the first calculation. If this speaker gossiped that it has no rule for them,
+    /// its node would change places in their rings, and packets would skip a holder meanwhile.
+    inherited: BTreeSet<IpAddr>,
+}
+
+impl Successors {
+    fn has_rule(&self, ip: &IpAddr) -> bool {
+        self.names.contains_key(ip) || self.inherited.contains(ip)
+    }
 }
 
 #[derive(Debug)]
@@ -228,7 +237,8 @@ impl Handover {
     pub(crate) fn handle(&mut self, now: Instant, reply: Reply, services: &impl Services) {
         match (reply, &self.phase) {
             (Reply::Checked, Phase::Activating(_)) => self.requests.push(Request::Install),
-            (Reply::Installed, Phase::Activating(_)) => {
+            (Reply::Installed(inherited), Phase::Activating(_)) => {
+                self.successors.inherited = inherited;
                 // The other speakers are not known yet, so no open connection is given up.
                 self.count(now, services.layer2_ips(), BTreeMap::new());
             }
@@ -517,6 +527,7 @@ impl Handover {
             names,
             next_hops: Arc::new(next_hops),
             links,
+            inherited: BTreeSet::new(),
         }
     }
 
@@ -547,7 +558,7 @@ impl Handover {
             addresses: addresses.collect(),
             holdings: Some(match self.is_leaving {
                 true => Arc::default(),
-                false => Arc::new(self.own.flags(|ip| self.successors.names.contains_key(ip))),
+                false => Arc::new(self.own.flags(|ip| self.successors.has_rule(ip))),
             }),
         })
     }

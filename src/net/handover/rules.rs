@@ -1,5 +1,6 @@
 //! Keeps the next hops in the [table](super::table) up to date.
 
+use std::collections::BTreeSet;
 use std::ffi::CStr;
 use std::io;
 use std::net::IpAddr;
@@ -43,11 +44,11 @@ impl Rules {
         }
     }
 
-    /// Adds the tables, or replaces their rules. Existing next hops stay until [`Rules::set_next_hops`].
+    /// Adds the tables, or replaces their rules. Returns the IPs of the existing next hops, which stay until [`Rules::set_next_hops`].
     ///
     /// # Errors
     /// The capability `NET_ADMIN` or a kernel module is missing.
-    pub fn install(&mut self) -> Result<(), Inactive> {
+    pub fn install(&mut self) -> Result<BTreeSet<IpAddr>, Inactive> {
         families()
             .try_for_each(|like| {
                 transaction(&mut self.socket, like, |header, batch| {
@@ -56,7 +57,7 @@ impl Rules {
             })
             .map_err(why_inactive)?;
         self.table.remove_leftover_set(&mut self.socket);
-        Ok(())
+        Ok(self.table.moved_ips(&mut self.socket))
     }
 
     /// Stops passing packets on, and deletes the tables.

@@ -149,6 +149,11 @@ impl Table {
         Traffic { passed, received }
     }
 
+    /// The IPs that have a next hop. Handover also works without this knowledge, so a set that cannot be read counts as empty.
+    pub(super) fn moved_ips(&self, socket: &mut NetlinkSocket) -> BTreeSet<IpAddr> {
+        self.list(socket, MOVED).unwrap_or_default()
+    }
+
     pub(super) fn flush_set(&self, set: &CStr, header: &Nfgenmsg, batch: &mut Chained<'static>) {
         // A delete request without elements flushes the set.
         let mut request = batch.request().op_delsetelem_do(header);
@@ -170,11 +175,9 @@ impl Table {
                 let Ok(elements) = list.get_elements() else {
                     continue;
                 };
-                keys.extend(
-                    elements
-                        .get_elem()
-                        .filter_map(|element| decode_ip(element.get_key().ok()?.get_value().ok()?)),
-                );
+                keys.extend(elements.get_elem().filter_map(|element| {
+                    decode_ip(element.get_key().ok()?.get_value().ok()?, like)
+                }));
             }
         }
         Ok(keys)
@@ -219,9 +222,12 @@ fn has_rule_in(table: &CStr, chain: &CStr, socket: &mut NetlinkSocket, like: IpA
     })
 }
 
-fn decode_ip(bytes: &[u8]) -> Option<IpAddr> {
-    let v4 = bytes.as_array::<4>().copied().map(IpAddr::from);
-    v4.or_else(|| bytes.as_array::<16>().copied().map(IpAddr::from))
+/// The IP with which the key of an element begins. In some sets, an interface follows.
+fn decode_ip(key: &[u8], like: IpAddr) -> Option<IpAddr> {
+    match like {
+        IpAddr::V4(_) => key.first_chunk::<4>().copied().map(IpAddr::from),
+        IpAddr::V6(_) => key.first_chunk::<16>().copied().map(IpAddr::from),
+    }
 }
 
 /// An address of each IP family that the kernel has.

@@ -25,9 +25,11 @@ pub trait Netfilter: Send {
         count: Count,
     ) -> BoxFuture<'static, Result<ConnectionCounts, Inactive>>;
 
+    /// Returns the IPs that already have a next hop.
+    ///
     /// # Errors
     /// See [`Rules::install`].
-    fn install(&mut self) -> Result<(), Inactive>;
+    fn install(&mut self) -> Result<BTreeSet<IpAddr>, Inactive>;
 
     /// See [`Request::Remove`](ferrolb_core::speaker::handover::Request::Remove).
     fn remove(&mut self);
@@ -86,7 +88,7 @@ impl Netfilter for Linux {
         unblock(move || handover::count_connections(&count, &tickler)).boxed()
     }
 
-    fn install(&mut self) -> Result<(), Inactive> {
+    fn install(&mut self) -> Result<BTreeSet<IpAddr>, Inactive> {
         self.rules.install()
     }
 

@@ -1,11 +1,9 @@
 //! Histories that meet a limit of FerroLB. Each passes only because of the exception that describes the limit.
 
 use crate::model::checks::Format;
-use crate::model::event::{Deletion, Event};
+use crate::model::event::Event;
 use crate::model::history::History;
-use crate::model::invariants::{
-    Exception, INHERITED_RULE, NO_LINK, POD_UNSEEN, UNRECORDED_CONFLICT,
-};
+use crate::model::invariants::{Exception, NO_LINK, POD_UNSEEN, UNRECORDED_CONFLICT};
 use crate::model::programs::Manifest;
 use crate::model::tally::Tally;
 
@@ -83,34 +81,4 @@ fn ip_leaves_a_node_whose_speaker_has_not_seen_the_pod() {
         ..history(208_303_050, &events)
     };
     assert_excused(&history, POD_UNSEEN);
-}
-
-#[test]
-fn killed_speaker_rejoins_a_ring_with_several_former_nodes() {
-    let during_replacement =
-        |seconds, event| Event::Replace(Deletion::ConfigMap, seconds, Some(Box::new(event)));
-    let device = Event::Device {
-        ip: [10, 1, 0, 14].into(),
-        is_requested: true,
-        seconds: Some(8),
-    };
-    let history = History {
-        seed: 208_304_302,
-        manifest: Manifest::ConfigMap,
-        nodes: 8,
-        first: Format::ConfigMap,
-        events: vec![
-            (Event::Drain(9, 15), 19),
-            (Event::Drain(0, 0), 19),
-            (Event::ShareIp, 16),
-            (during_replacement(14, Event::LosePackets), 15),
-            (Event::DrainAndReset(5, 8), 8),
-            (Event::Restart(7, true, 0), 15),
-            (Event::RollOut([2, 2]), 19),
-            (device, 15),
-            (Event::RestartSpeakers(2), 17),
-            (during_replacement(6, Event::Restart(7, false, 0)), 15),
-        ],
-    };
-    assert_excused(&history, INHERITED_RULE);
 }

@@ -484,3 +484,44 @@ fn controller_that_starts_without_the_crds_follows_a_later_deletion() {
     };
     assert_eq!(history.run(false).0, Ok(()));
 }
+
+#[test]
+fn killed_speaker_rejoins_a_ring_with_several_former_nodes() {
+    let during_replacement =
+        |seconds, event| Event::Replace(Deletion::ConfigMap, seconds, Some(Box::new(event)));
+    let device = Event::Device {
+        ip: [10, 1, 0, 14].into(),
+        is_requested: true,
+        seconds: Some(8),
+    };
+    let history = History {
+        seed: 208_304_302,
+        manifest: Manifest::ConfigMap,
+        nodes: 8,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::Drain(9, 15), 19),
+            (Event::Drain(0, 0), 19),
+            (Event::ShareIp, 16),
+            (during_replacement(14, Event::LosePackets), 15),
+            (Event::DrainAndReset(5, 8), 8),
+            (Event::Restart(7, true, 0), 15),
+            (Event::RollOut([2, 2]), 19),
+            (device, 15),
+            (Event::RestartSpeakers(2), 17),
+            (during_replacement(6, Event::Restart(7, false, 0)), 15),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn former_node_keeps_its_place_in_the_ring_when_its_speaker_restarts() {
+    let events = [
+        (Event::Interrupt(3), 8),
+        (Event::LosePackets, 14),
+        (Event::RestartSpeakers(1), 13),
+        (Event::Restart(2, false, 0), 4),
+    ];
+    assert_passes(301_002_593, Manifest::ConfigMap, 4, &events);
+}

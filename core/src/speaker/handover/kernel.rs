@@ -98,7 +98,8 @@ pub enum Request {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
     Checked,
-    Installed,
+    /// With the IPs for which the kernel still has next hops of the previous process.
+    Installed(BTreeSet<IpAddr>),
     Traffic(Traffic),
     Counted(Instant, Result<ConnectionCounts, Inactive>),
     /// No further tickle is due after [`Request::TickleOwn`].

@@ -139,7 +139,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             }
             (Request::Install, Some(kernel)) => kernel
                 .install()
-                .map_or_else(Reply::Failed, |()| Reply::Installed),
+                .map_or_else(Reply::Failed, Reply::Installed),
             (Request::Remove, Some(kernel)) => return kernel.remove(),
             (Request::SetNextHops(next_hops), Some(kernel)) => {
                 match kernel.set_next_hops(&next_hops) {

@@ -37,6 +37,12 @@ pub(super) struct Tables {
 }
 
 impl Tables {
+    /// The next hops, unless they have expired.
+    fn next_hops(&self) -> Option<&NextHops> {
+        let (next_hops, set_at) = self.rules.as_ref()?;
+        (now() < *set_at + RULE_TIMEOUT).then_some(next_hops)
+    }
+
     fn has_closed_entries(&self, ip: IpAddr) -> bool {
         self.closed.get(&ip).is_some_and(|until| now() < *until)
     }
@@ -75,12 +81,11 @@ impl State {
         while self.is_reachable(node) {
             let is_served = self.serves(node, ip);
             let tables = self.tables.entry(node).or_default();
-            let rules = tables
-                .rules
-                .as_ref()
-                .filter(|(_, set_at)| now < *set_at + RULE_TIMEOUT);
             let interface = INTERFACE_INDEX;
-            let next = rules.and_then(|(next_hops, _)| next_hops.get(&Ingress { ip, interface }));
+            let next = tables
+                .next_hops()
+                .and_then(|next_hops| next_hops.get(&Ingress { ip, interface }))
+                .copied();
             if next.is_some() && !path.is_empty() {
                 tables.received.insert(ip, now);
             }
@@ -244,8 +249,11 @@ impl Netfilter for Kernel {
             .boxed()
     }
 
-    fn install(&mut self) -> Result<(), Inactive> {
-        Ok(())
+    fn install(&mut self) -> Result<BTreeSet<IpAddr>, Inactive> {
+        let state = self.plug.lan.lock();
+        let tables = state.tables.get(&self.plug.node);
+        let next_hops = tables.and_then(Tables::next_hops).into_iter().flatten();
+        Ok(next_hops.map(|(ingress, _)| ingress.ip).collect())
     }
 
     fn remove(&mut self) {

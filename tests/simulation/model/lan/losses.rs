@@ -7,14 +7,13 @@ use super::past::is_recent;
 use super::{State, now};
 use crate::model::invariants::{
     DRAIN_RESET, EARLY_REPETITION, Exception, FALSE_ALARM_HANDSHAKE, HOLDER_CRASHES,
-    INHERITED_RULE, LONG_PARTITION, NO_HANDOVER, NO_LINK, POD_UNLISTED, POD_UNSEEN, SOURCE_GUARD,
-    STUCK_POD,
+    LONG_PARTITION, NO_HANDOVER, NO_LINK, POD_UNLISTED, POD_UNSEEN, SOURCE_GUARD, STUCK_POD,
 };
 
 /// Three packets, each with the longest delay of the simulated network.
 const HANDSHAKE: Duration = Duration::from_millis(3);
 
-/// A node that joins, or returns from a partition, has exchanged its holdings with the others by their next heartbeats.
+/// A node that returns from a partition has exchanged its holdings with the others by their next heartbeats.
 const FIRST_GOSSIP: Duration = Duration::from_millis(200);
 
 /// How long a pod has to be unready before its connections may be ended.
@@ -69,11 +68,6 @@ impl State {
             && path
                 .iter()
                 .any(|node| past(*node).joined_at >= past(holder).unreachable_since);
-        // A new speaker gossips that it has no rule until it knows the members, although the kernel still has that of the killed one.
-        let has_inherited_rule = path.len() > 1
-            && past(path[0]).joined_at.is_some_and(|at| {
-                now() < at + FIRST_GOSSIP && self.clients.changed_at(connection.ip) < Some(at)
-            });
         let unmet = |one: usize, other: usize| past(one).unmet.get(&other).copied();
         past(holder)
             .why_outside_rings()
@@ -85,7 +79,6 @@ impl State {
                 path.iter()
                     .find_map(|node| unmet(*node, holder).or(unmet(holder, *node)))
             })
-            .or(has_inherited_rule.then_some(INHERITED_RULE))
             .or(self.site.has_source_guard.then_some(SOURCE_GUARD))
     }
 
