@@ -1,9 +1,9 @@
 //! Histories that meet a limit of FerroLB. Each passes only because of the exception that describes the limit.
 
 use crate::model::checks::Format;
-use crate::model::event::Event;
+use crate::model::event::{Deletion, Event};
 use crate::model::history::History;
-use crate::model::invariants::{Exception, NO_LINK, POD_UNSEEN, UNRECORDED_CONFLICT};
+use crate::model::invariants::{Exception, NO_LINK, POD_UNSEEN, RING_EXIT_LOST, UNRECORDED_CONFLICT};
 use crate::model::programs::Manifest;
 use crate::model::tally::Tally;
 
@@ -81,4 +81,28 @@ fn ip_leaves_a_node_whose_speaker_has_not_seen_the_pod() {
         ..history(208_303_050, &events)
     };
     assert_excused(&history, POD_UNSEEN);
+}
+
+#[test]
+fn next_owner_misses_every_datagram_about_a_shutdown() {
+    let device = |last, is_requested, seconds| Event::Device {
+        ip: [10, 1, 0, last].into(),
+        is_requested,
+        seconds: Some(seconds),
+    };
+    let events = [
+        (device(4, false, 20), 11),
+        (Event::Restart(1, true, 4), 18),
+        (device(14, true, 19), 17),
+        (Event::Delete(Deletion::ConfigMap), 65),
+        (Event::Replace(Deletion::ConfigMap, 3, None), 7),
+        (Event::LosePackets, 10),
+        (Event::Reboot(3, 29), 15),
+    ];
+    let history = History {
+        nodes: 4,
+        first: Format::ConfigMap,
+        ..history(301_003_674, &events)
+    };
+    assert_excused(&history, RING_EXIT_LOST);
 }

@@ -11,12 +11,20 @@ use crate::model::tally::Tally;
 /// How many histories `.ci/run` includes. They take about two minutes on two cores.
 const QUICK_HISTORIES: u64 = 120;
 
+/// A long run prints its progress after this many histories, which take a few minutes.
+const PROGRESS_INTERVAL: u64 = 1000;
+
 /// Runs histories on all cores, and prints what they have judged. Panics with the shortest form of each that fails.
 fn run_all(seeds: Range<u64>) -> Tally {
+    let first = seeds.start;
     let seeds = Mutex::new(seeds);
     let run = || {
         let (mut tally, mut failures) = (Tally::default(), Vec::new());
         for seed in std::iter::from_fn(|| seeds.lock().unwrap().next()) {
+            let begun = seed - first + 1;
+            if begun.is_multiple_of(PROGRESS_INTERVAL) {
+                println!("running history {begun}");
+            }
             let history = History::random(seed);
             if history.run_counting(false, &mut tally).0.is_err() {
                 let shortest = history.shrink();

@@ -16,7 +16,7 @@ use super::stalls::Stall;
 use super::{Lan, State, now};
 use crate::model::invariants::{
     Client, Exception, Experience, FALSE_ALARM_HANDSHAKE, HOLDER_CRASHES, LONG_ABSENCE, NO_LINK,
-    POD_UNLISTED, SILENT_READER, SILENT_UPLINK, TICKLES_LOST,
+    POD_UNLISTED, RING_EXIT_LOST, SILENT_READER, SILENT_UPLINK, TICKLES_LOST,
 };
 
 /// As in `layer2::gratuitous`.
@@ -438,6 +438,8 @@ impl Lan {
                 progress.tickles.clear();
                 if !is_told {
                     progress.why_untold = Some(SILENT_READER);
+                } else if state.hosts[node].past.is_ring_exit_lost() {
+                    progress.why_untold = Some(RING_EXIT_LOST);
                 }
             }
             let host = &mut state.hosts[node];

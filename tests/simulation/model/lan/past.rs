@@ -18,6 +18,9 @@ const INTRODUCTION: Duration = Duration::from_secs(3);
 /// The watches are sampled every second, and the speaker needs a moment for the changes that it has missed.
 const CATCHING_UP: Duration = Duration::from_secs(2);
 
+/// How often a node that shuts down tells each other node that it leaves the rings, before its speaker leaves memberlist.
+const RING_EXIT_DATAGRAMS: usize = 3;
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Past {
     /// When a fault last began or ended, or a speaker started or exited.
@@ -33,6 +36,8 @@ pub(super) struct Past {
     pub(super) awaited_until: Option<Instant>,
     /// Whether the last speaker could not tell its exit from a shutdown.
     pub(super) has_assumed_shutdown: bool,
+    /// How many datagrams with holdings were lost on the way to each other node since the shutdown began.
+    lost_ring_exits: BTreeMap<usize, usize>,
     pub(super) joined_at: Option<Instant>,
     /// The nodes that had no speaker when this one joined, until they have been introduced.
     pub(super) unmet: BTreeMap<usize, Exception>,
@@ -57,6 +62,15 @@ impl Past {
     pub(super) fn why_outside_rings(&self) -> Option<Exception> {
         let (exception, at) = self.left_rings?;
         is_recent(Some(at)).then_some(exception)
+    }
+
+    pub(super) fn note_lost_ring_exit(&mut self, to: usize) {
+        *self.lost_ring_exits.entry(to).or_default() += 1;
+    }
+
+    pub(super) fn is_ring_exit_lost(&self) -> bool {
+        let mut counts = self.lost_ring_exits.values();
+        counts.any(|lost| *lost >= RING_EXIT_DATAGRAMS)
     }
 
     /// A node that is off has no connections that its past could explain.

@@ -351,7 +351,9 @@ impl State {
                 Output::Send { to, packet } => {
                     let to = node_at(to);
                     let is_lost = self.random.index(1000) < self.loss;
-                    if !is_lost && let Some(delay) = self.passes(node, to) {
+                    if is_lost {
+                        self.lose_datagram(node, to, &packet);
+                    } else if let Some(delay) = self.passes(node, to) {
                         self.schedule(now + delay, to, Event::Datagram(node, packet));
                     }
                 }
@@ -400,6 +402,17 @@ impl State {
         {
             host.timer = Some(deadline);
             self.schedule(deadline, node, Event::Timer);
+        }
+    }
+
+    fn lose_datagram(&mut self, from: usize, to: usize, packet: &[u8]) {
+        let mut messages = decode_datagram(packet, None).into_iter().flatten();
+        if let Some(held) = messages.find(|message| matches!(message, Message::Held(_))) {
+            self.log(from, || format!("datagram to {to} is lost: {held:?}"));
+            let host = &mut self.hosts[from];
+            if host.faults.is_shutting_down {
+                host.past.note_lost_ring_exit(to);
+            }
         }
     }
 
