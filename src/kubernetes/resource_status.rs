@@ -292,8 +292,10 @@ impl Writer {
         let api = self.api(&api_resource(*kind));
         let before = known.objects.get(key);
         let Some(status) = status else {
+            // All controllers use the same label, so a former leader also finds the object of the new leader.
             if let Some(before) = before
                 && *kind != POOL
+                && (before.is_ours || self.node.is_some())
             {
                 // Delete by UID, because another node may have replaced the object.
                 delete(&api, name, Some(before.uid.clone())).await?;

@@ -3,7 +3,9 @@
 use crate::model::checks::Format;
 use crate::model::event::{Deletion, Event};
 use crate::model::history::History;
-use crate::model::invariants::{Exception, NO_LINK, POD_UNSEEN, RING_EXIT_LOST, UNRECORDED_CONFLICT};
+use crate::model::invariants::{
+    Exception, NO_LINK, POD_UNSEEN, RING_EXIT_LOST, UNRECORDED_CONFLICT,
+};
 use crate::model::programs::Manifest;
 use crate::model::tally::Tally;
 

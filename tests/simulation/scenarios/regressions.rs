@@ -525,3 +525,25 @@ fn former_node_keeps_its_place_in_the_ring_when_its_speaker_restarts() {
     ];
     assert_passes(301_002_593, Manifest::ConfigMap, 4, &events);
 }
+
+#[test]
+fn former_leader_cleans_up_after_a_long_backoff() {
+    let history = History {
+        seed: 301_007_383,
+        manifest: Manifest::Resources,
+        nodes: 3,
+        first: Format::Resources,
+        events: vec![
+            (Event::Drain(4, 3), 3),
+            (Event::Write(Format::Resources, 57), 3),
+            (Event::Interrupt(4), 10),
+            (Event::Delay(2, 120), 2),
+            (Event::Unplug(4), 11),
+            (Event::RollOut([0, 2]), 11),
+            (Event::FailRequests(("GET", "/leases"), 18), 5),
+            (Event::Reboot(3, 30), 10),
+            (Event::FailRequests(("GET", "/namespaces"), 40), 11),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}

@@ -260,7 +260,9 @@ impl State {
         }
         let is_write = matches!(call.verb(), "create" | "update" | "patch" | "delete");
         let is_shared = matches!(resource.as_str(), "leases" | "events" | "secrets");
-        if is_write && !is_shared && client.starts_with("controller") {
+        // A former leader may try to delete its own status object, which the new leader has replaced.
+        if is_write && !is_shared && !self.has_other_uid(&call) && client.starts_with("controller")
+        {
             self.writers.insert(client.to_owned());
         }
         match call.verb() {
@@ -391,13 +393,19 @@ impl State {
         self.found(&key)
     }
 
+    /// Whether the precondition of a deletion names another object than the stored one.
+    fn has_other_uid(&self, call: &Operation) -> bool {
+        let expected = &call.body["preconditions"]["uid"];
+        let object = self.objects.get(&call.key());
+        !expected.is_null() && object.is_some_and(|object| object["metadata"]["uid"] != *expected)
+    }
+
     fn delete(&mut self, call: &Operation) -> Answer {
         let key = call.key();
-        let Some(object) = self.objects.get(&key) else {
+        if !self.objects.contains_key(&key) {
             return status(404, "not found");
-        };
-        let expected = &call.body["preconditions"]["uid"];
-        if !expected.is_null() && object["metadata"]["uid"] != *expected {
+        }
+        if self.has_other_uid(call) {
             return status(409, "the UID in the precondition does not match");
         }
         self.write(key, None);
