@@ -162,11 +162,13 @@ impl Speaker {
             .set_reset_requested(now, node.drain == DrainRequest::Reset);
         let is_drained = node.drain != DrainRequest::None || self.is_drained_by_cordon();
         let has_started = self.announcer.has_started();
+        let before = self.drain.step;
         let Some(step) = self.drain.set(now, is_drained, has_started) else {
             return;
         };
-        if step == Drain::No {
-            // If the drain had only just begun, other nodes have announced IPs that this one never withdrew.
+        if (before, step) == (Drain::Begun, Drain::No) {
+            // Other nodes have announced IPs that this one never withdrew. After a longer drain, gratuitous packets could only draw
+            // clients back from a node to which their pod has just moved.
             self.announcer.announce_again();
         }
         self.follow_drain_step(now);

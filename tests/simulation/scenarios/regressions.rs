@@ -547,3 +547,19 @@ fn former_leader_cleans_up_after_a_long_backoff() {
     };
     assert_eq!(history.run(false).0, Ok(()));
 }
+
+#[test]
+fn pod_leaves_a_node_at_the_instant_at_which_its_drain_ends() {
+    let history = History {
+        seed: 302_000_282,
+        manifest: Manifest::Resources,
+        nodes: 3,
+        first: Format::Resources,
+        events: vec![
+            (Event::RollOutUnseen([0, 0], 4), 1),
+            (Event::Drain(3, 8), 0),
+            (Event::RollOut([2, 0]), 10),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
