@@ -68,9 +68,11 @@ impl History {
         };
         let events = (0..count).map(|_| {
             let event = Event::random(&mut random, manifest, nodes);
-            // Not close to the time when deletions take effect.
             let pause = match event {
+                // Not close to the time when deletions take effect.
                 Event::Delete(_) => DELETION + 20,
+                // Objects that are deleted again at once have never been back, so two replacements would add up to a deletion.
+                Event::Replace(..) => random.below(20).max(1),
                 _ => random.below(20),
             };
             (event, pause)

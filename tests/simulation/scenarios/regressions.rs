@@ -563,3 +563,25 @@ fn pod_leaves_a_node_at_the_instant_at_which_its_drain_ends() {
     };
     assert_eq!(history.run(false).0, Ok(()));
 }
+
+#[test]
+fn pools_that_are_back_for_a_second_get_the_whole_deletion_delay_again() {
+    let replace = |what, seconds, event| Event::Replace(what, seconds, Some(Box::new(event)));
+    let history = History {
+        seed: 302_005_331,
+        manifest: Manifest::Resources,
+        nodes: 4,
+        first: Format::Resources,
+        events: vec![
+            (replace(Deletion::Resources, 4, Event::RestoreEtcd(17)), 1),
+            (replace(Deletion::Pools, 2, Event::CutProgram(4, 18)), 7),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}
+
+#[test]
+fn device_takes_the_ip_of_a_removed_node_before_a_service_does() {
+    let events = [(Event::RemoveNode, 1), (Event::Conflict(3, 12), 13)];
+    assert_passes(302_007_706, Manifest::ConfigMap, 5, &events);
+}

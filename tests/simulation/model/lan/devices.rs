@@ -1,7 +1,7 @@
 //! The devices that share the subnet with the nodes, what they reply to the speakers' probes, and whether a node takes their IPs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use ferrolb_core::speaker::conflicts::prober::Replies;
@@ -17,6 +17,9 @@ const MAX_PROBES_PER_SECOND: usize = 8;
 
 /// From a device's first reply to its entry in the ConfigMap: a probe takes up to 1.5 s, and the speaker writes at its next tick.
 const RECORDING: Duration = Duration::from_millis(2600);
+
+/// MAC addresses are derived from IPs. A device that uses the IP of a node has the MAC address of this IP, and not that of the node.
+const OTHER_DEVICE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 255, 1));
 
 /// A device has replied for an IP before any node announced that IP, and still has it.
 #[derive(Default)]
@@ -60,6 +63,9 @@ impl State {
         let replies = |ip: IpAddr| {
             let occupant = self.others.get(&ip).copied();
             let other = occupant.map(|occupant| match occupant {
+                Occupant::Device if (0..self.hosts.len()).any(|node| address(node) == ip) => {
+                    OTHER_DEVICE
+                }
                 Occupant::Device => ip,
                 Occupant::AliasOf(device) => device,
                 Occupant::Node(node) | Occupant::Vip(node) => address(node),
