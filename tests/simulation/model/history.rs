@@ -1,5 +1,6 @@
 //! Histories: one cluster, some random events, then quiet.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use ferrolb::process::system::simulated;
@@ -107,7 +108,7 @@ impl History {
         tally: &mut Tally,
     ) -> (Result<(), String>, Vec<String>) {
         tally.histories += 1;
-        in_virtual_time(self.seed, async {
+        let simulation = async {
             let api = Api::new(has_log);
             let result = async {
                 let mut cluster = self.start(&api).await?;
@@ -116,7 +117,10 @@ impl History {
                 result
             };
             (result.await, api.take_log())
-        })
+        };
+        // A panic fails only this history, so that a long run names its seed and continues.
+        catch_unwind(AssertUnwindSafe(|| in_virtual_time(self.seed, simulation)))
+            .unwrap_or_else(|_| (Err("the simulation has panicked".to_owned()), Vec::new()))
     }
 
     /// A cluster that works, before anything happens.

@@ -4,7 +4,8 @@ use crate::model::checks::Format;
 use crate::model::event::{Deletion, Event};
 use crate::model::history::History;
 use crate::model::invariants::{
-    Exception, NO_LINK, POD_UNSEEN, RING_EXIT_LOST, UNRECORDED_CONFLICT,
+    Exception, NO_LINK, POD_UNSEEN, REMOVAL_UNSEEN, RING_EXIT_LOST, SECOND_MOVE,
+    UNRECORDED_CONFLICT,
 };
 use crate::model::programs::Manifest;
 use crate::model::tally::Tally;
@@ -107,4 +108,45 @@ fn next_owner_misses_every_datagram_about_a_shutdown() {
         ..history(301_003_674, &events)
     };
     assert_excused(&history, RING_EXIT_LOST);
+}
+
+#[test]
+fn node_with_the_ip_of_a_service_is_removed_while_nodes_cannot_be_read() {
+    let history = History {
+        seed: 303_000_517,
+        manifest: Manifest::Metallb,
+        nodes: 4,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::RequestNodeIp, 10),
+            (Event::RemoveNode, 2),
+            (Event::FailRequests(("GET", "/nodes"), 32), 1),
+        ],
+    };
+    assert_excused(&history, REMOVAL_UNSEEN);
+}
+
+#[test]
+fn next_owner_is_drained_while_the_first_one_has_no_speaker() {
+    let events = [
+        (Event::Restart(3, true, 3), 0),
+        (Event::DrainAndReset(0, 13), 15),
+    ];
+    let history = History {
+        nodes: 4,
+        first: Format::ConfigMap,
+        ..history(303_001_851, &events)
+    };
+    assert_excused(&history, SECOND_MOVE);
+}
+
+#[test]
+fn owner_loses_its_link_at_the_instant_at_which_a_drain_ends() {
+    let events = [
+        (device(2, false), 1),
+        (Event::RestartApi(18), 2),
+        (Event::DrainAndReset(0, 18), 0),
+        (Event::Unplug(4), 13),
+    ];
+    assert_excused(&history(303_001_248, &events), SECOND_MOVE);
 }

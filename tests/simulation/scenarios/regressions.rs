@@ -585,3 +585,23 @@ fn device_takes_the_ip_of_a_removed_node_before_a_service_does() {
     let events = [(Event::RemoveNode, 1), (Event::Conflict(3, 12), 13)];
     assert_passes(302_007_706, Manifest::ConfigMap, 5, &events);
 }
+
+#[test]
+fn uplink_returns_for_an_ip_that_has_changed_its_service_without_a_withdrawal() {
+    let history = History {
+        seed: 303_002_285,
+        manifest: Manifest::Resources,
+        nodes: 4,
+        first: Format::Resources,
+        events: vec![
+            (Event::AddService, 19),
+            (Event::Freeze(2, 22), 8),
+            (Event::StuckPod(2, None), 12),
+            (Event::Break(Format::Resources), 4),
+            (Event::RestoreEtcd(1), 7),
+            (Event::FailRequests(("GET", "/secrets"), 34), 16),
+            (Event::BlockUplink(3, 28), 1),
+        ],
+    };
+    assert_eq!(history.run(false).0, Ok(()));
+}

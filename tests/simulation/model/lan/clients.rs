@@ -146,7 +146,9 @@ impl State {
                 .get(&ip)
                 .is_some_and(|other| *other != node);
             let has_moved_meanwhile = self.clients.changed_at(ip) >= Some(blocked_at);
-            let was_lost = self.clients.gratuitous[&(ip, node)] + REPETITIONS >= blocked_at;
+            // The clients forget the IP of a deleted Service, also if the next Service gets it before the speaker has withdrawn it.
+            let sent_at = self.clients.gratuitous.get(&(ip, node));
+            let was_lost = sent_at.is_some_and(|at| *at + REPETITIONS >= blocked_at);
             if is_outdated && (was_lost || has_moved_meanwhile) && self.owners(ip) == [node] {
                 self.tally.excuse_ip(SILENT_UPLINK);
                 self.follow_neighbour(ip, node);

@@ -1,5 +1,6 @@
 //! The first and third [invariant](crate::model::invariants): which connections may be reset.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::clients::{Connection, Progress};
@@ -7,13 +8,14 @@ use super::past::is_recent;
 use super::{State, now};
 use crate::model::invariants::{
     DRAIN_RESET, EARLY_REPETITION, Exception, FALSE_ALARM_HANDSHAKE, HOLDER_CRASHES,
-    LONG_PARTITION, NO_HANDOVER, NO_LINK, POD_UNLISTED, POD_UNSEEN, SOURCE_GUARD, STUCK_POD,
+    LONG_PARTITION, NO_HANDOVER, NO_LINK, POD_UNLISTED, POD_UNSEEN, SECOND_MOVE, SOURCE_GUARD,
+    STUCK_POD,
 };
 
 /// Three packets, each with the longest delay of the simulated network.
 const HANDSHAKE: Duration = Duration::from_millis(3);
 
-/// A node that returns from a partition has exchanged its holdings with the others by their next heartbeats.
+/// After a fault or its end, a node has exchanged its holdings with the others by their next heartbeats.
 const FIRST_GOSSIP: Duration = Duration::from_millis(200);
 
 /// How long a pod has to be unready before its connections may be ended.
@@ -79,7 +81,24 @@ impl State {
                 path.iter()
                     .find_map(|node| unmet(*node, holder).or(unmet(holder, *node)))
             })
+            .or(self
+                .is_skipped_in_second_move(holder, connection.ip, path)
+                .then_some(SECOND_MOVE))
             .or(self.site.has_source_guard.then_some(SOURCE_GUARD))
+    }
+
+    /// A holder without a rule comes last as seen from the announcing node, so it has no place in the ring while two nodes announce.
+    fn is_skipped_in_second_move(&self, holder: usize, ip: IpAddr, path: &[usize]) -> bool {
+        let cannot_add_rule = !self.has_speaker(holder) && !self.has_next_hop(holder, ip);
+        let is_rule_unknown = self.hosts[holder]
+            .past
+            .changed_at
+            .is_some_and(|at| now() < at + FIRST_GOSSIP);
+        let announcers = self
+            .owners(ip)
+            .into_iter()
+            .filter(|node| path.contains(node));
+        (cannot_add_rule || is_rule_unknown) && announcers.count() > 1
     }
 
     pub(super) fn check_reset(

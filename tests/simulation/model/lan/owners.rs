@@ -9,7 +9,8 @@ use super::past::is_recent;
 use super::{Host, State, address, now};
 use crate::model::invariants::{
     Exception, FAST_FAILOVER, IP_IN_USE, LONG_PARTITION, NO_API_SERVER, NO_CANDIDATE,
-    SECOND_FAILOVER, SILENT_UPLINK, SLOW_FAILOVER, STALE_SUSPICION, TimeLimit, UNCORRECTED_CLAIM,
+    REMOVAL_UNSEEN, SECOND_FAILOVER, SILENT_UPLINK, SLOW_FAILOVER, STALE_SUSPICION, TimeLimit,
+    UNCORRECTED_CLAIM,
 };
 use crate::model::node_name;
 
@@ -25,6 +26,9 @@ const SLOW_AFTER_FALSE_ALARM: Duration = Duration::from_secs(65);
 /// memberlist counts a member that has left for 30 s, and forgets it at the end of the next round of probes.
 const REMEMBER_DEPARTED: Duration = Duration::from_secs(35);
 
+/// As in `nodes::row`: no other node announces the IP of a departed node for this long, unless its Node is known to be deleted.
+const IP_LIFETIME: Duration = Duration::from_secs(30);
+
 /// The time in which the clients of an IP are unserved.
 #[derive(Debug)]
 pub(super) struct Outage {
@@ -35,13 +39,19 @@ pub(super) struct Outage {
     waits_since: Instant,
     /// The longest limit that has applied.
     limit: Option<TimeLimit>,
-    was_excused: bool,
+    /// The exceptions that have applied.
+    excuses: Vec<Exception>,
 }
 
 /// MetalLB prefers the node with the lowest hash.
 fn hash(node: usize, ip: IpAddr) -> Vec<u8> {
     let text = format!("{}#{ip}", node_name(node));
     digest(&SHA256, text.as_bytes()).as_ref().to_vec()
+}
+
+fn was_removed_within(host: &Host, time: Duration) -> bool {
+    let removed_at = host.past.changed_at.filter(|_| host.faults.is_removed);
+    removed_at.is_some_and(|at| now() < at + time)
 }
 
 impl State {
@@ -145,6 +155,11 @@ impl State {
             Some(NO_CANDIDATE)
         } else if self.clients.drawn_by_claim.contains(&ip) && !self.has_speaker(node) {
             Some(UNCORRECTED_CLAIM)
+        } else if ip == address(node) && was_removed_within(&self.hosts[node], IP_LIFETIME) {
+            successors
+                .last()
+                .is_some_and(is_outdated)
+                .then_some(REMOVAL_UNSEEN)
         } else {
             // A failover needs no API server, but a speaker has to learn of a new pod.
             let is_local = self.pods.serving.contains_key(&ip);
@@ -175,10 +190,7 @@ impl State {
         let is_isolated = self.isolated_fault == Some((outage.node, outage.since))
             && self.last_change(others.clone()) < Some(outage.since);
         let is_missing = |other: usize| !self.has_speaker(other) || self.hosts[other].faults.is_cut;
-        let is_remembered = |host: &Host| {
-            let removed_at = host.past.changed_at.filter(|_| host.faults.is_removed);
-            removed_at.is_some_and(|at| now() < at + REMEMBER_DEPARTED)
-        };
+        let is_remembered = |host| was_removed_within(host, REMEMBER_DEPARTED);
         if is_isolated {
             FAST_FAILOVER
         } else if others.clone().any(is_missing) || self.hosts.iter().any(is_remembered) {
@@ -199,7 +211,7 @@ impl State {
                 node,
                 waits_since: now(),
                 limit: None,
-                was_excused: false,
+                excuses: Vec::new(),
             },
         };
         if !is_served {
@@ -227,7 +239,8 @@ impl State {
     fn set_deadline(&mut self, ip: IpAddr, outage: &mut Outage) {
         let successors = self.successors(ip);
         if let Some(exception) = self.why_unserved(ip, outage.node, &successors) {
-            if !std::mem::replace(&mut outage.was_excused, true) {
+            if !outage.excuses.contains(&exception) {
+                outage.excuses.push(exception);
                 self.tally.excuse_ip(exception);
             }
             (outage.waits_since, outage.limit) = (now(), None);
