@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::io::Read as _;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use http_body_util::{BodyExt as _, Full};
 use kube::client::Body;
 use kube::core::Status;
 use serde_json::json;
-use tokio::sync::watch;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tower::util::BoxCloneService;
 use tower::{BoxError, ServiceExt as _};
@@ -73,7 +73,9 @@ pub(super) struct Server {
 
 #[derive(Default)]
 struct Link {
-    state: watch::Sender<State>,
+    state: Mutex<State>,
+    /// Wakes the tasks in a fixed order. A `watch` channel would shuffle them, and a seed would not repeat its simulation.
+    outage_ended: Notify,
     has_loaded_roles: AtomicBool,
     /// When each rejected request was last logged.
     rejections: Mutex<HashMap<(String, u16), Instant>>,
@@ -106,7 +108,7 @@ impl Server {
     pub(super) fn fake(http: Http, namespace: &str) -> Self {
         let link = Arc::<Link>::default();
         let long_ago = Instant::now() - 2 * LOADING_ROLES;
-        link.state.send_replace(State::Connected(long_ago));
+        *link.state() = State::Connected(long_ago);
         Self {
             client: kube::Client::new(observed(http.clone(), &link), namespace),
             failover_client: kube::Client::new(with_limits(http), namespace),
@@ -118,7 +120,7 @@ impl Server {
     /// Like [`Server::wait`], with a server in this process.
     pub(super) async fn wait_for_fake(http: Http, namespace: &str) -> Self {
         let server = Self::fake(http, namespace);
-        server.link.state.send_replace(State::Connecting);
+        *server.link.state() = State::Connecting;
         server.wait_for_version("fake").await;
         server
     }
@@ -176,9 +178,7 @@ impl Server {
             Err(error) if status_code(&error) == Some(403) => "unknown".to_owned(),
             Err(error) => return Err(error),
         };
-        self.link
-            .state
-            .send_replace(State::Connected(Instant::now()));
+        *self.link.state() = State::Connected(Instant::now());
         tracing::info!(
             event = "connected",
             server = address,
@@ -189,7 +189,7 @@ impl Server {
     }
 
     pub(super) fn is_reachable(&self) -> bool {
-        *self.link.state.borrow() != State::Unreachable
+        *self.link.state() != State::Unreachable
     }
 
     /// Whether the error means that RBAC denies the request, as opposed to a 403 from an API server that is still loading its RBAC rules.
@@ -198,7 +198,7 @@ impl Server {
             self.link.has_loaded_roles.load(Ordering::Relaxed) || since.elapsed() >= LOADING_ROLES
         };
         status_code(error) == Some(403)
-            && matches!(*self.link.state.borrow(), State::Connected(since) if is_ready(since))
+            && matches!(*self.link.state(), State::Connected(since) if is_ready(since))
     }
 
     /// Records that the API server has accepted a request that needs an RBAC permission, so its RBAC rules are loaded.
@@ -217,7 +217,7 @@ impl Server {
 
     /// Logs that the API server rejected `operation` ("list services"), at most every ten minutes.
     pub(super) fn log_rejection(&self, operation: &str, error: &kube::Error) {
-        let is_unreachable = *self.link.state.borrow() == State::Unreachable;
+        let is_unreachable = *self.link.state() == State::Unreachable;
         let code = match error {
             kube::Error::Api(status) => status.code,
             // Logged by `Link`.
@@ -265,11 +265,12 @@ impl Server {
 
     /// Backs off before a failed request is retried. The backoff ends when an unreachable API server responds again.
     pub(super) async fn pause(&self, backoff: &mut Backoff, error: &kube::Error) {
-        let mut state = self.link.state.subscribe();
-        let is_unreachable = *state.borrow() == State::Unreachable;
+        // The future is created before the state is read, so that it cannot miss the end of the outage.
+        let outage_ended = self.link.outage_ended.notified();
+        let is_unreachable = !self.is_reachable();
         let outage_ends = async {
             if is_unreachable {
-                let _ = state.wait_for(|state| *state != State::Unreachable).await;
+                outage_ended.await;
             } else {
                 std::future::pending().await
             }
@@ -279,22 +280,23 @@ impl Server {
 }
 
 impl Link {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Logs when the API server becomes unreachable, and when it responds again.
     fn observe(&self, error: Option<&BoxError>) {
-        let changed = self.state.send_if_modified(|state| {
-            *state = match (*state, error) {
-                (State::Connecting | State::Connected(_), Some(_)) => State::Unreachable,
-                (State::Unreachable, None) => {
-                    self.has_loaded_roles.store(false, Ordering::Relaxed);
-                    State::Connected(Instant::now())
-                }
-                _ => return false,
-            };
-            true
-        });
-        if !changed {
-            return;
-        }
+        let mut state = self.state();
+        *state = match (*state, error) {
+            (State::Connecting | State::Connected(_), Some(_)) => State::Unreachable,
+            (State::Unreachable, None) => {
+                self.has_loaded_roles.store(false, Ordering::Relaxed);
+                self.outage_ended.notify_waiters();
+                State::Connected(Instant::now())
+            }
+            _ => return,
+        };
+        drop(state);
         match error {
             Some(error) => tracing::error!(
                 op = "apiRequest",

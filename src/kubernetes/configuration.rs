@@ -185,6 +185,7 @@ impl Reader<'_> {
         let stored = store.as_reader();
         loop {
             let event = tokio::select! {
+                biased;
                 event = watch.next() => event,
                 () = self.until_found(&resource.plural) => continue,
             };

@@ -47,15 +47,15 @@ async fn failure_of_the_failover_connection_does_not_affect_other_tasks() {
     };
     let (server, _) = Server::new(credentials, None).await.unwrap();
     let connected = State::Connected(Instant::now());
-    server.link.state.send_replace(connected);
+    *server.link.state() = connected;
     let log = Log::default();
 
     let failover = server.for_failover().client;
     failover.apiserver_version().await.unwrap_err();
-    assert_eq!(*server.link.state.borrow(), connected);
+    assert_eq!(*server.link.state(), connected);
     assert_eq!(log.take_names(), [""; 0]);
 
     server.client.apiserver_version().await.unwrap_err();
-    assert_eq!(*server.link.state.borrow(), State::Unreachable);
+    assert_eq!(*server.link.state(), State::Unreachable);
     assert_eq!(log.take_names(), ["apiRequest"]);
 }

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Mutex;
 
 use super::variable;
+use crate::model::event::Event;
 use crate::model::history::History;
 use crate::model::invariants::FAST_FAILOVER;
 use crate::model::tally::Tally;
@@ -78,7 +79,20 @@ fn one() {
 
 #[test]
 fn same_seed_repeats_exactly() {
-    let history = History::random(0);
+    assert_repeats(&History::random(0));
+}
+
+/// The end of an outage wakes many tasks at once.
+#[test]
+fn outage_of_the_api_server_repeats_exactly() {
+    assert_repeats(&History {
+        events: vec![(Event::RestartApi(11), 1)],
+        ..History::random(0)
+    });
+}
+
+#[track_caller]
+fn assert_repeats(history: &History) {
     let [(first, one), (second, other)] = [history.run(true), history.run(true)];
     let difference = one.iter().zip(&other).find(|(one, other)| one != other);
     assert_eq!(difference, None);

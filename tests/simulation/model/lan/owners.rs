@@ -115,9 +115,11 @@ impl State {
             .hosts
             .iter()
             .any(|host| is_recent(host.past.partitioned_at));
+        // A speaker follows its members within the same instant, but other speakers can act in between.
+        let may_miss_owner = !self.has_member(to, from) || past.members_changed_at == Some(now());
         if is_recent(past.partitioned_at) && is_recent(past.long_outage_at) {
             Some(LONG_PARTITION)
-        } else if has_partition_ended && !self.has_member(to, from) {
+        } else if has_partition_ended && may_miss_owner {
             Some(STALE_SUSPICION)
         } else {
             past.has_outdated_view().then_some(NO_API_SERVER)

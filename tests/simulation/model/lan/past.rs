@@ -38,6 +38,7 @@ pub(super) struct Past {
     pub(super) has_assumed_shutdown: bool,
     /// How many datagrams with holdings were lost on the way to each other node since the shutdown began.
     lost_ring_exits: BTreeMap<usize, usize>,
+    pub(super) members_changed_at: Option<Instant>,
     pub(super) joined_at: Option<Instant>,
     /// The nodes that had no speaker when this one joined, until they have been introduced.
     pub(super) unmet: BTreeMap<usize, Exception>,

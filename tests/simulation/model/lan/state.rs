@@ -387,6 +387,7 @@ impl State {
                     host.members.send_replace(members.unwrap_or_default());
                     let before = host.status.send_replace(status.clone());
                     if !member_names(&before).eq(member_names(&status)) {
+                        host.past.members_changed_at = Some(now);
                         self.log(node, || {
                             format!("members {:?}", Vec::from_iter(member_names(&status)))
                         });
