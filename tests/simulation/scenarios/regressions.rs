@@ -605,3 +605,21 @@ fn uplink_returns_for_an_ip_that_has_changed_its_service_without_a_withdrawal() 
     };
     assert_eq!(history.run(false).0, Ok(()));
 }
+
+#[test]
+fn proxy_arp_is_turned_on_just_after_the_samples_of_a_survey() {
+    let device = Event::Device {
+        ip: [10, 1, 0, 15].into(),
+        is_requested: true,
+        seconds: None,
+    };
+    let events = [
+        (Event::RequestGatewayIp, 6),
+        (Event::FailRequests(("GET", "/configmaps"), 26), 14),
+        (Event::BlockUplink(1, 36), 0),
+        (Event::RequestNodeIp, 18),
+        (device, 1),
+        (Event::ProxyArp, 12),
+    ];
+    assert_passes(303_003_721, Manifest::ConfigMap, 3, &events);
+}

@@ -51,8 +51,10 @@ struct Survey {
     proxies: BTreeSet<MacAddr>,
     /// The MAC addresses that have replied for all samples of an inconclusive survey. They count as proxies until the next one.
     suspects: BTreeSet<MacAddr>,
-    /// The devices that replied while this survey ran. One that appears later may be a proxy that was just turned on.
+    /// The devices that had replied before the samples were sent. One that appears later may be a proxy that was just turned on.
     devices: BTreeSet<MacAddr>,
+    /// The devices that have replied since this survey began, which the samples of the next one will test.
+    next_devices: BTreeSet<MacAddr>,
 }
 
 #[derive(Debug)]
@@ -124,8 +126,11 @@ impl Surveys {
     ) -> bool {
         if let Some(survey) = self.subnets.get_mut(&subnet) {
             let age = now.duration_since(survey.started_at);
-            if survey.is_running() {
+            survey.next_devices.insert(mac);
+            if matches!(survey.step, Step::SamplesQueued(_)) {
                 survey.devices.insert(mac);
+            }
+            if survey.is_running() {
                 return false;
             }
             let is_known = survey.devices.contains(&mac);
@@ -133,11 +138,12 @@ impl Surveys {
                 return false;
             }
         }
-        let (proxies, unanswered) = self
+        let (proxies, unanswered, mut devices) = self
             .subnets
             .remove(&subnet)
-            .map(|before| (before.proxies, before.unanswered))
+            .map(|before| (before.proxies, before.unanswered, before.next_devices))
             .unwrap_or_default();
+        devices.insert(mac);
         let samples = Samples::choose(subnet, &unanswered, probed, speaker, &mut self.random);
         let survey = Survey {
             started_at: now,
@@ -151,7 +157,8 @@ impl Surveys {
             nodes: None,
             proxies,
             suspects: BTreeSet::new(),
-            devices: BTreeSet::from([mac]),
+            devices,
+            next_devices: BTreeSet::new(),
         };
         self.subnets.insert(subnet, survey);
         true
