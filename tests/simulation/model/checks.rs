@@ -152,6 +152,12 @@ impl Model {
                 has_unconfigured_controller = true;
                 continue;
             }
+            // The controllers of the older revision have to keep working meanwhile.
+            if self.sources(self.format()).0 == Source::Invalid
+                && programs.has_skipped_revision(pod)
+            {
+                continue;
+            }
             let pools: BTreeSet<String> = pools
                 .into_iter()
                 .filter(|pool| pool.starts_with("mark-"))

@@ -12,6 +12,7 @@ use super::api::{Api, NAMESPACE, Snapshot};
 use super::checks::{Format, Model, Source};
 use super::event::{Deletion, Event};
 use super::history::History;
+use super::invariants::SKIPPED_REVISION;
 use super::lan::{Lan, Site};
 use super::objects::{
     TAKEN_ADDRESSES, create_nodes, create_service, create_service_with, create_sharing_service,
@@ -95,6 +96,14 @@ impl Cluster {
                 Err(_) => 0,
             };
             if good == STABLE {
+                let programs = &self.programs;
+                if programs
+                    .controllers
+                    .iter()
+                    .any(|pod| programs.has_skipped_revision(pod))
+                {
+                    programs.lan.count_excuse(SKIPPED_REVISION);
+                }
                 self.programs.check_marks()?;
                 return self.model.check_addresses(&self.programs.api);
             }

@@ -21,6 +21,9 @@ use ferrolb::run::speaker::driver::{Connections, Membership as _, drive};
 use ferrolb::run::{TaskContext, controller, speaker};
 use ferrolb::telemetry::metrics::{self, Registry};
 
+/// As in `kubernetes::secrets`: how often the leader stores the revision of its Deployment with the configuration.
+const REVISION_CHECK: Duration = Duration::from_secs(10);
+
 /// Which manifest the cluster uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Manifest {
@@ -181,6 +184,10 @@ pub(crate) struct Programs {
     pub(crate) flags: &'static [&'static str],
     replicas: usize,
     revision: usize,
+    /// When the newest revision was created, if its image is missing.
+    broken_at: Option<Instant>,
+    /// The last revision that has followed a broken one before the leader had to notice that one.
+    hasty_revision: Option<usize>,
     created: usize,
 }
 
@@ -204,6 +211,8 @@ impl Programs {
             started_at: Instant::now(),
             flags: &[],
             revision: 1,
+            broken_at: None,
+            hasty_revision: None,
             created: 0,
         };
         for replica in 0..programs.replicas {
@@ -418,6 +427,13 @@ impl Programs {
     /// A rolling update of the Deployment. The new pod starts first, unless its image is missing.
     pub(crate) async fn update_controllers(&mut self, is_broken: bool) {
         self.revision += 1;
+        if self
+            .broken_at
+            .is_some_and(|at| at.elapsed() <= REVISION_CHECK)
+        {
+            self.hasty_revision = Some(self.revision);
+        }
+        self.broken_at = is_broken.then(Instant::now);
         self.controllers.retain(|pod| pod.is_running());
         let olds: Vec<String> = self
             .controllers
@@ -472,6 +488,11 @@ impl Programs {
         if self.controllers.len() < before {
             self.update_deployment();
         }
+    }
+
+    /// Whether a controller waits for a valid configuration because of [`SKIPPED_REVISION`](super::invariants::SKIPPED_REVISION).
+    pub(crate) fn has_skipped_revision(&self, pod: &Pod) -> bool {
+        self.hasty_revision == Some(pod.revision) && pod.is_running() && !pod.is_ready()
     }
 
     pub(crate) fn has_started_controller_since(&self, time: Instant) -> bool {

@@ -4,8 +4,8 @@ use crate::model::checks::Format;
 use crate::model::event::{Deletion, Event};
 use crate::model::history::History;
 use crate::model::invariants::{
-    Exception, NO_LINK, POD_UNSEEN, REMOVAL_UNSEEN, RING_EXIT_LOST, SECOND_MOVE,
-    UNRECORDED_CONFLICT,
+    Exception, HOLDING_LOST, NO_LINK, POD_UNSEEN, REMOVAL_UNSEEN, RING_EXIT_LOST, SECOND_MOVE,
+    SKIPPED_REVISION, UNRECORDED_CONFLICT,
 };
 use crate::model::programs::Manifest;
 use crate::model::tally::Tally;
@@ -149,4 +149,37 @@ fn owner_loses_its_link_at_the_instant_at_which_a_drain_ends() {
         (Event::Unplug(4), 13),
     ];
     assert_excused(&history(303_001_248, &events), SECOND_MOVE);
+}
+
+#[test]
+fn second_update_follows_a_broken_one_at_once_while_the_configuration_is_invalid() {
+    let history = History {
+        seed: 303_009_392,
+        manifest: Manifest::ConfigMap,
+        nodes: 4,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::Break(Format::ConfigMap), 13),
+            (Event::BreakControllerUpdate, 5),
+            (Event::UpdateControllers, 5),
+        ],
+    };
+    assert_excused(&history, SKIPPED_REVISION);
+}
+
+#[test]
+fn drain_is_undone_before_a_lost_datagram_is_repeated() {
+    let events = [
+        (Event::Break(Format::Resources), 17),
+        (Event::BlockUplink(0, 24), 12),
+        (Event::LosePackets, 38),
+        (Event::FailRequests(("PATCH", "/metallb.io"), 16), 16),
+        (device(13, true), 7),
+        (Event::Drain(5, 0), 12),
+    ];
+    let history = History {
+        nodes: 4,
+        ..history(303_009_660, &events)
+    };
+    assert_excused(&history, HOLDING_LOST);
 }

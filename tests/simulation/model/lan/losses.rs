@@ -7,7 +7,7 @@ use super::clients::{Connection, Progress};
 use super::past::is_recent;
 use super::{State, now};
 use crate::model::invariants::{
-    DRAIN_RESET, EARLY_REPETITION, Exception, FALSE_ALARM_HANDSHAKE, HOLDER_CRASHES,
+    DRAIN_RESET, EARLY_REPETITION, Exception, FALSE_ALARM_HANDSHAKE, HOLDER_CRASHES, HOLDING_LOST,
     LONG_PARTITION, NO_HANDOVER, NO_LINK, POD_UNLISTED, POD_UNSEEN, SECOND_MOVE, SOURCE_GUARD,
     STUCK_POD,
 };
@@ -17,6 +17,9 @@ const HANDSHAKE: Duration = Duration::from_millis(3);
 
 /// After a fault or its end, a node has exchanged its holdings with the others by their next heartbeats.
 const FIRST_GOSSIP: Duration = Duration::from_millis(200);
+
+/// As in `memberlist::held`, with the delay of the network: how soon a lost datagram with holdings is replaced.
+const RETRANSMISSION: Duration = Duration::from_millis(202);
 
 /// How long a pod has to be unready before its connections may be ended.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
@@ -70,12 +73,17 @@ impl State {
             && path
                 .iter()
                 .any(|node| past(*node).joined_at >= past(holder).unreachable_since);
+        let lost_at = past(holder).holdings_lost_at.get(&path[0]).copied();
+        let is_holding_lost = [lost_at, progress.opened_at]
+            .iter()
+            .all(|at| at.is_some_and(|at| now() < at + RETRANSMISSION));
         let unmet = |one: usize, other: usize| past(one).unmet.get(&other).copied();
         past(holder)
             .why_outside_rings()
             .or(is_false_alarm.then_some(FALSE_ALARM_HANDSHAKE))
             .or((has_just_returned || began_on_return).then_some(LONG_PARTITION))
             .or(is_early.then_some(EARLY_REPETITION))
+            .or(is_holding_lost.then_some(HOLDING_LOST))
             .or(is_link_unknown.then_some(NO_LINK))
             .or_else(|| {
                 path.iter()

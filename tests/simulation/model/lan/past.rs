@@ -38,6 +38,8 @@ pub(super) struct Past {
     pub(super) has_assumed_shutdown: bool,
     /// How many datagrams with holdings were lost on the way to each other node since the shutdown began.
     lost_ring_exits: BTreeMap<usize, usize>,
+    /// When such a datagram to each other node was last lost, in a shutdown or not.
+    pub(super) holdings_lost_at: BTreeMap<usize, Instant>,
     pub(super) members_changed_at: Option<Instant>,
     pub(super) joined_at: Option<Instant>,
     /// The nodes that had no speaker when this one joined, until they have been introduced.
@@ -186,6 +188,11 @@ impl State {
 }
 
 impl Lan {
+    /// Counts an exception that a check outside the network has applied.
+    pub(crate) fn count_excuse(&self, exception: Exception) {
+        self.lock().tally.excuse_ip(exception);
+    }
+
     /// The speaker of a node is about to be stopped while the API server fails.
     pub(crate) fn assume_shutdown(&self, node: usize) {
         self.lock().hosts[node].past.has_assumed_shutdown = true;

@@ -411,6 +411,7 @@ impl State {
         if let Some(held) = messages.find(|message| matches!(message, Message::Held(_))) {
             self.log(from, || format!("datagram to {to} is lost: {held:?}"));
             let host = &mut self.hosts[from];
+            host.past.holdings_lost_at.insert(to, now());
             if host.faults.is_shutting_down {
                 host.past.note_lost_ring_exit(to);
             }
