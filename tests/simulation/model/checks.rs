@@ -152,10 +152,12 @@ impl Model {
                 has_unconfigured_controller = true;
                 continue;
             }
-            // The controllers of the older revision have to keep working meanwhile.
-            if self.sources(self.format()).0 == Source::Invalid
+            let (source, _) = self.sources(self.format());
+            if matches!(source, Source::Invalid | Source::Absent)
                 && programs.has_skipped_revision(pod)
             {
+                // While the new controller is unready, those of the older revision have to keep working.
+                has_unconfigured_controller |= pod.is_ready();
                 continue;
             }
             let pools: BTreeSet<String> = pools

@@ -492,7 +492,12 @@ impl Programs {
 
     /// Whether a controller waits for a valid configuration because of [`SKIPPED_REVISION`](super::invariants::SKIPPED_REVISION).
     pub(crate) fn has_skipped_revision(&self, pod: &Pod) -> bool {
-        self.hasty_revision == Some(pod.revision) && pod.is_running() && !pod.is_ready()
+        let metrics = pod
+            .process
+            .as_ref()
+            .and_then(|process| process.metrics.as_ref());
+        self.hasty_revision == Some(pod.revision)
+            && metrics.is_some_and(|metrics| metrics.stats.load().pools.is_empty())
     }
 
     pub(crate) fn has_started_controller_since(&self, time: Instant) -> bool {

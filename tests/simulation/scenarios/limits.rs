@@ -153,7 +153,7 @@ fn owner_loses_its_link_at_the_instant_at_which_a_drain_ends() {
 
 #[test]
 fn second_update_follows_a_broken_one_at_once_while_the_configuration_is_invalid() {
-    let history = History {
+    let mut history = History {
         seed: 303_009_392,
         manifest: Manifest::ConfigMap,
         nodes: 4,
@@ -164,6 +164,10 @@ fn second_update_follows_a_broken_one_at_once_while_the_configuration_is_invalid
             (Event::UpdateControllers, 5),
         ],
     };
+    assert_excused(&history, SKIPPED_REVISION);
+    history
+        .events
+        .push((Event::Delete(Deletion::ConfigMap), 65));
     assert_excused(&history, SKIPPED_REVISION);
 }
 
