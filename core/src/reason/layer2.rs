@@ -128,7 +128,8 @@ pub struct StrictArpOff {
 }
 
 /// # Manual: `strict-arp-off` (reachability)
-/// Cause: kube-proxy runs in IPVS mode without strict ARP, so every node replies to ARP requests for the load balancer IPs
+/// Cause: kube-proxy runs in IPVS mode without strict ARP, so every node replies to ARP requests for the load balancer IPs.
+/// Until FerroLB's speakers run, the commands read kube-proxy's ConfigMap, and only warn
 ///
 /// Fix: set `strictARP: true` in kube-proxy's configuration and restart kube-proxy
 impl Describe for StrictArpOff {

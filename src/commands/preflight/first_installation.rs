@@ -6,10 +6,10 @@ use std::io::{self, Write};
 use ferrolb_core::reason::Severity;
 
 use super::{instructions, nodes, write_verdict};
-use crate::commands::shared::cluster::Finding;
 use crate::commands::shared::cluster::options::ClusterOptions;
 use crate::commands::shared::cluster::other_load_balancers::{possible_competitors, servicelb};
 use crate::commands::shared::cluster::report::Report;
+use crate::commands::shared::cluster::{Finding, strict_arp};
 use crate::kubernetes::Observer;
 
 pub struct FirstInstallation {
@@ -30,6 +30,7 @@ impl FirstInstallation {
         let findings = servicelb(&daemon_sets, Severity::Error)
             .chain(of_nodes)
             .chain(possible_competitors(&daemon_sets))
+            .chain(strict_arp::finding(observer, &daemon_sets).await)
             .collect();
         let kubernetes = observer.version().await?;
         Ok(Self {

@@ -39,6 +39,7 @@ mod problems;
 pub(crate) mod reachability;
 pub(crate) mod report;
 pub(crate) mod stalled;
+pub(crate) mod strict_arp;
 pub mod vip;
 mod webhooks;
 

@@ -109,3 +109,41 @@ fn preflight_recommends_dead_nodes_only_where_it_is_safe() {
         assert_eq!(note.contains("1.30"), !is_advised, "{version}");
     }
 }
+
+#[test]
+fn ipvs_without_strict_arp_is_a_warning_until_our_speakers_can_read_the_sysctls() {
+    let metadata = json!({"namespace": "kube-system", "name": "kube-proxy"});
+    let config_map = |config| json!({"kind": "ConfigMap", "metadata": metadata, "data": {"config.conf": config}});
+    let daemon_set = json!({"kind": "DaemonSet", "metadata": metadata});
+    let warns = |cluster: &Cluster, command| {
+        let output = cluster.run(&[command]);
+        assert_eq!(output.status.code(), Some(0), "{command}");
+        text(&output.stdout).contains("warning[strict-arp-off] ConfigMap kube-system/kube-proxy")
+    };
+
+    let mut cluster = metallb();
+    cluster.add(&config_map("mode: ipvs"));
+    assert!(!warns(&cluster, "preflight"), "kube-proxy does not run");
+    cluster.add(&daemon_set);
+    for (config, is_off) in [
+        ("mode: ipvs\nipvs: {strictARP: true}", false),
+        ("mode: ''\nipvs: {strictARP: false}", false),
+        ("[", false),
+        ("mode: ipvs", true),
+        ("mode: \"ipvs\"\nipvs:\n  strictARP: False", true),
+    ] {
+        cluster.add(&config_map(config));
+        assert_eq!(warns(&cluster, "status"), is_off, "{config}");
+        assert_eq!(warns(&cluster, "preflight"), is_off, "{config}");
+    }
+
+    cluster
+        .objects
+        .retain(|object| object["metadata"]["namespace"] != NAMESPACE);
+    assert!(warns(&cluster, "preflight"), "before a first installation");
+
+    let mut ferrolb = Cluster::new(NAMESPACE);
+    ferrolb.add(&config_map("mode: ipvs"));
+    ferrolb.add(&daemon_set);
+    assert!(!warns(&ferrolb, "status"));
+}

@@ -14,9 +14,10 @@ use ferrolb_core::view::{ObjectKey, ObjectReference, Service};
 use super::legacy::Replay;
 use super::parked::{self, Parked};
 use super::{
-    Assignments, ClusterSnapshot, Components, Finding, ServiceDetails, classes, degraded,
-    installation, ip_changes, is_in_scope, lacks_speaker_daemon_set, nodes, object, older_election,
-    other_load_balancers, permissions, probes, reachability, stalled, webhooks,
+    Assignments, ClusterSnapshot, Component, Components, Finding, ServiceDetails, classes,
+    degraded, installation, ip_changes, is_in_scope, lacks_speaker_daemon_set, nodes, object,
+    older_election, other_load_balancers, permissions, probes, reachability, stalled, strict_arp,
+    webhooks,
 };
 use crate::kubernetes::Observer;
 
@@ -85,6 +86,12 @@ pub(super) async fn collect(
         is_preflight,
     ));
     findings.extend(config_warnings(controller));
+    let has_layer2 = assignments
+        .config()
+        .is_some_and(|config| !config.l2_advertisements.is_empty());
+    if has_layer2 && components.speakers().any(Component::is_metallb) {
+        findings.extend(strict_arp::finding(observer, daemon_sets).await);
+    }
     findings.extend(installation::missing_controller(observer, nodes, components).await);
     findings.extend(installation::unready_speakers(observer, nodes, components).await);
     if !is_preflight && !controller.is_controller_only() && components.speakers().next().is_none() {
