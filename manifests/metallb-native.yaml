@@ -25,7 +25,6 @@ spec:
   scope: Namespaced
   conversion:
     strategy: None
-    webhook: null
   versions:
   - name: v1beta1
     served: true
@@ -187,7 +186,6 @@ spec:
   scope: Namespaced
   conversion:
     strategy: None
-    webhook: null
   versions:
   - name: v1beta1
     served: true
@@ -385,7 +383,6 @@ spec:
   scope: Namespaced
   conversion:
     strategy: None
-    webhook: null
   versions:
   - name: v1beta1
     served: true
@@ -563,7 +560,6 @@ spec:
   scope: Namespaced
   conversion:
     strategy: None
-    webhook: null
   versions:
   - name: v1beta1
     served: true
@@ -842,7 +838,6 @@ spec:
   scope: Namespaced
   conversion:
     strategy: None
-    webhook: null
   versions:
   - name: v1beta1
     served: true
@@ -928,7 +923,6 @@ spec:
   scope: Namespaced
   conversion:
     strategy: None
-    webhook: null
   versions:
   - name: v1beta1
     served: true
@@ -978,7 +972,6 @@ spec:
   scope: Namespaced
   conversion:
     strategy: None
-    webhook: null
   versions:
   - name: v1alpha1
     served: true
