@@ -376,6 +376,10 @@ impl Api {
         self.lock().has_controller_manager = false;
     }
 
+    pub(crate) fn start_new_rate_window(&self) {
+        self.lock().request_rates.start_new_window();
+    }
+
     /// Forgets all changes, so that watches have to list again.
     pub(crate) fn compact(&self) {
         self.lock().changes.clear();

@@ -159,6 +159,7 @@ impl Cluster {
                 });
             }
         };
+        api.start_new_rate_window();
         set(true, false);
         self.wait(seconds).await;
         api.compact();

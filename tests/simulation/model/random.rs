@@ -100,5 +100,16 @@ fn random_events(
         };
         events.extend(event.map(|event| (event, pause)));
     }
+    // After a `SKIPPED_REVISION`, a new controller accepts that ConfigMap, as it does with MetalLB's RBAC.
+    if kind == Kind::AnyAtOnce && events.iter().any(|(event, _)| is_broken_update(event)) {
+        events.retain(|(event, _)| !matches!(event, Event::Renumber));
+    }
     events
+}
+
+fn is_broken_update(event: &Event) -> bool {
+    match event {
+        Event::Replace(.., Some(meanwhile)) => is_broken_update(meanwhile),
+        event => matches!(event, Event::BreakControllerUpdate),
+    }
 }

@@ -121,7 +121,8 @@ fn environment_name(history: &History, conditions: Conditions) -> String {
     }
 }
 
-/// Prints the totals of each environment, beside those of the same histories with `defaults: metallb`.
+/// Prints the totals of each environment, beside those of the same histories with `defaults: metallb`. Before that, it lists the
+/// histories in which FerroLB's clients have more losses or hangs, for [`one`].
 #[test]
 #[ignore = "takes five minutes: run by tests/run simulation"]
 fn totals_beside_those_with_the_defaults_of_metallb() {
@@ -129,7 +130,7 @@ fn totals_beside_those_with_the_defaults_of_metallb() {
     for_each_seed(chosen_seeds(500), |seed| {
         let (mut history, conditions) = History::random(seed, Kind::AnyAtOnce);
         history.keep_settings();
-        for is_control in [false, true] {
+        let [ours, control] = [false, true].map(|is_control| {
             let conditions = Conditions {
                 is_control,
                 ..conditions
@@ -138,10 +139,19 @@ fn totals_beside_those_with_the_defaults_of_metallb() {
             // A history that ends early would have too low totals.
             let (result, _) = history.run_under(conditions, false, &mut tally);
             assert_eq!(result, Ok(()), "{conditions:?}, {history:?}");
-            let mut rows = rows.lock().unwrap();
-            let row = rows.entry(environment_name(&history, conditions));
-            row.or_default()[usize::from(is_control)].add(tally);
+            tally
+        });
+        let environment = environment_name(&history, conditions);
+        if ours.totals.lost > control.totals.lost || ours.totals.hangs > control.totals.hangs {
+            println!(
+                "{environment}, seed {seed}: {} against {}",
+                ours.totals, control.totals
+            );
         }
+        let mut rows = rows.lock().unwrap();
+        let row = rows.entry(environment).or_default();
+        row[0].add(ours);
+        row[1].add(control);
     });
     for (environment, [ours, control]) in rows.into_inner().unwrap() {
         println!("{environment}, {} histories", ours.histories);
@@ -150,7 +160,7 @@ fn totals_beside_those_with_the_defaults_of_metallb() {
     }
 }
 
-/// `KIND=any` selects the history with any faults at once.
+/// `KIND=any` selects the history with any faults at once, and `CONTROL=1` runs it with `defaults: metallb`.
 #[test]
 #[ignore = "to examine one seed"]
 fn one() {
@@ -158,7 +168,11 @@ fn one() {
         Ok("any") => Kind::AnyAtOnce,
         _ => Kind::OneAtATime,
     };
-    let (mut history, conditions) = History::random(variable("SEED", 0), kind);
+    let (mut history, mut conditions) = History::random(variable("SEED", 0), kind);
+    if variable("CONTROL", 0) > 0 {
+        history.keep_settings();
+        conditions.is_control = true;
+    }
     if variable("SHRINK", 0) > 0 {
         history = history.shrink(conditions);
     }

@@ -635,3 +635,9 @@ fn proxy_arp_is_turned_on_just_after_the_samples_of_a_survey() {
     ];
     assert_passes(303_003_721, Manifest::ConfigMap, 3, &events);
 }
+
+#[test]
+fn each_of_two_restarts_of_the_api_server_keeps_the_rate_limit() {
+    let events = [(Event::RestoreEtcd(1), 2), (Event::RestartApi(4), 16)];
+    assert_passes(501_000_861, Manifest::Resources, 3, &events);
+}

@@ -30,6 +30,11 @@ impl RequestRates {
         }
     }
 
+    /// The limit is for one restart of the API server, and another one can follow within the [`WINDOW`].
+    pub(super) fn start_new_window(&mut self) {
+        self.recent.clear();
+    }
+
     pub(super) fn check(&self) -> Result<(), String> {
         let (requests, client) = &self.peak;
         if *requests > LIMIT {

@@ -77,6 +77,7 @@ impl State {
         }
         self.tally.totals.lost += 1;
         if !self.conditions.judges_singly() {
+            self.api.log(|| format!("LOSS {}: {exception:?}", reset()));
             return;
         }
         let experience = self.clients.experience.entry(connection.ip).or_default();

@@ -63,6 +63,10 @@ impl State {
         let stall = progress.stall.get_or_insert_with(Stall::new);
         stall.exception = exception;
         if now() >= stall.since + HANG.time {
+            if !stall.is_hang {
+                self.api
+                    .log(|| format!("HANG {connection:?} at {path:?}: {exception:?}"));
+            }
             stall.count_as_hang(&mut self.tally);
         }
         if !self.conditions.judges_singly() {
