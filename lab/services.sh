@@ -32,7 +32,7 @@ join_without_kubeadm() {
     kubelet_config
     echo "authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}"
     echo "authorization: {mode: AlwaysAllow}"
-    echo "nodeStatusUpdateFrequency: 4s"
+    ((GUESTS == NODES)) || echo "nodeStatusUpdateFrequency: 4s"
     echo "clusterDomain: cluster.local"
     [[ ! ${LAB_DNS:-} ]] || echo "clusterDNS: [$LAN4.1]"
   } >/var/lib/kubelet/config.yaml

@@ -6,8 +6,9 @@
 write_cni_config() { # PLUGIN: a JSON object, in which NODE_NAME stands for the name of the node
   local node
   for node in $(nodes); do
-    echo "{\"cniVersion\": \"0.4.0\", \"name\": \"pods\", \"plugins\": [${1//NODE_NAME/node-$node}]}" |
-      "$LAB/node" run "$node" tee /etc/cni/net.d/10-pods.conflist >/dev/null
+    # A command on a guest has no standard input.
+    echo "{\"cniVersion\": \"0.4.0\", \"name\": \"pods\", \"plugins\": [${1//NODE_NAME/node-$node}]}" >"$RUN/node-$node.conflist"
+    "$LAB/node" run "$node" cp "$RUN/node-$node.conflist" /etc/cni/net.d/10-pods.conflist
   done
 }
 
