@@ -1,11 +1,18 @@
 //! How faults end, and what must hold afterwards.
 
+use std::time::Duration;
+
 use super::api::Faults;
 use super::checks::Source;
 use super::cluster::{Cluster, RECOVERY};
+use super::event::Event;
 use super::invariants::{RECOVERY_FROM_ANY_FAULTS, RESET_WITHOUT_SPEAKER, SLOW_FAILOVER};
 use super::lan::SPANNING_TREE;
 use super::objects::{create_service, write};
+
+/// As in `kubernetes::retry`: how long a component can take to repeat a rejected watch. If its resource version has expired by then, it
+/// waits as long again before it lists, as client-go does. Until then, it misses the next event.
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 impl Cluster {
     /// Ends the faults that an event leaves behind. Returns whether a link has returned.
@@ -21,12 +28,16 @@ impl Cluster {
     }
 
     /// Ends the last event, and waits until its effects are over. Drains, devices, stuck pods and the configuration stay as they are.
-    pub(super) async fn settle(&mut self) -> Result<(), String> {
+    pub(super) async fn settle(&mut self, event: &Event) -> Result<(), String> {
         if self.end_faults() {
             self.wait(SPANNING_TREE.as_secs()).await;
         }
         // An exception outlasts its cause by this time, and must not cover the next event.
-        self.wait(SLOW_FAILOVER.time.as_secs() + 1).await;
+        let mut aftermath = SLOW_FAILOVER.time;
+        if event.rejects_requests() {
+            aftermath = aftermath.max(2 * MAX_BACKOFF);
+        }
+        self.wait(aftermath.as_secs() + 1).await;
         for _ in 0..RECOVERY {
             let has_stall = self.programs.lan.has_stalled_connection();
             if !has_stall && self.model.check(&self.programs).is_ok() {

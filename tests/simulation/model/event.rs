@@ -218,6 +218,14 @@ impl Event {
         }
     }
 
+    /// Whether the API server replies with errors, to which components react with a growing backoff.
+    pub(crate) fn rejects_requests(&self) -> bool {
+        matches!(
+            self,
+            Self::FailRequests(..) | Self::Refuse(..) | Self::ThrottleLists(..)
+        )
+    }
+
     /// Whether each IP stays announced throughout, in every environment.
     pub(crate) fn is_routine(&self) -> bool {
         matches!(

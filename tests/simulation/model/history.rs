@@ -102,7 +102,7 @@ impl History {
             cluster.play(event).await;
             cluster.wait(*pause).await;
             if kind == Kind::OneAtATime {
-                cluster.settle().await?;
+                cluster.settle(event).await?;
                 let limit = self.longest_gap(cluster.conditions, event, index == 0);
                 let mut gaps = lan.take_gaps();
                 gaps.retain(|ip, gap| {

@@ -641,3 +641,44 @@ fn each_of_two_restarts_of_the_api_server_keeps_the_rate_limit() {
     let events = [(Event::RestoreEtcd(1), 2), (Event::RestartApi(4), 16)];
     assert_passes(501_000_861, Manifest::Resources, 3, &events);
 }
+
+#[test]
+fn cordon_moves_ips_when_the_backoff_of_a_rejected_watch_is_over() {
+    let history = History {
+        seed: 512_000_858,
+        manifest: Manifest::Resources,
+        nodes: 2,
+        first: Format::Resources,
+        events: vec![
+            (Event::Interrupt(1), 0),
+            (Event::FailRequests(("GET", "/nodes"), 22), 0),
+            (Event::SetCordoned(3, true), 0),
+        ],
+    };
+    let conditions = Conditions {
+        kind: Kind::OneAtATime,
+        ..Conditions::default()
+    };
+    assert!(!history.fails_under(conditions));
+}
+
+#[test]
+fn ip_is_left_to_its_device_again_when_it_returns_to_the_speaker_that_has_probed_it() {
+    let device = Event::Device {
+        ip: [10, 1, 0, 15].into(),
+        is_requested: true,
+        seconds: None,
+    };
+    let history = History {
+        seed: 512_001_017,
+        manifest: Manifest::Metallb,
+        nodes: 2,
+        first: Format::ConfigMap,
+        events: vec![(device, 0), (Event::Drain(0, 5), 0)],
+    };
+    let conditions = Conditions {
+        kind: Kind::OneAtATime,
+        ..Conditions::default()
+    };
+    assert!(!history.fails_under(conditions));
+}

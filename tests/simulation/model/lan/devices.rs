@@ -120,6 +120,18 @@ impl State {
         }
     }
 
+    /// Clients know a node for the IP of a device only because of an exception. When that IP returns to a speaker that knows of the
+    /// device, no node announces it any longer.
+    pub(super) fn why_left_to_device(&self, ip: IpAddr) -> Option<Exception> {
+        let cause = if self.is_manifest_of_metallb {
+            UNSHARED_CONFLICT
+        } else {
+            PROBE_UNANSWERED
+        };
+        let is_left = self.probes.conflicts.contains_key(&ip) && self.owners(ip).is_empty();
+        is_left.then_some(cause)
+    }
+
     fn why_taken(&self, node: usize, conflict: &Conflict) -> Option<Exception> {
         let speaker = (node, self.hosts[node].life);
         if conflict.unanswered.contains(&speaker) {

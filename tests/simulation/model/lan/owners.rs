@@ -168,6 +168,8 @@ impl State {
             Some(SILENT_UPLINK)
         } else if !successors.iter().any(|other| self.can_announce(*other)) {
             Some(NO_CANDIDATE)
+        } else if let Some(exception) = self.why_left_to_device(ip) {
+            Some(exception)
         } else {
             // A failover needs no API server, but a speaker has to learn of a new pod.
             let is_local = self.pods.serving.contains_key(&ip);
