@@ -6,11 +6,15 @@ stacks() {
     skip "stacks" "need root, network namespaces and arping"
     return
   fi
-  prepare_lab || return
   ((${#chosen_stacks[@]})) || chosen_stacks=(kubeadm ipvs)
+  local name labs=()
+  for name in "${chosen_stacks[@]}"; do
+    # Its two guests need both cores.
+    if [[ $name == calico-ipvs ]]; then calico_ipvs; else labs+=("on_stack $name"); fi
+    [[ $name != systemd ]] || labs+=(real_hosts)
+  done
+  ((${#labs[@]})) && prepare_lab || return
   # The tests wait most of the time.
-  local labs=("${chosen_stacks[@]/#/on_stack }")
-  [[ " ${chosen_stacks[*]} " != *" systemd "* ]] || labs+=(real_hosts)
   together "${labs[@]}"
   [[ " ${chosen_stacks[*]} " != *" basic "* ]] || STACK=basic in_lab 2 two_nodes
 }
@@ -34,16 +38,32 @@ real_hosts() {
 }
 with_real_hosts() { test_with_root "systemd: reboots, firewalls and restarts" e2e --test-threads=1 --nocapture compare::systemd::; }
 
+# The cluster that many users of MetalLB 0.12 have.
+calico_ipvs() {
+  local -x KUBERNETES=${KUBERNETES:-1.22.4} PATH=$PATH
+  prepare_lab && step "QEMU and Debian's kernel" lab/guest build || return
+  STACK=calico-ipvs in_lab "" with_calico_ipvs
+}
+with_calico_ipvs() {
+  acceptance
+  if [[ ${METALLB:-} ]]; then
+    test_with_root "$STACK: replacement of MetalLB" e2e --nocapture acceptance::replacement::
+  else
+    skip "$STACK: replacement of MetalLB" "METALLB does not name a folder with MetalLB's programs and manifests"
+  fi
+  test_with_root "$STACK: handover beside the control" e2e --test-threads=1 --nocapture compare::calico_ipvs::
+}
+
 acceptance() {
-  local without=(--skip guide::)
-  [[ $STACK == ipvs ]] || without+=(--skip without_strict_arp)
+  local without=(--skip guide:: --skip replacement::)
+  [[ $STACK == *ipvs ]] || without+=(--skip without_strict_arp)
   [[ $STACK == kubeadm ]] || without+=(--skip acceptance::vip::)
   [[ ! ${QUICK:-} ]] || without+=(--skip handover::slow)
   case $STACK in
   # Netfilter does not see the packets of Services.
   cilium) without+=(--skip handover::) ;;
   # An emulated node has no fast detection, and its speaker takes minutes to restart.
-  ipvs) without+=(--skip=handover::{slow,drain_counts,connections_survive_{an_update,short,until}}) ;;
+  *ipvs) without+=(--skip=handover::{slow,drain_counts,connections_survive_{an_update,short,until}}) ;;
   esac
   # Each test takes an emulated node minutes. Those in which IPVS matters least are left to the nightly run.
   [[ $STACK != ipvs || ! ${QUICK:-} ]] || without+=(--skip={node_failure::,restarts::,healthy_cluster})

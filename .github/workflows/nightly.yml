@@ -28,6 +28,7 @@ jobs:
           "tests/run stacks flannel",
           "tests/run stacks systemd",
           "tests/run guide",
+          "tests/run recipes",
           "tests/run compare",
           "tests/run stacks basic",
           "tests/run stacks cilium",

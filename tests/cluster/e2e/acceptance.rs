@@ -4,15 +4,17 @@
 
 pub(crate) mod connections;
 pub(crate) mod echo;
-mod guide;
+pub(crate) mod guide;
 pub(crate) mod handover;
 mod ip_conflicts;
 mod long_lived;
 mod moves;
 mod node_failure;
-mod restarts;
+mod replacement;
+pub(crate) mod restarts;
 mod vip;
 
+use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -25,6 +27,7 @@ use super::{
     repair_nodes, service, stack, wait_for, wait_for_rollout, wait_for_rollout_of,
 };
 use crate::lab::FERROLB;
+use crate::manual::{Section, run_commands};
 
 /// Panics if one case of a test has failed.
 #[track_caller]
@@ -81,7 +84,7 @@ pub(crate) fn election_order(ip: &str) -> Vec<usize> {
     nodes
 }
 
-fn ips_announced_by(node: usize) -> impl Iterator<Item = String> {
+pub(crate) fn ips_announced_by(node: usize) -> impl Iterator<Item = String> {
     (140..192)
         .map(|host| format!("172.30.0.{host}"))
         .filter(move |ip| lowest_hash(ip) == node)
@@ -108,6 +111,17 @@ fn configure(settings: &str) {
     apply(&config);
 }
 
+/// A pod takes Calico's plugin half a minute on an emulated node, and a rollout would start several in vain.
+fn stop_pods_that_would_change(manifest: &str) {
+    let changes = lab::try_run("kubectl", &["diff", "-f", manifest]).err();
+    if changes.is_some_and(|changes| changes.contains("DaemonSet")) {
+        let ours = "--namespace=metallb-system";
+        kubectl(&["scale", ours, "deployment/controller", "--replicas=0"]);
+        kubectl(&["delete", ours, "daemonset/speaker"]);
+        kubectl(&["delete", ours, "pods", "--all", "--ignore-not-found"]);
+    }
+}
+
 /// Installs what a new user of this version of Kubernetes would install.
 pub(crate) fn install() {
     let manifests: &[&str] = match stack::minor_version() {
@@ -122,17 +136,22 @@ pub(crate) fn install() {
     };
     let before = generation();
     // In a rollout, the scheduler would put a controller on an emulated node, where it takes as much CPU time as kube-proxy.
-    for guest in stack::guests() {
+    let spared = stack::guests().filter(|_| !stack::has_only_guests());
+    for guest in spared.clone() {
         kubectl(&["cordon", &format!("node-{guest}")]);
     }
     for manifest in manifests {
-        apply_file(&format!("manifests/{manifest}"));
+        let path = format!("manifests/{manifest}");
+        if stack::has_only_guests() && before.is_ok() {
+            stop_pods_that_would_change(&path);
+        }
+        apply_file(&path);
     }
-    if before.is_ok() && before != generation() {
+    if before.is_ok() && before != generation() && !stack::has_only_guests() {
         // All at once is faster than a rolling update, and the new controllers find their new RBAC.
         kubectl(&["delete", "pods", "--all", "-n", "metallb-system"]);
     }
-    for guest in stack::guests() {
+    for guest in spared {
         wait_for_rollout_of("deployment/controller");
         kubectl(&["uncordon", &format!("node-{guest}")]);
     }
@@ -142,7 +161,7 @@ pub(crate) fn install() {
 ///
 /// There is an nginx pod on each node, behind the tutorial's Service and two more. This function changes nothing that is already right,
 /// because a pod or a sync of kube-proxy takes a guest many seconds.
-fn prepare() -> String {
+pub(crate) fn prepare() -> String {
     repair_nodes();
     // A failed test may have left these.
     kubectl(&["annotate", "nodes", "--all", "ferrolb.io/drain-"]);
@@ -179,7 +198,7 @@ fn ferrolb(args: &[&str]) {
 }
 
 /// Waits until so many requests in a row succeed that every endpoint has most likely had one.
-fn wait_until_served(ip: &str) {
+pub(crate) fn wait_until_served(ip: &str) {
     wait_for(
         "the client is served by all pods",
         proxy_timeout(LATER),
@@ -194,8 +213,13 @@ fn a_metallb_tutorial_serves_its_page() {
     kubectl(&["delete", "services", "-l", "!component"]);
     kubectl(&["delete", "--ignore-not-found", "namespace/metallb-system"]);
 
-    apply_file("manifests/namespace.yaml");
-    let manifest = std::fs::read_to_string(lab::root().join("manifests/metallb.yaml")).unwrap();
+    // In the lab, FerroLB's images also have the names in MetalLB's own manifest.
+    let folder = std::env::var_os("METALLB")
+        .map(PathBuf::from)
+        .filter(|folder| folder.join("metallb.yaml").exists())
+        .unwrap_or_else(|| lab::root().join("manifests"));
+    apply_file(folder.join("namespace.yaml").to_str().unwrap());
+    let manifest = std::fs::read_to_string(folder.join("metallb.yaml")).unwrap();
     if let Err(output) = lab::try_apply(&manifest) {
         // Kubernetes 1.25 removed this kind. kubectl applies all other objects.
         let kinds = manifest.lines().filter(|line| line.starts_with("kind: "));
@@ -214,6 +238,7 @@ fn a_metallb_tutorial_serves_its_page() {
     assert!(page.starts_with("nginx-"), "{page}");
     assert_eq!(lab::ingress("default", "nginx"), [ADDRESS]);
     wait_for_rollout();
+    wait_for("exactly one node replies to ARP", LATER, || owner(ADDRESS));
     if let Some(guest) = stack::guests().last() {
         assert_served_through_ipvs(guest);
     }
@@ -277,12 +302,30 @@ spec: {{type: LoadBalancer, loadBalancerIP: {ip}, externalTrafficPolicy: {policy
             let exec = [&["exec", pod.as_str().unwrap(), "--"], &request[..]].concat();
             let case =
                 |caller| format!("policy {policy}, from a {caller} {place} a local endpoint");
-            judge(&case("node"), eventually_serves(|| on_node(node, &request)));
+            let from_node = || on_node(node, &request);
             let from_pod = || lab::try_run("kubectl", &exec);
-            judge(&case("pod"), eventually_serves(from_pod));
+            if policy == "Local" && node == without_endpoint && has_old_ipvs() {
+                judge(&(case("node") + ": refused"), is_refused(from_node()));
+                judge(&(case("pod") + ": refused"), is_refused(from_pod()));
+            } else {
+                judge(&case("node"), eventually_serves(from_node));
+                judge(&case("pod"), eventually_serves(from_pod));
+            }
         }
     }
     kubectl(&["delete", "pods,services", "-l", "app=single"]);
+}
+
+/// Such a kube-proxy refuses the connection before it leaves the caller's node, as `docs/troubleshooting.md` says.
+fn has_old_ipvs() -> bool {
+    stack::setting("PROXY") == "ipvs" && stack::minor_version() <= 22
+}
+
+fn is_refused(result: Result<String, String>) -> Result<(), String> {
+    match result {
+        Err(output) if output.contains("Connection refused") => Ok(()),
+        Ok(output) | Err(output) => Err(output),
+    }
 }
 
 /// The tutorial's pod on a node.
@@ -364,11 +407,24 @@ fn healthy_cluster_has_no_warning_for_two_minutes() {
 fn set_strict_arp(is_on: bool) {
     // kube-proxy sets these when it starts with strict ARP, and never resets them.
     let reset = "sysctl -qw net.ipv4.conf.all.arp_ignore=0 net.ipv4.conf.all.arp_announce=0";
-    let script =
-        format!("{reset} && echo {is_on} >/etc/strict-arp && systemctl restart kube-proxy");
+    let is_process = stack::setting("PROXY_AS") == "process";
+    let mut script = reset.to_owned();
+    if is_process {
+        script += &format!(" && echo {is_on} >/etc/strict-arp && systemctl restart kube-proxy");
+    }
     for node in stack::guests() {
         on_node(node, &["sh", "-c", &script]).unwrap();
     }
+    if is_process {
+        return;
+    }
+    let commands = Section::of("docs/install.md", "kube-proxy in IPVS mode").commands("strictARP");
+    let commands = commands.replace(
+        "false/strictARP: true",
+        &format!("{}/strictARP: {is_on}", !is_on),
+    );
+    let wait = "kubectl rollout status -n kube-system daemonset/kube-proxy";
+    run_commands(&lab::root(), &format!("{commands}{wait}"));
 }
 
 #[test]
@@ -387,6 +443,8 @@ fn without_strict_arp_ipvs_serves_and_status_names_the_cause() {
         let is_named = problems.iter().any(|text| text.contains("strict-arp-off"));
         is_named.then_some(problems)
     });
+    let preflight = lab::try_run(FERROLB, &["preflight"]).unwrap_err();
+    assert!(preflight.contains("error[strict-arp-off]"), "{preflight}");
     set_strict_arp(true);
     wait_for("one node replies to ARP", LATER, || owner(&other_ip));
     problems.retain(|text| !text.contains("strict-arp-off"));

@@ -4,6 +4,7 @@
 //! `tests/run compare` runs these tests. In layer 2 mode both products run at the same time, so that the event and the machine's load hit
 //! both alike.
 
+mod calico_ipvs;
 pub(crate) mod clients;
 mod events;
 mod exceptions;

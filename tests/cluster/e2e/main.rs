@@ -20,6 +20,7 @@ mod kernel;
 mod lab;
 #[path = "../../support/latency.rs"]
 mod latency;
+mod manual;
 mod metallb;
 #[expect(dead_code, reason = "shared with other tests")]
 #[path = "../../support/namespace.rs"]
@@ -29,6 +30,7 @@ mod old_chart;
 mod outages;
 mod ownership;
 mod problems;
+mod recipes;
 mod routers;
 mod stack;
 mod update;
@@ -120,6 +122,10 @@ fn delete_services() {
     // With one request, because kubectl sends five a second.
     let services = "/api/v1/namespaces/default/services?labelSelector=%21component";
     wait_for("the Services are deleted", LATER, || {
+        // Older API servers cannot delete a collection of Services.
+        if stack::minor_version() < 23 {
+            return lab::try_run("kubectl", &["delete", "services", "-l", "!component"]).ok();
+        }
         // The API server may need longer than a request may take.
         lab::try_run("kubectl", &["delete", "--raw", services]).ok()
     });

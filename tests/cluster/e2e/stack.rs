@@ -23,6 +23,15 @@ pub(crate) fn guests() -> RangeInclusive<usize> {
     last + 1 - setting("GUESTS").parse::<usize>().unwrap()..=last
 }
 
+pub(crate) fn has_only_guests() -> bool {
+    guests() == nodes()
+}
+
+/// By how much clients reduce their load. If all nodes are emulated, the usual one keeps a node from renewing its Lease.
+pub(crate) fn slowdown() -> u32 {
+    if has_only_guests() { 15 } else { 1 }
+}
+
 /// The number of control plane nodes. With 0, the control plane runs outside the nodes, and kubeadm is not used.
 pub(crate) fn control_plane_nodes() -> usize {
     setting("CONTROL_PLANE").parse().unwrap()

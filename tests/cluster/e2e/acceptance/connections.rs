@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::failover::{connect, repeat};
 use crate::namespace::Namespace;
+use crate::stack;
 
 /// Long enough for a busy node, and for TCP to repeat a lost SYN twice.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,7 +52,7 @@ pub(crate) fn beside<T: Send>(
     })
 }
 
-/// Opens five connections a second during an action. More than `tolerated` failures are an error.
+/// Opens five connections a second, or one on emulated nodes, during an action. More than `tolerated` failures are an error.
 pub(super) fn new_connections_work(
     ip: &str,
     tolerated: usize,
@@ -61,7 +62,7 @@ pub(super) fn new_connections_work(
         repeat(
             "labclient",
             Instant::now(),
-            Duration::from_millis(200),
+            Duration::from_millis(200) * stack::slowdown().min(5),
             |_| is_over.load(Ordering::Relaxed),
             || Request::start(ip).and_then(Request::finish).is_ok(),
         )
@@ -77,7 +78,7 @@ pub(super) fn new_connections_work(
 }
 
 /// Keeps 20 connections busy during an action, and then expects a response on each.
-pub(super) fn open_connections_survive(ip: &str, action: impl FnOnce()) -> Result<(), String> {
+pub(crate) fn open_connections_survive(ip: &str, action: impl FnOnce()) -> Result<(), String> {
     const COUNT: usize = 20;
 
     // The lab deletes the namespace.

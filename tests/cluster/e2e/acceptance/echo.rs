@@ -46,7 +46,7 @@ spec: {{type: LoadBalancer, loadBalancerIP: '{ip}', ipFamilies: [{family}], exte
 ///
 /// A reply to the client does not show that. An emulated node announces the IP long before its kube-proxy has synced, and meanwhile
 /// routes the packets to the node in its neighbour cache, which announced the IP in an earlier test.
-fn wait_for_ipvs(node: usize, ip: &str) {
+pub(crate) fn wait_for_ipvs(node: usize, ip: &str) {
     let service = SocketAddr::new(ip.parse().unwrap(), PORT).to_string();
     let list = ["ipvsadm", "--list", "--numeric", "--tcp-service", &service];
     wait_for("IPVS has the echo servers", proxy_timeout(LATER), || {

@@ -5,12 +5,11 @@
 
 #![expect(clippy::print_stdout, reason = "the commands' output is of interest")]
 
-mod applications;
+pub(crate) mod applications;
 mod metallb;
 mod page;
 
 use std::path::Path;
-use std::process::Command;
 
 use tempfile::TempDir;
 
@@ -19,6 +18,7 @@ use self::page::{Method, commands_of, promises_of};
 use super::long_lived::Load;
 use super::{echo, ips_announced_by, long_lived};
 use crate::lab::FERROLB;
+use crate::manual::run_commands;
 use crate::routers::{NODES, Router};
 use crate::{
     LATER, addresses, apply, ingress, kubectl, lab, lab_command, service, stack, wait_for,
@@ -79,16 +79,7 @@ impl Journey {
     }
 
     fn run(&self, commands: &str) {
-        let programs = Path::new(FERROLB).parent().unwrap();
-        let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
-        let status = Command::new("timeout")
-            .args(["600", "bash", "-ec", commands])
-            .current_dir(self.folder.path())
-            .env("PATH", path)
-            .env("KUBECONFIG", lab::kubeconfig())
-            .status()
-            .unwrap();
-        assert!(status.success(), "{status}: {commands}");
+        run_commands(self.folder.path(), commands);
     }
 
     fn assert_served(&self) {

@@ -1,13 +1,11 @@
 //! IPs that nodes have outside of Kubernetes. With IPVS, a status write alone would take them away from all other nodes.
 
-use std::process::{Child, Command, Stdio};
-
 use super::{on_node, prepare, worker};
 use crate::ip_conflicts::{
     patch_records, requesting, wait_for_event, wait_for_ip, wait_for_prober,
 };
 use crate::lab::FERROLB;
-use crate::{LATER, apply, arp, ingress, kubectl, lab, stack, wait_for};
+use crate::{LATER, apply, arp, ingress, kubectl, stack, wait_for};
 
 const KEEPALIVED: &str = "172.30.0.193";
 const FREE: &str = "172.30.0.194";
@@ -16,52 +14,24 @@ const FREE: &str = "172.30.0.194";
 const VIP: &str = "172.30.0.10";
 
 /// `ferrolb vip` on node 1, in front of the lab's API server.
-struct Vip {
-    processes: [Child; 2],
-    _folder: tempfile::TempDir,
-}
+struct Vip;
 
 impl Vip {
     fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let key = folder.path().join("vip.key");
-        std::fs::write(&key, "secret").unwrap();
-        let vip = [
-            FERROLB,
-            "vip",
-            "run",
-            "--address",
-            VIP,
-            "--key-file",
-            key.to_str().unwrap(),
-        ];
-        let api_server = [
-            "socat",
-            "TCP-LISTEN:6443,fork,reuseaddr",
-            "TCP:172.30.0.1:6443",
-        ];
-        let processes = [&api_server[..], &vip].map(|command| {
-            Command::new(lab::root().join("lab/sh"))
-                .arg("1")
-                .args(command)
-                .stdin(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .unwrap()
-        });
-        Self {
-            processes,
-            _folder: folder,
-        }
+        let script = format!(
+            "exec </dev/null >/dev/null 2>&1
+echo secret >/run/vip.key
+socat TCP-LISTEN:6443,fork,reuseaddr TCP:172.30.0.1:6443 & echo $! >/run/vip.pids
+{FERROLB} vip run --address {VIP} --key-file /run/vip.key & echo $! >>/run/vip.pids"
+        );
+        on_node(1, &["sh", "-ec", &script]).unwrap();
+        Self
     }
 }
 
 impl Drop for Vip {
     fn drop(&mut self) {
-        for process in &mut self.processes {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
+        let _ = on_node(1, &["sh", "-c", "kill -KILL $(cat /run/vip.pids)"]);
     }
 }
 

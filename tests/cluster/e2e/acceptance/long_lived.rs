@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::connections::beside;
 use super::proxy_timeout;
 use crate::namespace::Namespace;
-use crate::{LATER, wait_for};
+use crate::{LATER, stack, wait_for};
 
 pub(super) const PORT: u16 = 7;
 
@@ -107,6 +107,7 @@ impl Client {
         };
         stream.set_read_timeout(Some(proxy_timeout(HANG))).unwrap();
         let port = stream.local_addr().unwrap().port();
+        let echo_interval = ECHO_INTERVAL * stack::slowdown();
         let mut round = 0_u8;
         let mut echo = || {
             round = round.wrapping_add(1);
@@ -125,7 +126,7 @@ impl Client {
             // The last echo follows the end of the action.
             let is_last = is_over.load(Ordering::Relaxed);
             match echo() {
-                Ok(()) if !is_last => thread::sleep(ECHO_INTERVAL),
+                Ok(()) if !is_last => thread::sleep(echo_interval),
                 result => break result.err(),
             }
         };
@@ -260,9 +261,8 @@ fn run(namespace: &Namespace, load: Load, ips: &[&str], action: impl FnOnce(&Cli
                         16
                     };
                     threads.push(scope.spawn(move || client.keep_open(address, size, is_over)));
-                    thread::sleep(
-                        FIRST_INTERVAL * u32::try_from(1 + client.opened() / 40).unwrap(),
-                    );
+                    let weight = u32::try_from(client.opened()).unwrap() * stack::slowdown();
+                    thread::sleep(FIRST_INTERVAL * (1 + weight / 40));
                 }
                 threads
                     .into_iter()

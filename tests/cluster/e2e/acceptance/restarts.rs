@@ -20,8 +20,8 @@ fn replace_pods(node: usize, label: &str) {
     });
 }
 
-fn restart_kube_proxy(node: usize) {
-    if stack::control_plane_nodes() > 0 {
+pub(crate) fn restart_kube_proxy(node: usize) {
+    if stack::setting("PROXY_AS") == "daemonset" {
         replace_pods(node, "k8s-app=kube-proxy");
     } else {
         on_node(node, &["systemctl", "restart", "kube-proxy"]).unwrap();
@@ -37,11 +37,16 @@ fn restart_kube_proxy(node: usize) {
 }
 
 /// The agent is away for a minute.
-fn restart_cni_agent(node: usize) {
+pub(crate) fn restart_cni_agent(node: usize) {
     on_node(node, &["touch", "/run/cni-on-hold"]).unwrap();
     replace_pods(node, "role=cni");
     thread::sleep(Duration::from_secs(60));
     on_node(node, &["rm", "/run/cni-on-hold"]).unwrap();
+    if stack::setting("CNI") == "calico" {
+        wait_for("Felix has written its rules", LATER, || {
+            on_node(node, &["curl", "-sf", "http://127.0.0.1:9099/readiness"]).ok()
+        });
+    }
     // The pods have no readiness probe, and an agent needs some seconds to rewrite its rules.
     thread::sleep(Duration::from_secs(15));
 }

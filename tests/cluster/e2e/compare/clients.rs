@@ -27,7 +27,7 @@ use crate::acceptance::connections::beside;
 use crate::namespace::Namespace;
 use crate::{LATER, wait_for};
 
-/// The interval between requests, between attempts to connect, and between the [`Kind::ARRIVALS`].
+/// The interval between requests, between attempts to connect, and between the [`Crowd::arrivals`].
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// A faster writer would often be reset in the moment between the exit of a server and the removal of its pod's interface.
@@ -69,25 +69,38 @@ pub(crate) enum Kind {
     Udp,
 }
 
-impl Kind {
-    /// How many clients connect before the event. Chance decides which writers hang, so their counts need a larger sample.
-    const LONG_LIVED: [(Self, usize); 7] = [
-        (Self::Requester, 10),
-        (Self::Reader, 10),
-        (Self::Download, 10),
-        (Self::Subscriber, 10),
-        (Self::Writer, 50),
-        (Self::Idle, 10),
-        (Self::Udp, 10),
-    ];
-
+/// The clients of each IP.
+#[derive(Clone, Copy)]
+pub(super) struct Crowd {
+    /// How many clients connect before the event.
+    pub(super) long_lived: &'static [(Kind, usize)],
     /// How many new clients arrive in each [`INTERVAL`].
-    const ARRIVALS: [(Self, usize); 4] = [
-        (Self::Short, 1),
-        (Self::ShortReusedPort, 5),
-        (Self::Session, 1),
-        (Self::SessionReusedPort, 1),
-    ];
+    pub(super) arrivals: &'static [(Kind, usize)],
+}
+
+/// Chance decides which writers hang, so their counts need a larger sample.
+const FULL_CROWD: Crowd = Crowd {
+    long_lived: &[
+        (Kind::Requester, 10),
+        (Kind::Reader, 10),
+        (Kind::Download, 10),
+        (Kind::Subscriber, 10),
+        (Kind::Writer, 50),
+        (Kind::Idle, 10),
+        (Kind::Udp, 10),
+    ],
+    arrivals: &[
+        (Kind::Short, 1),
+        (Kind::ShortReusedPort, 5),
+        (Kind::Session, 1),
+        (Kind::SessionReusedPort, 1),
+    ],
+};
+
+impl Kind {
+    fn is_long_lived(self) -> bool {
+        FULL_CROWD.long_lived.iter().any(|(kind, _)| *kind == self)
+    }
 
     pub(super) fn is_short(self) -> bool {
         matches!(self, Self::Short | Self::ShortReusedPort)
@@ -378,7 +391,7 @@ impl Client {
             return;
         }
         self.target.end_outage();
-        if Kind::LONG_LIVED.iter().any(|(kind, _)| *kind == self.kind) {
+        if self.kind.is_long_lived() {
             self.run.unconnected.update(|count| count - 1);
         }
     }
@@ -423,6 +436,7 @@ async fn acknowledgement(stream: &TcpStream) -> io::Result<()> {
 }
 
 async fn run_all<const N: usize>(
+    crowd: Crowd,
     ips: [&str; N],
     is_warm: &AtomicBool,
     is_over: &AtomicBool,
@@ -445,19 +459,20 @@ async fn run_all<const N: usize>(
             clients.spawn_local(Client::run(run.clone(), target.clone(), kind, recovery));
         }
     };
-    for (kind, count) in Kind::LONG_LIVED {
+    for &(kind, count) in crowd.long_lived {
         run.unconnected
             .update(|unconnected| unconnected + count * N);
         start(kind, count);
     }
+    let reuses_ports = crowd.arrivals.iter().any(|(kind, _)| kind.reuses_port());
     while !is_over.load(Ordering::Relaxed) {
-        for (kind, count) in Kind::ARRIVALS {
+        for &(kind, count) in crowd.arrivals {
             start(kind, count);
         }
         // The event may begin when the long-lived clients are connected, and each reused port has a conntrack entry.
         let has_used_ports = targets
             .iter()
-            .all(|target| target.reused_ports.get() > REUSED_PORTS);
+            .all(|target| !reuses_ports || target.reused_ports.get() > REUSED_PORTS);
         is_warm.store(
             has_used_ports && run.unconnected.get() == 0,
             Ordering::Relaxed,
@@ -495,6 +510,14 @@ pub(crate) fn during(ip: &str, event: impl FnOnce()) -> Outcome {
 
 /// Like [`during`], with the same clients for each IP.
 pub(super) fn side_by_side<const N: usize>(ips: [&str; N], event: impl FnOnce()) -> [Outcome; N] {
+    of_crowd(FULL_CROWD, ips, event)
+}
+
+pub(super) fn of_crowd<const N: usize>(
+    crowd: Crowd,
+    ips: [&str; N],
+    event: impl FnOnce(),
+) -> [Outcome; N] {
     let is_warm = AtomicBool::new(false);
     let event = || {
         wait_for("all clients are connected", LATER, || {
@@ -508,7 +531,7 @@ pub(super) fn side_by_side<const N: usize>(ips: [&str; N], event: impl FnOnce())
                 .enable_all()
                 .build()
                 .unwrap();
-            LocalSet::new().block_on(&runtime, run_all(ips, &is_warm, is_over))
+            LocalSet::new().block_on(&runtime, run_all(crowd, ips, &is_warm, is_over))
         })
     })
 }

@@ -36,6 +36,11 @@ spec:
     metadata:
       labels: {app: control, component: speaker}
     spec:
+      # With this label, a test stops only the control's speaker on a node.
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms: [{matchExpressions: [{key: compare/no-control, operator: DoesNotExist}]}]
       hostNetwork: true
       serviceAccountName: speaker
       terminationGracePeriodSeconds: 2

@@ -9,10 +9,13 @@ use serde_json::json;
 
 use super::{nodes, workload};
 use crate::metallb::load_programs;
-use crate::{acceptance, apply, delete_services, kubectl, repair_nodes, stack};
+use crate::{acceptance, apply, delete_services, get, kubectl, repair_nodes, stack};
 
 /// `defaults: metallb` alone leaves conflict detection on.
 const CONTROL_SETTINGS: &str = "{defaults: metallb, assignment: {conflict-detection: false}}";
+
+/// FerroLB's controller ignores a Service with a class.
+pub(super) const CONTROL_CLASS: &str = "example.com/control";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Product {
@@ -57,16 +60,8 @@ impl Product {
         if self == Self::FerroLb {
             return workload::apply_service("compare", None, ip, policy);
         }
-        // FerroLB's controller ignores a Service with a class.
-        workload::apply_service("control", Some("example.com/control"), ip, policy);
-        let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": ip}]}}}).to_string();
-        kubectl(&[
-            "patch",
-            "service/control",
-            "--subresource=status",
-            "-p",
-            &status,
-        ]);
+        workload::apply_service("control", Some(CONTROL_CLASS), ip, policy);
+        assign_ip("control", ip);
     }
 
     /// Starts a rolling update.
@@ -81,12 +76,34 @@ impl Product {
     }
 }
 
+/// Does the work of the control's controller. kubectl has `--subresource` only from 1.24 on.
+pub(super) fn assign_ip(name: &str, ip: &str) {
+    let mut service = get(&["service", name]);
+    service["status"] = json!({"loadBalancer": {"ingress": [{"ip": ip}]}});
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, service.to_string()).unwrap();
+    let path = format!("/api/v1/namespaces/default/services/{name}/status");
+    kubectl(&[
+        "replace",
+        "--raw",
+        &path,
+        "-f",
+        file.path().to_str().unwrap(),
+    ]);
+}
+
 fn metallb_folder() -> Option<String> {
     std::env::var("METALLB").ok()
 }
 
-/// Installs both products with these pools and peers, and the servers. The speakers are new, because they remember a node that has flapped.
+/// Installs both products with these pools and peers, and the servers.
 pub(super) fn install(configs: [String; 2], settings: &str) {
+    install_speakers(configs, settings);
+    workload::run_servers_on(workload::POD_NODE);
+}
+
+/// The speakers are new, because they remember a node that has flapped.
+pub(super) fn install_speakers(configs: [String; 2], settings: &str) {
     static CONTROL_INSTALLED: Once = Once::new();
 
     repair_nodes();
@@ -104,7 +121,6 @@ pub(super) fn install(configs: [String; 2], settings: &str) {
     for (product, config) in Product::BOTH.into_iter().zip(configs) {
         product.configure(&config, settings);
     }
-    workload::run_servers_on(workload::POD_NODE);
     wait_until_ready();
     if metallb_folder().is_some() {
         // MetalLB's speakers that start together can miss each other for five minutes, because no pod has an IP yet when they list the pods.

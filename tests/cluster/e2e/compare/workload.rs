@@ -25,7 +25,13 @@ pub(super) fn unused_ip() -> String {
         .expect("the LAN has an IP for each run")
 }
 
-fn load_image() {
+pub(super) fn load_image() {
+    static IMAGE_LOADED: Once = Once::new();
+
+    IMAGE_LOADED.call_once(make_image);
+}
+
+fn make_image() {
     let source = lab::root().join("tests/cluster/e2e/compare/server.rs");
     let binary = lab::run_dir().join("compare-server");
     let (source, binary) = (source.to_str().unwrap(), binary.to_str().unwrap());
@@ -40,9 +46,8 @@ fn load_image() {
 pub(crate) fn run_servers_on(node: usize) {
     // With two pods, a UDP flow can reach another one.
     const REPLICAS: usize = 2;
-    static IMAGE_LOADED: Once = Once::new();
 
-    IMAGE_LOADED.call_once(load_image);
+    load_image();
     apply(&format!(
         "apiVersion: apps/v1
 kind: Deployment

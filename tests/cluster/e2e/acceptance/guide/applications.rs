@@ -8,7 +8,7 @@ use crate::{LATER, apply, get, ingress, kubectl, lab, problems, wait_for};
 const BROKEN: &str = "Service default/never-ready";
 
 /// Creates a parked Deployment, one whose pod never gets ready, and one with a `Local` Service, a single pod and an `emptyDir`.
-pub(super) fn create() {
+pub(crate) fn create() {
     let failing_probe = json!({"tcpSocket": {"port": 1}, "periodSeconds": 60});
     for (name, replicas, policy, probe) in [
         ("parked", 0, "Cluster", None),
@@ -39,7 +39,7 @@ pub(super) fn create() {
     kubectl(&["rollout", "status", "deployment/single", "--timeout=300s"]);
 }
 
-pub(super) fn node_of_single_pod() -> String {
+pub(crate) fn node_of_single_pod() -> String {
     let pods = get(&["pods", "-l", "app=single"]);
     pods["items"][0]["spec"]["nodeName"]
         .as_str()
@@ -47,13 +47,13 @@ pub(super) fn node_of_single_pod() -> String {
         .to_owned()
 }
 
-pub(super) fn wait_until_single_pod_serves() {
+pub(crate) fn wait_until_single_pod_serves() {
     let ip = ingress("default", "single").remove(0);
     wait_for("the Local Service serves", LATER, || crate::curl(&ip));
 }
 
 /// Without `--ignore-applications`, `status` fails for the broken application, and for nothing else.
-pub(super) fn assert_only_broken_one_is_reported() {
+pub(crate) fn assert_only_broken_one_is_reported() {
     let output = lab::try_run(lab::FERROLB, &["status", "-o", "wide"]).unwrap_err();
     let status = problems::ferrolb(&["status", "-o", "json"]);
     let problems: Vec<_> = status["problems"]

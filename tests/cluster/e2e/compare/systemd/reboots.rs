@@ -16,10 +16,9 @@ use crate::compare::rule::print_table;
 use crate::compare::workload::{self, OWNER, POD_NODE, SUBSTITUTE};
 use crate::compare::{Start, compare, nodes, observe, observe_after};
 use crate::lab::{self, FERROLB};
+use crate::manual::Section;
 use crate::routers::{NODES, ROUTER, Router};
 use crate::{LATER, SOON, apply, delete_services, kubectl, lab_command, stack};
-
-const MANUAL: &str = include_str!("../../../../../docs/maintenance.md");
 
 /// How long a node is off, as while its firmware starts. Kubernetes does not notice that.
 const DOWNTIME: Duration = Duration::from_secs(10);
@@ -35,14 +34,8 @@ pub(super) fn reboot(node: usize) {
 }
 
 /// The code blocks in one language of a section of the manual.
-fn blocks(heading: &str, language: &str) -> Vec<&'static str> {
-    let mut sections = MANUAL.split("\n## ");
-    let section = sections.find(|text| text.starts_with(heading)).unwrap();
-    let start = format!("```{language}\n");
-    let blocks = section.split(&start).skip(1);
-    blocks
-        .map(|text| text.split_once("```").unwrap().0)
-        .collect()
+fn blocks(heading: &str, language: &str) -> Vec<String> {
+    Section::of("docs/maintenance.md", heading).blocks(language)
 }
 
 /// Fails if a client hangs whose pod has not stopped.
@@ -96,7 +89,7 @@ fn recipe_for_kured_leaves_no_client_hanging() {
 
     let recipe: Vec<Value> = blocks("Automated reboots", "yaml")
         .into_iter()
-        .map(|block| serde_yaml::from_str(block).unwrap())
+        .map(|block| serde_yaml::from_str(&block).unwrap())
         .collect();
     let shorten = |time: &Value| {
         let time: jiff::SignedDuration = time.as_str().unwrap().parse().unwrap();

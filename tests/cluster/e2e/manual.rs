@@ -1,0 +1,55 @@
+//! Takes commands and files from the manual, so that a test runs what users read.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::lab::{self, FERROLB};
+
+/// The text from a heading to the next one.
+pub(crate) struct Section(String);
+
+impl Section {
+    /// `heading` is the beginning of a heading below the title of the page.
+    pub(crate) fn of(page: &str, heading: &str) -> Self {
+        let page = std::fs::read_to_string(lab::root().join(page)).unwrap();
+        let mut sections = page.split("\n##");
+        let section =
+            sections.find(|text| text.trim_start_matches(['#', ' ']).starts_with(heading));
+        Self(section.unwrap().to_owned())
+    }
+
+    /// The code blocks in one language.
+    pub(crate) fn blocks(&self, language: &str) -> Vec<String> {
+        let start = format!("```{language}\n");
+        let blocks = self.0.split(&start).skip(1);
+        blocks
+            .map(|text| text.split_once("```").unwrap().0.to_owned())
+            .collect()
+    }
+
+    /// The first indented paragraph that contains this text.
+    pub(crate) fn commands(&self, text: &str) -> String {
+        let mut paragraphs = self.0.split("\n\n");
+        let found = paragraphs.find(|lines| lines.starts_with("    ") && lines.contains(text));
+        format!("{}\n", found.unwrap())
+    }
+}
+
+/// Runs commands in the operator's working folder, and panics if one fails.
+pub(crate) fn run_commands(folder: &Path, commands: &str) {
+    let status = shell(folder, commands).status().unwrap();
+    assert!(status.success(), "{status}: {commands}");
+}
+
+/// The operator's shell, which has `ferrolb` and the lab's credentials. It stops at the first command that fails.
+pub(crate) fn shell(folder: &Path, commands: &str) -> Command {
+    let programs = Path::new(FERROLB).parent().unwrap();
+    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
+    let mut shell = Command::new("timeout");
+    shell
+        .args(["900", "bash", "-ec", commands])
+        .current_dir(folder)
+        .env("PATH", path)
+        .env("KUBECONFIG", lab::kubeconfig());
+    shell
+}

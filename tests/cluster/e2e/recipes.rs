@@ -1,0 +1,5 @@
+//! The manual's recipes, with the real programs. `tests/run recipes` runs each module in a lab of its own.
+
+mod ansible;
+mod argocd;
+mod upgrade;

@@ -1,0 +1,56 @@
+# Sourced by `run`: the manual's recipes, with the real programs.
+# shellcheck shell=bash
+
+recipes() {
+  if ! can_use_namespaces || ! install arping; then
+    skip "recipes" "need root, network namespaces and arping"
+    return
+  fi
+  local -x PATH=$PATH BUILDS=$IMAGES/builds
+  prepare_lab && step "Helm" build_helm || return
+  PATH=$(build_helm):$PATH
+  local names
+  read -ra names <<<"${RECIPES:-upgrade ansible argocd}"
+  # A build replaces the binary that the other tests run.
+  [[ " ${names[*]} " != *" upgrade "* ]] || step "builds of two commits" build_two_commits || return
+  together "${names[@]/#/recipe_}"
+}
+
+# The second commit is empty, and only exists in a copy of the repository's history.
+build_two_commits() (
+  set -e
+  git clone --quiet --bare --shared . "$BUILDS/git"
+  export GIT_DIR=$BUILDS/git GIT_WORK_TREE=$PWD PROFILE=dev
+  git read-tree HEAD
+  for name in older newer; do
+    mkdir "$BUILDS/$name"
+    OUT=$BUILDS/$name/dist release/build binary images files | tee "$BUILDS/$name/output"
+    git -c user.name=test -c user.email=test@example.com commit --quiet --allow-empty --no-verify --message next
+  done
+)
+
+recipe_upgrade() { in_lab 3 with_upgrade; }
+with_upgrade() { test_with_root "upgrade between two builds" e2e --test-threads=1 --nocapture recipes::upgrade::; }
+
+recipe_ansible() {
+  step "Ansible" install ansible-core && step "Debian's root file system" lab/host build || return
+  STACK=systemd in_lab "" with_ansible
+}
+with_ansible() { test_with_root "the Ansible play" e2e --nocapture recipes::ansible::; }
+
+recipe_argocd() {
+  if ! command -v micromamba >/dev/null; then
+    skip "Argo CD" "needs micromamba"
+    return
+  fi
+  step "Argo CD" lab/argocd build && in_lab 2 with_argocd
+}
+with_argocd() {
+  local without=()
+  if [[ ! -d ${METALLB_NATIVE:-}/chart ]]; then
+    without+=(--skip replaces_a_managed_metallb)
+    skip "Argo CD: replace MetalLB" "METALLB_NATIVE does not name a folder with MetalLB's chart"
+  fi
+  step "Argo CD: start" lab/argocd start || return
+  test_with_root "the recipes for Argo CD" e2e --test-threads=1 --nocapture recipes::argocd:: "${without[@]}"
+}
