@@ -117,4 +117,6 @@ fn readme_replaces_metallb_and_goes_back() {
     wait_for_rollout();
     assert_eq!(addresses(), before);
     assert_reported_truly("MetalLB", &services);
+    // Other tests request its IP.
+    kubectl(&["delete", "service", "automatic"]);
 }
