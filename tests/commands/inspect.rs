@@ -1277,6 +1277,16 @@ fn cause_replaces_its_symptoms() {
 }
 
 #[test]
+fn strict_arp_that_a_speaker_finds_off_blocks_preflight() {
+    let mut cluster = Cluster::new(NAMESPACE);
+    let problem = "ferrolb_problem{code=\"strict-arp-off\",object=\"Node node-1\"} 1";
+    cluster.report("speaker", problem);
+    let output = cluster.run(&["preflight"]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(text(&output.stdout).contains("error[strict-arp-off]"));
+}
+
+#[test]
 fn policies_are_judged_by_the_source_ips_that_pods_see() {
     let (clients, nodes, pods) = ("203.0.113.0/24", "192.0.2.0/24", "10.244.0.0/16");
     for (policy, blocks, expected) in [

@@ -443,8 +443,10 @@ fn without_strict_arp_ipvs_serves_and_status_names_the_cause() {
         let is_named = problems.iter().any(|text| text.contains("strict-arp-off"));
         is_named.then_some(problems)
     });
-    let preflight = lab::try_run(FERROLB, &["preflight"]).unwrap_err();
-    assert!(preflight.contains("error[strict-arp-off]"), "{preflight}");
+    wait_for("preflight names strict ARP", LATER, || {
+        let output = lab::try_run(FERROLB, &["preflight"]).err();
+        output.filter(|output| output.contains("error[strict-arp-off]"))
+    });
     set_strict_arp(true);
     wait_for("one node replies to ARP", LATER, || owner(&other_ip));
     problems.retain(|text| !text.contains("strict-arp-off"));
