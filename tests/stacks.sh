@@ -41,7 +41,8 @@ with_real_hosts() { test_with_root "systemd: reboots, firewalls and restarts" e2
 # The cluster that many users of MetalLB 0.12 have.
 calico_ipvs() {
   local -x KUBERNETES=${KUBERNETES:-1.22.4} PATH=$PATH
-  prepare_lab && step "QEMU and Debian's kernel" lab/guest build || return
+  # Emulated, a debug build misses the product's own timeouts.
+  PROFILE=release prepare_lab && step "QEMU and Debian's kernel" lab/guest build || return
   STACK=calico-ipvs in_lab "" with_calico_ipvs
 }
 with_calico_ipvs() {
@@ -116,9 +117,11 @@ with_comparison() {
   test_with_root "comparison with MetalLB's behaviour" e2e --test-threads=1 --nocapture "${events[@]/#/compare::events::}"
 }
 
-# The cluster tests of .ci/run. On two cores, the emulated node fails its liveness probes if kubeadm's control planes run beside it.
+# The cluster tests of .ci/run. kubeadm's three control planes can keep two cores busy for minutes, and nodes have priority over
+# other processes. Beside them, another lab's API server would stop responding, and an emulated node fail its liveness probes.
 gate() {
-  cluster "on_stack kubeadm" hosts
+  cluster "on_stack kubeadm"
   cluster "on_stack ipvs" api_server
+  cluster hosts
   EVENTS=reboot compare
 }
