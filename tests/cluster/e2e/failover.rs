@@ -222,7 +222,7 @@ pub(crate) fn spread_pods() {
     let replicas = format!(r#""replicas": {}"#, super::stack::nodes().count());
     let patch = patch.replace(r#""replicas": 3"#, &replicas);
     kubectl(&["patch", "deployment", "nginx", "-p", &patch]);
-    kubectl(&["rollout", "status", "deployment/nginx", "--timeout=120s"]);
+    kubectl(&["rollout", "status", "deployment/nginx", "--timeout=300s"]);
 }
 
 /// Returns an address that each node announces.

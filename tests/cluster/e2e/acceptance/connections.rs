@@ -68,10 +68,12 @@ pub(super) fn new_connections_work(
         )
     });
     assert!(attempts.len() > tolerated, "the action was too short");
-    match attempts.iter().filter(|attempt| !attempt.is_served).count() {
+    let failures = attempts.iter().filter(|attempt| !attempt.is_served);
+    let times: Vec<Duration> = failures.map(|attempt| attempt.began).collect();
+    match times.len() {
         failed if failed <= tolerated => Ok(()),
         failed => Err(format!(
-            "{failed} of {} new connections failed",
+            "{failed} of {} new connections failed, those opened after {times:.1?}",
             attempts.len()
         )),
     }

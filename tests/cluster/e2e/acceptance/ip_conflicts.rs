@@ -4,7 +4,7 @@ use super::{on_node, prepare, worker};
 use crate::ip_conflicts::{
     patch_records, requesting, wait_for_event, wait_for_ip, wait_for_prober,
 };
-use crate::lab::FERROLB;
+use crate::lab::run_dir;
 use crate::{LATER, apply, arp, ingress, kubectl, stack, wait_for};
 
 const KEEPALIVED: &str = "172.30.0.193";
@@ -13,16 +13,17 @@ const FREE: &str = "172.30.0.194";
 /// The kubeadm stack has this VIP already.
 const VIP: &str = "172.30.0.10";
 
-/// `ferrolb vip` on node 1, in front of the lab's API server.
+/// `ferrolb vip` on node 1, in front of the lab's API server. It has priority, because a probe waits only 150 ms for its reply.
 struct Vip;
 
 impl Vip {
     fn start() -> Self {
+        let ferrolb = run_dir().join("images/ferrolb").display().to_string();
         let script = format!(
             "exec </dev/null >/dev/null 2>&1
 echo secret >/run/vip.key
 socat TCP-LISTEN:6443,fork,reuseaddr TCP:172.30.0.1:6443 & echo $! >/run/vip.pids
-{FERROLB} vip run --address {VIP} --key-file /run/vip.key & echo $! >>/run/vip.pids"
+chrt --fifo 1 {ferrolb} vip run --address {VIP} --key-file /run/vip.key & echo $! >>/run/vip.pids"
         );
         on_node(1, &["sh", "-ec", &script]).unwrap();
         Self
@@ -32,6 +33,19 @@ socat TCP-LISTEN:6443,fork,reuseaddr TCP:172.30.0.1:6443 & echo $! >/run/vip.pid
 impl Drop for Vip {
     fn drop(&mut self) {
         let _ = on_node(1, &["sh", "-c", "kill -KILL $(cat /run/vip.pids)"]);
+    }
+}
+
+/// A new Service keeps an emulated node busy for seconds, in which it would be late with probes and replies.
+fn wait_until_guests_are_idle() {
+    for node in stack::guests().filter(|_| stack::has_only_guests()) {
+        wait_for("the node is mostly idle", LATER, || {
+            let table = on_node(node, &["vmstat", "--no-first", "3", "1"]).ok()?;
+            let mut lines = table.lines().skip(1).map(str::split_whitespace);
+            let mut cells = lines.next()?.zip(lines.next()?);
+            let (_, percent) = cells.find(|(column, _)| *column == "id")?;
+            (percent.parse::<u32>().ok()? >= 50).then_some(())
+        });
     }
 }
 
@@ -56,6 +70,17 @@ fn ips_of_the_vip_and_of_keepalived_are_not_assigned_by_chance() {
     wait_for("the VIP has an owner", LATER, || arp(VIP).pop_first());
     wait_for_prober();
 
+    let create = |name: &str, pool: &str| {
+        let metadata = format!(
+            "name: {name}, labels: {{app: single}}, annotations: {{metallb.universe.tf/address-pool: {pool}}}"
+        );
+        apply(&crate::service(name).replace(&format!("name: {name}"), &metadata));
+    };
+
+    // It waits for its pool.
+    create("first", "crowded");
+    wait_until_guests_are_idle();
+
     let addresses = format!("[{VIP}/32, 172.30.0.11/32, {KEEPALIVED}/32, {FREE}/32]");
     let pools = format!(
         "{{name: crowded, protocol: layer2, auto-assign: false, addresses: {addresses}}}, \
@@ -72,14 +97,6 @@ fn ips_of_the_vip_and_of_keepalived_are_not_assigned_by_chance() {
         "-p",
         &patch.to_string(),
     ]);
-    let create = |name: &str, pool: &str| {
-        let metadata = format!(
-            "name: {name}, labels: {{app: single}}, annotations: {{metallb.universe.tf/address-pool: {pool}}}"
-        );
-        apply(&crate::service(name).replace(&format!("name: {name}"), &metadata));
-    };
-
-    create("first", "crowded");
     wait_for_ip("first", FREE);
     create("second", "crowded");
     wait_for_ip("second", KEEPALIVED);

@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 
 use super::connections::new_connections_work;
 use super::{
-    echo, ferrolb, judge, long_lived, nginx_pod, on_node, prepare, remove_hold_downs,
-    wait_until_served, worker,
+    echo, ferrolb, ips_announced_by, judge, long_lived, nginx_pod, on_node, prepare,
+    remove_hold_downs, wait_until_served, worker,
 };
 use crate::failover::wait_until_repaired;
-use crate::{LATER, curl, get, lab, lab_command, owner, stack, wait_for};
+use crate::ip_conflicts::requesting;
+use crate::{LATER, apply, curl, get, kubectl, lab, lab_command, owner, stack, wait_for};
 
 #[test]
 #[ignore = "needs the lab: tests/run stacks"]
@@ -93,6 +94,24 @@ fn speaker_verified_forwarding(node: usize) -> Result<(), String> {
     }
 }
 
+/// Creates a Service whose only pod is on node 1, and returns its IP, which `node` announces.
+///
+/// A rebooted node's pods can be Ready before Calico has its tunnel, as `docs/maintenance.md` says. On an emulated node, connections to them
+/// fail for 15 s, while another node still has the IP.
+fn serve_without_own_pod(node: usize) -> String {
+    let pod = nginx_pod(1);
+    let pod = pod["metadata"]["name"].as_str().unwrap();
+    kubectl(&["label", "--overwrite", "pod", pod, "stays=up"]);
+    // The first two IPs belong to `web-N` and to the echo servers.
+    let ip = ips_announced_by(node).nth(2).unwrap();
+    let service = requesting("remote", &ip)
+        .replace("{app: nginx}", "{app: nginx, stays: up}")
+        .replace("name: remote", "name: remote, labels: {app: single}");
+    apply(&service);
+    wait_until_served(&ip);
+    ip
+}
+
 #[test]
 #[ignore = "needs the lab: tests/run stacks"]
 fn ip_fails_over_and_returns_after_a_reboot() {
@@ -103,6 +122,7 @@ fn ip_fails_over_and_returns_after_a_reboot() {
     echo::start_servers();
     // With this policy, the next node sends no packet to the dead pod, where it would get no reset.
     let echo_ip = echo::serve_from(node, "Local");
+    let ip_without_own_pod = stack::has_only_guests().then(|| serve_without_own_pod(node));
 
     remove_hold_downs();
     let (mut crashed_at, mut recovered_at, mut marked) = (Instant::now(), Instant::now(), None);
@@ -122,6 +142,7 @@ fn ip_fails_over_and_returns_after_a_reboot() {
         recovered_at = Instant::now();
     });
 
+    let ip = ip_without_own_pod.unwrap_or(ip);
     let mut returned = Ok(());
     let reboot = long_lived::during(&[&echo_ip], |_| {
         returned = new_connections_work(&ip, usize::from(!echo::has_handover()), || {

@@ -40,7 +40,9 @@ pub(crate) fn restart_kube_proxy(node: usize) {
 pub(crate) fn restart_cni_agent(node: usize) {
     on_node(node, &["touch", "/run/cni-on-hold"]).unwrap();
     replace_pods(node, "role=cni");
-    thread::sleep(Duration::from_secs(60));
+    // An emulated agent needs 45 s to start, and Calico's peers keep a node's routes for only two minutes.
+    let hold = if stack::has_only_guests() { 15 } else { 60 };
+    thread::sleep(Duration::from_secs(hold));
     on_node(node, &["rm", "/run/cni-on-hold"]).unwrap();
     if stack::setting("CNI") == "calico" {
         wait_for("Felix has written its rules", LATER, || {
