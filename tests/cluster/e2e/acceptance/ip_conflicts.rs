@@ -13,17 +13,23 @@ const FREE: &str = "172.30.0.194";
 /// The kubeadm stack has this VIP already.
 const VIP: &str = "172.30.0.10";
 
-/// `ferrolb vip` on node 1, in front of the lab's API server. It has priority, because a probe waits only 150 ms for its reply.
+/// `ferrolb vip` on node 1, in front of the lab's API server.
 struct Vip;
 
 impl Vip {
     fn start() -> Self {
         let ferrolb = run_dir().join("images/ferrolb").display().to_string();
+        // A probe waits only 150 ms for its reply.
+        let priority = if stack::has_only_guests() {
+            "chrt --fifo 1"
+        } else {
+            ""
+        };
         let script = format!(
             "exec </dev/null >/dev/null 2>&1
 echo secret >/run/vip.key
 socat TCP-LISTEN:6443,fork,reuseaddr TCP:172.30.0.1:6443 & echo $! >/run/vip.pids
-chrt --fifo 1 {ferrolb} vip run --address {VIP} --key-file /run/vip.key & echo $! >>/run/vip.pids"
+{priority} {ferrolb} vip run --address {VIP} --key-file /run/vip.key & echo $! >>/run/vip.pids"
         );
         on_node(1, &["sh", "-ec", &script]).unwrap();
         Self
