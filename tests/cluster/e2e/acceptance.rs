@@ -304,6 +304,7 @@ spec: {{type: LoadBalancer, loadBalancerIP: {ip}, externalTrafficPolicy: {policy
                 |caller| format!("policy {policy}, from a {caller} {place} a local endpoint");
             let from_node = || on_node(node, &request);
             let from_pod = || lab::try_run("kubectl", &exec);
+            // Such a kube-proxy refuses the connection before it leaves the caller's node, as `docs/troubleshooting.md` says.
             if policy == "Local" && node == without_endpoint && has_old_ipvs() {
                 judge(&(case("node") + ": refused"), is_refused(from_node()));
                 judge(&(case("pod") + ": refused"), is_refused(from_pod()));
@@ -316,7 +317,6 @@ spec: {{type: LoadBalancer, loadBalancerIP: {ip}, externalTrafficPolicy: {policy
     kubectl(&["delete", "pods,services", "-l", "app=single"]);
 }
 
-/// Such a kube-proxy refuses the connection before it leaves the caller's node, as `docs/troubleshooting.md` says.
 fn has_old_ipvs() -> bool {
     stack::setting("PROXY") == "ipvs" && stack::minor_version() <= 22
 }

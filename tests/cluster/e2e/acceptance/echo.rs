@@ -1,9 +1,10 @@
 //! The echo servers for [`long_lived`](super::long_lived), and the nodes through which the client reaches them.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::long_lived::PORT;
-use super::{ips_announced_by, lowest_hash, on_node, proxy_timeout};
+use super::{has_old_ipvs, ips_announced_by, lowest_hash, on_node, proxy_timeout};
 use crate::{LATER, apply, client, kubectl, problems, stack, wait_for};
 
 /// Starts an echo server on each node. As process 1 it ignores SIGTERM, like a server that waits for its clients.
@@ -69,8 +70,16 @@ pub(super) fn wait_until_reachable(ip: &str) {
 
 /// Creates a Service whose IP this node announces, and returns the IP.
 pub(super) fn serve_from(node: usize, policy: &str) -> String {
-    // The first IP belongs to the Service `web-N`.
-    let ip = ips_announced_by(node).nth(1).unwrap();
+    static CREATED: AtomicUsize = AtomicUsize::new(0);
+
+    // The first IP belongs to the Service `web-N`. An old kube-proxy removes the servers of a deleted Service from IPVS up to a minute
+    // later, even if a new Service has the IP by then.
+    let index = if has_old_ipvs() {
+        2 + CREATED.fetch_add(1, Ordering::Relaxed)
+    } else {
+        1
+    };
+    let ip = ips_announced_by(node).nth(index).unwrap();
     serve(&ip, policy);
     wait_until_sent_to(&ip, node);
     ip

@@ -102,8 +102,8 @@ fn serve_without_own_pod(node: usize) -> String {
     let pod = nginx_pod(1);
     let pod = pod["metadata"]["name"].as_str().unwrap();
     kubectl(&["label", "--overwrite", "pod", pod, "stays=up"]);
-    // The first two IPs belong to `web-N` and to the echo servers.
-    let ip = ips_announced_by(node).nth(2).unwrap();
+    // `web-N` and the echo servers have the first IPs.
+    let ip = ips_announced_by(node).last().unwrap();
     let service = requesting("remote", &ip)
         .replace("{app: nginx}", "{app: nginx, stays: up}")
         .replace("name: remote", "name: remote, labels: {app: single}");
