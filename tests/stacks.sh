@@ -7,15 +7,21 @@ stacks() {
     return
   fi
   ((${#chosen_stacks[@]})) || chosen_stacks=(kubeadm ipvs)
-  local name labs=()
+  local name alone=() beside=()
   for name in "${chosen_stacks[@]}"; do
+    case $name in
     # Its two guests need both cores.
-    if [[ $name == calico-ipvs ]]; then calico_ipvs; else labs+=("on_stack $name"); fi
-    [[ $name != systemd ]] || labs+=(real_hosts)
+    calico-ipvs) calico_ipvs ;;
+    basic | ipvs) beside+=("on_stack $name") ;;
+    systemd) beside+=("on_stack $name" real_hosts) ;;
+    # kubeadm runs the control plane in nodes, which have priority over other processes. Another lab's API server would stop responding.
+    *) alone+=("$name") ;;
+    esac
   done
-  ((${#labs[@]})) && prepare_lab || return
+  ((${#alone[@]} + ${#beside[@]})) && prepare_lab || return
+  for name in "${alone[@]}"; do on_stack "$name"; done
   # The tests wait most of the time.
-  together "${labs[@]}"
+  together "${beside[@]}"
   [[ " ${chosen_stacks[*]} " != *" basic "* ]] || STACK=basic in_lab 2 two_nodes
 }
 
