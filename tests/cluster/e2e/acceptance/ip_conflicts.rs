@@ -31,6 +31,7 @@ echo secret >/run/vip.key
 socat TCP-LISTEN:6443,fork,reuseaddr TCP:172.30.0.1:6443 & echo $! >/run/vip.pids
 {priority} {ferrolb} vip run --address {VIP} --key-file /run/vip.key & echo $! >>/run/vip.pids"
         );
+        on_node(1, &["socat", "-V"]).expect("the node has socat");
         on_node(1, &["sh", "-ec", &script]).unwrap();
         Self
     }
