@@ -1,4 +1,4 @@
-# Sourced by release/build and tests/emulated: compiles on amd64 for the architecture $arch, as Kubernetes names it.
+# Sourced by release/build and tests/release/emulated: compiles on amd64 for the architecture $arch, as Kubernetes names it.
 # shellcheck shell=bash disable=SC2154 # the caller sets arch
 
 case $arch in

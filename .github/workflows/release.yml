@@ -85,7 +85,7 @@ jobs:
       - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0 # for the SBOM
       - run: release/build images files
       # Without Helm on the runner, there would be no chart.
-      - run: tests/fork dist "${REGISTRY,,}" "$GITHUB_REPOSITORY"
+      - run: tests/release/fork dist "${REGISTRY,,}" "$GITHUB_REPOSITORY"
       # buildah and cosign both read the file that docker writes.
       - run: docker login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
       - run: release/build push

@@ -1,6 +1,6 @@
 //! Installs one build, upgrades to that of the next commit, and goes back, with the commands of `docs/install.md` and `docs/helm.md`.
 //!
-//! `tests/recipes.sh` makes both builds with `release/build`, in the folder that BUILDS names.
+//! `tests/runner/recipes.sh` makes both builds with `release/build`, in the folder that BUILDS names.
 
 use std::path::PathBuf;
 
@@ -25,7 +25,7 @@ struct Build {
 impl Build {
     /// The older build, and the newer one. Their images are on all nodes.
     fn both() -> [Self; 2] {
-        let builds = PathBuf::from(std::env::var("BUILDS").expect("BUILDS: see tests/recipes.sh"));
+        let builds = PathBuf::from(std::env::var("BUILDS").expect("BUILDS: see tests/runner/recipes.sh"));
         let builds = ["older", "newer"].map(|name| {
             let folder = builds.join(name);
             let output = std::fs::read_to_string(folder.join("output")).unwrap();

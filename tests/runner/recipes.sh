@@ -1,4 +1,4 @@
-# Sourced by `run`: the manual's recipes, with the real programs.
+# Sourced by tests/run: the manual's recipes, with the real programs.
 # shellcheck shell=bash
 
 recipes() {

@@ -1,4 +1,4 @@
-# Sourced by `run`: the tests on the stacks that people run, and on their kernel. lab/README.md describes the stacks.
+# Sourced by tests/run: the tests on the stacks that people run, and on their kernel. lab/README.md describes the stacks.
 # shellcheck shell=bash disable=SC2154 # `run` sets chosen_stacks
 
 stacks() {

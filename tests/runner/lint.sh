@@ -1,4 +1,4 @@
-# Sourced by `run`: the linters for everything but Rust code.
+# Sourced by tests/run: the linters for everything but Rust code.
 # shellcheck shell=bash
 
 linters=${FERROLB_CACHE:-$HOME/.cache/ferrolb}/linters
