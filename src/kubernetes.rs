@@ -27,6 +27,7 @@ mod control_plane;
 mod dead_nodes;
 mod endpoints;
 mod events;
+mod failure;
 #[cfg(test)]
 #[path = "kubernetes/tests/fake.rs"]
 pub(crate) mod fake;
@@ -54,6 +55,7 @@ pub(crate) use configuration::RESOURCES;
 use configuration::{AllNodes, ConfigOrigin};
 use events::Events;
 pub use events::events_dropped;
+pub(crate) use failure::http_status;
 pub use lease::Role;
 pub(crate) use observe::{DEFAULT_NAMESPACE, shell_word, why_not_ready};
 pub use observe::{DaemonSet, DryRun, LoggedError, Observer, Pod};

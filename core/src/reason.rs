@@ -29,6 +29,7 @@ mod bgp;
 pub mod causes;
 mod code;
 mod configuration;
+mod facts;
 mod ip_in_use;
 mod layer2;
 pub mod report;
@@ -42,6 +43,7 @@ pub use self::api_server::*;
 pub use self::bgp::*;
 pub use self::code::Code;
 pub use self::configuration::*;
+pub use self::facts::{Facts, ProbeFailure};
 pub use self::ip_in_use::*;
 pub use self::layer2::*;
 pub use self::sharing::*;
@@ -185,6 +187,11 @@ pub trait Describe: Any + fmt::Debug + Send + Sync + DynEq {
         String::new()
     }
 
+    /// `None`: the code tells the commands all that they need.
+    fn facts(&self) -> Option<Facts> {
+        None
+    }
+
     /// The Services that have the IP which this Service waits for.
     fn holders(&self) -> &[ObjectKey] {
         &[]
@@ -283,6 +290,11 @@ impl Reason {
     /// See [`Describe::subject`].
     pub fn subject(&self) -> String {
         self.inner.subject()
+    }
+
+    /// See [`Describe::facts`].
+    pub fn facts(&self) -> Option<Facts> {
+        self.inner.facts()
     }
 
     pub fn location(&self) -> Option<&ConfigLocation> {
@@ -430,6 +442,12 @@ impl Problem {
         }
         let _ = write!(text, " [{}]", reason.code());
         text
+    }
+
+    /// Splits a [`Problem::message`] into its text and its code. An Event has no field for the code, and MetalLB's Events have no code.
+    pub fn split_message(message: &str) -> Option<(&str, Code)> {
+        let (text, code) = message.strip_suffix(']')?.rsplit_once(" [")?;
+        Some((text, Code::from_name(code)?))
     }
 }
 

@@ -26,6 +26,7 @@ use tokio::time::Instant;
 use tower::util::BoxCloneService;
 use tower::{BoxError, ServiceExt as _};
 
+use super::failure::request_failure;
 use super::retry::{Backoff, Limits};
 
 mod connection;
@@ -392,7 +393,7 @@ pub(super) fn staggered<F: Future>(
 
 /// For `map_err`: what has failed, and why.
 pub(super) fn cannot(operation: impl Display) -> impl FnOnce(kube::Error) -> anyhow::Error {
-    move |error| anyhow::anyhow!("cannot {operation}: {}", describe(&error))
+    move |error| request_failure(&error, format!("cannot {operation}: {}", describe(&error)))
 }
 
 /// The HTTP status, if the API server responded.

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use super::client::{Credentials, Server, cannot, describe};
 use super::configuration::RESOURCES;
+use super::failure::request_failure;
 use super::lease;
 use super::permissions::is_allowed;
 use crate::http::client as http_client;
@@ -87,7 +88,7 @@ impl Observer {
     async fn text(&self, path: &str) -> anyhow::Result<String> {
         let request = Request::get(path).body(Vec::new())?;
         let answer = self.server.client.request_text(request).await;
-        answer.map_err(|error| anyhow::Error::msg(describe(&error)))
+        answer.map_err(|error| request_failure(&error, describe(&error)))
     }
 
     pub(crate) async fn get(&self, path: &str) -> anyhow::Result<Value> {

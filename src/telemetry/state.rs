@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ferrolb_core::reason::{Code, Problem, Severity};
+use ferrolb_core::reason::{Code, Facts, Problem, Severity};
 use ferrolb_core::speaker::{Explanation, Move};
 use ferrolb_core::view::ObjectKey;
 use ferrolb_protocols::bgp::PeerKey;
@@ -127,6 +127,8 @@ pub struct ProblemReport {
     /// The peer, IP or interface, if an object can have several problems with this code.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub subject: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub facts: Option<Facts>,
     /// Whether the problem is too new for an Event, a metric and `/problems`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_new: bool,
@@ -159,6 +161,7 @@ impl ProblemReport {
             message: reason.to_string(),
             fix: reason.fix(),
             subject: reason.subject(),
+            facts: reason.facts(),
             is_new,
         }
     }

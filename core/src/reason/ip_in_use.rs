@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ferrolb_protocols::layer2::MacAddr;
 
-use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, Classification, Code, Describe};
+use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, Classification, Code, Describe, Facts};
 use crate::ip_conflicts::{IpOwner, Reply};
 use crate::text::list;
 
@@ -152,13 +152,6 @@ pub struct AddressConflict {
     pub interface: String,
 }
 
-impl AddressConflict {
-    /// Whether a message of this reason names this node as the other user of the IP.
-    pub fn is_about_node(message: &str, node: &str) -> bool {
-        message.contains(&format!("used by node {node} with"))
-    }
-}
-
 impl Describe for AddressConflict {
     fn classification(&self) -> Classification {
         LATER_CONFLICT
@@ -194,6 +187,13 @@ impl Describe for AddressConflict {
 
     fn subject(&self) -> String {
         self.address.to_string()
+    }
+
+    fn facts(&self) -> Option<Facts> {
+        Some(Facts {
+            conflicting_node: self.node.as_deref().map(str::to_owned),
+            ..Facts::default()
+        })
     }
 }
 

@@ -9,7 +9,8 @@ use ferrolb_protocols::layer2::{Problem as Detected, Protocol};
 use ipnet::IpNet;
 
 use super::{
-    ANNOUNCE_FAILED, AddressConflict, AddressOnHost, Classification, Code, Describe, Reason, Remedy,
+    ANNOUNCE_FAILED, AddressConflict, AddressOnHost, Classification, Code, Describe, Facts,
+    ProbeFailure, Reason, Remedy,
 };
 use crate::text::{list, suffix};
 
@@ -272,20 +273,6 @@ pub struct NoAnswer {
     pub never: Option<Arc<str>>,
 }
 
-impl NoAnswer {
-    /// Whether a message of this reason is about TCP connections that time out.
-    pub fn is_about_timeout(message: &str) -> bool {
-        message.contains("does not answer connections")
-    }
-
-    /// Whether a message of this reason is about ARP or NDP instead of TCP. Speakers of every release report only the message.
-    pub fn is_about_neighbor_discovery(message: &str) -> bool {
-        [Protocol::Arp, Protocol::Ndp].iter().any(|protocol| {
-            message.contains(&format!("does not answer {} requests", protocol.as_str()))
-        })
-    }
-}
-
 /// # Manual: `no-answer` (reachability)
 /// Cause: the address was reachable before, but now the probes of two speakers on other nodes [get no
 /// answer](troubleshooting.md#reachability-probes). If there is only one other speaker, its probe is enough
@@ -337,6 +324,18 @@ impl Describe for NoAnswer {
 
     fn subject(&self) -> String {
         self.address.to_string()
+    }
+
+    fn facts(&self) -> Option<Facts> {
+        let failure = match (self.why, self.port) {
+            (Outcome::NoConnection, Some(_)) => ProbeFailure::ConnectionTimeout,
+            (Outcome::Refused, Some(_)) => ProbeFailure::ConnectionRefused,
+            _ => ProbeFailure::Unresolved,
+        };
+        Some(Facts {
+            probe_failure: Some(failure),
+            ..Facts::default()
+        })
     }
 }
 

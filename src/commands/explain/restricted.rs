@@ -3,7 +3,9 @@
 //! The Service, its pods and its Events then take the place of the components' states.
 
 use anyhow::Context as _;
-use ferrolb_core::reason::{Code, Describe as _, Description, EndpointReason, MANUAL, NoEndpoint};
+use ferrolb_core::reason::{
+    Code, Describe as _, Description, EndpointReason, MANUAL, NoEndpoint, Problem,
+};
 use ferrolb_core::view::{ObjectKey, Service};
 use serde_json::Value;
 
@@ -61,7 +63,8 @@ impl RestrictedView {
         let mut lines = backends.lines(parked_workloads.as_deref());
         // A speaker cannot know that a Service is parked, and advises checking its selector.
         let is_misleading = |event: &Value| {
-            parked_workloads.is_some() && text(event, "message").ends_with("[no-endpoint]")
+            let problem = Problem::split_message(text(event, "message"));
+            parked_workloads.is_some() && matches!(problem, Some((_, Code::NoEndpoint)))
         };
         let shown = events.iter().filter(|event| !is_misleading(event));
         lines.extend(shown.take(MAX_EVENTS).map(event_line));
@@ -122,7 +125,6 @@ fn event_line(event: &Value) -> (&'static str, String) {
     ("event", format!("{time} {reason}: {message}"))
 }
 
-/// FerroLB ends the message of an Event with the code of the problem, in brackets. MetalLB's Events have none.
 async fn why_pending(
     observer: &Observer,
     service: &Service,
@@ -132,10 +134,8 @@ async fn why_pending(
         .iter()
         .find(|event| event["reason"] == "AllocationFailed")
         .and_then(|event| {
-            let (message, code) = text(event, "message")
-                .strip_suffix(']')?
-                .rsplit_once(" [")?;
-            Some(Description::error(Code::from_name(code)?, message, ""))
+            let (message, code) = Problem::split_message(text(event, "message"))?;
+            Some(Description::error(code, message, ""))
         });
     if reported.is_some() {
         return reported;

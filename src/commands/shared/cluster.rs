@@ -12,7 +12,7 @@ use ferrolb_core::view::{ObjectKey, ObjectReference};
 use futures::future::OptionFuture;
 use futures::{StreamExt as _, stream};
 
-use crate::kubernetes::{DaemonSet, Observer, Pod};
+use crate::kubernetes::{DaemonSet, Observer, Pod, http_status};
 use crate::telemetry::state::{MoveReport, ServiceDecision};
 
 pub(crate) mod applications;
@@ -232,9 +232,9 @@ fn is_in_scope(only: Option<&ObjectKey>, about: &ObjectReference) -> bool {
     only.is_none_or(|only| about.kind != "Service" || about.key == *only)
 }
 
-/// Whether RBAC has denied a request of the [`Observer`], whose errors end with the HTTP status.
+/// Whether RBAC has denied a request of the [`Observer`].
 pub(crate) fn is_forbidden(error: &anyhow::Error) -> bool {
-    error.root_cause().to_string().ends_with("(HTTP 403)")
+    http_status(error) == Some(403)
 }
 
 pub(crate) fn object(kind: &'static str, namespace: &str, name: &str) -> ObjectReference {

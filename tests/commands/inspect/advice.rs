@@ -7,7 +7,7 @@ fn report(cluster: &mut Cluster, number: u8, object: &Value, reason: impl reason
     let reason = Reason::new(reason);
     state(cluster, number)["problems"] = json!([{
         "object": object, "code": reason.code().as_str(), "severity": reason.severity().name(),
-        "message": reason.to_string(), "fix": reason.fix(), "subject": reason.subject(),
+        "message": reason.to_string(), "fix": reason.fix(), "subject": reason.subject(), "facts": reason.facts(),
     }]);
 }
 

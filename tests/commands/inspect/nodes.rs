@@ -68,7 +68,7 @@ fn report(cluster: &mut Cluster, number: u8, object: &str, reason: impl reason::
     };
     let problem = json!({
         "object": object, "code": reason.code().as_str(), "severity": reason.severity().name(),
-        "message": reason.to_string(), "fix": reason.fix(), "subject": reason.subject(),
+        "message": reason.to_string(), "fix": reason.fix(), "subject": reason.subject(), "facts": reason.facts(),
     });
     state(cluster, number)["problems"]
         .as_array_mut()
@@ -253,4 +253,58 @@ fn nodes_with_the_ip_of_docker0_are_not_down() {
         cluster.routes.remove(&format!("speaker-{number}/state"));
     }
     assert_eq!(codes(&cluster.read(&["status"])), ["duplicate-node-ip"]);
+}
+
+/// The first problem of a speaker as a later release may word it, and as commit `709aff27` serves it.
+fn in_other_releases(cluster: &Cluster, number: u8, released_message: &str) -> [Cluster; 2] {
+    let (mut later, mut released) = (cluster.clone(), cluster.clone());
+    state(&mut later, number)["problems"][0]["message"] = json!("reworded");
+    let problem = &mut state(&mut released, number)["problems"][0];
+    problem["message"] = json!(released_message);
+    problem.as_object_mut().unwrap().remove("facts");
+    [later, released]
+}
+
+#[test]
+fn verdicts_do_not_depend_on_the_wording_of_a_release() {
+    let verdict = |cluster: &Cluster| {
+        let status = cluster.read(&["status", "--ignore-applications"]);
+        let mentions_policies = message(&status, "no-answer").contains("NetworkPolicy");
+        (
+            status["healthy"].clone(),
+            first_fix(&status).to_owned(),
+            mentions_policies,
+        )
+    };
+    for (why, released_message) in [
+        (Outcome::Refused, "refuses connections to TCP port 80"),
+        (
+            Outcome::NoConnection,
+            "does not answer connections to TCP port 80",
+        ),
+        (Outcome::NoNeighbour, "does not answer ARP requests"),
+    ] {
+        let mut cluster = healthy();
+        let mut service = cluster.serve("default/web", Some("192.0.2.1"));
+        service["spec"]["selector"] = json!({"component": "web"});
+        cluster.add(&service);
+        cluster.add(&pod("default", "web"));
+        report(
+            &mut cluster,
+            2,
+            "default/web",
+            failed_probe("192.0.2.1", why),
+        );
+        let expected = verdict(&cluster);
+        for other in in_other_releases(&cluster, 2, released_message) {
+            assert_eq!(verdict(&other), expected, "{why:?}");
+        }
+    }
+
+    let mut cluster = with_outdated_speaker();
+    cluster.routes.remove("speaker-1/state");
+    let conflict = "address 192.0.2.1 is also used by node node-1 with MAC address 02:00:00:00:02:00 on interface eth0";
+    for other in in_other_releases(&cluster, 3, conflict) {
+        assert_eq!(codes(&other.read(&["status"])), ["node-not-ready"]);
+    }
 }

@@ -21,7 +21,7 @@ fn report_reason(cluster: &mut Cluster, reason: &Reason) {
     let problem = json!({
         "object": {"kind": "Service", "namespace": "default", "name": "web"},
         "code": code, "severity": reason.severity().name(), "subject": reason.subject(),
-        "message": reason.to_string(), "fix": reason.fix(),
+        "message": reason.to_string(), "fix": reason.fix(), "facts": reason.facts(),
     });
     let page = json!({"problems": [problem]}).to_string();
     cluster.problems.insert("speaker".to_owned(), page);

@@ -5,10 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use ferrolb_core::reason::{Code, Severity};
+use ferrolb_core::reason::{Code, ProbeFailure, Severity};
 
 use super::Finding;
-use super::probes::is_failed_probe;
 
 /// The pods of the Service do not serve it, or the pools cannot give the Service what it requests.
 const FAULTS: [Code; 11] = [
@@ -27,7 +26,7 @@ const FAULTS: [Code; 11] = [
 
 /// A refused probe has reached a pod that does not listen. A timeout does not count, because a node or the network can cause it.
 fn is_refused_probe(finding: &Finding) -> bool {
-    is_failed_probe(finding) && finding.text.contains("refuses connections")
+    finding.is_probe_failure(ProbeFailure::ConnectionRefused)
 }
 
 /// Turns the errors of applications into warnings. Returns how many Services have such errors.

@@ -2,10 +2,11 @@
 
 use std::io::{self, Write};
 
-use ferrolb_core::reason::{Code, Description, Problem, Severity};
+use ferrolb_core::reason::{Code, Description, Facts, ProbeFailure, Problem, Severity};
 use ferrolb_core::view::{ObjectReference, RESOURCE_KINDS};
 use serde_json::{Value, json};
 
+use super::legacy::facts_in_message;
 use super::object;
 use crate::telemetry::state::ProblemReport;
 
@@ -25,12 +26,14 @@ pub(crate) struct Finding {
     pub(crate) fix: String,
     /// See [`ProblemReport::subject`].
     pub(crate) subject: String,
+    pub(super) facts: Facts,
 }
 
 impl From<Problem> for Finding {
     fn from(Problem { about, reason }: Problem) -> Self {
         Self {
             subject: reason.subject(),
+            facts: reason.facts().unwrap_or_default(),
             ..Self::new(about, reason.describe())
         }
     }
@@ -45,6 +48,7 @@ impl Finding {
             text: description.message,
             fix: description.advice,
             subject: String::new(),
+            facts: Facts::default(),
         }
     }
 
@@ -61,6 +65,10 @@ impl Finding {
             text: report.message.clone(),
             fix: report.fix.clone(),
             subject: report.subject.clone(),
+            facts: report
+                .facts
+                .clone()
+                .unwrap_or_else(|| facts_in_message(report)),
         })
     }
 
@@ -80,6 +88,10 @@ impl Finding {
 
     pub(crate) fn is_any(&self, codes: &[Code]) -> bool {
         self.code().is_some_and(|code| codes.contains(&code))
+    }
+
+    pub(super) fn is_probe_failure(&self, failure: ProbeFailure) -> bool {
+        self.facts.probe_failure == Some(failure)
     }
 
     pub(crate) fn is_error(&self) -> bool {

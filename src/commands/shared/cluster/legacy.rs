@@ -19,9 +19,11 @@ use super::{Assignments, Components};
 use crate::kubernetes::{Observer, Pod};
 use crate::telemetry::state::{ComponentState, ProblemList, ServiceDecision};
 
+mod messages;
 mod metrics;
 mod stale;
 
+pub(crate) use messages::facts_in_message;
 pub(crate) use metrics::ElectionInputs;
 
 /// `None`: the metrics cannot be read.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ferrolb_core::reason::causes::FAILED_PROBES;
-use ferrolb_core::reason::{AddressConflict, Code, Description};
+use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::text::counted;
 use ferrolb_core::view::{Change, Node, ObjectKey, Service};
 
@@ -276,10 +276,8 @@ pub(super) fn replace_symptoms(
             let key = &finding.about.key;
             let is_symptom =
                 finding.is_any(&FAILED_PROBES) || is_outdated && finding.is(Code::TwoAnnouncers);
-            // A speaker that sees the other one's ARP or NDP replies names its node only in the message.
-            let is_second_announcer = is_outdated
-                && finding.is(Code::AddressConflict)
-                && AddressConflict::is_about_node(&finding.text, node);
+            let is_second_announcer =
+                is_outdated && finding.facts.conflicting_node.as_deref() == Some(node);
             let is_explained =
                 is_second_announcer || is_symptom && (announces(key) || affected.contains(key));
             if is_explained {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferrolb_core::reason::causes::FAILED_PROBES;
-use ferrolb_core::reason::{Code, NoAnswer, Severity};
+use ferrolb_core::reason::{Code, ProbeFailure, Severity};
 use ferrolb_core::view::{ObjectKey, Service};
 use futures::future::join_all;
 
@@ -35,7 +35,7 @@ pub(crate) fn is_failed_probe(finding: &Finding) -> bool {
 }
 
 fn is_failed_connection(finding: &Finding) -> bool {
-    is_failed_probe(finding) && !NoAnswer::is_about_neighbor_discovery(&finding.text)
+    is_failed_probe(finding) && !finding.is_probe_failure(ProbeFailure::Unresolved)
 }
 
 /// What remains to be checked if connections time out, and no policy can be the cause.
@@ -130,7 +130,7 @@ pub(super) async fn judge_connections(
             finding
                 .text
                 .push_str("; no NetworkPolicy restricts its ports");
-            if NoAnswer::is_about_timeout(&finding.text) {
+            if finding.is_probe_failure(ProbeFailure::ConnectionTimeout) {
                 finding.fix = advice_without_policies(services.get(&finding.about.key)).to_owned();
             }
         }
