@@ -58,7 +58,7 @@ fn node_name(text: &str) -> Result<String, &'static str> {
 }
 
 /// # Errors
-/// The node cannot be drained, or the output is closed.
+/// The node cannot be drained, or the output cannot be written.
 pub fn run(args: &Args, out: &mut dyn Write) -> anyhow::Result<bool> {
     let node = &args.node;
     anyhow::ensure!(
@@ -157,7 +157,8 @@ pub async fn drain(
     observer.set_drain(node, DrainRequest::Drain).await?;
     wait_for_withdrawals(observer, speaker).await?;
     let (after, moves) = follow_moves(observer, &before, speaker).await?;
-    moves.write(observer, &after, out).await?;
+    // An output that fails, as on a full disk, must not prevent the undo.
+    let written = moves.write(observer, &after, out).await;
 
     let undo = format!("ferrolb drain{} --undo {node}", observer.flags);
     if moves.has_lost_ip() {
@@ -172,6 +173,7 @@ pub async fn drain(
             observer.flags
         );
     }
+    written?;
 
     let moved = moves.moved_layer2_ips();
     match why_no_handover(&after.components) {

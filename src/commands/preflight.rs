@@ -47,7 +47,7 @@ const TO_MARK_PODS: [(&str, &str, &str); 3] = [
 ];
 
 /// # Errors
-/// There is no connection, or the output is closed.
+/// There is no connection, or the output cannot be written.
 pub fn run(options: &ClusterOptions, out: &mut dyn Write) -> anyhow::Result<bool> {
     block_on(async {
         let mut observer = options.connect().await?;

@@ -31,7 +31,7 @@ pub struct Args {
 }
 
 /// # Errors
-/// Sticky ownership is off, a node does not take over an IP, or the output is closed.
+/// Sticky ownership is off, a node does not take over an IP, or the output cannot be written.
 pub fn run(args: &Args, out: &mut dyn Write) -> anyhow::Result<bool> {
     block_on(async { rebalance(&args.cluster.find().await?, args.dry_run, out).await })
 }

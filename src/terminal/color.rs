@@ -10,7 +10,7 @@ use anstream::{AutoStream, ColorChoice};
 use clap::builder::styling::AnsiColor;
 use regex::bytes::Regex;
 
-use super::output::Output;
+use super::output::{ErrorOutput, Output};
 
 pub(crate) struct Colored<W> {
     inner: W,
@@ -24,9 +24,9 @@ pub(crate) fn stdout() -> Colored<Output> {
     }
 }
 
-pub(crate) fn stderr() -> Colored<io::Stderr> {
+pub(crate) fn stderr() -> Colored<ErrorOutput> {
     Colored {
-        inner: io::stderr(),
+        inner: ErrorOutput,
         is_enabled: supports_color(&io::stderr()),
     }
 }

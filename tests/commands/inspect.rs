@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 mod advice;
 mod applications;
+mod closed_pipe;
 mod command_line;
 mod controller_only;
 mod distributions;
@@ -604,31 +605,6 @@ fn asks_which_of_several_load_balancers_is_meant() {
     assert_eq!(output.status.code(), Some(2));
     for namespace in ["one", "two"] {
         assert!(text(&output.stderr).contains(namespace));
-    }
-}
-
-#[test]
-fn ends_quietly_when_the_output_is_closed() {
-    let mut cluster = Cluster::new(NAMESPACE);
-    // This is a problem, so the exit code would be 1.
-    cluster.serve("default/web", Some("198.51.100.1"));
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), CONFIG).unwrap();
-    let file = file.path().to_str().unwrap();
-    for args in [
-        &["status"][..],
-        &["explain", "web"],
-        &["preflight"],
-        &["check", file],
-        &["migrate", "convert", "-n", NAMESPACE, file],
-        &["version"],
-    ] {
-        let (mut command, _folder) = cluster.command("default", args);
-        let (reader, writer) = std::io::pipe().unwrap();
-        drop(reader);
-        let output = command.stdout(writer).output().unwrap();
-        assert_eq!(text(&output.stderr), "", "{args:?}");
-        assert_eq!(output.status.code(), Some(0), "{args:?}");
     }
 }
 

@@ -4,7 +4,7 @@ use super::nodes::node;
 use super::*;
 
 /// The request that sets or removes the annotation.
-const ANNOTATION: &str = "/nodes/node-1";
+pub(super) const ANNOTATION: &str = "/nodes/node-1";
 
 const IP: &str = "192.0.2.1";
 
@@ -41,7 +41,7 @@ pub(super) fn state(cluster: &mut Cluster, number: u8) -> &mut Value {
 }
 
 /// A cluster that turns from `before` into `after` when node-1 is annotated.
-fn draining(mut before: Cluster, mut after: Cluster) -> Cluster {
+pub(super) fn draining(mut before: Cluster, mut after: Cluster) -> Cluster {
     state(&mut after, 1)["isDrained"] = json!(true);
     before.change_after(ANNOTATION, after);
     before
