@@ -12,7 +12,7 @@ pub use self::connections::{reset, wait};
 use self::moves::Moves;
 use crate::commands::shared::cluster::handover::why_no_handover;
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
-use crate::commands::shared::cluster::{ClusterSnapshot, Component, Components, names};
+use crate::commands::shared::cluster::{ClusterSnapshot, Component, names};
 use crate::kubernetes::Observer;
 use crate::terminal::progress::Progress;
 
@@ -121,7 +121,8 @@ pub async fn undo(observer: &Observer, node: &str, out: &mut dyn Write) -> anyho
     if is_cordoned {
         writeln!(
             out,
-            "{node} stays drained, because it is cordoned and failover.drain-cordoned-nodes is on. To end that: kubectl uncordon {node}"
+            "{node} stays drained, because it is cordoned and failover.drain-cordoned-nodes is on. To end that: kubectl uncordon{} {node}",
+            observer.flags
         )?;
     } else {
         writeln!(out, "{node} announces addresses again")?;
@@ -153,7 +154,7 @@ pub async fn drain(
     out: &mut dyn Write,
 ) -> anyhow::Result<bool> {
     let before = ClusterSnapshot::read(observer, None).await?;
-    let speaker = drainable_speaker(observer, &before.components, node).await?;
+    let speaker = drainable_speaker(observer, &before, node).await?;
     observer.set_drain(node, DrainRequest::Drain).await?;
     wait_for_withdrawals(observer, speaker).await?;
     let (after, moves) = follow_moves(observer, &before, speaker).await?;
@@ -203,21 +204,34 @@ pub async fn drain(
 /// The speaker of a node, if the command can drain that node and see the result.
 async fn drainable_speaker<'a>(
     observer: &Observer,
-    components: &'a Components,
+    cluster: &'a ClusterSnapshot,
     node: &str,
 ) -> anyhow::Result<&'a Component> {
+    let components = &cluster.components;
     let speaker = components.speaker_on(node);
     if speaker.is_err() {
         ensure_node_exists(observer, node).await?;
     }
     let speaker = speaker?;
+    anyhow::ensure!(
+        !cluster.nodes.is_off(speaker),
+        "{node} is NotReady, and its speaker does not reply. A node that is off announces nothing, and needs no drain"
+    );
+    // A node that is off takes over no IP, so its speaker does not matter.
     let nodes_where = |applies: fn(&Component) -> bool| -> Vec<Arc<str>> {
         components
             .speakers()
-            .filter(|speaker| applies(speaker))
+            .filter(|speaker| !cluster.nodes.is_off(speaker) && applies(speaker))
             .map(|speaker| speaker.pod.node.clone())
             .collect()
     };
+    let hidden = nodes_where(Component::is_hidden);
+    anyhow::ensure!(
+        hidden.is_empty(),
+        "the speakers on {} still run and could take over IPs, but the API server cannot reach them. To find the cause: ferrolb status{}",
+        names(&hidden),
+        observer.flags
+    );
     let unreadable = nodes_where(|speaker| !speaker.is_reachable());
     anyhow::ensure!(
         unreadable.is_empty(),
@@ -275,9 +289,11 @@ async fn follow_moves(
     let mut progress = Progress::start();
     let end = Instant::now() + TAKEOVER_TIMEOUT;
     loop {
+        // While a node is off, a single reading can take longer than the timeout.
+        let is_last_reading = Instant::now() >= end;
         let after = ClusterSnapshot::read(observer, None).await?;
         let moves = Moves::between(before, &after, &speaker.pod.node)?;
-        if !moves.has_lost_ip() || Instant::now() >= end {
+        if !moves.has_lost_ip() || is_last_reading {
             return Ok((after, moves));
         }
         progress.show("no other node has taken over yet".to_owned());

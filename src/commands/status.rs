@@ -9,6 +9,7 @@ use crate::commands::shared::cluster::{ClusterSnapshot, applications};
 use crate::kubernetes::Observer;
 use crate::terminal::plain::write_json;
 
+mod ignored_nodes;
 mod output;
 mod wait;
 
@@ -26,6 +27,9 @@ pub struct Args {
     /// Report the faults of applications as warnings, such as pods that are not ready or a request for an IP that is in use
     #[arg(long)]
     ignore_applications: bool,
+    /// Only warn if these nodes are off, and do not wait for them
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',')]
+    ignore_nodes: Vec<String>,
     #[command(flatten)]
     cluster: ClusterOptions,
 }
@@ -48,12 +52,13 @@ impl Status {
         if args.ignore_applications {
             applications::tolerate_faults(&mut cluster.findings);
         }
+        ignored_nodes::tolerate(&mut cluster, &args.ignore_nodes);
         Ok(Self::LoadBalancer(Box::new(cluster)))
     }
 
-    fn reason_to_wait(&self) -> Option<String> {
+    fn reason_to_wait(&self, args: &Args) -> Option<String> {
         match self {
-            Self::LoadBalancer(cluster) => wait::reason_to_wait(cluster),
+            Self::LoadBalancer(cluster) => wait::reason_to_wait(cluster, &args.ignore_nodes),
             Self::Vips(_) => None,
         }
     }
@@ -83,7 +88,7 @@ pub fn run(args: &Args, out: &mut dyn Write, stderr: &mut dyn Write) -> anyhow::
         };
         let status = wait::until_ready(args, limit).await?;
         status.write(args.output, out)?;
-        let Some(reason) = status.reason_to_wait() else {
+        let Some(reason) = status.reason_to_wait(args) else {
             return Ok(true);
         };
         writeln!(stderr, "error: {}: {reason}", wait::timed_out(limit))?;

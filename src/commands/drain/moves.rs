@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ferrolb_core::view::ObjectKey;
 
-use crate::commands::shared::cluster::{ClusterSnapshot, Component, Components, names, text_or};
+use crate::commands::shared::cluster::{ClusterSnapshot, Component, Components, names};
 use crate::kubernetes::Observer;
 use crate::telemetry::state::ServiceDecision;
 
@@ -49,6 +49,8 @@ impl Move {
 
 pub(super) struct Moves {
     node: Arc<str>,
+    /// Whether the speaker of the node reports that it is drained.
+    has_seen_drain: bool,
     /// Why the other speakers cannot learn of the drain, with the remedy.
     why_no_gossip: Option<String>,
     all: BTreeMap<(String, ObjectKey), Move>,
@@ -68,7 +70,7 @@ impl Moves {
             speaker.is_reachable(),
             "the speaker on {node} no longer replies"
         );
-        let why_no_gossip = why_no_gossip(&after.components, speaker);
+        let why_no_gossip = why_no_gossip(after, speaker);
         let drained: BTreeSet<&Arc<str>> = after
             .components
             .speakers()
@@ -109,6 +111,7 @@ impl Moves {
         }
         Ok(Self {
             node: node.clone(),
+            has_seen_drain: drained.contains(node),
             why_no_gossip,
             all,
         })
@@ -183,16 +186,32 @@ impl Moves {
     }
 
     fn why_stays(&self, decision: Option<&ServiceDecision>) -> String {
+        if !self.has_seen_drain {
+            return "its speaker has not seen the drain, and probably gets no changes from the API server. See the speaker's log".to_owned();
+        }
         if self.why_no_gossip.is_some() {
             return "the other speakers cannot learn of the drain".to_owned();
         }
+        let Some(decision) = decision else {
+            return "no speaker reports why".to_owned();
+        };
         let reasons: Vec<String> = decision
+            .passed_over
             .iter()
-            .flat_map(|decision| &decision.passed_over)
             .filter(|(other, _)| **other != *self.node)
             .map(|(other, why)| format!("{other}: {why}"))
             .collect();
-        text_or(reasons.join(", "), "there is no other node")
+        if !reasons.is_empty() {
+            return reasons.join(", ");
+        }
+        match decision
+            .candidates
+            .iter()
+            .find(|other| **other != *self.node)
+        {
+            Some(other) => format!("{other} could announce the IP, but has not taken it over yet"),
+            None => "no other node can announce the IP".to_owned(),
+        }
     }
 }
 
@@ -204,11 +223,14 @@ fn announcers(components: &Components, protocol: &str) -> Announcers {
         .collect()
 }
 
-/// Why a speaker cannot tell the others of its drain. `None`: it can, or there is no other speaker.
-fn why_no_gossip(components: &Components, speaker: &Component) -> Option<String> {
+/// Why a speaker cannot tell the others of its drain. `None`: it can, or no other speaker runs.
+fn why_no_gossip(cluster: &ClusterSnapshot, speaker: &Component) -> Option<String> {
     const RULE: &str = "a drain moves IPs and withdraws routes only with memberlist";
-    let pod = &speaker.pod;
-    if components.speakers().count() < 2 {
+    let (components, pod) = (&cluster.components, &speaker.pod);
+    let running = components
+        .speakers()
+        .filter(|other| !cluster.nodes.is_off(other));
+    if running.count() < 2 {
         return None;
     }
     match speaker.state.members {

@@ -69,7 +69,7 @@ pub struct ClusterSnapshot {
     pub(crate) assignments: Assignments,
     /// The local replay of the speakers' decisions, or `None` if the speakers serve their own.
     pub(crate) replay: Option<Replay>,
-    nodes: Nodes,
+    pub(crate) nodes: Nodes,
     /// `None` if this account may not list them.
     daemon_sets: Option<Vec<DaemonSet>>,
     pub(crate) vips: Vips,

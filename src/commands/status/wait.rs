@@ -35,7 +35,7 @@ pub(super) async fn until_ready(args: &Args, limit: Duration) -> anyhow::Result<
         };
         loop {
             last = Status::read(args, &mut observer).await;
-            match last.as_ref().map(Status::reason_to_wait) {
+            match last.as_ref().map(|status| status.reason_to_wait(args)) {
                 Ok(None) => return anyhow::Ok(()),
                 Ok(Some(reason)) => progress.show(reason),
                 Err(error) => progress.show(format!("{error:#}")),
@@ -52,14 +52,17 @@ pub(super) fn timed_out(limit: Duration) -> String {
 }
 
 /// The first error, or else the first thing that is not known to work.
-pub(super) fn reason_to_wait(snapshot: &ClusterSnapshot) -> Option<String> {
+pub(super) fn reason_to_wait(
+    snapshot: &ClusterSnapshot,
+    ignored_nodes: &[String],
+) -> Option<String> {
     snapshot
         .findings
         .iter()
         .find(|finding| finding.is_error())
         .map(|error| format!("{}: {}", error.about, error.text))
         .or_else(|| still_starting(snapshot))
-        .or_else(|| node_down(snapshot))
+        .or_else(|| node_down(snapshot, ignored_nodes))
 }
 
 /// A Service or a BGP session that does not work, and is too new to count as an error.
@@ -97,10 +100,15 @@ fn session_down(components: &Components) -> Option<String> {
 
 /// A pod stays Ready for 40 s or more after its node has gone down, and that is only a warning meanwhile. A speaker that merely cannot be
 /// read is no reason to wait, because a firewall may always block its port.
-fn node_down(snapshot: &ClusterSnapshot) -> Option<String> {
+fn node_down(snapshot: &ClusterSnapshot, ignored_nodes: &[String]) -> Option<String> {
     snapshot
         .findings
         .iter()
-        .find(|finding| finding.is(Code::NodeDown))
+        .filter(|finding| finding.is(Code::NodeDown))
+        .find(|warning| {
+            ignored_nodes
+                .iter()
+                .all(|node| node != warning.about.key.name())
+        })
         .map(|warning| format!("{}: {}", warning.about, warning.text))
 }

@@ -1,6 +1,6 @@
 //! What `ferrolb drain` reports, by the states of the speakers before and after it has annotated the Node.
 
-use super::nodes::node;
+use super::nodes::{node, set_node};
 use super::*;
 
 /// The request that sets or removes the annotation.
@@ -196,4 +196,48 @@ fn tells_a_node_that_does_not_exist_from_one_without_a_speaker() {
         assert_eq!(code, 2);
         assert!(output.contains(expected), "{args:?}");
     }
+}
+
+pub(super) fn with_node_off(mut cluster: Cluster, number: u8) -> Cluster {
+    set_node(&mut cluster, number, false, &format!("192.0.2.10{number}"));
+    cluster.routes.remove(&format!("speaker-{number}/state"));
+    cluster
+}
+
+#[test]
+fn node_that_is_off_is_no_obstacle_but_a_partitioned_one_is() {
+    let [mut before, after] = [1, 2].map(|owner| with_node_off(announced_by("bgp", &[owner]), 3));
+    let (code, output) = drain(&draining(before.clone(), after), &["node-1"]);
+    assert!(code == 0 && output.contains("node-1 -> node-2"));
+
+    let (code, output) = drain(&before, &["node-3"]);
+    assert!(code == 2 && output.contains("NotReady"));
+
+    state(&mut before, 1)["members"] = json!(3);
+    let (code, output) = drain(&before, &["node-1"]);
+    assert!(code == 2 && output.contains("node-3 still run"));
+}
+
+#[test]
+fn last_running_node_keeps_its_ips_without_blaming_the_firewall() {
+    let mut cluster = with_node_off(announced_by("layer2", &[1]), 2);
+    state(&mut cluster, 1)["members"] = json!(1);
+    let (code, output) = drain(&draining(cluster.clone(), cluster), &["node-1"]);
+    assert_eq!(code, 1);
+    assert!(output.contains("stays on node-1") && !output.contains("7946"));
+}
+
+#[test]
+fn says_that_the_speaker_has_not_seen_the_drain() {
+    let (code, output) = drain(&announced_by("layer2", &[1]), &["node-1"]);
+    assert_eq!(code, 1);
+    assert!(output.contains("has not seen the drain"));
+}
+
+#[test]
+fn printed_uncordon_has_the_same_context() {
+    let mut cluster = announced_by("layer2", &[2]);
+    state(&mut cluster, 1)["isDrainedByCordon"] = json!(true);
+    let (_, output) = drain(&cluster, &["node-1", "--undo", "--context=test"]);
+    assert!(output.contains("kubectl uncordon --context=test node-1"));
 }

@@ -32,7 +32,7 @@ fn healthy() -> Cluster {
 }
 
 /// Kubernetes marks the pods of a NotReady node, too.
-fn set_node(cluster: &mut Cluster, number: u8, is_ready: bool, ip: &str) {
+pub(super) fn set_node(cluster: &mut Cluster, number: u8, is_ready: bool, ip: &str) {
     let name = format!("node-{number}");
     cluster.add(&node(&name, if is_ready { "True" } else { "Unknown" }, ip));
     let mut speaker = pod(NAMESPACE, "speaker");

@@ -96,3 +96,31 @@ fn timeout_without_an_equals_sign_gets_a_hint() {
         assert!(text(&output.stderr).contains("--wait=10m"), "{args:?}");
     }
 }
+
+#[test]
+fn ignores_only_the_named_nodes_and_only_while_they_are_off() {
+    let code =
+        |cluster: &Cluster, args: &[&str]| cluster.run(&[&["status"], args].concat()).status.code();
+    let mut cluster = drain::with_node_off(drain::announced_by("layer2", &[1]), 3);
+    assert_eq!(
+        code(&cluster, &["--wait=1m", "--ignore-nodes=node-9,node-3"]),
+        Some(0)
+    );
+    // The Ansible play passes an empty list.
+    for others in ["--ignore-nodes=", "--ignore-nodes=node-2"] {
+        assert_eq!(code(&cluster, &[others]), Some(1));
+    }
+
+    // Kubernetes has not noticed the failure yet.
+    nodes::set_node(&mut cluster, 3, true, "192.0.2.103");
+    assert_eq!(codes(&cluster.read(&["status"])), ["node-down"]);
+    assert_eq!(
+        code(&cluster, &["--wait=1m", "--ignore-nodes=node-3"]),
+        Some(0)
+    );
+
+    // The node is back, and its speaker fails.
+    let mut cluster = drain::with_node_off(cluster, 3);
+    cluster.add(&nodes::node("node-3", "True", "192.0.2.103"));
+    assert_eq!(code(&cluster, &["--ignore-nodes=node-3"]), Some(1));
+}

@@ -17,7 +17,7 @@ use crate::kubernetes::{Observer, Pod, shell_word};
 use crate::telemetry::state::ComponentState;
 
 /// The Node objects, by name.
-pub(super) struct Nodes(BTreeMap<Arc<str>, Node>);
+pub(crate) struct Nodes(BTreeMap<Arc<str>, Node>);
 
 impl Nodes {
     pub(super) fn new(objects: &[Change]) -> Self {
@@ -35,6 +35,11 @@ impl Nodes {
     /// False for a Node that does not exist.
     pub(super) fn is_not_ready(&self, name: &str) -> bool {
         self.0.get(name).is_some_and(|node| !node.ready)
+    }
+
+    /// Whether a speaker's node is NotReady, and neither a request nor memberlist shows that the speaker still runs.
+    pub(crate) fn is_off(&self, speaker: &Component) -> bool {
+        matches!(speaker.source, StateOrigin::Unreachable) && self.is_not_ready(&speaker.pod.node)
     }
 
     /// Whether the kubelet reports the pod's IP as one of its node.
