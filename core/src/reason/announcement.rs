@@ -49,7 +49,11 @@ impl Describe for NoAdvertisement {
     }
 
     fn advice(&self) -> String {
-        "correct its selectors, or create one".to_owned()
+        if self.selects_pool {
+            "make the labels of the Service match the serviceSelectors of an advertisement, or create another advertisement"
+        } else {
+            "create an L2Advertisement or a BGPAdvertisement for the pool, or add the pool to the ipAddressPools of one"
+        }.to_owned()
     }
 }
 

@@ -12,7 +12,7 @@ pub const FAILED_PROBES: [Code; 2] = [Code::NoAnswer, Code::NeverAnswered];
 
 /// The code of a cause, and those of its symptoms. A cause on another object than a Service explains the symptoms of every Service, and
 /// a symptom on such an object is explained by a cause on any Service.
-const SYMPTOMS: [(Code, &[Code]); 10] = [
+const SYMPTOMS: [(Code, &[Code]); 11] = [
     // The speakers cannot reach each other, so each one announces every IP, and takes the other nodes for external devices.
     (
         Code::DuplicateNodeIp,
@@ -40,6 +40,7 @@ const SYMPTOMS: [(Code, &[Code]); 10] = [
     ),
     (Code::OutsideNetworks, &FAILED_PROBES),
     (Code::OtherWriter, &[Code::AddressOutsidePools]),
+    (Code::RequestsDropped, &FAILED_PROBES),
     // Each of the nodes sees the ARP replies of the other.
     (
         Code::TwoAnnouncers,

@@ -13,7 +13,7 @@ const CONFLICT: &str = "AddressConflict";
 
 /// # Manual: `address-on-host` (reachability)
 /// Cause: a node has the address on one of its interfaces, and another node announces it or is eligible to. Or IPVS hides the IP of a
-/// node or API server from the other nodes
+/// node or API server from the other nodes. The commands only warn about a [routed IP](troubleshooting.md#a-floating-ip-is-routed-to-a-node)
 ///
 /// Fix: remove the address from that node, or exclude it from the pools
 const ON_HOST: Classification = Classification::error(Code::AddressOnHost, "AddressOnHost");

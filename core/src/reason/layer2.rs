@@ -208,7 +208,7 @@ pub struct RequestsDropped {
 /// # Manual: `requests-dropped` (reachability)
 /// Cause: a host sends ARP requests for the IPv4 address on an interface where `rp_filter` drops its packets, because the route back
 /// to that host uses another interface. A common cause is a VLAN or a second NIC without an IP. This is not detected on nodes with
-/// policy routing rules
+/// policy routing rules. It is an error if the connections of the reachability probes time out, too
 ///
 /// Fix: leave the interface out of the L2Advertisement or [`layer2.interfaces`](settings.md#layer2). If it is the only interface in
 /// that subnet, give it an IP; if it already has an IP, set `rp_filter` to 2

@@ -26,6 +26,9 @@ const BGP_UNKNOWNS: [&str; 3] = [
     "whether replies pass the router: those to clients in a network of the nodes do not, so a stateful firewall there drops the connections",
 ];
 
+/// With the policy Cluster, every advertising node forwards to every pod.
+const POD_NETWORK: &str = "whether the pod network works between the nodes: if only some connections time out, connect to each pod's IP from each node that advertises the route";
+
 /// What each line is about, and its text.
 #[derive(Default)]
 struct Lines(Vec<(String, String)>);
@@ -187,16 +190,23 @@ fn add_announcers(
 ) {
     for node in announcers.iter().take(MAX_NODES) {
         let requests = requests(components, node, &service.ingress);
+        let outside = reachability::outside_networks(components, node, &service.ingress);
+        // A router can have a route to any node for an IP outside the subnet.
+        let effect = if outside.is_empty() {
+            ", so clients connect through that node"
+        } else {
+            ""
+        };
         lines.add(
             node,
-            format!("announces it by ARP or NDP, so all requests arrive there; {requests}"),
+            format!("announces it by ARP or NDP{effect}; {requests}"),
         );
         if let Some(text) = moves::since_line(moves, node) {
             lines.add("since", text);
         }
-        for ip in reachability::outside_networks(components, node, &service.ingress) {
+        for ip in outside {
             let text = format!(
-                "no interface of {node} has a network with {ip}: only hosts with a route to it on this link can ask (otherwise use an address of such a network, or BGP)"
+                "{ip} is outside the subnets of {node}, so clients or their router need a route for it, to the nodes' link or to a node. Without such a route, use an IP of the nodes' subnet, or BGP"
             );
             lines.add("network", text);
         }
@@ -253,6 +263,9 @@ fn add_routers(lines: &mut Lines, decision: &ServiceDecision, advertisers: &BTre
     if !decision.routers.is_empty() {
         for text in BGP_UNKNOWNS {
             lines.add("not known", text.to_owned());
+        }
+        if !decision.is_local {
+            lines.add("not known", POD_NETWORK.to_owned());
         }
         if decision.peers.iter().any(PeerKey::is_local) {
             lines.add(

@@ -38,6 +38,7 @@ pub(crate) mod probes;
 mod problems;
 pub(crate) mod reachability;
 pub(crate) mod report;
+mod routed_ips;
 pub(crate) mod stalled;
 pub(crate) mod strict_arp;
 pub mod vip;

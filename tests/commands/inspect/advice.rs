@@ -64,3 +64,86 @@ fn session_that_has_never_come_up_may_need_a_node_selector() {
         assert_eq!(fix.contains("node-selectors"), is_advised, "{cause:?}");
     }
 }
+
+#[test]
+fn reverse_path_filter_explains_only_connections_that_time_out() {
+    let mut cluster = announced_by("layer2", &[1]);
+    let service = json!({"kind": "Service", "namespace": "default", "name": "web"});
+    let address = [192, 0, 2, 1].into();
+    let dropped = reason::RequestsDropped {
+        address,
+        client: [192, 0, 2, 200].into(),
+        interface: "eth1".into(),
+        node: "node-1".into(),
+        has_address: true,
+        reply_interface: Some("eth0".into()),
+    };
+    report(&mut cluster, 1, &service, dropped);
+    assert_eq!(cluster.read(&["status"])["healthy"], true);
+
+    for (why, expected) in [
+        (Outcome::NoConnection, &["requests-dropped"][..]),
+        (Outcome::Refused, &["no-answer", "requests-dropped"]),
+    ] {
+        let failed_probe = reason::NoAnswer {
+            address,
+            port: Some(80),
+            node: "node-1".into(),
+            why,
+            never: None,
+        };
+        report(&mut cluster, 2, &service, failed_probe);
+        for command in [&["status"][..], &["explain", "web"]] {
+            let output = cluster.read(command);
+            assert_eq!(codes(&output), expected);
+            assert_eq!(output["problems"][0]["severity"], "error");
+        }
+    }
+}
+
+#[test]
+fn ip_on_an_interface_is_only_a_warning_while_it_is_routed() {
+    let mut cluster = announced_by("layer2", &[2]);
+    let service = json!({"kind": "Service", "namespace": "default", "name": "web"});
+    let address = [192, 0, 2, 1].into();
+    let on_host = reason::AddressOnHost {
+        address,
+        interface: "eth0".into(),
+        node: "node-1".into(),
+    };
+    report(&mut cluster, 1, &service, on_host);
+    let conflict = reason::AddressConflict {
+        address,
+        mac: "02:00:00:00:01:00".parse().unwrap(),
+        node: Some("node-1".into()),
+        interface: "eth0".into(),
+    };
+    report(&mut cluster, 2, &service, conflict);
+    let names_the_path = |cluster: &Cluster| {
+        details(&cluster.read(&["explain", "web"]), "node-2")[0].contains(", so ")
+    };
+    assert_eq!(cluster.read(&["status"])["healthy"], false);
+    assert!(names_the_path(&cluster));
+
+    state(&mut cluster, 2)["outsideSubnets"] = json!([address]);
+    let status = cluster.read(&["status"]);
+    assert_eq!(status["healthy"], true);
+    assert_eq!(codes(&status), ["address-on-host", "address-conflict"]);
+    assert!(!names_the_path(&cluster));
+
+    state(&mut cluster, 2)["requests"] = json!({"192.0.2.1": 1});
+    assert_eq!(cluster.read(&["status"])["healthy"], false);
+}
+
+#[test]
+fn bgp_hints_name_the_pod_network_unless_the_policy_is_local() {
+    for is_local in [false, true] {
+        let mut cluster = announced_by("bgp", &[1]);
+        let decision = json!({"usesBgp": true, "isLocal": is_local, "routers": {"203.0.113.1:179": ["node-1"]}});
+        cluster
+            .routes
+            .insert("speaker-1/state/services/default/web".to_owned(), decision);
+        let hints = details(&cluster.read(&["explain", "web"]), "not known").concat();
+        assert_eq!(hints.contains("pod network"), !is_local);
+    }
+}

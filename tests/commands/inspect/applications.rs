@@ -149,3 +149,40 @@ fn faults_of_the_load_balancer_and_the_network_are_not_ignored() {
         assert_eq!(cluster.run(&["status", IGNORE]).status.code(), Some(1));
     }
 }
+
+#[test]
+fn service_for_one_pod_of_a_parked_stateful_set_is_parked() {
+    let pod_name = "statefulset.kubernetes.io/pod-name";
+    for (kind, selector, is_parked) in [
+        (
+            "StatefulSet",
+            json!({"app": "broker", pod_name: "broker-0"}),
+            true,
+        ),
+        ("StatefulSet", json!({pod_name: "broker-12"}), true),
+        (
+            "StatefulSet",
+            json!({"app": "broker", "apps.kubernetes.io/pod-index": "1"}),
+            true,
+        ),
+        (
+            "StatefulSet",
+            json!({"app": "broker", pod_name: "brokre-0"}),
+            false,
+        ),
+        (
+            "Deployment",
+            json!({"app": "broker", pod_name: "broker-0"}),
+            false,
+        ),
+    ] {
+        let mut cluster = without_endpoint(&selector);
+        cluster.add(&workload(kind, "broker", "broker", 0));
+        cluster.add(&workload("StatefulSet", "database", "database", 1));
+        assert_eq!(
+            cluster.read(&["status"])["healthy"],
+            is_parked,
+            "{kind} {selector}"
+        );
+    }
+}

@@ -14,7 +14,12 @@ use crate::telemetry::state::ProblemReport;
 const NODE_FAULTS: [Code; 3] = [Code::DuplicateNodeIp, Code::NoApiServer, Code::NodeNotReady];
 
 /// Problems that often follow from another one.
-const CONSEQUENCES: [Code; 2] = [Code::AddressConflict, Code::AddressOutsidePools];
+const CONSEQUENCES: [Code; 4] = [
+    Code::AddressConflict,
+    Code::AddressOutsidePools,
+    Code::NeverAnswered,
+    Code::NoAnswer,
+];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Finding {

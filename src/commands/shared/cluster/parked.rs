@@ -51,7 +51,7 @@ async fn find_in(observer: &Observer, namespace: &str, services: Vec<&Service>) 
     for service in services {
         let selected: Vec<&(&str, Value)> = workloads
             .iter()
-            .filter(|(_, workload)| selects(service, &workload["spec"]["template"]))
+            .filter(|(kind, workload)| selects_pods_of(service, kind, workload))
             .collect();
         let is_scaled_to_zero = !selected.is_empty()
             && selected
@@ -69,6 +69,28 @@ async fn find_in(observer: &Observer, namespace: &str, services: Vec<&Service>) 
         }
     }
     parked
+}
+
+/// Whether the Service would select a pod of the workload, if it had pods.
+fn selects_pods_of(service: &Service, kind: &str, workload: &Value) -> bool {
+    let labels = labels(&workload["spec"]["template"]["metadata"]["labels"]);
+    let name = workload["metadata"]["name"].as_str().unwrap_or_default();
+    service.selector.iter().all(|(key, value)| {
+        labels.get(key) == Some(value)
+            || kind == "StatefulSet" && is_added_by_stateful_set(name, key, value)
+    })
+}
+
+/// Whether Kubernetes gives this label to one pod of a StatefulSet. Brokers and databases have a Service for each pod.
+fn is_added_by_stateful_set(name: &str, key: &str, value: &str) -> bool {
+    let is_ordinal = |text: &str| text.parse::<u32>().is_ok();
+    match key {
+        "apps.kubernetes.io/pod-index" => is_ordinal(value),
+        "statefulset.kubernetes.io/pod-name" => value
+            .rsplit_once('-')
+            .is_some_and(|(owner, ordinal)| owner == name && is_ordinal(ordinal)),
+        _ => false,
+    }
 }
 
 fn selects(service: &Service, pod: &Value) -> bool {

@@ -71,6 +71,24 @@ pub(super) fn confirm_outside_networks(findings: &mut [Finding]) {
     }
 }
 
+/// `rp_filter` may drop the packets of a single stray host. If the connections of the probes time out too, the warning becomes the error
+/// that explains those probes. Call this after [`judge_connections`], which removes the timeouts that a NetworkPolicy explains.
+pub(super) fn confirm_dropped_requests(findings: &mut [Finding]) {
+    let timed_out: BTreeSet<String> = findings
+        .iter()
+        .filter(|finding| finding.is_probe_failure(ProbeFailure::ConnectionTimeout))
+        .map(|finding| finding.subject.clone())
+        .collect();
+    for finding in findings {
+        if finding.is(Code::RequestsDropped)
+            && finding.about.kind == "Service"
+            && timed_out.contains(&finding.subject)
+        {
+            finding.severity = Severity::Error;
+        }
+    }
+}
+
 /// No NetworkPolicy can block ARP or NDP.
 pub(super) fn judge_neighbor_discovery(components: &Components, findings: &mut [Finding]) {
     let requested: BTreeSet<String> = components

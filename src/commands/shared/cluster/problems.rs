@@ -16,8 +16,8 @@ use super::parked::{self, Parked};
 use super::{
     Assignments, ClusterSnapshot, Component, Components, Finding, ServiceDetails, classes,
     degraded, installation, ip_changes, is_in_scope, lacks_speaker_daemon_set, nodes, object,
-    older_election, other_load_balancers, permissions, probes, reachability, stalled, strict_arp,
-    webhooks,
+    older_election, other_load_balancers, permissions, probes, reachability, routed_ips, stalled,
+    strict_arp, webhooks,
 };
 use crate::kubernetes::Observer;
 
@@ -114,11 +114,12 @@ pub(super) async fn collect(
         findings.extend(webhooks::leftover_webhooks(observer, components, is_preflight).await);
     }
     probes::confirm_outside_networks(&mut findings);
-    remove_symptoms(&mut findings, |finding| {
-        (finding.code(), &finding.about, finding.severity)
-    });
+    routed_ips::tolerate_conflicts(components, &mut findings);
+    remove_explained(&mut findings);
     probes::judge_neighbor_discovery(components, &mut findings);
     probes::judge_connections(observer, components, services, &mut findings).await;
+    probes::confirm_dropped_requests(&mut findings);
+    remove_explained(&mut findings);
     nodes::replace_symptoms(components, services, only, &mut findings);
     if !is_preflight {
         findings.extend(stalled::expired_lease(observer, components, &assignments.classes).await);
@@ -144,6 +145,12 @@ pub(super) async fn collect(
     // Several components can report the same problem.
     findings.dedup();
     (findings, parked)
+}
+
+fn remove_explained(findings: &mut Vec<Finding>) {
+    remove_symptoms(findings, |finding| {
+        (finding.code(), &finding.about, finding.severity)
+    });
 }
 
 /// Removes `no-endpoint` from the Services whose workloads are scaled to zero, and returns those Services.
