@@ -183,6 +183,19 @@ pub async fn drain(
             "open connections may have been reset, because handover is inactive: {why}"
         )?,
         _ if speaker.has_handover() => {
+            let outside: Vec<&String> = speaker
+                .state
+                .outside_subnets
+                .iter()
+                .filter(|ip| moved.contains(&ip.as_str()))
+                .collect();
+            if !outside.is_empty() {
+                writeln!(
+                    out,
+                    "open connections to {} may have been reset, because handover covers only IPs in the node's subnets",
+                    names(&outside)
+                )?;
+            }
             let counted = count_connections(observer, speaker, &moved).await?;
             if !will_wait {
                 write_count(&counted, out)?;

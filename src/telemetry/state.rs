@@ -4,7 +4,7 @@
 //! The reader may be of another release, so every field has a default and unknown ones are ignored. Everyone in the cluster can read these
 //! routes: they must not contain sharing keys, passwords or other parts of the configuration that metrics do not show.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -60,6 +60,8 @@ pub struct HandoverState {
     pub is_needed: bool,
     /// Why the speaker does without fast detection, although no setting turns that off.
     pub why_slow: Option<String>,
+    /// The layer 2 pools that have IPs outside the subnets of all nodes. `None`: commit `709aff27` or earlier, which does not report them.
+    pub uncovered_pools: Option<BTreeSet<String>>,
     /// The IPs that several nodes have connections to, or that this node has stopped announcing.
     pub moved: BTreeMap<IpAddr, MovedIp>,
     /// Whether the speaker follows `ferrolb drain --reset`.

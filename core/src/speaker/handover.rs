@@ -382,19 +382,20 @@ impl Handover {
         {
             return Some(format!("connection handover is not active on {node}"));
         }
-        let subnets = self.links.keys();
-        let is_outside = |pool: &&IpNet| {
-            let others = nodes.rows().flat_map(|(_, row)| row.links());
-            !subnets
-                .clone()
-                .chain(others)
-                .any(|subnet| overlaps(subnet, pool))
-        };
-        let outside = self.pools.iter().find(is_outside)?;
+        let outside = self.pools.iter().find(|pool| !self.covers(pool, nodes))?;
         Some(format!(
             "connection handover needs node IPs in the subnet of {}",
             outside.addr()
         ))
+    }
+
+    /// Whether a node has an IP in the subnet of these addresses. Packets are passed on only to such IPs.
+    pub(crate) fn covers(&self, addresses: &IpNet, nodes: &NodeTable) -> bool {
+        let others = nodes.rows().flat_map(|(_, row)| row.links());
+        self.links
+            .keys()
+            .chain(others)
+            .any(|subnet| overlaps(subnet, addresses))
     }
 
     pub(crate) fn moved_ips(&self) -> impl Iterator<Item = MovedIp> {

@@ -112,6 +112,21 @@ impl Speaker {
         gap.filter(|_| self.is_slow_by_default())
     }
 
+    /// The names of the layer 2 pools that have IPs outside the subnets of all nodes.
+    pub fn pools_without_handover(&self) -> BTreeSet<String> {
+        let Some(config) = self.announcer.config() else {
+            return BTreeSet::new();
+        };
+        let is_covered = |addresses| self.handover.covers(addresses, &self.nodes);
+        config
+            .pools
+            .iter()
+            .filter(|pool| config.l2_advertisements_of(pool).next().is_some())
+            .filter(|pool| !pool.addresses.iter().all(is_covered))
+            .map(|pool| pool.name.clone())
+            .collect()
+    }
+
     /// Whether the speaker follows `ferrolb drain --reset`.
     pub fn resets_connections(&self) -> bool {
         self.handover.resets_connections()

@@ -241,3 +241,13 @@ fn printed_uncordon_has_the_same_context() {
     let (_, output) = drain(&cluster, &["node-1", "--undo", "--context=test"]);
     assert!(output.contains("kubectl uncordon --context=test node-1"));
 }
+
+#[test]
+fn names_the_ips_that_handover_does_not_cover() {
+    for outside in [vec![], vec![IP]] {
+        let mut cluster = leaving_connections(&[0]);
+        state(&mut cluster, 1)["outsideSubnets"] = json!(outside);
+        let (_, output) = drain(&cluster, &["node-1"]);
+        assert_eq!(output.contains("may have been reset"), !outside.is_empty());
+    }
+}

@@ -63,7 +63,7 @@ fn copied_service_does_not_select_the_configuration() {
 }
 
 #[test]
-fn status_reports_handover_only_with_a_configuration() {
+fn status_reports_handover_only_for_the_pools_that_it_covers() {
     in_virtual_time(1, async {
         let api = Api::new(false);
         create_nodes(&api, 3);
@@ -80,6 +80,16 @@ fn status_reports_handover_only_with_a_configuration() {
         assert!(!before.contains("handover"), "{before}");
         write(&api, Format::Resources, 1);
         let after = status().await;
-        assert!(after.contains("handover        active"), "{after}");
+        assert!(after.contains("handover        active\n"), "{after}");
+
+        let pool = json!({"spec": {"addresses": ["198.51.100.0/28"]}});
+        api.put("ipaddresspools", NAMESPACE, "far", pool);
+        let advertisement = json!({"spec": {"ipAddressPools": ["far"]}});
+        api.put("l2advertisements", NAMESPACE, "far", advertisement);
+        let partial = status().await;
+        assert!(
+            partial.contains("active, except for the IPs of pool far "),
+            "{partial}"
+        );
     });
 }

@@ -96,20 +96,44 @@ fn why_slow(components: &Components) -> Option<&str> {
     states.find_map(|(_, state)| state.why_slow.as_deref())
 }
 
-/// Writes the lines of `status`. None of them is a warning: MetalLB behaves the same.
-pub(crate) fn write_handover(components: &Components, out: &mut dyn Write) -> io::Result<()> {
-    if handover_states(components).next().is_none() {
-        return Ok(());
+/// The pools that handover does not cover. All speakers must agree, because one that has just started knows only its own subnets.
+fn uncovered_pools(components: &Components) -> Vec<String> {
+    let common = handover_states(components)
+        .filter_map(|(_, state)| state.uncovered_pools.clone())
+        .reduce(|common, pools| &common & &pools);
+    Vec::from_iter(common.unwrap_or_default())
+}
+
+fn active_text(components: &Components) -> String {
+    let mut parts = vec!["active".to_owned()];
+    let uncovered = uncovered_pools(components);
+    if !uncovered.is_empty() {
+        let noun = if uncovered.len() == 1 {
+            "pool"
+        } else {
+            "pools"
+        };
+        parts.push(format!("except for the IPs of {noun} {} that are outside the nodes' subnets (a move resets their connections)", names(&uncovered)));
     }
     let remaining: u32 = components
         .speakers()
         .map(Component::remaining_connections)
         .sum();
+    if remaining > 0 {
+        parts.push(format!("{} on former nodes", connections_text(remaining)));
+    }
+    parts.join(", ")
+}
+
+/// Writes the lines of `status`. None of them is a warning: MetalLB behaves the same.
+pub(crate) fn write_handover(components: &Components, out: &mut dyn Write) -> io::Result<()> {
+    if handover_states(components).next().is_none() {
+        return Ok(());
+    }
     let inactive = why_no_handover(components);
     let text = match &inactive {
         Some(why) => format!("inactive, so open connections are reset when an IP moves: {why}"),
-        None if remaining == 0 => "active".to_owned(),
-        None => format!("active, {} on former nodes", connections_text(remaining)),
+        None => active_text(components),
     };
     writeln!(out, "handover        {text}")?;
     if components.lacks_memberlist() {
@@ -133,6 +157,7 @@ pub(crate) fn handover_json(components: &Components) -> Value {
     json!({
         "active": why_inactive.is_none() && handover_states(components).next().is_some(),
         "whyInactive": why_inactive,
+        "uncoveredPools": uncovered_pools(components),
         "whySlowFailover": why_slow(components),
         "connections": components.speakers().map(Component::remaining_connections).sum::<u32>(),
     })
