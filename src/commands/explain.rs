@@ -71,7 +71,7 @@ async fn explain_service(
     let (key, denial) = args.locate(observer, service).await?;
     let reading = match denial {
         Some(denial) => Err(denial),
-        None => ClusterSnapshot::read(observer, Some(&key)).await,
+        None => read(observer, &key).await,
     };
     let mut snapshot = match reading {
         // The check of a client needs the announcing node.
@@ -91,6 +91,12 @@ async fn explain_service(
         anyhow::bail!(why_not_ours(&snapshot, &key));
     };
     Ok(write(&explanation, args.output, out)?)
+}
+
+async fn read(observer: &Observer, service: &ObjectKey) -> anyhow::Result<ClusterSnapshot> {
+    let snapshot = ClusterSnapshot::read(observer, Some(service)).await?;
+    snapshot.ensure_resource_access(observer).await?;
+    Ok(snapshot)
 }
 
 fn write(explanation: &Explanation<'_>, format: Format, out: &mut dyn Write) -> io::Result<bool> {

@@ -112,6 +112,7 @@ impl Preflight {
     /// The API server does not respond, or rejects a request.
     pub async fn read(observer: &Observer, options: &ClusterOptions) -> anyhow::Result<Self> {
         let mut cluster = ClusterSnapshot::read_as(observer, None, true).await?;
+        cluster.ensure_resource_access(observer).await?;
         let kubernetes = observer.version().await?;
         let daemon_sets = observer.daemon_sets().await?;
         let (components, assignments) = (&cluster.components, &cluster.assignments);

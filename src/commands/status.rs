@@ -49,6 +49,7 @@ impl Status {
             return Ok(Self::Vips(vips));
         }
         let mut cluster = ClusterSnapshot::read(observer, None).await?;
+        cluster.ensure_resource_access(observer).await?;
         if args.ignore_applications {
             applications::tolerate_faults(&mut cluster.findings);
         }

@@ -27,6 +27,7 @@ mod ip_changes;
 mod k3s;
 mod metallb;
 mod nodes;
+mod permissions;
 mod preflight;
 mod stalled;
 mod tenants;

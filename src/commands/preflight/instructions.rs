@@ -194,13 +194,14 @@ pub(super) async fn for_replacement(
     script.lines
 }
 
+/// Uses the verb `list`, which the commands need anyway.
 async fn speaker_daemon_set(observer: &Observer, cluster: &ClusterSnapshot) -> Option<Value> {
     let path = format!(
-        "/apis/apps/v1/namespaces/{}/daemonsets/{}",
+        "/apis/apps/v1/namespaces/{}/daemonsets?fieldSelector=metadata.name%3D{}",
         observer.namespace,
         cluster.components.workload("speaker")
     );
-    observer.get(&path).await.ok()
+    observer.list(&path).await.ok()?.pop()
 }
 
 /// Why the replacement needs more than the usual commands.

@@ -38,6 +38,7 @@ pub(crate) mod probes;
 mod problems;
 pub(crate) mod reachability;
 pub(crate) mod report;
+mod resource_access;
 mod routed_ips;
 pub(crate) mod stalled;
 pub(crate) mod strict_arp;
