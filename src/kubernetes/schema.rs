@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
-use ferrolb_compat::yaml::decode::similar;
+use ferrolb_compat::yaml::decode::{SPLIT_PASSWORD, similar};
 use regex::Regex;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -120,10 +120,13 @@ fn check(schema: &Value, value: &mut Value, path: &[String], found: &mut Vec<Vio
             let known = schema["properties"].as_object();
             let keeps_all = schema["x-kubernetes-preserve-unknown-fields"] == true;
             if let Some(known) = known.filter(|_| !keeps_all) {
+                let has_password = fields.contains_key("password");
                 // A field without a value is absent.
                 fields.retain(|name, value| {
                     let is_known = known.contains_key(name);
-                    if !is_known {
+                    if !is_known && has_password && value.is_null() {
+                        add(UNKNOWN_FIELD, path.to_vec(), SPLIT_PASSWORD.to_owned());
+                    } else if !is_known {
                         let similar = similar(name, &mut known.keys().map(String::as_str));
                         let advice = similar.map(|field| format!(", did you mean `{field}`?"));
                         let advice = advice.unwrap_or_default();

@@ -19,6 +19,11 @@ pub(super) const MAX_COST: usize = 64 << 20;
 pub(super) const COST_OF_VALUE: usize = 64;
 const COST_OF_RECORD: usize = 1024;
 
+const PASSWORD: &str = "password";
+
+/// In `{password: a,b}`, YAML reads `b` as a field without a value. The name of such a field must therefore not be shown.
+pub const SPLIT_PASSWORD: &str = "unknown field without a value beside the password: if the password has a comma, write it in quotes";
+
 /// A value of a record and its node. The default value and the node of the record if the field is absent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Field<T> {
@@ -121,10 +126,21 @@ impl<'d> Decoder<'d> {
             Format::Resources => (*new, *field),
         });
         let names: Vec<_> = names.filter(|(name, _)| !name.is_empty()).collect();
+        let mut password = None;
         self.pairs(pairs, &mut |decoder, (name, is_new), key, value| {
+            if name == PASSWORD {
+                password = Some(key);
+            }
             let Some((_, field)) = names.iter().find(|(known, _)| *known == name) else {
                 // The API server adds fields with default values.
-                if format == Format::ConfigMap || !decoder.is_default(value) {
+                if format == Format::Resources && decoder.is_default(value) {
+                    return;
+                }
+                if let Some(password) = password
+                    && decoder.document.node(value).is_some_and(is_null)
+                {
+                    decoder.error(Diagnostic::UNKNOWN_FIELD, password, SPLIT_PASSWORD, None);
+                } else {
                     let message = format!("unknown field {:?}", first_word(name));
                     let help = suggest(name, &names);
                     decoder.error(Diagnostic::UNKNOWN_FIELD, key, &message, help.as_deref());
@@ -211,6 +227,15 @@ impl<'d> Decoder<'d> {
             return;
         }
         let found = match self.document.content(id) {
+            // Users mistake this field for the password itself.
+            Some(NodeValue::Scalar(..))
+                if self
+                    .document
+                    .path(self.root, id)
+                    .ends_with("passwordSecret") =>
+            {
+                "text".to_owned()
+            }
             Some(NodeValue::Scalar(text, _)) => format!("{:?}", first_word(text)),
             Some(NodeValue::Mapping(_)) => "a mapping".to_owned(),
             _ => "a list".to_owned(),
@@ -408,7 +433,6 @@ pub fn push_key(path: &mut String, key: &str) {
 
 /// What to show of an invalid name or value that should be one word: the rest can be a password, if the next line is indented too far.
 pub fn first_word(value: &str) -> String {
-    const PASSWORD: &str = "password";
     let mut words = value.split_whitespace();
     let first = words.next().unwrap_or_default();
     let (shown, rest) = match first.find(PASSWORD) {

@@ -8,6 +8,7 @@ mod folder;
 mod forms;
 mod indirect;
 mod kubernetes;
+mod passwords;
 mod repositories;
 mod verdicts;
 

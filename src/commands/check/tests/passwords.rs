@@ -1,0 +1,34 @@
+//! No message shows a part of a BGP password.
+
+use super::{INVALID, check};
+
+#[test]
+fn misplaced_password_is_rejected_and_not_shown() {
+    let peers = |field: &str| {
+        format!("peers: [{{my-asn: 1, {field}, peer-asn: 2, peer-address: 192.0.2.1}}]")
+    };
+    let resource = |field: &str| {
+        format!(
+            "apiVersion: metallb.io/v1beta2
+kind: BGPPeer
+metadata: {{name: router}}
+spec: {{myASN: 1, {field}, peerASN: 2, peerAddress: 192.0.2.1}}"
+        )
+    };
+    for field in [
+        "password: a,hunter2",
+        "password: a,b,hunter2",
+        "passwordSecret: hunter2",
+    ] {
+        let values = format!("configInline:\n  {}", peers(field));
+        for text in [peers(field), values, resource(field)] {
+            for flags in [&[][..], &["--json"]] {
+                let (code, output) = check(&text, flags);
+                assert_eq!(code, INVALID, "{text}");
+                assert!(!output.contains("hunter"), "{output}");
+            }
+        }
+    }
+    let (_, output) = check(&peers("password: a, hold-tiem: 9s"), &[]);
+    assert!(output.contains("hold-tiem"), "{output}");
+}
