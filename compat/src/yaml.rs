@@ -6,7 +6,7 @@
 //! Malicious documents must not cause a panic or excessive work: what aliases multiply is limited, in size and in depth, and so is
 //! the work of [`decode`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 pub use granit_parser::ScalarStyle as Style;
@@ -202,7 +202,7 @@ impl Document {
         }
     }
 
-    /// A duplicate key in a mapping below the root, which kubectl rejects.
+    /// A duplicate key in a mapping below the root.
     pub fn duplicate_key(&self) -> Option<Diagnostic> {
         let mut below_root = self.nodes.iter().filter(|node| node.parent.is_some());
         below_root.find_map(|node| {
@@ -218,6 +218,34 @@ impl Document {
                 Some(error.help("remove one of them"))
             })
         })
+    }
+
+    /// Keeps only the last value of each duplicate key below the root, as `kubectl apply` does.
+    pub fn remove_overridden_keys(&mut self) {
+        for id in 0..self.nodes.len() {
+            let (NodeValue::Mapping(pairs), Some(_)) =
+                (&self.nodes[id].content, self.nodes[id].parent)
+            else {
+                continue;
+            };
+            let mut later = BTreeSet::new();
+            let mut kept: Vec<(NodeId, NodeId)> = pairs
+                .iter()
+                .rev()
+                .filter(|(key, _)| self.text(*key).is_none_or(|text| later.insert(text)))
+                .copied()
+                .collect();
+            kept.reverse();
+            // Backwards, so that a node gets the index of its anchor, and not that of an alias.
+            for (index, &(key, value)) in kept.iter().enumerate().rev() {
+                for child in [key, value] {
+                    if self.nodes[child].parent == Some(id) {
+                        self.nodes[child].index = Some(index);
+                    }
+                }
+            }
+            self.nodes[id].content = NodeValue::Mapping(kept);
+        }
     }
 
     /// All mappings at any depth.

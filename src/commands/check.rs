@@ -220,7 +220,7 @@ fn check_configurations(group: &Group, mode: Option<BgpType>) -> CheckedGroup<'_
         || !contents.errors.is_empty()
         || !contents.skipped.is_empty()
         || group.is_patched;
-    for (file, warning) in contents.unknown_helm_values() {
+    for (file, warning) in contents.unknown_helm_values().chain(input.duplicate_keys()) {
         report.add("warning", file, warning);
     }
     for (file, error) in contents.errors {

@@ -6,4 +6,5 @@ mod inspect;
 mod migrate;
 mod programs;
 mod standalone;
+mod unreadable_files;
 mod vip_manifest;

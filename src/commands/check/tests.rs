@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 mod across_folders;
 mod aliases;
 mod choice;
+mod duplicate_keys;
 mod folder;
 mod forms;
 mod indirect;

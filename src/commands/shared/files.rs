@@ -144,20 +144,31 @@ impl Input {
         Ok(objects.map(|(_, object)| to_value(object)).collect())
     }
 
-    fn syntax_errors(&self) -> impl Iterator<Item = Problem<'_>> {
-        // In a folder, a file with a syntax error can be a template for something else.
-        let is_relevant = |file: &&File| {
-            let is_too_large = |error: &Diagnostic| error.code == TOO_LARGE;
-            !self.is_folder
-                || file.syntax_error.as_ref().is_some_and(is_too_large)
-                    && formats::is_related(&file.text)
-                || formats::has_configuration(&file.text)
-                || !file.is_incidental && file.text.contains("metallb") && !file.text.contains("{{")
-        };
+    /// The warnings about keys that occur twice in an object other than the configuration.
+    pub fn duplicate_keys(&self) -> impl Iterator<Item = Problem<'_>> {
         self.files()
-            .filter(|file| file.syntax_error.is_some())
-            .filter(is_relevant)
+            .filter(|file| !file.duplicate_keys.is_empty() && self.has_relevant_syntax(file))
+            .flat_map(|file| {
+                file.duplicate_keys
+                    .iter()
+                    .map(|warning| (&*file.name, warning.clone()))
+            })
+    }
+
+    fn syntax_errors(&self) -> impl Iterator<Item = Problem<'_>> {
+        self.files()
+            .filter(|file| file.syntax_error.is_some() && self.has_relevant_syntax(file))
             .filter_map(|file| Some((&*file.name, file.syntax_error.clone()?)))
+    }
+
+    /// In a folder, a file that is not valid YAML can be a template for something else.
+    fn has_relevant_syntax(&self, file: &File) -> bool {
+        let is_too_large = |error: &Diagnostic| error.code == TOO_LARGE;
+        !self.is_folder
+            || file.syntax_error.as_ref().is_some_and(is_too_large)
+                && formats::is_related(&file.text)
+            || formats::has_configuration(&file.text)
+            || !file.is_incidental && file.text.contains("metallb") && !file.text.contains("{{")
     }
 
     /// The errors as texts, for commands that cannot go on after one.

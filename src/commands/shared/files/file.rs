@@ -7,9 +7,10 @@ use std::sync::{LazyLock, OnceLock};
 use ferrolb_compat::names::CONFIG_KEY;
 use ferrolb_compat::yaml::{AliasBudget, Document, NodeRef, invisible};
 use ferrolb_core::config::error::Diagnostic;
+use ferrolb_core::view::SETTINGS_KEY;
 use regex::Regex;
 
-use super::chart::Publisher;
+use super::chart::{INLINE, Publisher};
 use super::disk::{is_kustomization, is_manifest};
 use super::{SECTIONS, STDIN, formats, unchecked};
 
@@ -20,6 +21,8 @@ pub struct File {
     pub text: String,
     pub(super) documents: Vec<Document>,
     pub(super) syntax_error: Option<Diagnostic>,
+    /// The warnings about objects that are not the load balancer's configuration.
+    pub(super) duplicate_keys: Vec<Diagnostic>,
     /// Why the file or a part of it is not read, if it is a template or in another language.
     pub(super) foreign: Option<Diagnostic>,
     /// Whether the documents were taken out of a file in another language.
@@ -87,16 +90,30 @@ impl File {
             (documents, syntax_error) = (Vec::new(), Some(error));
         }
         // The text of a ConfigMap has checks of its own.
-        let mut manifests = documents.iter().filter(|document| {
+        let manifests = documents.iter_mut().filter(|document| {
             let kind = document.root().map(|root| root.text(&["kind"]));
             kind.is_some_and(|kind| !kind.is_empty())
         });
-        syntax_error = syntax_error.or_else(|| manifests.find_map(Document::duplicate_key));
+        let mut duplicate_keys = Vec::new();
+        for manifest in manifests {
+            let Some(duplicate) = manifest.duplicate_key() else {
+                continue;
+            };
+            // In the configuration, a value that kubectl drops can be a whole pool.
+            if manifest.mappings().any(is_configuration) {
+                syntax_error.get_or_insert(duplicate);
+            } else {
+                manifest.remove_overridden_keys();
+                duplicate_keys
+                    .push(duplicate.help("remove one of them; kubectl apply uses only the last"));
+            }
+        }
         Self {
             name,
             text,
             documents,
             syntax_error,
+            duplicate_keys,
             ..Self::default()
         }
     }
@@ -183,6 +200,14 @@ impl File {
                 .objects()
                 .any(|object| !object.text(&["kind"]).is_empty())
     }
+}
+
+/// Whether a mapping is a custom resource, or holds the configuration or the settings.
+fn is_configuration(mapping: NodeRef<'_>) -> bool {
+    is_metallb_object(&mapping)
+        || mapping.pairs().any(|(key, value)| {
+            [INLINE, SETTINGS_KEY].contains(&key) || value.text(&[]).contains(SECTIONS[0])
+        })
 }
 
 fn is_metallb_object(node: &NodeRef<'_>) -> bool {

@@ -287,7 +287,7 @@ impl Reader<'_> {
         }
         let is_checked_whole = is_yaml && self.is_read_whole(folder_of(path));
         let mut left = self.left;
-        let text = match read_text(&mut fs::File::open(path)?, &mut left) {
+        let text = match fs::File::open(path).and_then(|mut file| read_text(&mut file, &mut left)) {
             Ok(text) => text,
             Err(error) if is_yaml => {
                 let text = lossy_text(path)?;
@@ -295,6 +295,7 @@ impl Reader<'_> {
                     || is_checked_whole && formats::is_related(&text);
                 return if matters { Err(error) } else { Ok(None) };
             }
+            // For example a binary, or a private key that only its owner may read.
             Err(_) => return Ok(None),
         };
         self.selected.extend(config_map::selected_names(&text));
