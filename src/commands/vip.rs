@@ -3,20 +3,20 @@
 #![expect(clippy::print_stderr, reason = "command line")]
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{ErrorKind, Write as _};
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context as _;
 use rand::distr::{Alphanumeric, SampleString as _};
 use serde_json::json;
+use tempfile::NamedTempFile;
 use tracing_subscriber::filter::LevelFilter;
 
 use crate::BUILD_VERSION;
+use crate::kubernetes::shell_word;
 use crate::run::{self, vip};
 use crate::telemetry::logging::{self, Log};
 use crate::terminal::output::println;
@@ -109,7 +109,7 @@ fn write(args: &Args) -> anyhow::Result<()> {
     let is_new = write_key(&key).with_context(|| format!("cannot write {}", key.display()))?;
     fs::write(&pod, manifest(address, args))
         .with_context(|| format!("cannot write {}", pod.display()))?;
-    let (pod, key) = (pod.display(), key.display());
+    let [pod, key] = [pod, key].map(|path| shell_word(&path.to_string_lossy()));
     println!(
         "Wrote {pod}{}.",
         if is_new {
@@ -123,7 +123,7 @@ fn write(args: &Args) -> anyhow::Result<()> {
 }
 
 /// Prints how to install the files `pod` and `key` with each distribution.
-fn print_steps(address: IpAddr, options: &vip::Options, pod: &impl Display, key: &impl Display) {
+fn print_steps(address: IpAddr, options: &vip::Options, pod: &str, key: &str) {
     let api_server = SocketAddr::new(address, options.api_server_port);
     println!("On each control plane node:");
     println!("  sudo install -m 0600 -D {key} {KEY_FILE}");
@@ -169,16 +169,17 @@ fn client_mounts(options: &vip::Options) -> BTreeSet<(&Path, &'static str)> {
 
 /// Writes a new key, but keeps an existing one, which nodes may already use. Returns whether the key is new.
 fn write_key(path: &Path) -> std::io::Result<bool> {
-    let file = File::options()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path);
-    let mut file = match file {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => return Ok(false),
-        file => file?,
-    };
+    match fs::metadata(path) {
+        // Commit `709aff27` and earlier ones leave an empty key on a full disk.
+        Ok(existing) if existing.is_file() && existing.len() == 0 => fs::remove_file(path)?,
+        Ok(_) => return Ok(false),
+        Err(_) => {}
+    }
+    // Only its owner can read a temporary file, and the key gets its name only when it is complete.
+    let mut file = NamedTempFile::new_in(path.parent().ok_or(ErrorKind::InvalidInput)?)?;
     writeln!(file, "{}", Alphanumeric.sample_string(&mut rand::rng(), 32))?;
+    file.as_file().sync_all()?;
+    file.persist_noclobber(path)?;
     Ok(true)
 }
 

@@ -72,3 +72,27 @@ fn prints_the_steps_for_each_distribution() {
         "{steps}"
     );
 }
+
+#[test]
+fn can_be_repeated_after_a_failed_write_and_quotes_its_paths() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = |setup: &str| {
+        let script = format!(r#"{setup}; exec "$0" vip 192.0.2.10 --output 'my vip'"#);
+        Command::new("sh")
+            .args(["-c", &script, env!("CARGO_BIN_EXE_ferrolb")])
+            .current_dir(&folder)
+            .output()
+            .unwrap()
+    };
+    let key = folder.path().join("my vip/vip.key");
+    // With this limit, writes fail as on a full disk.
+    assert_eq!(run("trap '' XFSZ; ulimit -f 0").status.code(), Some(1));
+    assert!(!key.exists());
+
+    let steps = String::from_utf8(run("touch 'my vip/vip.key'").stdout).unwrap();
+    assert!(steps.contains("-D 'my vip/vip.key' /etc"), "{steps}");
+    let first = std::fs::read(&key).unwrap();
+    assert!(!first.is_empty());
+    assert!(run("true").status.success());
+    assert_eq!(std::fs::read(&key).unwrap(), first);
+}
