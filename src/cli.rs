@@ -13,6 +13,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
 mod cluster_options;
 mod examples;
+mod migrate_hint;
 #[cfg(not(target_os = "linux"))]
 mod needs_linux;
 mod wait_hint;
@@ -54,7 +55,7 @@ fn program(name: &str) -> Option<fn(&str, &[String]) -> ExitCode> {
     disable_version_flag = true,
     styles = HELP_STYLES,
     max_term_width = 120,
-    after_help = "Commands that read a cluster take -n, --context and --kubeconfig, before or after their name.\n\nExit codes: 0 success, 1 failure, 2 usage error"
+    after_help = "Commands that read a cluster take -n, --context and --kubeconfig, before or after their name.\n\nExit codes: 0 success, 1 problems or a failure, 2 a usage error, or the command cannot do its work, as without a cluster"
 )]
 enum Cli {
     Status(status::Args),
@@ -122,7 +123,9 @@ fn run_ferrolb(args: &[String]) -> ExitCode {
     let stderr = &mut Plain(&mut color::stderr());
     let matches = command()
         .try_get_matches_from(iter::once("ferrolb").chain(args.iter().map(String::as_str)))
-        .unwrap_or_else(|error| wait_hint::add(error, args).exit());
+        .map_err(|error| wait_hint::add(error, args))
+        .map_err(|error| migrate_hint::add(error, args))
+        .unwrap_or_else(|error| error.exit());
     match Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()) {
         Cli::Controller => flags::run_controller("ferrolb controller", &[]),
         Cli::Speaker => flags::run_speaker("ferrolb speaker", &[]),

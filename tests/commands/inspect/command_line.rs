@@ -134,3 +134,22 @@ fn terminal_gets_color_and_wrapped_help() {
     assert!(help.lines().all(|line| line.len() <= 80), "{help}");
     assert!(on_terminal("", "check").contains("Ctrl-D"));
 }
+
+#[test]
+fn incomplete_migrate_command_gets_the_complete_one_as_a_hint() {
+    let cluster = Cluster::new(NAMESPACE);
+    for (args, hint) in [
+        (&["convert", "config.yaml"][..], "ferrolb migrate convert"),
+        (&["verify"], "ferrolb migrate verify"),
+        (&["migrate", "config.yaml"], "ferrolb migrate convert"),
+        (&["migrate", "verfy"], "'verify'"),
+    ] {
+        let output = cluster.run(args);
+        assert_eq!(output.status.code(), Some(2));
+        let error = text(&output.stderr);
+        assert!(
+            error.contains(hint) && !error.contains("controller"),
+            "{args:?}"
+        );
+    }
+}
