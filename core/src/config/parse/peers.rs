@@ -45,10 +45,16 @@ impl Rules<'_> {
             None => ip("invalid-peer-address", "peer IP", &raw.peer_address)?,
         };
         let (hold_time, keepalive_time) = self.times(place, raw)?;
-        let connect_time = seconds(place, "connect time", &raw.connect_time, |seconds| {
-            let is_valid = (1..=65_535).contains(&seconds);
-            is_valid.then_some(seconds).ok_or("must be 1s to 65535s")
-        })?;
+        let connect_time = seconds(
+            place,
+            "connect time",
+            "invalid-connect-time",
+            &raw.connect_time,
+            |seconds| {
+                let is_valid = (1..=65_535).contains(&seconds);
+                is_valid.then_some(seconds).ok_or("must be 1s to 65535s")
+            },
+        )?;
         let router_id = optional_ip("invalid-router-id", "router-id", &raw.router_id)?;
         let source_address = optional_ip(
             "invalid-source-address",
@@ -101,27 +107,39 @@ impl Rules<'_> {
 
     /// The hold time and the keepalive time.
     fn times(&self, place: &Scope<'_>, raw: &raw::Peer) -> Result<(Duration, Duration)> {
-        let hold_time = seconds(place, "hold time", &raw.hold_time, |seconds| {
-            // RFC 4271 §4.2
-            let is_valid = seconds == 0 || seconds >= 3;
-            is_valid.then_some(seconds).ok_or("must be 0 or >=3s")
-        })?;
+        let hold_time = seconds(
+            place,
+            "hold time",
+            "invalid-hold-time",
+            &raw.hold_time,
+            |seconds| {
+                // RFC 4271 §4.2
+                let is_valid = seconds == 0 || seconds >= 3;
+                is_valid.then_some(seconds).ok_or("must be 0 or >=3s")
+            },
+        )?;
         let is_config_map = self.config.format == Format::ConfigMap;
-        let keepalive_time = seconds(place, "keepalive time", &raw.keepalive_time, |seconds| {
-            match hold_time {
-                // Deviation: MetalLB passes a negative time to FRR, which rejects it. FerroLB disables keepalives.
-                _ if seconds < 0 && is_config_map => Ok(0),
-                _ if seconds < 0 => Err("is negative"),
-                None if !is_config_map => Ok(seconds),
-                hold_time
-                    if Duration::from_secs(seconds.unsigned_abs())
-                        > hold_time.unwrap_or(DEFAULT_HOLD_TIME) =>
-                {
-                    Err("must not be longer than the hold time")
+        let keepalive_time = seconds(
+            place,
+            "keepalive time",
+            "invalid-keepalive-time",
+            &raw.keepalive_time,
+            |seconds| {
+                match hold_time {
+                    // Deviation: MetalLB passes a negative time to FRR, which rejects it. FerroLB disables keepalives.
+                    _ if seconds < 0 && is_config_map => Ok(0),
+                    _ if seconds < 0 => Err("is negative"),
+                    None if !is_config_map => Ok(seconds),
+                    hold_time
+                        if Duration::from_secs(seconds.unsigned_abs())
+                            > hold_time.unwrap_or(DEFAULT_HOLD_TIME) =>
+                    {
+                        Err("must not be longer than the hold time")
+                    }
+                    _ => Ok(seconds),
                 }
-                _ => Ok(seconds),
-            }
-        })?;
+            },
+        )?;
         let hold_time = hold_time.unwrap_or(match keepalive_time {
             Some(keepalive_time) if !is_config_map => keepalive_time * 3,
             _ => DEFAULT_HOLD_TIME,
@@ -220,6 +238,7 @@ fn autonomous_systems(place: &Scope<'_>, raw: &raw::Peer) -> Result<(u32, u32)> 
 fn seconds(
     place: &Scope<'_>,
     name: &str,
+    code: &'static str,
     field: &Field<String>,
     check: impl FnOnce(i64) -> std::result::Result<i64, &'static str>,
 ) -> Result<Option<Duration>> {
@@ -230,11 +249,6 @@ fn seconds(
     let seconds = GoDuration::parse(text)
         .and_then(|time| check(time.whole_seconds()).map_err(str::to_owned))
         .map_err(|reason| {
-            let code = match name {
-                "hold time" => "invalid-hold-time",
-                "keepalive time" => "invalid-keepalive-time",
-                _ => "invalid-connect-time",
-            };
             let message = format!("invalid {name} {:?}: {reason}", first_word(text));
             place.error(code, field.node, message)
         })?;
