@@ -257,10 +257,13 @@ async fn drainable_speaker<'a>(
         "the speakers on {} cannot hand addresses over, because they are MetalLB's or of another release: finish their update first",
         names(&unable)
     );
-    anyhow::ensure!(
-        speaker.api_server_problem().is_none(),
-        "the speaker on {node} cannot reach the API server, so it would not see the drain: restore that connection, or shut the node down"
-    );
+    if let Some(problem) = speaker.api_server_problem() {
+        anyhow::bail!(
+            "{node} would not see the drain: {} ({})",
+            problem.message,
+            problem.fix
+        );
+    }
     Ok(speaker)
 }
 

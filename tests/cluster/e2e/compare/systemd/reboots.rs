@@ -55,7 +55,9 @@ fn follow_the_manual(node: usize) {
     let commands = blocks("Drain a node", "sh").concat();
     assert!(commands.contains("sudo reboot"), "{commands}");
     for line in commands.lines() {
+        // A failed command fails the test, so no later one runs.
         let line = line
+            .trim_end_matches("&&")
             .replace("node-2", &format!("node-{node}"))
             .replace("--wait=10m", "--wait=2s");
         println!("$ {line}");
