@@ -163,7 +163,10 @@ impl Speaker {
                     self.publish_soon(now);
                 }
                 self.handover.handle(now, reply, &self.announcer);
+                let events = self.handover.take_events();
+                self.outputs.extend(events.into_iter().map(Output::Record));
             }
+            Input::StateRead => self.handover.expect_count(),
             Input::KernelProbed(probe, has_replied) => {
                 self.nodes.kernel_probed(now, probe, has_replied);
                 self.check_nodes(now);

@@ -322,6 +322,7 @@ pub struct Speaker {
     /// The probed IPs of other nodes, and when each last replied.
     answers: ArcSwap<Vec<(IpAddr, u64)>>,
     handover: ArcSwapOption<HandoverState>,
+    was_state_read: AtomicBool,
     query_sender: mpsc::Sender<Query>,
     queries: Mutex<mpsc::Receiver<Query>>,
 }
@@ -335,6 +336,7 @@ impl Speaker {
             state: ArcSwap::default(),
             answers: ArcSwap::default(),
             handover: ArcSwapOption::default(),
+            was_state_read: AtomicBool::new(false),
             query_sender,
             queries: Mutex::new(queries),
         }
@@ -359,6 +361,7 @@ impl Speaker {
         state.node = Some(self.node.to_string());
         state.is_drained = Some(stats.is_drained);
         state.is_drained_by_cordon = stats.is_drained_by_cordon;
+        self.was_state_read.store(true, Ordering::Relaxed);
         state.handover = self.handover.load().as_deref().cloned();
         self.problems.fill(state);
         state
@@ -373,6 +376,11 @@ impl Speaker {
         state
             .probe_replies
             .extend(replies.iter().map(|(ip, time)| (ip.to_string(), *time)));
+    }
+
+    /// Whether `/state` was requested since the last call.
+    pub fn take_state_read(&self) -> bool {
+        self.was_state_read.swap(false, Ordering::Relaxed)
     }
 
     pub fn publish_handover(&self, state: HandoverState) {

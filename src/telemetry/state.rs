@@ -66,6 +66,10 @@ pub struct HandoverState {
     pub moved: BTreeMap<IpAddr, MovedIp>,
     /// Whether the speaker follows `ferrolb drain --reset`.
     pub resets_connections: bool,
+    /// A number that grows while the speaker works on that reset. `None`: it has finished, or is of a release up to 709aff27.
+    pub reset_progress: Option<u64>,
+    /// How many rounds of tickle ACKs this process could not send.
+    pub failed_tickle_rounds: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use ferrolb::net::handover::{Rules, Tickler, check};
+use ferrolb::net::handover::{Rules, WorkMeter, check};
 use ferrolb_core::speaker::handover::{
     ConnectionCounts, Count, ENOUGH_PASSES, Inactive, Ingress, MAX_PASSES, NextHop, NextHops,
 };
@@ -71,6 +71,17 @@ fn packets_in(listing: &str) -> u64 {
     rest.split(' ').next().unwrap().parse().unwrap()
 }
 
+/// Whether a node has a conntrack entry for a connection to this IP from this port.
+fn has_entry(node: &Namespace, ip: IpAddr, client_port: u16) -> bool {
+    let (ip, port) = (ip.to_string(), client_port.to_string());
+    let output = node.exec(
+        "conntrack",
+        &["-L", "-d", &ip, "-p", "tcp", "--sport", &port],
+    );
+    assert!(output.status.success(), "{output:?}");
+    !output.stdout.is_empty()
+}
+
 fn via(address: IpAddr) -> NextHop {
     NextHop {
         address,
@@ -78,14 +89,15 @@ fn via(address: IpAddr) -> NextHop {
     }
 }
 
-/// Counts in the namespace of the calling thread. Only `speakers` tests the tickle ACKs that follow.
+/// Counts in the namespace of the calling thread. No tickle ACKs follow.
 fn count_connections(count: &Count) -> Result<ConnectionCounts, Inactive> {
-    ferrolb::net::handover::count_connections(count, &Tickler::start(None).unwrap())
+    ferrolb::net::handover::count_connections(count, &WorkMeter::default(), &mut Vec::new())
 }
 
 fn count_of(ips: &BTreeSet<IpAddr>) -> Count {
     Count {
         ips: ips.clone(),
+        closed_before: ips.iter().map(|ip| (*ip, Instant::now())).collect(),
         ..Count::default()
     }
 }

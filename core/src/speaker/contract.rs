@@ -55,6 +55,8 @@ pub enum Input {
 
     // The results of outputs.
     Netfilter(handover::Reply),
+    /// A command has read the speaker's state. It may be `ferrolb drain`, which waits for the number of open connections.
+    StateRead,
     /// Whether the kernel has replied.
     KernelProbed(KernelProbe, bool),
     /// Whether the node with this IP has replied to a [`LinkProbe`](crate::speaker::nodes::LinkProbe).

@@ -28,8 +28,8 @@ use ferrolb_protocols::memberlist::{HandoverReport, Name};
 use ipnet::IpNet;
 
 use self::activation::{MIN_ACTIVATION_BACKOFF, Phase};
-use self::backends::STUCK_AFTER;
 pub(crate) use self::backends::{Backends, Keep};
+use self::counting::Counting;
 use self::drops::Drops;
 use self::holdings::Holdings;
 pub use self::inactive::Inactive;
@@ -39,17 +39,20 @@ pub use self::kernel::{
 };
 use self::ring::{Rings, announces};
 use self::successors::Successors;
-use crate::config::settings::DEFAULT_HANDOVER_TIMEOUT;
 use crate::speaker::nodes::NodeTable;
+use crate::view::ObjectReference;
 
 mod activation;
 mod backends;
+mod closed;
+mod counting;
 mod drops;
 mod flapping;
 mod holdings;
 mod inactive;
 mod kernel;
 mod ring;
+mod schedule;
 mod successors;
 #[cfg(test)]
 mod tests;
@@ -60,6 +63,9 @@ pub(crate) trait Services {
     fn layer2_ips(&self) -> BTreeSet<IpAddr>;
 
     fn is_assigned(&self, ip: IpAddr) -> bool;
+
+    /// The wanted IPs, once with each Service that has them.
+    fn references(&self, is_wanted: impl Fn(IpAddr) -> bool) -> Vec<(IpAddr, ObjectReference)>;
 
     /// The [kept](Backends::kept) endpoints of those wanted IPs that BGP does not announce, if they are known for all Services of the IP.
     fn backends(
@@ -94,8 +100,7 @@ pub(crate) struct Handover {
     is_leaving: bool,
     links: BTreeMap<IpNet, Link>,
     own: Holdings,
-    /// When the running count began.
-    counting_since: Option<Instant>,
+    counting: Counting,
     successors: Successors,
     /// When the next hops were calculated. `None`: they are outdated.
     calculated_at: Option<Instant>,
@@ -119,7 +124,7 @@ impl Handover {
             is_leaving: false,
             links: BTreeMap::new(),
             own: Holdings::default(),
-            counting_since: None,
+            counting: Counting::new(now),
             successors: Successors::default(),
             calculated_at: None,
             drops: Drops::default(),
@@ -155,6 +160,7 @@ impl Handover {
                 event = "drainReset",
                 "the annotation of the node requests a reset, ending the connections to the IPs that other nodes announce"
             );
+            self.counting.reset_requested_at = Some(now);
             self.own.request_count(now);
         }
         self.is_reset_requested = is_requested;
@@ -183,6 +189,7 @@ impl Handover {
             Command::Withdraw(ip) => (ip, false),
             // Other nodes have got connections although this one has never withdrawn the IPs, as in a false alarm.
             Command::AnnounceAgain => {
+                self.own.announced_again(now);
                 for ip in self.successors.names.keys() {
                     self.own.request_cleanup(now, *ip);
                 }
@@ -212,12 +219,13 @@ impl Handover {
 
     /// Lets holdings expire, renews the rules, and starts a count if one is due. Call this every second once the speaker announces.
     pub(crate) fn tick(&mut self, now: Instant, nodes: &NodeTable, services: &impl Services) {
-        for ip in self.own.end_suspensions(now) {
+        for ip in self.own.flapping.expire(now) {
             if self.is_active() {
                 tracing::info!(event = "handoverResumed", %ip, "the IP has stopped moving, handing its connections over again");
                 self.invalidate();
             }
         }
+        self.own.closed.expire(now);
         if !self.is_active() {
             return;
         }
@@ -233,61 +241,13 @@ impl Handover {
             self.requests
                 .push(Request::SetNextHops(self.successors.next_hops.clone()));
         }
-        if self.counting_since.is_none()
-            && let Some(mut ips) = self.own.take_ips_to_count(now)
-        {
-            // The conntrack entries of a deleted Service can stay for a day.
-            ips.retain(|ip| services.is_assigned(*ip));
-            let timed_out = self.own.take_timed_out();
-            let has_moved_away = |ip| {
-                ips.contains(&ip)
-                    && !self.own.announces(ip)
-                    && nodes.rows().any(|(_, row)| announces(row, ip))
-            };
-            let mut backends = services.backends(has_moved_away, self.keep(now));
-            if self.resets_at_timeout() && !timed_out.is_empty() {
-                let has_ended = |ip| timed_out.contains(&ip) && has_moved_away(ip);
-                backends.extend(services.backends(has_ended, Keep::Nothing));
-            }
-            self.count(now, ips, backends);
-        }
+        self.count_if_due(now, nodes, services);
         if self.successors.next_hops.is_empty() {
             self.own.set_received(BTreeSet::new());
             self.drops.clear();
         } else {
             self.requests.push(Request::ReadTraffic);
         }
-    }
-
-    /// Whether this node resets the connections whose handover has timed out, so that clients that only read notice. It does so only if the
-    /// user has shortened the timeout: a client that reaches this node by a static route needs no handover, and would be reset too.
-    fn resets_at_timeout(&self) -> bool {
-        self.timeout
-            .is_some_and(|timeout| timeout < DEFAULT_HANDOVER_TIMEOUT)
-    }
-
-    fn keep(&self, now: Instant) -> Keep {
-        if self.is_reset_requested {
-            return Keep::Nothing;
-        }
-        // While the speaker gets no changes, a pod can have become ready again.
-        match self.endpoints_current_since {
-            Some(since) if now >= since + STUCK_AFTER => now
-                .checked_sub(STUCK_AFTER)
-                .map_or(Keep::ListedPods, Keep::UnlessUnreadySince),
-            _ => Keep::ListedPods,
-        }
-    }
-
-    fn count(
-        &mut self,
-        now: Instant,
-        ips: BTreeSet<IpAddr>,
-        backends: BTreeMap<IpAddr, Arc<[IpAddr]>>,
-    ) {
-        self.counting_since = Some(now);
-        self.requests
-            .push(Request::Count(now, Count { ips, backends }));
     }
 
     /// Compares what this node has passed on with what its successors report, and gives up if the packets do not arrive.
@@ -327,7 +287,13 @@ impl Handover {
         for (ip, name) in names {
             if before.names.get(ip) != Some(name) {
                 self.own.request_cleanup(now, *ip);
+                if nodes.row(name).is_some_and(|row| announces(row, *ip)) {
+                    self.own.announced_elsewhere(now, *ip);
+                }
             }
+        }
+        if before.next_hops != self.successors.next_hops {
+            self.own.flapping.record_transaction(now);
         }
         self.requests
             .push(Request::SetNextHops(self.successors.next_hops.clone()));

@@ -132,6 +132,11 @@ impl Speaker {
         self.handover.resets_connections()
     }
 
+    /// Whether the speaker has yet to end its connections for `ferrolb drain --reset`, or to tickle their clients.
+    pub fn is_resetting(&self) -> bool {
+        self.handover.is_resetting()
+    }
+
     pub fn moved_ips(&self) -> impl Iterator<Item = MovedIp> {
         self.handover.moved_ips()
     }

@@ -10,12 +10,13 @@ use super::poll;
 use crate::commands::shared::cluster::handover::connections_text;
 use crate::commands::shared::cluster::{ClusterSnapshot, Component};
 use crate::kubernetes::Observer;
+use crate::telemetry::state::HandoverState;
 use crate::terminal::progress::Progress;
 
 /// How long to wait for the speaker to count the connections of the IPs that have moved.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How long to wait for the speaker to confirm a reset. It pauses between two readings of a large conntrack table.
+/// How long to wait for the speaker to confirm a reset, or to make further progress with it.
 const RESET_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A reset that reaches a client through another node does not remove this node's conntrack entry.
@@ -111,44 +112,92 @@ pub async fn wait(
     Ok(count == Some(0))
 }
 
-/// Has a drained node end its connections to the IPs that other nodes announce. Returns whether it has none left.
+/// Has a drained node end its connections to the IPs that other nodes announce. Returns whether it has none left, and has sent
+/// each client a tickle ACK.
 ///
 /// # Errors
-/// The node's speaker does not confirm the reset, or the API server rejects a request.
+/// The node's speaker does not confirm the reset or cannot send tickle ACKs, or the API server rejects a request.
 pub async fn reset(observer: &Observer, node: &str, out: &mut dyn Write) -> anyhow::Result<bool> {
     let cluster = ClusterSnapshot::read(observer, None).await?;
-    let mut speaker = poll(observer, cluster.components.speaker_on(node)?).await?;
+    let speaker = poll(observer, cluster.components.speaker_on(node)?).await?;
     let handover = speaker.state.handover.as_ref();
     if let Some(why) = handover.and_then(|state| state.why_inactive.as_ref()) {
         anyhow::bail!(
             "{node} cannot reset its connections, because handover is inactive there: {why}. As with MetalLB, each client is reset at its next packet"
         );
     }
-    let before = speaker.counted_connections();
     observer.set_drain(node, DrainRequest::Reset).await?;
-    let is_confirmed = |speaker: &Component| {
-        let handover = speaker.state.handover.as_ref();
-        handover.is_some_and(|state| state.resets_connections)
-    };
-    let is_done =
-        |speaker: &Component| is_confirmed(speaker) && speaker.counted_connections() == Some(0);
-    let end = Instant::now() + RESET_TIMEOUT;
-    while !is_done(&speaker) && Instant::now() < end {
-        speaker = poll(observer, &speaker).await?;
-    }
+    let after = wait_for_reset(observer, &speaker).await?;
+    let state = handover_state(&after);
     anyhow::ensure!(
-        is_confirmed(&speaker),
+        state.resets_connections,
         "the speaker on {node} has not confirmed the reset: it is of an older release, or gets no changes from the API server. The node stays drained"
     );
-    match (speaker.counted_connections(), before) {
-        (Some(0), Some(0) | None) => write_none_left(&speaker, out)?,
+    anyhow::ensure!(
+        state.failed_tickle_rounds <= handover_state(&speaker).failed_tickle_rounds,
+        "the speaker on {node} cannot send tickle ACKs, so clients that only read can hang: search its log for tickleConnections. The node stays drained"
+    );
+    match (after.counted_connections(), speaker.counted_connections()) {
+        _ if state.reset_progress.is_some() => writeln!(
+            out,
+            "timeout: the speaker on {node} makes no progress with the reset, and may not have told all clients"
+        )?,
+        (Some(0), Some(0) | None) => write_none_left(&after, out)?,
         (Some(0), Some(count)) => writeln!(out, "{node} has reset {}", connections_text(count))?,
         (Some(count), _) => writeln!(
             out,
-            "{node} still has {}, to IPs that BGP announces too, or that no other node with handover announces",
-            connections_text(count)
+            "{node} still has {}{}",
+            connections_text(count),
+            why_not_reset(&cluster, &state)
         )?,
         (None, _) => writeln!(out, "timeout: {node} is still counting its connections")?,
     }
-    Ok(is_done(&speaker))
+    Ok(has_reset(&after))
+}
+
+fn handover_state(speaker: &Component) -> HandoverState {
+    speaker.state.handover.clone().unwrap_or_default()
+}
+
+fn has_reset(speaker: &Component) -> bool {
+    let state = handover_state(speaker);
+    state.resets_connections
+        && state.reset_progress.is_none()
+        && speaker.counted_connections() == Some(0)
+}
+
+/// Reads a speaker until it has reset its connections, or has stopped making progress. A large conntrack table can take minutes.
+async fn wait_for_reset(observer: &Observer, speaker: &Component) -> anyhow::Result<Component> {
+    let mut progress = Progress::start();
+    let (mut steps, mut advanced_at) = (None, Instant::now());
+    loop {
+        let speaker = poll(observer, speaker).await?;
+        let current = handover_state(&speaker).reset_progress;
+        if current != steps {
+            (steps, advanced_at) = (current, Instant::now());
+        }
+        if has_reset(&speaker) || advanced_at.elapsed() >= RESET_TIMEOUT {
+            return Ok(speaker);
+        }
+        progress.show(format!("{} is resetting its connections", speaker.pod.node));
+    }
+}
+
+/// The end of the sentence about the connections that a reset has left.
+fn why_not_reset(cluster: &ClusterSnapshot, state: &HandoverState) -> &'static str {
+    let has_connections = |ip: &str| {
+        let moved = ip.parse().ok().and_then(|ip| state.moved.get(&ip));
+        moved.is_some_and(|moved| moved.connections > Some(0))
+    };
+    let uses_bgp = cluster
+        .components
+        .speakers()
+        .flat_map(|speaker| &speaker.state.announced)
+        .any(|announced| announced.protocol == "bgp" && has_connections(&announced.ip));
+    if uses_bgp {
+        ", to IPs that BGP announces too"
+    } else {
+        // Speakers up to 709aff27 report no progress.
+        ": no other node with handover announces their IPs, or the speaker is of an older release and needs more time"
+    }
 }

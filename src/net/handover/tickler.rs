@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Instant;
 
 use ferrolb_core::speaker::handover::TICKLE_PAUSES;
 use tokio::sync::oneshot;
 
+use super::WorkMeter;
 use super::table::Table;
 use crate::net::netlink::NetlinkSocket;
 use crate::net::thread::{Commands, Thread};
@@ -18,8 +20,8 @@ use crate::net::tickle::{self, Connection};
 
 #[derive(Debug)]
 pub enum Job {
-    /// The connections whose conntrack entries were deleted.
-    Deleted(Vec<Connection>),
+    /// The connections whose conntrack entries were deleted. The sender is dropped after their first round.
+    Deleted(Vec<Connection>, oneshot::Sender<()>),
     /// Tickle the open connections of external clients to these IPs. The sender is dropped when no further round is due.
     Own(BTreeSet<IpAddr>, oneshot::Sender<()>),
 }
@@ -32,7 +34,7 @@ impl Tickler {
     ///
     /// # Errors
     /// A thread or a file descriptor cannot be created.
-    pub fn start(class: Option<&str>) -> io::Result<Self> {
+    pub fn start(class: Option<&str>, meter: Arc<WorkMeter>) -> io::Result<Self> {
         let table = Table::of_class(class);
         Self::spawn("tickler", move |jobs| {
             let mut worker = Worker {
@@ -40,7 +42,9 @@ impl Tickler {
                 table,
                 socket: NetlinkSocket::new(),
                 next_rounds: BTreeMap::new(),
-                waiting: Vec::new(),
+                waiting_for_first_round: Vec::new(),
+                waiting_for_last_round: Vec::new(),
+                meter,
             };
             while worker.work().is_continue() {}
         })
@@ -58,8 +62,11 @@ struct Worker {
     table: Table,
     socket: NetlinkSocket,
     next_rounds: BTreeMap<Connection, Round>,
+    /// See [`Job::Deleted`].
+    waiting_for_first_round: Vec<oneshot::Sender<()>>,
     /// See [`Job::Own`].
-    waiting: Vec<oneshot::Sender<()>>,
+    waiting_for_last_round: Vec<oneshot::Sender<()>>,
+    meter: Arc<WorkMeter>,
 }
 
 impl Worker {
@@ -72,7 +79,8 @@ impl Worker {
             self.table.remove_exemption(&mut self.socket);
             flow?;
         }
-        self.waiting.clear();
+        self.waiting_for_first_round.clear();
+        self.waiting_for_last_round.clear();
         ControlFlow::Continue(())
     }
 
@@ -87,11 +95,14 @@ impl Worker {
                 .next_rounds
                 .extract_if(.., |_, round| round.at <= now)
                 .unzip();
+            // Jobs that arrive during this round wait for the next.
+            let waiting = std::mem::take(&mut self.waiting_for_first_round);
             // A reload of the firewall can have deleted the exemption since the last round.
             match self.table.exempt_tickles(&mut self.socket) {
                 Ok(()) => self.send_round(&connections)?,
-                Err(error) => warn(&error),
+                Err(error) => self.round_failed(&error),
             }
+            drop(waiting);
             let now = Instant::now();
             for (connection, Round { number, .. }) in connections.into_iter().zip(rounds) {
                 if let Some(pause) = TICKLE_PAUSES.get(number) {
@@ -109,14 +120,20 @@ impl Worker {
     fn send_round(&mut self, connections: &[Connection]) -> ControlFlow<()> {
         for burst in tickle::bursts(connections) {
             if let Err(error) = burst.send() {
-                warn(&error);
+                self.round_failed(&error);
                 break;
             }
+            self.meter.add_step();
             std::thread::sleep(tickle::BURST_PAUSE);
             // A round can take seconds, and the thread must exit in time.
             self.take_jobs()?;
         }
         ControlFlow::Continue(())
+    }
+
+    fn round_failed(&self, error: &io::Error) {
+        warn(error);
+        self.meter.add_failed_tickle_round();
     }
 
     fn take_jobs(&mut self) -> ControlFlow<()> {
@@ -145,10 +162,13 @@ impl Worker {
 
     fn connections_of(&mut self, job: Job) -> io::Result<Vec<Connection>> {
         match job {
-            Job::Deleted(connections) => Ok(connections),
+            Job::Deleted(connections, sender) => {
+                self.waiting_for_first_round.push(sender);
+                Ok(connections)
+            }
             Job::Own(ips, sender) => {
-                self.waiting.push(sender);
-                super::open_connections(&ips)
+                self.waiting_for_last_round.push(sender);
+                super::count::open_connections(&ips, &self.meter)
             }
         }
     }

@@ -3,7 +3,9 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use netlink_bindings::conntrack::{IterableConntrackAttrs, IterableTupleAttrs, Nfgenmsg, Request};
+use netlink_bindings::conntrack::{
+    IterableConntrackAttrs, IterableTupleAttrs, NfCtTcpFlags, Nfgenmsg, Request,
+};
 use netlink_bindings::nftables;
 use netlink_bindings::traits::Pusher as _;
 
@@ -49,7 +51,33 @@ impl<'a> Entry<'a> {
         })
     }
 
-    /// Deletes the entry, but not a newer one with the same addresses and ports. `socket` is not the one that lists the entries.
+    /// Reads the entry with these addresses and ports again, and tests it. `socket` is not the one that lists the entries.
+    pub(crate) fn is_still(
+        &self,
+        socket: &mut NetlinkSocket,
+        condition: impl FnOnce(&Entry<'_>) -> bool,
+    ) -> io::Result<bool> {
+        let mut header = Nfgenmsg::new();
+        header.nfgen_family = family(self.destination);
+        let mut request = Request::new().op_get_do(&header);
+        push(
+            request.encode().as_vec_mut(),
+            TUPLE_ORIG,
+            self.original.get_buf(),
+        );
+        match socket.request(&request)?.recv_one() {
+            Ok((_, attributes)) => {
+                Ok(Entry::read(attributes).is_some_and(|entry| condition(&entry)))
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Deletes the entry. `socket` is not the one that lists the entries.
+    ///
+    /// The ID does not always spare a newer entry with the same addresses and ports: it is a hash of those and of the entry's place in
+    /// memory, which the kernel often reuses at once.
     pub(crate) fn delete(&self, socket: &mut NetlinkSocket) -> io::Result<()> {
         // The netlink crate has no conntrack delete request, but its nftables request has the same format.
         let mut request = nftables::Request::new().op_do(DELETE, &header(self.destination));
@@ -79,6 +107,15 @@ impl<'a> Entry<'a> {
     pub(crate) fn tcp_state(&self) -> Option<u8> {
         let tcp = self.attributes.get_protoinfo().ok()?.get_protoinfo_tcp();
         tcp.ok()?.get_tcp_state().ok()
+    }
+
+    /// Whether conntrack accepts out-of-window packets of this client, as after it has picked up an open connection.
+    pub(crate) fn is_liberal(&self) -> bool {
+        self.attributes
+            .get_protoinfo()
+            .and_then(|info| info.get_protoinfo_tcp())
+            .and_then(|tcp| tcp.get_tcp_flags_original())
+            .is_ok_and(|original| original.flags & NfCtTcpFlags::BeLiberal as u8 != 0)
     }
 
     /// The whole seconds until the entry expires.

@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 
-use crate::net::handover::{self, Job, Rules, Tickler};
+use crate::net::handover::{self, Job, Rules, Tickler, WorkDone, WorkMeter};
 use crate::net::liveness;
 
 /// The kernel of this node. The methods of [`Rules`] block for a millisecond or so; reading conntrack can take seconds.
@@ -19,11 +19,13 @@ pub trait Netfilter: Send {
     /// See [`handover::check`].
     fn check(&self) -> BoxFuture<'static, Result<(), Inactive>>;
 
-    /// See [`handover::count_connections`].
+    /// See [`handover::count_connections`]. Completes when each client whose connection has ended has had a tickle ACK.
     fn count_connections(
         &self,
         count: Count,
     ) -> BoxFuture<'static, Result<ConnectionCounts, Inactive>>;
+
+    fn work_done(&self) -> WorkDone;
 
     /// Returns the IPs that already have a next hop.
     ///
@@ -50,6 +52,7 @@ pub trait Netfilter: Send {
 pub struct Linux {
     rules: Rules,
     tickler: Arc<Tickler>,
+    meter: Arc<WorkMeter>,
     service: Option<SocketAddr>,
 }
 
@@ -59,9 +62,11 @@ impl Linux {
     /// # Errors
     /// A thread or a file descriptor cannot be created.
     pub fn start(service: Option<SocketAddr>, class: Option<&str>) -> io::Result<Self> {
+        let meter = Arc::<WorkMeter>::default();
         Ok(Self {
             rules: Rules::of_class(class),
-            tickler: Arc::new(Tickler::start(class)?),
+            tickler: Arc::new(Tickler::start(class, meter.clone())?),
+            meter,
             service,
         })
     }
@@ -84,8 +89,21 @@ impl Netfilter for Linux {
         &self,
         count: Count,
     ) -> BoxFuture<'static, Result<ConnectionCounts, Inactive>> {
-        let tickler = self.tickler.clone();
-        unblock(move || handover::count_connections(&count, &tickler)).boxed()
+        let (meter, tickler) = (self.meter.clone(), self.tickler.clone());
+        let (sender, tickled) = oneshot::channel();
+        let counts = unblock(move || {
+            let mut deleted = Vec::new();
+            let counts = handover::count_connections(&count, &meter, &mut deleted);
+            if !deleted.is_empty() {
+                tickler.send(Job::Deleted(deleted, sender));
+            }
+            counts
+        });
+        counts.then(|counts| tickled.map(|_| counts)).boxed()
+    }
+
+    fn work_done(&self) -> WorkDone {
+        self.meter.read()
     }
 
     fn install(&mut self) -> Result<BTreeSet<IpAddr>, Inactive> {

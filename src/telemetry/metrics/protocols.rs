@@ -180,7 +180,7 @@ pub(super) fn handover(state: &HandoverState, out: &mut Exposition) {
     for (ip, moved) in &state.moved {
         if let Some(connections) = moved.connections {
             samples! { out, &[("ip", &*ip.to_string())],
-                /// Open connections that still go through this node, although it no longer announces their IP.
+                /// Open connections that still go through this node, although it no longer announces their IP. Up to 5 minutes old on a busy node.
                 Gauge "ferrolb_handover_connections" => connections;
             }
         }

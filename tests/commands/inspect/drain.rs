@@ -166,6 +166,23 @@ fn never_reports_no_connections_while_an_ip_stays() {
 }
 
 #[test]
+fn reset_fails_if_the_speaker_cannot_send_tickle_acks() {
+    for (failed_rounds, expected) in [(3, 0), (4, 2)] {
+        let drained = |handover| {
+            let mut cluster = announced_by("layer2", &[2]);
+            state(&mut cluster, 1)["handover"] = handover;
+            cluster
+        };
+        let before = drained(json!({"failedTickleRounds": 3, "moved": {IP: {"connections": 5}}}));
+        let after =
+            drained(json!({"failedTickleRounds": failed_rounds, "resetsConnections": true}));
+        let cluster = draining(announced_by("layer2", &[1]), draining(before, after));
+        let (code, output) = drain(&cluster, &["node-1", "--reset"]);
+        assert_eq!(code, expected, "{output}");
+    }
+}
+
+#[test]
 fn timeout_says_that_connections_may_be_dead() {
     let (code, output) = drain(&leaving_connections(&[12]), &["node-1", "--wait=1s"]);
     assert_eq!(code, 1);

@@ -2,6 +2,8 @@
 
 use std::net::Shutdown;
 
+use ferrolb::run::speaker::netfilter::{Linux, Netfilter as _};
+
 use super::*;
 
 impl Ring {
@@ -10,6 +12,7 @@ impl Ring {
         let count = Count {
             ips: [self.ip(100)].into(),
             backends: [(self.ip(100), backends.into())].into(),
+            ..Count::default()
         };
         self.nodes[0]
             .enter(|| count_connections(&count).unwrap())
@@ -48,6 +51,84 @@ fn half_closed_connection_is_reset_when_its_pod_is_gone() {
         assert_eq!(ring.count(&[]), 0);
         eventually("the writer is reset", || writer.write(b"x").is_err());
     }
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn count_that_ends_connections_completes_only_after_their_clients_are_tickled() {
+    const CONNECTIONS: u64 = 200;
+    let ring = Ring::new(FAMILIES[0]);
+    ring.move_to(0);
+    let connect = |_| {
+        (
+            TcpStream::connect(ring.service()).unwrap(),
+            ring.servers[0].accept().unwrap(),
+        )
+    };
+    let _open: Vec<_> = ring
+        .client
+        .enter(|| (0..CONNECTIONS).map(connect).collect());
+    let chain =
+        "chain out { type filter hook output priority 0; ct state untracked counter drop; }";
+    nft(&ring.nodes[0], &format!("table ip tickles {{ {chain}; }}"));
+    let count = Count {
+        backends: [(ring.ip(100), Arc::default())].into(),
+        ..count_of(&[ring.ip(100)].into())
+    };
+    // The tickler stops at the end of this closure, as in a reboot.
+    ring.nodes[0].enter(|| {
+        let kernel = Linux::start(None, None).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
+        assert_eq!(
+            runtime.block_on(kernel.count_connections(count)),
+            Ok([].into())
+        );
+        assert!(kernel.work_done().steps > CONNECTIONS);
+    });
+    // A round has four segments for each connection.
+    assert!(packets_in(&nft(&ring.nodes[0], "list table ip tickles")) >= 4 * CONNECTIONS);
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn entry_that_has_closed_after_the_return_stays_unless_conntrack_hides_its_age() {
+    for family in FAMILIES {
+        let ring = Ring::new(family);
+        let node = &ring.nodes[0];
+        let close = |port| {
+            let [mut client, server] = ring.connect_from(port, 0);
+            drop(server);
+            assert_eq!(client.read(&mut [0]).unwrap(), 0);
+        };
+        close(4000);
+        let count = count_of(&[ring.ip(100)].into());
+        std::thread::sleep(Duration::from_millis(1500));
+        close(4001);
+        for (is_liberal, expected) in [("0", [false, true]), ("1", [false, false])] {
+            node.write("net/netfilter/nf_conntrack_tcp_be_liberal", is_liberal);
+            node.enter(|| count_connections(&count).unwrap());
+            let exist = [4000, 4001].map(|port| has_entry(node, ring.ip(100), port));
+            assert_eq!(exist, expected, "{}", family.table);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn count_at_the_timeout_includes_the_connections_that_it_ends() {
+    let ring = Ring::new(FAMILIES[0]);
+    let _open = ring.connect(0);
+    let ip = ring.ip(100);
+    let last = Count {
+        timed_out: [ip].into(),
+        backends: [(ip, Arc::default())].into(),
+        ..count_of(&[ip].into())
+    };
+    let counts = ring.nodes[0].enter(|| count_connections(&last).unwrap());
+    assert_eq!(counts, [(ip, 1)].into());
+    assert_eq!(ring.count(&[ring.ip(1)]), 0);
 }
 
 #[test]

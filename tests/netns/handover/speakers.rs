@@ -5,7 +5,6 @@
 use std::io::ErrorKind;
 use std::net::Shutdown;
 use std::thread::sleep;
-use std::time::Instant;
 
 use ferrolb_core::view::{DrainRequest, EndpointIps};
 use ferrolb_protocols::memberlist::Status;
@@ -17,6 +16,7 @@ use crate::latency;
 
 mod endings;
 mod idle;
+mod reused_ports;
 
 const CONFIG: &str =
     "address-pools: [{name: a, protocol: layer2, addresses: [10.0.1.0/28, 'fd10::100/124']}]";

@@ -86,6 +86,24 @@ fn reset_ends_the_connections_of_a_drained_node_at_once() {
 }
 
 #[test]
+fn reset_waits_for_a_slow_speaker_which_skips_its_pause_between_counts() {
+    simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {
+        cluster
+            .programs
+            .lan
+            .slow_down_counts(owner, Duration::from_secs(40));
+        set_drained(api, owner, true);
+        cluster.wait(90).await;
+        let started = tokio::time::Instant::now();
+        let (result, out) = reset(cluster, owner).await;
+        assert_eq!(result, Ok(true), "{out}");
+        assert!(started.elapsed() < Duration::from_secs(45));
+        let clients = &cluster.programs.lan.take_experience()[&IP];
+        assert!(clients.excuses.contains(&DRAIN_RESET));
+    });
+}
+
+#[test]
 fn reset_fails_unless_the_speaker_confirms_it() {
     for (manifest, cause) in [
         (Manifest::ConfigMap, "not confirmed"),

@@ -176,9 +176,17 @@ fn former_node_keeps_its_connections_until_the_timeout() {
     simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {
         configure(cluster, api, "layer2: {handover-timeout: 3m}").await;
         set_drained(api, owner, true);
+        let events = || {
+            api.select("events", |event| {
+                event["reason"] == "HandoverTimedOut"
+                    && event["involvedObject"]["name"] == "service-1"
+            })
+        };
         cluster.wait(175).await;
         assert_nothing_lost(cluster);
+        assert_eq!(events(), []);
         cluster.wait(10).await;
+        assert_eq!(events().len(), 1);
         assert_ne!(cluster.programs.lan.take_lost_connections(), [""; 0]);
         assert!(!cluster.programs.lan.has_stalled_connection());
     });

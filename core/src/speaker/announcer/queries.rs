@@ -13,7 +13,7 @@ use crate::speaker::handover::{self, Backends, Keep};
 use crate::speaker::nodes::NodeTable;
 use crate::speaker::reachability::Target;
 use crate::status::ResourceStatus;
-use crate::view::ObjectKey;
+use crate::view::{ObjectKey, ObjectReference};
 
 impl Announcer {
     pub(in crate::speaker) fn node_name(&self) -> &Arc<str> {
@@ -145,6 +145,17 @@ impl handover::Services for Announcer {
 
     fn is_assigned(&self, ip: IpAddr) -> bool {
         Self::is_assigned(self, ip)
+    }
+
+    fn references(&self, is_wanted: impl Fn(IpAddr) -> bool) -> Vec<(IpAddr, ObjectReference)> {
+        self.services
+            .iter()
+            .filter_map(|(key, entry)| Some((key, entry.service.as_ref()?)))
+            .flat_map(|(key, service)| {
+                let wanted = service.addresses.iter().filter(|ip| is_wanted(**ip));
+                wanted.map(move |ip| (*ip, service.reference(key)))
+            })
+            .collect()
     }
 
     fn backends(

@@ -1,11 +1,10 @@
 //! Turns connection handover on and off. An attempt checks the kernel, installs the rules and counts this node's connections, in that order.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ferrolb_protocols::memberlist::Metadata;
 
-use super::{Handover, Inactive, Reply, Request, Services, overlaps};
+use super::{Count, Handover, Inactive, Reply, Request, Services, overlaps};
 use crate::config::Config;
 use crate::speaker::nodes::NodeTable;
 
@@ -106,20 +105,26 @@ impl Handover {
             (Reply::Installed(inherited), Phase::Activating(_)) => {
                 self.successors.inherited = inherited;
                 // The other speakers are not known yet, so no open connection is given up.
-                self.count(now, services.layer2_ips(), BTreeMap::new());
+                let count = Count {
+                    ips: services.layer2_ips(),
+                    ..Count::default()
+                };
+                self.start_count(now, count);
             }
             (Reply::Failed(why), Phase::Activating(_) | Phase::Active) => self.fail(now, why),
-            (Reply::Counted(started, result), _) if self.counting_since == Some(started) => {
-                self.counting_since = None;
+            (Reply::Counted(started, result), _) if self.counting.started_at() == Some(started) => {
                 match (result, self.is_active()) {
-                    (Ok(counts), true) => self.own.counted(now, started, &counts),
+                    (Ok(counts), true) => self.finish_count(now, &counts, services),
                     (Ok(counts), false) => {
+                        self.finish_count(now, &counts, services);
                         self.own.adopt(now, &counts);
                         self.activate();
                     }
                     // The holdings stay until the next count.
                     (Err(error), true) => {
                         tracing::warn!(op = "countConnections", %error, "cannot count open connections");
+                        self.counting.running = None;
+                        self.expect_count();
                     }
                     (Err(why), false) => self.fail(now, why),
                 }
@@ -131,13 +136,13 @@ impl Handover {
 
     /// When to call [`Handover::stop_waiting_for_count`].
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        let since = self.counting_since.filter(|_| self.is_activating());
+        let since = self.counting.started_at().filter(|_| self.is_activating());
         since.map(|since| since + FIRST_COUNT)
     }
 
     /// Activates handover although the conntrack table is still being read. Until then, the node may have connections to any IP.
     pub(crate) fn stop_waiting_for_count(&mut self, services: &impl Services) {
-        if let Some(started) = self.counting_since {
+        if let Some(started) = self.counting.started_at() {
             self.own.hold_until_counted(started, services.layer2_ips());
             self.activate();
         }
@@ -162,7 +167,7 @@ impl Handover {
     fn deactivate(&mut self, phase: Phase) {
         let before = self.why_inactive().cloned();
         self.phase = phase;
-        self.counting_since = None;
+        self.counting.running = None;
         let Some(why) = self
             .why_inactive()
             .filter(|why| Some(*why) != before.as_ref())

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use ferrolb_protocols::memberlist::Held;
 
 use super::ConnectionCounts;
+use super::closed::ClosedEntries;
 use super::flapping::Flapping;
 
 /// The gossiped flags of a holding: the node announces the IP, has lately received passed packets for it, and has a rule for it.
@@ -20,60 +21,89 @@ const SETTLING: Duration = Duration::from_secs(5);
 /// How long a node keeps its rule after it has left a ring. Until its predecessor knows that, packets for other holders still come here.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// The longest interval between two counts of this node's open connections.
-/// Most connections end soon after a move, so the interval starts at a second and grows.
-const MAX_COUNT_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Reading a large conntrack table takes at most this fraction of the time.
-const COUNT_PAUSE_FACTOR: u32 = 10;
+/// A restarted speaker refutes the exit of its previous process, and repeats its announcements 400 ms later as after a false alarm. A real
+/// false alarm takes longer than this time, because the other nodes first have to miss heartbeats.
+const REVIVAL_AT_START: Duration = Duration::from_millis(700);
 
 #[derive(Debug, Clone, Copy)]
 struct Former {
     withdrawn_at: Instant,
+    /// `None`: not counted since the withdrawal, or since the timeout.
     connections: Option<u32>,
     /// When the node stopped gossiping the holding.
     ended_at: Option<Instant>,
 }
 
+impl Former {
+    /// Whether the holding has timed out, and waits for the count that reports or ends its connections.
+    fn awaits_last_count(&self) -> bool {
+        self.ended_at.is_some() && self.connections.is_none()
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Holdings {
-    announced: BTreeSet<IpAddr>,
+    /// With each IP, since when this node announces it.
+    announced: BTreeMap<IpAddr, Instant>,
+    first_announced_at: Option<Instant>,
     former: BTreeMap<IpAddr, Former>,
     received: BTreeSet<IpAddr>,
-    flapping: Flapping,
+    pub(super) flapping: Flapping,
+    pub(super) closed: ClosedEntries,
     /// The IPs to count even if this node announces them, and until when.
     requested: BTreeMap<IpAddr, Instant>,
-    /// The IPs whose holding has timed out. The next count can end their connections.
-    timed_out: BTreeSet<IpAddr>,
-    /// When the last count began and ended.
-    last_count: Option<(Instant, Instant)>,
 }
 
 impl Holdings {
     /// Records whether this node announces an IP. Returns whether the IP has just lost its handover because it keeps moving.
     pub(super) fn set_announced(&mut self, now: Instant, ip: IpAddr, is_announced: bool) -> bool {
-        let has_moved = match is_announced {
-            true => self.announced.insert(ip),
-            false => self.announced.remove(&ip),
-        };
+        let has_moved = is_announced != self.announces(ip);
+        if is_announced {
+            self.announced.entry(ip).or_insert(now);
+            self.first_announced_at.get_or_insert(now);
+        } else {
+            self.announced.remove(&ip);
+        }
         let begins_suspension = has_moved && self.flapping.record_move(now, ip);
-        self.former.remove(&ip);
-        self.timed_out.remove(&ip);
+        // While a holding lasts, further connections can have closed since the last count.
+        let was_open = self
+            .former
+            .remove(&ip)
+            .is_some_and(|former| former.ended_at.is_none() || former.awaits_last_count());
+        if has_moved && (!is_announced || was_open) {
+            self.closed.record(now, ip);
+        }
         if !is_announced {
             self.add_former(now, ip, None);
         }
         begins_suspension
     }
 
-    /// Returns the IPs that have stopped moving, and get handover again.
-    pub(super) fn end_suspensions(&mut self, now: Instant) -> Vec<IpAddr> {
-        self.flapping.expire(now)
+    /// Records that clients return from other nodes although this one has never withdrawn their IPs.
+    pub(super) fn announced_again(&mut self, now: Instant) {
+        if self
+            .first_announced_at
+            .is_some_and(|at| now < at + REVIVAL_AT_START)
+        {
+            return;
+        }
+        for ip in self.announced.keys() {
+            self.closed.record(now, *ip);
+        }
+    }
+
+    /// Records that another node announces an IP. If this node has just taken the IP, the gossip of the other node is only late.
+    pub(super) fn announced_elsewhere(&mut self, now: Instant, ip: IpAddr) {
+        let since = self.announced.get(&ip);
+        if since.is_some_and(|since| now >= *since + SETTLING) {
+            self.closed.record(now, ip);
+        }
     }
 
     /// The announced IPs that have handover.
     fn held_as_owner(&self) -> impl Iterator<Item = &IpAddr> {
         self.announced
-            .iter()
+            .keys()
             .filter(|ip| !self.flapping.is_suspended(**ip))
     }
 
@@ -121,7 +151,7 @@ impl Holdings {
     }
 
     pub(super) fn announces(&self, ip: IpAddr) -> bool {
-        self.announced.contains(&ip)
+        self.announced.contains_key(&ip)
     }
 
     /// The IPs for which this node needs a rule if there are other holders.
@@ -168,31 +198,46 @@ impl Holdings {
             .extend(self.former.keys().map(|ip| (*ip, until)));
     }
 
-    pub(super) fn take_ips_to_count(&mut self, now: Instant) -> Option<BTreeSet<IpAddr>> {
-        let interval = if self.requested.is_empty() {
-            let newest = self.open().map(|(_, former)| former.withdrawn_at).max()?;
-            (now.saturating_duration_since(newest) / 10).min(MAX_COUNT_INTERVAL)
-        } else {
-            Duration::ZERO
-        };
-        let is_due = self.last_count.is_none_or(|(started, ended)| {
-            now >= ended + interval.max((ended - started) * COUNT_PAUSE_FACTOR)
-        });
-        is_due.then(|| {
-            let mut ips: BTreeSet<IpAddr> = self.requested.keys().copied().collect();
-            self.requested.retain(|_, until| now < *until);
-            ips.extend(self.open().map(|(ip, _)| *ip));
-            ips
-        })
+    /// The IPs that have to be counted without waiting for the regular interval.
+    pub(super) fn take_requested(&mut self, now: Instant) -> BTreeSet<IpAddr> {
+        let ips = self
+            .requested
+            .keys()
+            .copied()
+            .chain(self.timed_out())
+            .collect();
+        self.requested.retain(|_, until| now < *until);
+        ips
     }
 
-    pub(super) fn take_timed_out(&mut self) -> BTreeSet<IpAddr> {
-        std::mem::take(&mut self.timed_out)
+    /// The former IPs to which connections may be open.
+    pub(super) fn open_ips(&self) -> impl Iterator<Item = IpAddr> {
+        self.open().map(|(ip, _)| *ip)
+    }
+
+    /// When the last of the [`Holdings::open_ips`] has left this node.
+    pub(super) fn last_withdrawal(&self) -> Option<Instant> {
+        self.open().map(|(_, former)| former.withdrawn_at).max()
+    }
+
+    pub(super) fn has_uncounted(&self) -> bool {
+        self.former
+            .values()
+            .any(|former| former.connections.is_none())
+    }
+
+    pub(super) fn timed_out(&self) -> impl Iterator<Item = IpAddr> {
+        self.former
+            .iter()
+            .filter(|(_, former)| former.awaits_last_count())
+            .map(|(ip, _)| *ip)
     }
 
     pub(super) fn counted(&mut self, now: Instant, started: Instant, counts: &ConnectionCounts) {
-        self.last_count = Some((started, now));
         for (ip, former) in &mut self.former {
+            if former.ended_at.is_some_and(|at| at <= started) {
+                former.connections = Some(0);
+            }
             if former.withdrawn_at >= started || former.ended_at.is_some() {
                 continue;
             }
@@ -207,14 +252,12 @@ impl Holdings {
     /// Ends the holdings that are older than `timeout`. Returns whether a rule is no longer needed.
     pub(super) fn expire(&mut self, now: Instant, timeout: Duration) -> bool {
         let before = self.former.len();
-        self.former.retain(|ip, former| {
+        self.former.retain(|_, former| {
             if former.ended_at.is_none() && now >= former.withdrawn_at + timeout {
-                former.connections = Some(0);
+                former.connections = None;
                 former.ended_at = Some(now);
-                self.timed_out.insert(*ip);
-                self.requested.insert(*ip, now);
             }
-            former.ended_at.is_none_or(|at| now < at + LINGER)
+            former.awaits_last_count() || former.ended_at.is_none_or(|at| now < at + LINGER)
         });
         self.former.len() != before
     }

@@ -60,13 +60,17 @@ pub struct Traffic {
 }
 
 /// The IPs whose connections to count. A count also deletes the conntrack entries that would keep a connection hanging, and tickles the
-/// clients of those that were open.
+/// clients of those that were open. Its result comes only after the first round of those tickle ACKs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Count {
     pub ips: BTreeSet<IpAddr>,
     /// The sorted IPs of the endpoints whose connections this node keeps. Only for those load balancer IPs that another node announces and
     /// BGP does not, because MetalLB would have reset their connections through this node.
     pub backends: BTreeMap<IpAddr, Arc<[IpAddr]>>,
+    /// The entries of connections that have closed before this time are deleted. Those to other IPs stay.
+    pub closed_before: BTreeMap<IpAddr, Instant>,
+    /// The IPs whose handover has just timed out. Their result includes the connections that this count gives up.
+    pub timed_out: BTreeSet<IpAddr>,
 }
 
 impl Count {

@@ -2,7 +2,10 @@ use ferrolb_protocols::memberlist::{Hosts, Metadata};
 
 use super::holdings::{ANNOUNCED, HAS_RULE, RECEIVED};
 use super::*;
-use crate::view::EndpointIps;
+use crate::config::settings::DEFAULT_HANDOVER_TIMEOUT;
+use crate::view::{EndpointIps, ObjectKey};
+
+mod counts;
 
 const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 100));
 const SECOND: Duration = Duration::from_secs(1);
@@ -81,7 +84,7 @@ impl Speaker {
     /// Moves [`IP`] away or back after a pause. Returns whether this node then has a rule and gossips a holding, which must agree.
     fn move_after(&mut self, pause: Duration) -> bool {
         self.now += pause;
-        self.handover.tick(self.now, &self.nodes, &NoServices);
+        self.handover.tick(self.now, &self.nodes, &OneService);
         let command = match self.handover.own.announces(IP) {
             true => Command::Withdraw(IP),
             false => Command::Announce(IP),
@@ -99,19 +102,31 @@ impl Speaker {
     }
 }
 
-struct NoServices;
+/// A Service with [`IP`], and without EndpointSlices.
+struct OneService;
 
-impl Services for NoServices {
+impl Services for OneService {
     fn layer2_ips(&self) -> BTreeSet<IpAddr> {
-        BTreeSet::new()
+        [IP].into()
     }
 
-    fn is_assigned(&self, _: IpAddr) -> bool {
-        false
+    fn is_assigned(&self, ip: IpAddr) -> bool {
+        ip == IP
     }
 
-    fn backends(&self, _: impl Fn(IpAddr) -> bool, _: Keep) -> BTreeMap<IpAddr, Arc<[IpAddr]>> {
-        BTreeMap::new()
+    fn references(&self, is_wanted: impl Fn(IpAddr) -> bool) -> Vec<(IpAddr, ObjectReference)> {
+        let service =
+            ObjectReference::new("Service", &ObjectKey::new("default", "web"), &"".into());
+        Vec::from_iter(is_wanted(IP).then_some((IP, service)))
+    }
+
+    fn backends(
+        &self,
+        is_wanted: impl Fn(IpAddr) -> bool,
+        keep: Keep,
+    ) -> BTreeMap<IpAddr, Arc<[IpAddr]>> {
+        let kept = Backends::kept(None, keep, false).filter(|_| is_wanted(IP));
+        kept.map(|kept| (IP, kept)).into_iter().collect()
     }
 }
 
@@ -216,21 +231,6 @@ fn verdict_about_a_filter_waits_longer_than_memberlist_in_a_cluster_of_any_size(
         let seconds = (1..60).find(|_| speaker.gives_up(true));
         assert_eq!(seconds, Some(expected_seconds), "{size} nodes");
     }
-}
-
-#[test]
-fn announcing_node_counts_only_for_a_while_after_another_holder_has_appeared() {
-    let mut speaker = Speaker::new(1);
-    let mut count = |members: BTreeMap<Name, Metadata>| {
-        speaker.now += 5 * SECOND;
-        speaker.set_members(members);
-        speaker.next_hop();
-        speaker.handover.own.take_ips_to_count(speaker.now)
-    };
-    assert_eq!(count([].into()), None);
-    assert_eq!(count([holder(2, 0)].into()), Some([IP].into()));
-    assert_eq!(count([holder(2, HAS_RULE)].into()), Some([IP].into()));
-    assert_eq!(count([holder(2, HAS_RULE)].into()), None);
 }
 
 #[test]
@@ -384,6 +384,27 @@ fn ip_that_moves_every_two_seconds_keeps_its_handover() {
     speaker.set_members([holder(2, HAS_RULE)].into());
     assert!((0..10).all(|_| speaker.move_after(Duration::ZERO)));
     assert!((0..1000).all(|_| speaker.move_after(2 * SECOND)));
+}
+
+#[test]
+fn overloaded_node_hands_a_thousand_ips_over_in_a_drain_its_undo_and_an_update() {
+    let Speaker {
+        mut handover, now, ..
+    } = Speaker::new(1);
+    let mut move_all = |is_announced| {
+        for number in 0..1000 {
+            let ip = std::net::Ipv4Addr::from_bits(0x0a01_0000 + number).into();
+            handover.own.flapping.record_transaction(now);
+            handover.own.set_announced(now, ip, is_announced);
+        }
+        handover.own.ips().filter(|ip| *ip != IP).count()
+    };
+    // The last two moves are those of a false alarm.
+    for is_announced in [true, false].repeat(3) {
+        assert_eq!(move_all(is_announced), 1000);
+    }
+    move_all(true);
+    assert_eq!(move_all(false), 0);
 }
 
 #[test]

@@ -56,10 +56,14 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
                 }
             }
             Output::PublishProblems => {
+                let was_state_read = metrics.take_state_read();
                 metrics.publish_handover(self.handover_state());
                 metrics.problems.publish(self.speaker.reporter());
                 // The next report follows in a second.
                 self.handle(Input::ApiServerReachable(cluster.is_reachable()));
+                if was_state_read {
+                    self.handle(Input::StateRead);
+                }
             }
             Output::PublishProbeReplies(replies) => metrics.publish_answers(replies),
             Output::Netfilter(request) => self.ask_netfilter(request),
@@ -164,6 +168,11 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             (moved.ip, state)
         });
         let why_inactive = self.speaker.why_no_handover();
+        let work = self
+            .netfilter
+            .as_ref()
+            .map(|kernel| kernel.work_done())
+            .unwrap_or_default();
         HandoverState {
             why_inactive: why_inactive.map(ToString::to_string),
             is_needed: why_inactive != Some(&Inactive::NoLayer2),
@@ -171,6 +180,8 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             uncovered_pools: Some(self.speaker.pools_without_handover()),
             moved: moved.collect(),
             resets_connections: self.speaker.resets_connections(),
+            reset_progress: self.speaker.is_resetting().then_some(work.steps),
+            failed_tickle_rounds: work.failed_tickle_rounds,
         }
     }
 }

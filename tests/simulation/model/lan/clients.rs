@@ -43,8 +43,8 @@ pub(super) struct Progress {
     /// When the first of these connections was opened.
     pub(super) opened_at: Option<Instant>,
     pub(super) stall: Option<Stall>,
-    /// The nodes with the entry of a closed connection from the same port, which drop the packets of this one.
-    pub(super) captured_by: BTreeSet<usize>,
+    /// The nodes with the entry of a closed connection from the same port, which drop the packets of this one, and when it closed.
+    pub(super) captured_by: BTreeMap<usize, Instant>,
     /// Whether the IP has been on another node since the last of these connections was opened.
     pub(super) has_moved: bool,
     /// Why the conntrack entry may be gone.

@@ -17,6 +17,7 @@ use futures::future::BoxFuture;
 use super::clients::{Connection, Progress};
 use super::connection::Plug;
 use super::{Event, INTERFACE_INDEX, Lan, ROUTER, State, mac_of, node_at, now};
+use ferrolb::net::handover::WorkDone;
 use ferrolb::run::speaker::netfilter::Netfilter;
 
 /// As in `net::liveness`.
@@ -32,8 +33,12 @@ pub(super) struct Tables {
     rules: Option<(Arc<NextHops>, Instant)>,
     passed: BTreeMap<IpAddr, Instant>,
     received: BTreeMap<IpAddr, Instant>,
-    /// When the newest entry of a closed connection to each IP expires.
+    /// When the last connection to each IP has closed, unless its entry was deleted.
     closed: BTreeMap<IpAddr, Instant>,
+    /// When the running count began.
+    counting_since: Option<Instant>,
+    counts: usize,
+    transactions: usize,
 }
 
 impl Tables {
@@ -44,7 +49,9 @@ impl Tables {
     }
 
     fn has_closed_entries(&self, ip: IpAddr) -> bool {
-        self.closed.get(&ip).is_some_and(|until| now() < *until)
+        self.closed
+            .get(&ip)
+            .is_some_and(|at| now() < *at + TIME_WAIT)
     }
 }
 
@@ -58,14 +65,18 @@ pub(super) enum Fate {
 }
 
 impl State {
-    /// Leaves the entry of a closed connection on a node, and returns the other nodes that have such entries.
-    pub(super) fn close_short_connection(&mut self, ip: IpAddr, node: usize) -> BTreeSet<usize> {
+    /// Leaves the entry of a closed connection on a node, and returns the other nodes that have such entries, with the time of their newest.
+    pub(super) fn close_short_connection(
+        &mut self,
+        ip: IpAddr,
+        node: usize,
+    ) -> BTreeMap<usize, Instant> {
         let tables = self.tables.entry(node).or_default();
-        tables.closed.insert(ip, now() + TIME_WAIT);
+        tables.closed.insert(ip, now());
         self.tables
             .iter()
             .filter(|(other, tables)| **other != node && tables.has_closed_entries(ip))
-            .map(|(other, _)| *other)
+            .map(|(other, tables)| (*other, tables.closed[&ip]))
             .collect()
     }
 
@@ -94,7 +105,7 @@ impl State {
             }
             // A node without a rule behaves as with MetalLB, whatever its closed entries do.
             if next.is_some()
-                && progress.captured_by.contains(&node)
+                && progress.captured_by.contains_key(&node)
                 && tables.has_closed_entries(ip)
             {
                 break;
@@ -172,16 +183,29 @@ impl State {
             one.node == Some(node) && ips.contains(&one.ip) && count.gives_up(one.ip, one.pod)
         };
         self.tickle(node, is_given_up);
+        let mut counts = ConnectionCounts::new();
         for connection in self.clients.through(node).into_iter().filter(is_given_up) {
+            if count.timed_out.contains(&connection.ip) {
+                *counts.entry(connection.ip).or_default() += 1;
+            }
             let exception = self.why_ended(node, &connection);
             self.clients.forget(connection, exception);
         }
         let tables = self.tables.entry(node).or_default();
-        tables.closed.retain(|ip, _| !ips.contains(ip));
-        let mut counts = ConnectionCounts::new();
+        tables.counting_since = None;
+        tables.counts += 1;
+        let stays = |ip: &IpAddr, closed_at: Instant| {
+            count
+                .closed_before
+                .get(ip)
+                .is_none_or(|time| closed_at > *time)
+        };
+        tables.closed.retain(|ip, at| stays(ip, *at));
         for (connection, progress) in &mut self.clients.open {
             if ips.contains(&connection.ip) {
-                progress.captured_by.remove(&node);
+                progress
+                    .captured_by
+                    .retain(|other, at| *other != node || stays(&connection.ip, *at));
                 if connection.node == Some(node) {
                     *counts.entry(connection.ip).or_default() += 1;
                 }
@@ -195,6 +219,16 @@ impl Lan {
     /// Sets how much longer than usual a node needs to read its conntrack table.
     pub(crate) fn slow_down_counts(&self, node: usize, delay: Duration) {
         self.lock().hosts[node].faults.count_delay = delay;
+    }
+
+    /// How often a node has read its conntrack table.
+    pub(crate) fn counts(&self, node: usize) -> usize {
+        self.lock().tables[&node].counts
+    }
+
+    /// How often a node has changed its next hops.
+    pub(crate) fn transactions(&self, node: usize) -> usize {
+        self.lock().tables[&node].transactions
     }
 
     /// How many rules for passing packets on all nodes have.
@@ -219,6 +253,7 @@ impl Kernel {
             let [before, after] =
                 [before, rules].map(|rules| rules.map(|(next_hops, _)| next_hops));
             if before != after {
+                state.tables.entry(node).or_default().transactions += 1;
                 state.log(node, || format!("next hops {after:?}"));
             }
         });
@@ -244,9 +279,23 @@ impl Netfilter for Kernel {
     ) -> BoxFuture<'static, Result<ConnectionCounts, Inactive>> {
         let (lan, node) = (self.plug.lan.clone(), self.plug.node);
         let time = Duration::from_millis(5) + lan.lock().hosts[node].faults.count_delay;
+        lan.lock().tables.entry(node).or_default().counting_since = Some(now());
         tokio::time::sleep(time)
             .map(move |()| Ok(lan.act(|state| state.count_connections(node, &count))))
             .boxed()
+    }
+
+    /// A count takes a step each second.
+    fn work_done(&self) -> WorkDone {
+        let state = self.plug.lan.lock();
+        let since = state
+            .tables
+            .get(&self.plug.node)
+            .and_then(|tables| tables.counting_since);
+        WorkDone {
+            steps: since.map_or(0, |since| (now() - since).as_secs()),
+            ..WorkDone::default()
+        }
     }
 
     fn install(&mut self) -> Result<BTreeSet<IpAddr>, Inactive> {

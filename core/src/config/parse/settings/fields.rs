@@ -138,7 +138,8 @@ record! {
         /// Whether open TCP connections survive when an IP moves.
         /// Value: boolean. Default: `true`.
         "handover" => handover: Option<bool>,
-        /// How long a node keeps its connections after their IP has moved away. With less than the default, it also resets them then.
+        /// How long a node keeps its connections after their IP has moved away. They end then, with an Event: each client is reset at its
+        /// next packet, or at once if the timeout is shorter than the default.
         /// Value: 10s to 30 days, or 0 for no handover. Default: `24h`.
         "handover-timeout" => handover_timeout: String,
     }

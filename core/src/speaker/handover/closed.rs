@@ -1,0 +1,43 @@
+//! For which IPs this node may have conntrack entries of closed connections (`TIME_WAIT` and `CLOSE`) that have to be deleted.
+//!
+//! A client can reuse the port of such an entry for a connection through another node. If packets of that connection come here, the entry
+//! makes them look out of window. They are dropped instead of passed on, and the connection hangs.
+//!
+//! The deletion has a risk of its own: if the client reuses the port through this node at that moment, the new connection loses its entry
+//! and is reset. A node therefore deletes these entries in each count while it does not announce the IP. If the IP comes back before they
+//! are all gone, as in a false alarm, the node deletes those from before the return, once, when it knows another holder.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+/// Linux's default for `nf_conntrack_tcp_timeout_time_wait`, after which the entries are gone anyway.
+const LIFETIME: Duration = Duration::from_secs(120);
+
+/// For each IP, the time until which connections have closed whose ports can be in use through another node.
+#[derive(Debug, Default)]
+pub(super) struct ClosedEntries(BTreeMap<IpAddr, Instant>);
+
+impl ClosedEntries {
+    pub(super) fn record(&mut self, now: Instant, ip: IpAddr) {
+        self.0.insert(ip, now);
+    }
+
+    pub(super) fn closed_before(&self, ip: IpAddr) -> Option<Instant> {
+        self.0.get(&ip).copied()
+    }
+
+    pub(super) fn ips(&self) -> impl Iterator<Item = IpAddr> {
+        self.0.keys().copied()
+    }
+
+    /// Takes the [`Count::closed_before`](super::Count::closed_before) of a count that has succeeded.
+    pub(super) fn deleted(&mut self, closed_before: &BTreeMap<IpAddr, Instant>) {
+        self.0
+            .retain(|ip, time| closed_before.get(ip).is_none_or(|deleted| deleted < time));
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.0.retain(|_, time| now < *time + LIFETIME);
+    }
+}
