@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use ferrolb_core::controller::dead_nodes::ServiceSpecs;
@@ -94,6 +95,8 @@ struct Inner {
     stored: String,
     /// This controller's role in the leader election. Speakers do not use it.
     role: value::Sender<Role>,
+    /// See [`Kubernetes::request_renewal`].
+    is_renewal_requested: AtomicBool,
     /// The nodes that this speaker finds dead.
     dead_nodes: value::Sender<BTreeSet<Arc<str>>>,
     /// Updates that the ConfigMap of IP conflicts does not contain yet.
@@ -177,6 +180,7 @@ impl Kubernetes {
             kept: value::Sender::default(),
             stored: place.stored(),
             role: value::Sender::new(Role::Follower),
+            is_renewal_requested: AtomicBool::new(false),
             dead_nodes: value::Sender::default(),
             conflicts: value::Sender::default(),
             marks_dead: value::Sender::default(),

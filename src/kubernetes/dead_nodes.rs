@@ -226,6 +226,8 @@ impl Marker<'_> {
     }
 
     async fn check(&mut self) -> kube::Result<()> {
+        // If the report is about the leader's node, a renewal tells the standby controller that the node is alive.
+        self.kubernetes.request_renewal();
         if { self.listed_at }.is_none_or(|at| at.elapsed() >= LIST_INTERVAL) {
             self.list_programs().await?;
         }

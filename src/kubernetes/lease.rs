@@ -3,7 +3,11 @@
 //! Controllers of an older revision of the Deployment take precedence, because MetalLB and FerroLB before `cc58e6ce` use no Lease.
 //! After them, the holder of the Lease writes. MetalLB's RBAC does not permit Leases; with that RBAC, the only replica of the newest
 //! revision writes.
+//!
+//! All controllers read the Lease every second, so that they notice at once when it is released, deleted or restored from a snapshot. The
+//! holder may write only for a few seconds after such a check, and never beyond the Lease's duration. It renews the Lease less often.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -24,11 +28,17 @@ use crate::cluster::WriteError;
 /// The Lease of controllers without a `loadBalancerClass`.
 const NAME: &str = "ferrolb-controller";
 
-/// How often the holder renews the Lease, and the standby controllers read it.
+/// How often the controllers read the Lease.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long an attempt to renew the Lease may take: longer while the API server is slow. If the Lease was not renewed for twice this
-/// time, another controller can take it.
+/// How often the holder renews the Lease. Each renewal is a write to etcd, which wears out the SD cards of small clusters.
+const RENEW_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The longest `leaseDurationSeconds` that a standby controller respects, also one of `709aff27`.
+const MAX_DURATION: Duration = Duration::from_secs(32);
+
+/// How long an attempt to check or renew the Lease may take: longer while the API server is slow. After an attempt has succeeded, no other
+/// controller can take the Lease for twice this time.
 const RENEW_DEADLINES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(16));
 
 /// The holder stops writing this long before another controller can take the Lease.
@@ -115,6 +125,11 @@ impl Kubernetes {
                 }
                 _ => false,
             });
+            if self.0.is_renewal_requested.swap(false, Ordering::Relaxed) {
+                for lock in &mut locks {
+                    lock.renewal = None;
+                }
+            }
             let mut pause = INTERVAL;
             let current = role.borrow().term();
             match timeout(deadline, attempt(&mut locks, 2 * deadline, current)).await {
@@ -123,7 +138,15 @@ impl Kubernetes {
                     let until = Some(end);
                     let leader = |term| Role::Leader { term, until };
                     publish(role, term.map_or(Role::Follower, leader));
-                    deadline = (2 * begun.elapsed()).clamp(RENEW_DEADLINES.0, RENEW_DEADLINES.1);
+                    // A fast read does not show that etcd's writes are fast again.
+                    let has_only_read =
+                        term.is_some() && !locks.iter().any(|lock| lock.was_renewed_since(begun));
+                    let shortest = if has_only_read {
+                        deadline
+                    } else {
+                        RENEW_DEADLINES.0
+                    };
+                    deadline = (2 * begun.elapsed()).clamp(shortest, RENEW_DEADLINES.1);
                 }
                 // Another controller has updated the Lease, or an earlier request of this controller did after it had timed out.
                 Ok(Err(error)) if status_code(&error) == Some(409) => {}
@@ -141,6 +164,11 @@ impl Kubernetes {
             let release = join_all(locks.iter().map(Lock::release));
             let _ = timeout(INTERVAL, release).await;
         }
+    }
+
+    /// Lets the leader renew its Lease at the next check, as a sign of life.
+    pub(super) fn request_renewal(&self) {
+        self.0.is_renewal_requested.store(true, Ordering::Relaxed);
     }
 
     /// Waits until this controller may write. Fails if another controller has been the leader since `term`.
@@ -225,7 +253,7 @@ pub(super) fn names(class: Option<&str>) -> impl Iterator<Item = String> {
     class.into_iter().chain([NAME.to_owned()])
 }
 
-/// Acquires or renews a Lease for `duration`. `current` is the term in which this controller leads, if it does.
+/// Acquires or keeps a Lease for at least `duration`. `current` is the term in which this controller leads, if it does.
 async fn attempt(locks: &mut [Lock], duration: Duration, current: Term) -> kube::Result<Term> {
     let term = attempt_first_permitted(locks, duration).await?;
     // The common Lease may have been free because RBAC now permits the Lease of the class, and the leader has moved there. A new leader
@@ -258,6 +286,28 @@ async fn attempt_first_permitted(mut locks: &mut [Lock], duration: Duration) -> 
 /// The Lease's `leaseTransitions` while this controller holds it. `None`: another controller is the leader.
 type Term = Option<i32>;
 
+/// A write of the Lease that the API server has confirmed.
+struct Renewal {
+    spec: LeaseSpec,
+    sent_at: Instant,
+}
+
+impl Renewal {
+    /// Whether the Lease, which has `spec` now, needs no write to last for another `duration`.
+    fn suffices(&self, spec: &LeaseSpec, duration: Duration) -> bool {
+        let age = self.sent_at.elapsed();
+        self.spec == *spec && age < RENEW_INTERVAL && age + duration <= duration_of(spec)
+    }
+}
+
+/// How long after the last change of a Lease another controller can take it.
+fn duration_of(spec: &LeaseSpec) -> Duration {
+    spec.lease_duration_seconds
+        .and_then(|seconds| u64::try_from(seconds).ok())
+        .map_or(2 * RENEW_DEADLINES.0, Duration::from_secs)
+        .min(MAX_DURATION)
+}
+
 /// One Lease.
 struct Lock {
     server: Server,
@@ -267,6 +317,8 @@ struct Lock {
     identity: String,
     /// The Lease spec that another controller has written, and the local time at which it was first seen, because clocks can differ.
     other: Option<(LeaseSpec, Instant)>,
+    /// The last write of this process. With `None`, the next attempt writes.
+    renewal: Option<Renewal>,
     /// Whether RBAC has ever allowed this ServiceAccount to use the Lease.
     is_in_use: bool,
     /// While RBAC forbids the Lease: the time of the next attempt.
@@ -282,10 +334,17 @@ impl Lock {
             name,
             identity: identity.to_owned(),
             other: None,
+            renewal: None,
             is_in_use: false,
             retry_at: Instant::now(),
             backoff: Backoff::new(FORBIDDEN_BACKOFF),
         }
+    }
+
+    fn was_renewed_since(&self, time: Instant) -> bool {
+        self.renewal
+            .as_ref()
+            .is_some_and(|renewal| renewal.sent_at >= time)
     }
 
     /// Tries to acquire or renew the Lease. Returns `None` if RBAC forbids using it.
@@ -321,6 +380,11 @@ impl Lock {
         }
         let spec = found.as_ref().and_then(|lease| lease.spec.clone());
         let spec = spec.unwrap_or_default();
+        self.renewal
+            .take_if(|renewal| !renewal.suffices(&spec, duration));
+        if self.renewal.is_some() {
+            return Ok(spec.lease_transitions);
+        }
         let is_ours = spec.holder_identity.as_ref() == Some(&self.identity);
         // Commits before `c5af96d1` use only the common Lease, and so do controllers without permission for this one.
         if !is_ours
@@ -331,6 +395,8 @@ impl Lock {
         }
         let now = MicroTime(crate::process::system::time());
         let term = spec.lease_transitions.unwrap_or(0) + i32::from(!is_ours);
+        // The Lease has to cover each check until the next renewal.
+        let duration = (RENEW_INTERVAL + INTERVAL + duration).min(MAX_DURATION);
         let spec = LeaseSpec {
             holder_identity: Some(self.identity.clone()),
             lease_duration_seconds: i32::try_from(duration.as_secs()).ok(),
@@ -339,7 +405,9 @@ impl Lock {
             lease_transitions: Some(term),
             ..spec
         };
-        self.write(found, spec).await?;
+        let sent_at = Instant::now();
+        let written = self.write(found, spec).await?;
+        self.renewal = written.spec.map(|spec| Renewal { spec, sent_at });
         if !is_ours && let Some(common) = common {
             let _ = common.release().await;
         }
@@ -359,11 +427,7 @@ impl Lock {
             _ => Instant::now(),
         };
         self.other = Some((spec.clone(), since));
-        let duration = spec
-            .lease_duration_seconds
-            .and_then(|seconds| u64::try_from(seconds).ok())
-            .map_or(2 * RENEW_DEADLINES.0, Duration::from_secs);
-        (since.elapsed() < duration.min(2 * RENEW_DEADLINES.1)).then_some(holder)
+        (since.elapsed() < duration_of(spec)).then_some(holder)
     }
 
     async fn is_held_by_same_deployment(&mut self) -> kube::Result<bool> {

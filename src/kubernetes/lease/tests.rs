@@ -12,6 +12,8 @@ use crate::cluster::Cluster as _;
 use crate::kubernetes::client::Server;
 use crate::kubernetes::fake::{self, Answer, Seen, status};
 
+mod renewals;
+
 /// An API server with Leases and the controller's Deployment.
 #[derive(Clone, Default)]
 struct Store(Arc<Mutex<State>>);
@@ -132,7 +134,7 @@ async fn seconds(seconds: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn continues_within_5_s_after_the_leader_died() {
+async fn continues_within_11_s_after_the_leader_died() {
     let store = Store::default();
     let mut first = store.start("first");
     first.leads().await;
@@ -141,7 +143,7 @@ async fn continues_within_5_s_after_the_leader_died() {
     assert_eq!(second.role(), Role::Follower);
     first.task.abort();
     let elapsed = second.leads().await;
-    assert!((3..=5).contains(&elapsed.as_secs()), "{elapsed:?}");
+    assert!((5..=11).contains(&elapsed.as_secs()), "{elapsed:?}");
 }
 
 #[tokio::test(start_paused = true)]

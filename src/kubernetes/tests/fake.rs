@@ -109,6 +109,7 @@ pub(super) fn client(server: Server) -> super::Kubernetes {
         kept: Default::default(),
         stored: "ferrolb-configuration".to_owned(),
         role: tokio::sync::watch::Sender::new(super::Role::ALONE),
+        is_renewal_requested: Default::default(),
         dead_nodes: Default::default(),
         conflicts: Default::default(),
         marks_dead: Default::default(),

@@ -93,6 +93,29 @@ fn pods_of_a_dead_node_leave_within_a_second() {
     });
 }
 
+/// The standby controller takes a renewal as a sign that the leader's node is alive.
+#[test]
+fn leader_renews_its_lease_more_often_while_a_node_is_reported() {
+    async fn renewals_in_10_s(cluster: &mut Cluster) -> usize {
+        let mut times = Vec::new();
+        for _ in 0..=10 {
+            cluster.wait(1).await;
+            let is_of_controllers =
+                |lease: &Value| lease["metadata"]["name"] == "ferrolb-controller";
+            let leases = cluster.programs.api.select("leases", is_of_controllers);
+            times.push(leases[0].1["spec"]["renewTime"].clone());
+        }
+        times.dedup();
+        times.len() - 1
+    }
+    simulate(1, async |cluster, _| {
+        assert!(renewals_in_10_s(cluster).await <= 2);
+        let other = (leader(cluster) + 1) % cluster.programs.kubelets.len();
+        cluster.programs.power_off(other).await;
+        assert!(renewals_in_10_s(cluster).await >= 8);
+    });
+}
+
 #[test]
 fn endpoints_of_a_dead_node_leave_without_kube_controller_manager() {
     simulate(1, async |cluster, node| {

@@ -131,7 +131,7 @@ impl State {
         if let Err(error) = self.failed_requests.observe(client, parts, &answer) {
             self.failures.push(error);
         }
-        // The controllers renew their Lease every second.
+        // The controllers read their Lease every second.
         if !path.ends_with("/ferrolb-controller") || !matches!(answer, Answer::Json(200, _)) {
             let result = match &answer {
                 Answer::Json(code, _) => code.to_string(),
