@@ -40,9 +40,9 @@ pub trait Cluster: Clone + Send + Sync + 'static {
         write: view::StatusWrite,
     ) -> impl Future<Output = Result<(), WriteError>> + Send;
 
-    /// Whether the API server has responded to the last request.
-    fn is_reachable(&self) -> bool {
-        true
+    /// Whether the API server has responded to the last request, and accepts the token.
+    fn api_access(&self) -> view::ApiAccess {
+        view::ApiAccess::Working
     }
 
     /// Queues a Kubernetes Event, or drops it if the queue is full. Never blocks.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use ferrolb_core::controller::dead_nodes::ServiceSpecs;
 use ferrolb_core::ip_conflicts::Update;
 use ferrolb_core::status::ResourceStatus;
-use ferrolb_core::view::{ConfigSource, KubernetesEvent, ObjectKey, StatusWrite};
+use ferrolb_core::view::{ApiAccess, ConfigSource, KubernetesEvent, ObjectKey, StatusWrite};
 use ferrolb_protocols::memberlist::Status;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::EventSource;
@@ -22,10 +22,12 @@ use crate::cluster::{Change, Cluster, WriteError};
 use crate::process::options::{Common, Speaker};
 use crate::process::system;
 
+mod api;
 mod client;
 mod configuration;
 mod control_plane;
 mod dead_nodes;
+pub(crate) mod decode;
 mod endpoints;
 mod events;
 mod failure;
@@ -151,6 +153,7 @@ impl Kubernetes {
         }
         let (sender, changes) = mpsc::channel(CHANGES);
         let tasks = Tasks { server, sender };
+        tasks.spawn(tasks.server.undecodable.send(tasks.sender.clone()));
         let node = speaker
             .as_ref()
             .map(|speaker| speaker.options.node_name.clone());
@@ -225,8 +228,8 @@ impl Cluster for Kubernetes {
         self.write(&write).await
     }
 
-    fn is_reachable(&self) -> bool {
-        self.0.server.is_reachable()
+    fn api_access(&self) -> ApiAccess {
+        self.0.server.access()
     }
 
     fn record(&self, event: KubernetesEvent) {

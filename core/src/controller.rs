@@ -27,7 +27,7 @@ use crate::reason::{self, ConfigLocation, Problem, Reason};
 use crate::status::{PoolUsage, ResourceStatus};
 use crate::view::{
     Change, ConfigSource, Kind, KubernetesEvent, Labels, ObjectKey, ObjectReference, Service,
-    StatusWrite,
+    StatusWrite, UndecodableObject,
 };
 
 pub mod allocator;
@@ -92,6 +92,7 @@ pub struct Controller {
     /// See [`Controller::with_probes`].
     uses_probes: bool,
     probes: Probes,
+    undecodable: Vec<UndecodableObject>,
     /// Whether the list of Services is complete, and not outdated.
     is_synced: bool,
     /// Whether another controller is the leader.
@@ -166,6 +167,7 @@ impl Controller {
             Change::Node(node) => self.set_node(node),
             Change::NodeDeleted(name) => self.remove_node(&name),
             Change::IpConflicts(records) => self.set_conflict_records(records),
+            Change::Undecodable(objects) => self.undecodable = objects,
             Change::ProbesForbidden => self.skip_probes(),
             Change::ApiServers(ips) => {
                 self.infrastructure.api_servers = ips;
@@ -349,7 +351,7 @@ impl Controller {
 
     /// Whether this load balancer has to give a Service an IP.
     fn is_ours(&self, service: &Service) -> bool {
-        service.is_load_balancer && self.classes.contains(service)
+        service.is_load_balancer && self.classes.contains(service) && !service.is_incomplete
     }
 
     fn has_config(&self) -> bool {
@@ -424,6 +426,7 @@ impl Controller {
             tracked.map_or(&[][..], |tracked| &tracked.service.pending_finalizers)
         };
         let mut problems = self.refusals();
+        problems.extend(self.undecodable.iter().map(Problem::from));
         let of_shared_ips = self.problems_of_shared_ips();
         for tracked in self.services.values() {
             let is_ours = self.is_ours(&tracked.service);
@@ -488,7 +491,11 @@ impl Controller {
         let mut services: Vec<&TrackedService> = self.services.values().collect();
         services.sort_by_key(|tracked| {
             let is_ours = self.classes.contains(&tracked.service);
-            (!is_ours, tracked.written.is_some())
+            (
+                !is_ours,
+                tracked.service.is_incomplete,
+                tracked.written.is_some(),
+            )
         });
         for tracked in services {
             let service = request::interpret(&tracked.service, format);

@@ -152,9 +152,7 @@ impl Speaker {
             Input::ForwardingChecked(works) => self.forwarding_checked(now, works),
             Input::MissingInterfaces(names) => self.own.missing_interfaces = names,
             Input::Unrequested(ips) => self.reporting.unrequested = ips,
-            Input::ApiServerReachable(is_reachable) => {
-                self.reporting.lacks_api_server = !is_reachable
-            }
+            Input::ApiAccess(access) => self.reporting.api_access = access,
             Input::Netfilter(handover::Reply::Traffic(traffic)) => {
                 self.handover.compare_traffic(now, traffic, &self.nodes);
             }

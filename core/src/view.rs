@@ -91,6 +91,8 @@ pub struct Service {
     /// Empty in standalone mode.
     pub uid: Arc<str>,
     pub resource_version: Arc<str>,
+    /// Whether a field that FerroLB reads could not be decoded. The controller then leaves the status alone. Speakers do not need it.
+    pub is_incomplete: bool,
     pub labels: Labels,
     /// Annotations `metallb.io/address-pool`, `loadBalancerIPs` and `allow-shared-ip`, without the prefix. Only used with custom
     /// resources, where they take precedence over those of `metallb.universe.tf`.
@@ -370,6 +372,24 @@ impl ObjectReference {
         Self::new("Node", &ObjectKey::new("", name), name)
     }
 
+    /// The kind with this name, if controller or speaker watch it, and so can report a problem about it.
+    pub fn watched_kind(name: &str) -> Option<&'static str> {
+        [
+            "ConfigMap",
+            "ConfigurationState",
+            "EndpointSlice",
+            "Endpoints",
+            "Lease",
+            "Namespace",
+            "Node",
+            "Secret",
+            "Service",
+        ]
+        .into_iter()
+        .chain(RESOURCE_KINDS)
+        .find(|kind| *kind == name)
+    }
+
     pub fn new(kind: &'static str, key: &ObjectKey, uid: &Arc<str>) -> Self {
         let (key, uid) = (key.clone(), uid.clone());
         Self { kind, key, uid }
@@ -501,6 +521,24 @@ pub enum Kind {
     Speakers,
 }
 
+/// Whether a component can use the API server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum ApiAccess {
+    #[default]
+    Working,
+    Unreachable,
+    /// The API server responds with HTTP 401.
+    TokenRejected,
+}
+
+/// An object that is used without a field that FerroLB reads, because the field cannot be decoded.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UndecodableObject {
+    pub about: ObjectReference,
+    /// A path such as `spec.ports.port`.
+    pub field: String,
+}
+
 /// A change of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
@@ -536,6 +574,8 @@ pub enum Change {
     Speakers(Option<BTreeSet<Arc<str>>>),
     /// The addresses of all speaker pods, which memberlist joins. Follows [`Change::Speakers`].
     SpeakerAddresses(Option<BTreeSet<IpAddr>>),
+    /// All undecodable objects, whenever they have changed.
+    Undecodable(Vec<UndecodableObject>),
     /// All objects of this kind have been reported. Repeated after each complete list.
     Synced(Kind),
 }

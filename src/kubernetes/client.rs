@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ferrolb_core::view::ApiAccess;
 use flate2::read::GzDecoder;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, RETRY_AFTER};
 use http::response::Parts;
@@ -28,13 +29,16 @@ use tower::{BoxError, ServiceExt as _};
 
 use super::failure::request_failure;
 use super::retry::{Backoff, Limits};
+use super::watch::undecodable;
 
 mod connection;
 mod throttling;
+mod token;
 mod transport;
 
 pub(super) use connection::Credentials;
 use connection::Endpoint;
+use token::TokenCheck;
 
 /// Limit for a whole response; for a watch, for its headers. The API server itself gives up after 60 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -69,6 +73,7 @@ pub(super) struct Server {
     /// How long a speaker's watches wait before they list their objects again. `None` in the controller, which lists at once after every
     /// outage, however short.
     pub(super) list_delay: Option<Duration>,
+    pub(super) undecodable: undecodable::Registry,
     link: Arc<Link>,
 }
 
@@ -78,6 +83,7 @@ struct Link {
     /// Wakes the tasks in a fixed order. A `watch` channel would shuffle them, and a seed would not repeat its simulation.
     outage_ended: Notify,
     has_loaded_roles: AtomicBool,
+    token: TokenCheck,
     /// When each rejected request was last logged.
     rejections: Mutex<HashMap<(String, u16), Instant>>,
 }
@@ -114,6 +120,7 @@ impl Server {
             client: kube::Client::new(observed(http.clone(), &link), namespace),
             failover_client: kube::Client::new(with_limits(http), namespace),
             list_delay: None,
+            undecodable: undecodable::Registry::default(),
             link,
         }
     }
@@ -156,6 +163,7 @@ impl Server {
             client,
             failover_client,
             list_delay: None,
+            undecodable: undecodable::Registry::default(),
             link,
         };
         Ok((server, endpoint))
@@ -191,6 +199,16 @@ impl Server {
 
     pub(super) fn is_reachable(&self) -> bool {
         *self.link.state() != State::Unreachable
+    }
+
+    pub(super) fn access(&self) -> ApiAccess {
+        if !self.is_reachable() {
+            ApiAccess::Unreachable
+        } else if self.link.token.is_rejected() {
+            ApiAccess::TokenRejected
+        } else {
+            ApiAccess::Working
+        }
     }
 
     /// Whether the error means that RBAC denies the request, as opposed to a 403 from an API server that is still loading its RBAC rules.
@@ -314,6 +332,9 @@ fn observed(http: Http, link: &Arc<Link>) -> Http {
     let link = link.clone();
     BoxCloneService::new(with_limits(http).map_result(move |response| {
         link.observe(response.as_ref().err());
+        if let Ok(response) = &response {
+            link.token.observe(response.status());
+        }
         response
     }))
 }
@@ -335,7 +356,7 @@ fn with_limits(http: Http) -> Http {
                 let (parts, mut body) = http.oneshot(request).await?.into_parts();
                 if !is_watch || !parts.status.is_success() {
                     let bytes = decompressed(&parts, body.collect().await?.to_bytes())?;
-                    let whole = Full::new(with_retry_after(&parts, bytes));
+                    let whole = Full::new(with_retry_after(&parts, as_utf8(bytes)));
                     body = whole.map_err(BoxError::from).boxed_unsync();
                 }
                 Ok::<_, BoxError>(Response::from_parts(parts, body))
@@ -355,6 +376,14 @@ fn decompressed(parts: &Parts, body: Bytes) -> std::io::Result<Bytes> {
     let mut plain = Vec::new();
     GzDecoder::new(&*body).read_to_end(&mut plain)?;
     Ok(plain.into())
+}
+
+/// Replaces invalid UTF-8, for which kube would reject the whole response. The API server passes it on in `managedFields`.
+fn as_utf8(body: Bytes) -> Bytes {
+    match str::from_utf8(&body) {
+        Ok(_) => body,
+        Err(_) => String::from_utf8_lossy(&body).into_owned().into(),
+    }
 }
 
 /// Replaces plain text by a `Status` with the header `Retry-After`, because kube reads only the body. The API server sends such responses

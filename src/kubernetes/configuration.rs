@@ -10,21 +10,21 @@ use ferrolb_core::classes::Classes;
 use ferrolb_core::view::Evidence;
 use ferrolb_core::view::{ConfigSnapshot, ConfigSource, ObjectKey, ObjectReference};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Service};
+use kube::ResourceExt as _;
 use kube::api::ListParams;
 use kube::core::{ApiResource, DynamicObject};
 use kube::runtime::reflector::store::Writer;
 use kube::runtime::watcher::{Config, Event};
-use kube::{Api, ResourceExt as _};
-use serde::Deserialize as _;
 use serde_json::{Value, json};
 use tokio::sync::{SetOnce, mpsc, watch as value};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::api::Api;
 use super::client::{Server, status_code};
 use super::objects::{self, resource};
 use super::resource_status::{CONFIGURATION, api_resource};
 use super::watch::{self, Watch};
-use super::{Tasks, name_for_class, secrets};
+use super::{Tasks, decode, name_for_class, secrets};
 use crate::cluster::{Change, Kind};
 
 /// The custom resources that configure MetalLB 0.13 and later.
@@ -443,7 +443,7 @@ impl ConfigObjects {
             return None;
         }
         let map = self.objects.get(CONFIG_MAPS)?.values().next();
-        let map = map.and_then(|map| ConfigMap::deserialize(map).ok());
+        let map = map.and_then(|map| decode::from_value::<ConfigMap>(map.clone()).ok());
         let map = map.map(objects::config_source);
         Some(ConfigSnapshot {
             source: ConfigSource {

@@ -9,12 +9,12 @@ use std::time::Duration;
 use http::Uri;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kube::Api;
 use kube::config::Kubeconfig;
 use kube::runtime::watcher::Event;
 use tokio::time::{sleep, timeout};
 
 use super::Tasks;
+use super::api::Api;
 use super::watch::{self, FirstList, Watch};
 use crate::cluster::Change;
 

@@ -15,11 +15,12 @@ use k8s_openapi::api::core::v1;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::runtime::watcher::Event;
-use kube::{Api, Resource as _, ResourceExt as _};
+use kube::{Resource as _, ResourceExt as _};
 use serde_json::json;
 use tokio::sync::{mpsc, watch as value};
 use tokio::time::{Instant, sleep};
 
+use super::api::Api;
 use super::client::{Server, status_code};
 use super::lease::{self, Role, pod_of_holder};
 use super::objects::{self, node_of};

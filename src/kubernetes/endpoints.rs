@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use ferrolb_core::view::{self, ObjectKey};
 use futures::{StreamExt as _, stream};
+use kube::ResourceExt as _;
 use kube::api::ListParams;
 use kube::core::ApiResource;
 use kube::runtime::watcher::Event;
-use kube::{Api, ResourceExt as _};
 use tokio::sync::{mpsc, watch as value};
 use tokio::time::{Instant, sleep_until};
 
 use super::Tasks;
+use super::api::Api;
 use super::client::Server;
 use super::objects::{Endpoints, key, reduce, resource};
 use super::watch::{self, DeletionTracker, Watch, send_all};

@@ -8,13 +8,13 @@ use ferrolb_core::view::{KubernetesEvent, RESOURCE_KINDS};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use self::aggregate::{Aggregator, Occurrence};
+use super::api::Api;
 use super::client::{Server, status_code};
 
 mod aggregate;

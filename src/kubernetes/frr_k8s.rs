@@ -1,10 +1,10 @@
 //! Cleans up after MetalLB's mode frr-k8s, when a speaker starts.
 
-use kube::Api;
 use kube::api::DeleteParams;
 use kube::core::DynamicObject;
 
 use super::Kubernetes;
+use super::api::Api;
 use super::client::{cannot, status_code};
 use super::objects::resource;
 
@@ -18,7 +18,7 @@ impl Kubernetes {
         let objects: Api<DynamicObject> = Api::namespaced_with(client, namespace, &resource);
         let name = format!("metallb-{node}");
         match objects.delete(&name, &DeleteParams::default()).await {
-            Ok(_) => tracing::info!(
+            Ok(()) => tracing::info!(
                 event = "frrConfigurationDeleted",
                 "deleted this node's FRRConfiguration, frr-k8s closes its BGP sessions"
             ),

@@ -14,12 +14,12 @@ use futures::future::join_all;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
-use kube::Api;
 use kube::api::PostParams;
 use tokio::sync::watch as value;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::api::Api;
 use super::client::{Server, status_code};
 use super::retry::{Backoff, Limits};
 use super::{Kubernetes, name_for_class, publish};

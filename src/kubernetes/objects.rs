@@ -1,6 +1,7 @@
 //! The fields of Kubernetes objects that FerroLB reads, and their conversion to `view`.
 //!
 //! One type serves all API server versions: unknown fields are skipped, every field may be absent or null.
+//! `decode/fields.rs` lists the fields that are read here.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -118,6 +119,7 @@ pub(crate) fn service(service: Service) -> view::Service {
     view::Service {
         key,
         port_names,
+        is_incomplete: false,
         uid: service.metadata.uid.unwrap_or_default().into(),
         resource_version: service.metadata.resource_version.unwrap_or_default().into(),
         labels: service.metadata.labels.unwrap_or_default(),
@@ -303,6 +305,7 @@ impl Resource for Endpoints {
 
 #[derive(Deserialize)]
 struct AllEndpoints {
+    #[serde(default)]
     metadata: ObjectMeta,
     /// The fields of an EndpointSlice.
     endpoints: Option<Vec<SliceEndpoint>>,

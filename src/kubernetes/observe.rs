@@ -20,8 +20,8 @@ use tokio::time::timeout;
 use super::client::{Credentials, Server, cannot, describe};
 use super::configuration::RESOURCES;
 use super::failure::request_failure;
-use super::lease;
 use super::permissions::is_allowed;
+use super::{decode, lease};
 use crate::http::client as http_client;
 
 mod annotations;
@@ -92,7 +92,7 @@ impl Observer {
     }
 
     pub(crate) async fn get(&self, path: &str) -> anyhow::Result<Value> {
-        Ok(serde_json::from_str(&self.text(path).await?)?)
+        Ok(decode::json(&self.text(path).await?)?)
     }
 
     /// An object, if it can be read, and the current time by the API server's clock.
@@ -104,7 +104,8 @@ impl Observer {
             .get(DATE)
             .filter(|_| head.status.is_success())?;
         let now = DateTimeParser::new().parse_timestamp(date).ok()?;
-        let object = serde_json::from_slice(&body.collect_bytes().await.ok()?).ok()?;
+        let body = body.collect_bytes().await.ok()?;
+        let object = decode::json(str::from_utf8(&body).ok()?).ok()?;
         Some((object, now))
     }
 

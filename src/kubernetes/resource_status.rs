@@ -13,12 +13,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{OwnerReference, Time};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::core::{ApiResource, DynamicObject};
 use kube::runtime::watcher::Event;
-use kube::{Api, Resource as _, ResourceExt as _};
+use kube::{Resource as _, ResourceExt as _};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use tokio::sync::watch as value;
 use tokio::time::Instant;
 
+use super::api::Api;
 use super::client::{Server, status_code};
 use super::objects::resource;
 use super::retry::{Backoff, Limits};
@@ -440,7 +441,7 @@ async fn delete(api: &Api<DynamicObject>, name: &str, uid: Option<String>) -> ku
     });
     match api.delete(name, &only).await {
         Err(error) if matches!(status_code(&error), Some(404 | 409)) => Ok(()),
-        deleted => deleted.map(drop),
+        deleted => deleted,
     }
 }
 

@@ -14,12 +14,13 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{ListParams, ObjectMeta, PostParams};
-use kube::{Api, Resource as _, ResourceExt as _};
+use kube::{Resource as _, ResourceExt as _};
 use rand::distr::{Alphanumeric, SampleString as _};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::Kubernetes;
+use super::api::Api;
 use super::client::{Server, cannot, status_code};
 use super::configuration::ConfigOrigin;
 use super::retry::{Backoff, Limits};

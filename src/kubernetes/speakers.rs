@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use ferrolb_protocols::memberlist::Status;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::Api;
 use kube::api::ListParams;
 use tokio::sync::watch as value;
 use tokio::time::{Instant, timeout};
 
+use super::api::Api;
 use super::client::{Server, is_connect_error, status_code};
 use super::{Tasks, objects};
 use crate::cluster::{Change, Kind};

@@ -7,12 +7,14 @@ use std::sync::{Mutex, PoisonError};
 use ferrolb_compat::names::ANNOTATION_ALLOCATED_FROM_POOL;
 use ferrolb_core::view::{ObjectKey, StatusWrite};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
-use kube::Api;
 use kube::api::{GetParams, PostParams};
 use kube::runtime::watcher::Event;
+use serde_json::{Map, Value, json};
 
 use super::Kubernetes;
+use super::api::Api;
 use super::client::{describe, status_code};
+use super::decode::{Omitted, remove_managed_fields};
 use super::objects::key;
 use super::retry::retry_after;
 use crate::cluster::WriteError;
@@ -26,7 +28,7 @@ impl Pending {
     const OBJECTS: usize = 4096;
     const SIZE: usize = 4096;
 
-    pub(super) fn observe(&self, event: &Event<Service>) {
+    pub(super) fn observe(&self, event: &Event<Service>, omitted: &Omitted) {
         let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match event {
             Event::Init => pending.clear(),
@@ -35,6 +37,7 @@ impl Pending {
                 let type_ = service.spec.as_ref().and_then(|spec| spec.type_.as_deref());
                 let is_load_balancer = type_ == Some("LoadBalancer");
                 if is_load_balancer == ingress(service).is_empty()
+                    && *omitted == Omitted::Nothing
                     && pending.len() < Self::OBJECTS
                     && let Ok(json) = serde_json::to_vec(&without_managed_fields(service.clone()))
                     && json.len() <= Self::SIZE
@@ -47,7 +50,7 @@ impl Pending {
         }
     }
 
-    fn take(&self, key: &ObjectKey) -> Option<Service> {
+    fn take(&self, key: &ObjectKey) -> Option<Value> {
         let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         serde_json::from_slice(&pending.remove(key)?).ok()
     }
@@ -61,14 +64,16 @@ impl Kubernetes {
         let server = &self.0.server;
         let services = Api::namespaced(server.client.clone(), write.key.namespace());
         let term = self.0.role.borrow().term();
-        let mut written = self.change(&services, write).await;
-        if let Ok(service) = &written {
-            self.confirm(term).await?;
-            let params = PostParams::default();
-            written = services
-                .replace_status(write.key.name(), &params, service)
-                .await;
-        }
+        let written = match self.change(&services, write).await {
+            Ok(service) => {
+                self.confirm(term).await?;
+                let params = PostParams::default();
+                services
+                    .replace_status(write.key.name(), &params, &service)
+                    .await
+            }
+            Err(error) => Err(error),
+        };
         let Err(error) = written else {
             return Ok(());
         };
@@ -84,7 +89,9 @@ impl Kubernetes {
     }
 
     /// The version that the decision was based on, with the new status. MetalLB 0.12's RBAC allows `update`, not `patch`.
-    async fn change(&self, services: &Api<Service>, write: &StatusWrite) -> kube::Result<Service> {
+    ///
+    /// The Service is edited as JSON, because a [`Service`] cannot hold everything that others have written, such as some dates.
+    async fn change(&self, services: &Api<Service>, write: &StatusWrite) -> kube::Result<Value> {
         let key = &write.key;
         // The whole object is sent back, because an update of the status also replaces labels and annotations. The API
         // server's cache has this version: the watch sent it.
@@ -92,35 +99,45 @@ impl Kubernetes {
             Some(service) => service,
             None => {
                 let version = GetParams::at(&write.resource_version);
-                without_managed_fields(services.get_with(key.name(), &version).await?)
+                services.get_json(key.name(), &version).await?
             }
         };
+        remove_managed_fields(&mut service);
+        let metadata = field(&mut service, "metadata");
         // The read may have returned a newer version, for which the API server would accept the write.
-        service.metadata.resource_version = Some(write.resource_version.to_string());
-        // Entries of addresses that stay keep their other fields (`ipMode`, `ports`).
-        let before = ingress(&service);
-        let entry = |address: &IpAddr| {
-            let ip = |entry: &LoadBalancerIngress| entry.ip.as_ref()?.parse().ok();
-            let known = before.iter().find(|entry| ip(entry) == Some(*address));
-            known.cloned().unwrap_or_else(|| LoadBalancerIngress {
-                ip: Some(address.to_string()),
-                ..LoadBalancerIngress::default()
-            })
-        };
-        let ingress = write.addresses.iter().map(entry).collect();
-        let status = service.status.get_or_insert_default();
-        status.load_balancer.get_or_insert_default().ingress = Some(ingress);
-        if let Some(pool) = &write.pool {
-            let annotations = service.metadata.annotations.get_or_insert_default();
-            let name = ANNOTATION_ALLOCATED_FROM_POOL.to_owned();
-            if pool.is_empty() {
-                annotations.remove(&name)
-            } else {
-                annotations.insert(name, pool.clone())
-            };
+        *field(metadata, "resourceVersion") = json!(&*write.resource_version);
+        match write.pool.as_deref() {
+            None => {}
+            Some("") => {
+                if let Some(Value::Object(annotations)) = metadata.get_mut("annotations") {
+                    annotations.remove(ANNOTATION_ALLOCATED_FROM_POOL);
+                }
+            }
+            Some(pool) => {
+                let annotations = field(metadata, "annotations");
+                *field(annotations, ANNOTATION_ALLOCATED_FROM_POOL) = json!(pool);
+            }
         }
+        let load_balancer = field(field(&mut service, "status"), "loadBalancer");
+        let ingress = field(load_balancer, "ingress");
+        // Entries of addresses that stay keep their other fields (`ipMode`, `ports`).
+        let entry = |address: &IpAddr| {
+            let ip = |entry: &Value| entry["ip"].as_str()?.parse().ok();
+            let mut before = ingress.as_array().into_iter().flatten();
+            let known = before.find(|entry| ip(entry) == Some(*address));
+            known.cloned().unwrap_or_else(|| json!({"ip": address}))
+        };
+        *ingress = write.addresses.iter().map(entry).collect();
         Ok(service)
     }
+}
+
+/// A field to assign to. Indexing alone would panic if `parent` is not an object.
+fn field<'a>(parent: &'a mut Value, name: &str) -> &'a mut Value {
+    if !parent.is_object() {
+        *parent = Value::Object(Map::new());
+    }
+    &mut parent[name]
 }
 
 /// The managed fields are half of a Service's JSON, and the API server keeps them if an update leaves them out.

@@ -11,14 +11,15 @@ use std::time::Duration;
 use ferrolb_core::ip_conflicts::{ProbeRequest, Records, Registration, Reply, Update};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
+use kube::ResourceExt as _;
 use kube::api::{ListParams, Patch, PatchParams};
-use kube::{Api, ResourceExt as _};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::watch as value;
 use tokio::time::{sleep, timeout};
 
+use super::api::Api;
 use super::client::Server;
 use super::retry::{Backoff, Limits};
 use super::watch::Watch;

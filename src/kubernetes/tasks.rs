@@ -8,14 +8,16 @@ use ferrolb_core::controller::dead_nodes::ServiceSpecs;
 use ferrolb_core::view::ObjectKey;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Node, Service};
+use kube::Resource;
 use kube::runtime::watcher::Event;
-use kube::{Api, Resource};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, watch as value};
 use tokio::time::timeout;
 
+use super::api::Api;
 use super::client::Server;
 use super::configuration::AllNodes;
+use super::decode::Omitted;
 use super::objects;
 use super::status::Pending;
 use super::watch::{self, FirstList, ObjectChanges, Watch};
@@ -25,8 +27,10 @@ use crate::process::system;
 /// How long a starting controller waits for the IPs of nodes and of the control plane, which it must not assign to Services.
 const OWNERS_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn service_changed(service: Service) -> Change {
-    Change::Service(Box::new(objects::service(service)))
+pub(super) fn service_changed(service: Service, omitted: &Omitted) -> Change {
+    let mut service = objects::service(service);
+    service.is_incomplete = matches!(omitted, Omitted::UsedField(_));
+    Change::Service(Box::new(service))
 }
 
 pub(super) fn node_changed(node: Node) -> Change {
@@ -49,7 +53,8 @@ impl Tasks {
     pub(super) fn watch_load_balancers(&self) {
         let watch = self.services(Some("spec.type=LoadBalancer"));
         let deleted = Change::ServiceDeleted;
-        self.watch(watch, Some(Kind::Services), deleted, service_changed);
+        let changed = |service| Change::Service(Box::new(objects::service(service)));
+        self.watch(watch, Some(Kind::Services), deleted, changed);
     }
 
     /// The controller needs all Services, to clean up those that are no longer of type LoadBalancer. Before it assigns an IP, it waits for
@@ -66,16 +71,16 @@ impl Tasks {
             let all = join_all(owners.iter().map(|known| known.wait()));
             let _ = timeout(OWNERS_TIMEOUT, all).await;
             let mut is_listed = false;
-            let handle = |event, changes: &mut Vec<Change>| {
+            let handle = |event, omitted, changes: &mut Vec<Change>| {
                 if matches!(event, Event::Init) && std::mem::take(&mut is_listed) {
                     changes.push(Change::ServicesOutdated);
                 }
                 is_listed |= matches!(event, Event::InitDone);
-                pending.observe(&event);
-                services.handle(event, service_changed, changes);
+                pending.observe(&event, &omitted);
+                services.handle(event, |service| service_changed(service, &omitted), changes);
                 specs.send_modify(|specs| changes.iter().for_each(|change| specs.apply(change)));
             };
-            watch.send(&sender, handle).await;
+            watch.send_decoded(&sender, handle).await;
         });
     }
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 use ferrolb_core::controller::Controller;
 use ferrolb_core::view::{self, ObjectKey, ObjectReference};
 use k8s_openapi::api::core::v1::Service;
-use kube::Api;
 use kube::runtime::watcher::Event;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
+use super::api::Api;
 use super::fake::{
     Answer, Requests, Seen, list, quiet_watch, server, status as error, watch as stream,
 };
@@ -19,6 +19,7 @@ use super::*;
 use crate::test_log::Log;
 
 mod interruptions;
+mod undecodable;
 
 fn service(name: &str, version: u32) -> Value {
     json!({
@@ -1041,9 +1042,10 @@ async fn writes_only_the_ingress_of_the_version_it_knows() {
 async fn writes_a_status_with_one_request_after_a_watch_event() {
     let (server, requests) = server(|_, _| Answer::Json(200, service("web", 5)));
     let client = super::fake::client(server);
-    client.0.pending.observe(&Event::Apply(
-        serde_json::from_value(service("web", 5)).unwrap(),
-    ));
+    client.0.pending.observe(
+        &Event::Apply(serde_json::from_value(service("web", 5)).unwrap()),
+        &decode::Omitted::Nothing,
+    );
     client.write(&write("5")).await.unwrap();
     let requests = requests.lock().unwrap();
     assert_eq!(requests.len(), 1);
@@ -1315,6 +1317,7 @@ fn reads_services_of_all_api_versions() {
             uid: "u-1".into(),
             resource_version: "42".into(),
             labels: Default::default(),
+            is_incomplete: false,
             new_annotations: [("address-pool".to_owned(), "new".to_owned())].into(),
             needs_no_endpoint: true,
             move_to: Some("node-2".into()),

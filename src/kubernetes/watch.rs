@@ -24,14 +24,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use kube::Resource;
 use kube::runtime::watcher::{self, Config, Event};
-use kube::{Api, Resource};
 use serde::de::DeserializeOwned;
 use tokio::sync::{SetOnce, mpsc, watch as value};
 use tokio::time::{Instant, sleep_until};
 
 use self::requests::{Requests, Step};
+use super::api::Api;
 use super::client::{Server, status_code};
+use super::decode::Omitted;
 use super::objects::key;
 use super::publish;
 use super::retry::{Backoff, Limits};
@@ -40,6 +42,7 @@ use crate::process::system;
 use ferrolb_core::view::ObjectKey;
 
 mod requests;
+pub(super) mod undecodable;
 
 /// An outage that is not longer than this is too short to stop all API servers, restore etcd and start them again. It is what a rolling
 /// restart of the API servers causes, or a load balancer that closes connections.
@@ -125,6 +128,7 @@ pub(super) struct Watch<K: Clone> {
     connection: Connection,
     resync: Resync,
     backoff: Backoff,
+    undecodable: undecodable::Tracker,
 }
 
 impl<K> Watch<K>
@@ -143,6 +147,7 @@ where
             connection: Connection::Starting,
             resync: Resync::NotNeeded,
             backoff: Backoff::new(Limits::DEFAULT),
+            undecodable: undecodable::Tracker::new(server.undecodable.clone()),
         }
     }
 
@@ -189,6 +194,10 @@ where
     /// The next event. An error says that the API server does not have this kind of object (404) or forbids to read it (403);
     /// the next call continues.
     pub(super) async fn next(&mut self) -> kube::Result<Event<K>> {
+        self.next_decoded().await.map(|(event, _)| event)
+    }
+
+    async fn next_decoded(&mut self) -> kube::Result<(Event<K>, Omitted)> {
         loop {
             let start = Instant::now();
             let step = tokio::select! {
@@ -200,7 +209,9 @@ where
                 step = self.requests.next() => step,
             };
             match step {
-                Ok(Step::Event(event)) => {
+                Ok(Step::Event(event, omitted)) => {
+                    self.undecodable
+                        .observe(self.requests.api.kind(), &event, &omitted);
                     // `Init` comes before the first request.
                     if !matches!(event, Event::Init) {
                         self.server.has_loaded_roles();
@@ -210,7 +221,7 @@ where
                         self.backoff.reset();
                     }
                     self.is_outdated &= !matches!(event, Event::InitDone);
-                    return Ok(event);
+                    return Ok((event, omitted));
                 }
                 Ok(Step::Watching) => {
                     publish(&self.is_open, true);
@@ -313,18 +324,28 @@ where
 
     /// Sends the changes that `handle` makes of the events.
     pub(super) async fn send<T>(
-        mut self,
+        self,
         changes: &mpsc::Sender<T>,
         mut handle: impl FnMut(Event<K>, &mut Vec<T>),
     ) {
+        self.send_decoded(changes, |event, _, batch| handle(event, batch))
+            .await;
+    }
+
+    /// Like [`Watch::send`], and tells `handle` what the object of each event lacks.
+    pub(super) async fn send_decoded<T>(
+        mut self,
+        changes: &mpsc::Sender<T>,
+        mut handle: impl FnMut(Event<K>, Omitted, &mut Vec<T>),
+    ) {
         loop {
-            let event = self.next().await;
-            let is_listed = matches!(event, Ok(Event::InitDone));
+            let event = self.next_decoded().await;
+            let is_listed = matches!(event, Ok((Event::InitDone, _)));
             let is_refused = event.is_err();
             // Keep the cached objects while they cannot be read.
-            if let Ok(event) = event {
+            if let Ok((event, omitted)) = event {
                 let mut batch = Vec::new();
-                handle(event, &mut batch);
+                handle(event, omitted, &mut batch);
                 send_all(changes, batch, is_listed).await;
             }
             if is_listed || is_refused {

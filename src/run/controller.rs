@@ -24,7 +24,7 @@ use crate::process::system;
 use crate::telemetry::metrics::{self, Registry};
 use ferrolb_core::controller::{Controller, Effect};
 use ferrolb_core::reason::report::Reporter;
-use ferrolb_core::view::{ObjectKey, StatusWrite};
+use ferrolb_core::view::{ApiAccess, ObjectKey, StatusWrite};
 
 mod writes;
 
@@ -128,7 +128,8 @@ pub async fn drive<C: Cluster>(
         }
         driver.poll_probes();
         driver.context.metrics.publish(driver.controller.stats());
-        let is_leader = driver.role.may_write() && driver.cluster.is_reachable();
+        let is_leader =
+            driver.role.may_write() && driver.cluster.api_access() == ApiAccess::Working;
         driver.context.metrics.set_leader(is_leader);
         driver.publish_configuration();
     }

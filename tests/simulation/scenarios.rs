@@ -21,6 +21,7 @@ mod random;
 mod regressions;
 mod restore;
 mod status;
+mod undecodable;
 mod watches;
 mod without_gossip;
 

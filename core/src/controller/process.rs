@@ -54,7 +54,8 @@ impl Controller {
     /// Returns the IPs that the Service should have, unless its status has to stay as it is. `None`: it cannot be decided yet.
     fn decide(&mut self, key: &ObjectKey) -> Option<(Option<Vec<IpAddr>>, Decision)> {
         let (tracked, config) = (self.services.get_mut(key)?, self.config.current.as_ref()?);
-        let is_ours = self.classes.contains(&tracked.service);
+        // A decision about an incomplete Service could be wrong. As with another class, its IPs are only kept from other Services.
+        let is_ours = self.classes.contains(&tracked.service) && !tracked.service.is_incomplete;
         let needs_ip = is_ours && tracked.service.is_load_balancer;
         let namespace = match self.namespaces.get(key.namespace()) {
             Some(labels) => labels,
@@ -105,7 +106,7 @@ impl Controller {
             return found;
         };
         let (service, format) = (&tracked.service, config.format);
-        if !self.classes.contains(service) {
+        if !self.classes.contains(service) || service.is_incomplete {
             return found;
         }
         if !service.is_load_balancer {

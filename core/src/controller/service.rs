@@ -34,7 +34,22 @@ pub(super) struct TrackedService {
 }
 
 impl TrackedService {
-    pub(super) fn update(&mut self, service: Box<Service>) {
+    pub(super) fn update(&mut self, mut service: Box<Service>) {
+        if service.is_incomplete {
+            // The type or the status may be what is missing, which must not release the IPs.
+            service.is_load_balancer = true;
+            if service.ingress.is_empty() || service.ingress.iter().any(String::is_empty) {
+                let known: Vec<String> = self
+                    .status()
+                    .iter()
+                    .flatten()
+                    .map(ToString::to_string)
+                    .collect();
+                if !known.is_empty() {
+                    service.ingress = known;
+                }
+            }
+        }
         let before = std::mem::replace(&mut self.service, service);
         let now = &self.service;
         let is_ours = self.written.iter().any(|write| {

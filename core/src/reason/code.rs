@@ -107,6 +107,7 @@ codes! {
     TwoAnnouncers => "two-announcers",
     UnclearStatus => "unclear-status",
     UndeclaredPort => "undeclared-port",
+    UndecodableObject => "undecodable-object",
     UnknownNamespace => "unknown-namespace",
     UnknownPool => "unknown-pool",
     Unreachable => "unreachable",

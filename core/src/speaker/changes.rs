@@ -90,6 +90,7 @@ impl Speaker {
                 self.elect_all(&change);
             }
             Change::IpConflicts(records) => self.conflicts.set_records(now, records),
+            Change::Undecodable(objects) => self.reporting.undecodable = objects,
             // No announcement depends on these.
             Change::ProbesForbidden
             | Change::ServicesOutdated

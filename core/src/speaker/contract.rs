@@ -16,7 +16,7 @@ use crate::ip_conflicts::Update;
 use crate::speaker::conflicts::prober::{Batch, Replies};
 use crate::speaker::handover;
 use crate::speaker::nodes::{Check, KernelProbe};
-use crate::view::{Change, Kind, KubernetesEvent, ObjectKey};
+use crate::view::{ApiAccess, Change, Kind, KubernetesEvent, ObjectKey};
 
 #[derive(Debug, Clone, Default)]
 pub struct Params {
@@ -68,8 +68,8 @@ pub enum Input {
     NodesListed(IpNet, BTreeMap<IpAddr, Name>),
     MissingInterfaces(BTreeSet<String>),
     Unrequested(BTreeSet<IpAddr>),
-    /// Whether the API server has responded to the last request. This only affects the problems that the speaker reports.
-    ApiServerReachable(bool),
+    /// This only affects the problems that the speaker reports.
+    ApiAccess(ApiAccess),
     /// Whether this speaker's pod exists and is not being deleted, or the API server is down and cannot have deleted it.
     OwnPodStays(bool),
     KubeletHasStopped(bool),

@@ -18,7 +18,7 @@ use crate::reason::report::Reporter;
 use crate::reason::{self, Problem, Reason};
 use crate::speaker::handover::{Inactive, MovedIp};
 use crate::status::ResourceStatus;
-use crate::view::{ObjectKey, ObjectReference};
+use crate::view::{ApiAccess, ObjectKey, ObjectReference, UndecodableObject};
 
 /// Values for the metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -41,7 +41,8 @@ pub(super) struct Reporting {
     pub(super) updates: u64,
     /// The IPs outside the node's subnets for which no device has sent ARP or NDP requests. One that does has an on-link route to the IP.
     pub(super) unrequested: BTreeSet<IpAddr>,
-    pub(super) lacks_api_server: bool,
+    pub(super) api_access: ApiAccess,
+    pub(super) undecodable: Vec<UndecodableObject>,
     /// The addresses of the last [`Command::Routed`].
     routed: BTreeSet<IpAddr>,
     /// The addresses of the last [`Command::Elsewhere`].
@@ -210,8 +211,13 @@ impl Speaker {
             let reason = Reason::new(reason::HandoverDropped(to.clone()));
             problems.push(about_node(self.announcer.node_name(), reason));
         }
-        if self.reporting.lacks_api_server {
-            let reason = Reason::new(reason::NoApiServer);
+        problems.extend(self.reporting.undecodable.iter().map(Problem::from));
+        let why_outdated = match self.reporting.api_access {
+            ApiAccess::Working => None,
+            ApiAccess::Unreachable => Some(Reason::new(reason::NoApiServer)),
+            ApiAccess::TokenRejected => Some(Reason::new(reason::TokenRejected)),
+        };
+        if let Some(reason) = why_outdated {
             problems.push(about_node(self.announcer.node_name(), reason));
         }
         // Without fast detection, failover is slow anyway.

@@ -7,7 +7,7 @@ use ferrolb_compat::names::ANNOTATION_LOAD_BALANCER_IPS;
 use ferrolb_core::view::{ObjectKey, Service};
 
 use crate::commands::shared::cluster::is_forbidden;
-use crate::kubernetes::{Observer, objects};
+use crate::kubernetes::{Observer, decode, objects};
 
 /// The Services that have the IP, followed by those that request it and still wait for one.
 ///
@@ -25,7 +25,7 @@ pub(super) async fn services(observer: &Observer, ip: IpAddr) -> anyhow::Result<
     };
     let mut all = Vec::new();
     for object in listed.context("cannot list the Services")? {
-        all.push(objects::service(serde_json::from_value(object)?));
+        all.push(objects::service(decode::from_value(object)?));
     }
     let load_balancers = all.iter().filter(|service| service.is_load_balancer);
     let holders = load_balancers

@@ -13,7 +13,7 @@ use super::Explanation;
 use crate::commands::shared::cluster::backends::Backends;
 use crate::commands::shared::cluster::report::Report;
 use crate::commands::shared::cluster::{Finding, parked, stalled};
-use crate::kubernetes::{Observer, objects};
+use crate::kubernetes::{Observer, decode, objects};
 
 /// At most this many Events are shown.
 const MAX_EVENTS: usize = 3;
@@ -39,7 +39,7 @@ impl RestrictedView {
             .get(&path)
             .await
             .with_context(|| format!("cannot read Service {key}"))?;
-        let service = objects::service(serde_json::from_value(object)?);
+        let service = objects::service(decode::from_value(object)?);
         anyhow::ensure!(
             service.is_load_balancer,
             "Service {key} gets no address: set `type: LoadBalancer`"

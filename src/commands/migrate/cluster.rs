@@ -11,7 +11,7 @@ use ferrolb_core::view::Node;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use crate::kubernetes::{DEFAULT_NAMESPACE, Observer, Pod, RESOURCES, objects};
+use crate::kubernetes::{DEFAULT_NAMESPACE, Observer, Pod, RESOURCES, decode, objects};
 
 const ADDRESS_POOLS: &str = "addresspools";
 
@@ -122,7 +122,7 @@ impl ClusterReader {
     pub(super) fn nodes(&self) -> anyhow::Result<Vec<Node>> {
         self.list("/api/v1/nodes")?
             .into_iter()
-            .map(|node| Ok(objects::node(serde_json::from_value(node)?)))
+            .map(|node| Ok(objects::node(decode::from_value(node)?)))
             .collect()
     }
 

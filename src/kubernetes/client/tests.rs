@@ -1,4 +1,5 @@
 use super::*;
+use crate::kubernetes::fake;
 use crate::test_log::Log;
 
 #[tokio::test]
@@ -16,7 +17,7 @@ async fn lists_without_pages_are_compressed() {
         let body = Full::<Bytes>::from(body).map_err(BoxError::from);
         Ok::<_, BoxError>(response.body(body)?)
     });
-    let server = Server::fake(crate::kubernetes::fake::http(http), "lb");
+    let server = Server::fake(fake::http(http), "lb");
     for (path, expected) in [
         ("/api/v1/pods?resourceVersion=0", "gzip: true"),
         ("/api/v1/pods?limit=500", "gzip: false"),
@@ -58,4 +59,26 @@ async fn failure_of_the_failover_connection_does_not_affect_other_tasks() {
     server.client.apiserver_version().await.unwrap_err();
     assert_eq!(*server.link.state(), State::Unreachable);
     assert_eq!(log.take_names(), ["apiRequest"]);
+}
+
+#[tokio::test]
+async fn token_counts_as_rejected_only_after_several_rejections_in_a_row() {
+    use ApiAccess::{TokenRejected, Working};
+
+    let steps = [
+        (401, Working),
+        (404, Working),
+        (401, Working),
+        (401, Working),
+        (401, TokenRejected),
+        (503, TokenRejected),
+        (403, Working),
+    ];
+    let (server, _) = fake::server(move |number, _| fake::status(steps[number].0, "error"));
+    let log = Log::default();
+    for (_, expected) in steps {
+        server.client.apiserver_version().await.unwrap_err();
+        assert_eq!(server.access(), expected);
+    }
+    assert_eq!(log.take_names(), ["authenticate", "connected"]);
 }

@@ -9,12 +9,13 @@ use futures::future::select_all;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, OwnerReference};
+use kube::Resource as _;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
-use kube::{Api, Resource as _};
 use serde_json::json;
 use tokio::sync::watch as value;
 use tokio::time::timeout;
 
+use super::super::api::Api;
 use super::super::client::{Server, staggered, status_code};
 use super::super::objects::node_of;
 use super::super::retry::{Backoff, Limits};

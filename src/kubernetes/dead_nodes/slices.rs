@@ -9,16 +9,17 @@ use ferrolb_core::controller::dead_nodes::{Endpoint, ServiceSpecs, Services, Sli
 use ferrolb_core::view::ObjectKey;
 use futures::StreamExt as _;
 use k8s_openapi::api::discovery::v1::{Endpoint as SliceEndpoint, EndpointSlice};
+use kube::ResourceExt as _;
 use kube::api::{Patch, PatchParams};
 use kube::core::{ApiResource, DynamicObject};
 use kube::runtime::watcher::Event;
-use kube::{Api, ResourceExt as _};
 use serde_json::json;
 use tokio::sync::watch as value;
 use tokio::time::timeout;
 
 use super::WRITES;
 use crate::kubernetes::Kubernetes;
+use crate::kubernetes::api::Api;
 use crate::kubernetes::client::{Server, describe, status_code};
 use crate::kubernetes::endpoints::LABEL_SERVICE;
 use crate::kubernetes::objects::key;

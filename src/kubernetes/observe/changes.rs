@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ferrolb_core::classes::Classes;
 use ferrolb_core::view::ObjectKey;
+use kube::Resource;
 use kube::api::ListParams;
-use kube::{Api, Resource};
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -16,9 +16,12 @@ use tokio::time::timeout;
 
 use super::Observer;
 use crate::cluster::Change;
+use crate::kubernetes::api::Api;
 use crate::kubernetes::client::{cannot, status_code};
 use crate::kubernetes::configuration::{self, AllNodes, ConfigOrigin, namespace};
+use crate::kubernetes::decode::Omitted;
 use crate::kubernetes::tasks::{Tasks, node_changed, service_changed};
+use crate::kubernetes::watch::undecodable;
 use crate::kubernetes::{CHANGES, endpoints, taken_addresses};
 
 /// The objects of a large cluster arrive in seconds.
@@ -43,7 +46,7 @@ impl Observer {
             is_controller: true,
         };
         let services = self.list_all(Some("spec.type=LoadBalancer"), service_changed);
-        let nodes = self.list_all(None, node_changed);
+        let nodes = self.list_all(None, |node, _| node_changed(node));
         let (server, service) = (self.server.clone(), service.cloned());
         let endpoints = tokio::spawn(async move {
             let changes = endpoints::list(&server, service.as_ref()).await;
@@ -55,14 +58,16 @@ impl Observer {
         let (config, services, nodes, endpoints, taken) =
             tokio::join!(config, services, nodes, endpoints, taken);
         // This order causes the fewest repeated decisions.
-        Ok([nodes??, vec![taken], config?, endpoints??, services??].concat())
+        let mut changes = [nodes??, vec![taken], config?, endpoints??, services??].concat();
+        merge_undecodable(&mut changes);
+        Ok(changes)
     }
 
     /// Reads all objects at once from the API server's cache. Thousands take long to parse, so each kind has a task of its own.
     fn list_all<K>(
         &self,
         selector: Option<&str>,
-        change: fn(K) -> Change,
+        change: fn(K, &Omitted) -> Change,
     ) -> JoinHandle<anyhow::Result<Vec<Change>>>
     where
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static,
@@ -71,14 +76,22 @@ impl Observer {
         let mut params = ListParams::default().match_any();
         params.field_selector = selector.map(str::to_owned);
         tokio::spawn(async move {
-            let mut list = api.list(&params).await;
+            let mut list = api.list_decoded(&params).await;
             // An older API server rejects the field selector. Without it, the API server sends more than needed.
             if matches!(&list, Err(error) if status_code(error) == Some(400)) {
                 params.field_selector = None;
-                list = api.list(&params).await;
+                list = api.list_decoded(&params).await;
             }
             let list = list.map_err(cannot(format!("list {}", K::plural(&()))))?;
-            Ok(list.into_iter().map(change).collect())
+            let undecodable = list
+                .iter()
+                .filter_map(|item| undecodable::describe(api.kind(), &item.object, &item.omitted))
+                .collect();
+            Ok(list
+                .into_iter()
+                .map(|item| change(item.object, &item.omitted))
+                .chain([Change::Undecodable(undecodable)])
+                .collect())
         })
     }
 
@@ -91,7 +104,7 @@ impl Observer {
         };
         let nodes = Arc::new(AllNodes::new(true));
         tasks.spawn(configuration::run(tasks.clone(), place, nodes));
-        let namespaces = self.list_all(None, namespace);
+        let namespaces = self.list_all(None, |object, _| namespace(object));
         // The speakers' ServiceAccount may not read namespaces.
         let mut changes = namespaces.await?.unwrap_or_default();
         // Read the active configuration, if it is stored, and then the newest one.
@@ -108,4 +121,17 @@ impl Observer {
             .context("the API server does not send the configuration: is a permission missing?")?;
         Ok(changes)
     }
+}
+
+/// Each list has a [`Change::Undecodable`] of its own, which would replace those of the other lists.
+fn merge_undecodable(changes: &mut Vec<Change>) {
+    let mut all = Vec::new();
+    changes.retain_mut(|change| match change {
+        Change::Undecodable(objects) => {
+            all.append(objects);
+            false
+        }
+        _ => true,
+    });
+    changes.push(Change::Undecodable(all));
 }

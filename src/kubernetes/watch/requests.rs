@@ -7,15 +7,16 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use kube::api::{ListParams, ObjectList, WatchEvent, WatchParams};
 use kube::runtime::watcher::{self, Config, Event};
-use kube::{Api, Resource, ResourceExt as _};
+use kube::{Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::kubernetes::api::{Api, WatchEvents};
 use crate::kubernetes::client::{Server, status_code};
+use crate::kubernetes::decode::{Decoded, Omitted};
 use crate::kubernetes::retry::{Backoff, Limits};
 
 /// How often a page is requested again after HTTP 429 or 5xx. This is client-go's limit.
@@ -31,7 +32,7 @@ const DEFAULT_TIMEOUT: u32 = 290;
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 
 pub(super) enum Step<K> {
-    Event(Event<K>),
+    Event(Event<K>, Omitted),
     /// The API server has accepted a watch request.
     Watching,
     /// A watch has ended without an error, but not by its timeout, as when an API server shuts down.
@@ -39,23 +40,23 @@ pub(super) enum Step<K> {
 }
 
 struct OpenWatch<K> {
-    events: BoxStream<'static, kube::Result<WatchEvent<K>>>,
+    events: WatchEvents<K>,
     times_out_at: Instant,
 }
 
 /// Each request is stored here, so that cancelling [`Requests::next`] loses nothing.
 enum State<K: Clone> {
     BeforeList,
-    ReadingPage(BoxFuture<'static, kube::Result<ObjectList<K>>>),
+    ReadingPage(BoxFuture<'static, kube::Result<ObjectList<Decoded<K>>>>),
     /// The remaining objects of a page, and the continue token if another page follows.
-    Page(std::vec::IntoIter<K>, Option<String>),
+    Page(std::vec::IntoIter<Decoded<K>>, Option<String>),
     StartingWatch(BoxFuture<'static, kube::Result<OpenWatch<K>>>),
     Watching(OpenWatch<K>),
 }
 
 pub(super) struct Requests<K: Clone> {
     server: Server,
-    api: Api<K>,
+    pub(super) api: Api<K>,
     pub(super) config: Config,
     /// The resource version of the last page, event or bookmark.
     version: String,
@@ -92,7 +93,7 @@ where
             match &mut self.state {
                 State::BeforeList => {
                     self.read_page(None);
-                    return Ok(Step::Event(Event::Init));
+                    return Ok(Step::Event(Event::Init, Omitted::Nothing));
                 }
                 State::ReadingPage(request) => {
                     let page = request.await;
@@ -106,12 +107,12 @@ where
                     self.state = State::Page(page.items.into_iter(), token);
                 }
                 State::Page(objects, token) => {
-                    if let Some(object) = objects.next() {
-                        return Ok(Step::Event(Event::InitApply(object)));
+                    if let Some(Decoded { object, omitted }) = objects.next() {
+                        return Ok(Step::Event(Event::InitApply(object), omitted));
                     }
                     let Some(token) = token.take() else {
                         self.start_watch();
-                        return Ok(Step::Event(Event::InitDone));
+                        return Ok(Step::Event(Event::InitDone, Omitted::Nothing));
                     };
                     self.read_page(Some(token));
                 }
@@ -130,7 +131,7 @@ where
                     let next = timeout_at(times_out_at + TIMEOUT_MARGIN, watch.events.next()).await;
                     if let Ok(Some(event)) = next {
                         match self.follow(event)? {
-                            Some(event) => return Ok(Step::Event(event)),
+                            Some(step) => return Ok(step),
                             None => continue,
                         }
                     }
@@ -144,22 +145,31 @@ where
     }
 
     /// Records the resource version of a watch event. Returns `None` for a bookmark.
-    fn follow(&mut self, event: kube::Result<WatchEvent<K>>) -> watcher::Result<Option<Event<K>>> {
-        let (version, event) = match event {
+    fn follow(
+        &mut self,
+        event: kube::Result<WatchEvent<Decoded<K>>>,
+    ) -> watcher::Result<Option<Step<K>>> {
+        let with_version = |event: fn(K) -> Event<K>, Decoded { object, omitted }: Decoded<K>| {
+            (
+                object.resource_version(),
+                Some(Step::Event(event(object), omitted)),
+            )
+        };
+        let (version, step) = match event {
             Ok(WatchEvent::Added(object) | WatchEvent::Modified(object)) => {
-                (object.resource_version(), Some(Event::Apply(object)))
+                with_version(Event::Apply, object)
             }
-            Ok(WatchEvent::Deleted(object)) => {
-                (object.resource_version(), Some(Event::Delete(object)))
-            }
+            Ok(WatchEvent::Deleted(object)) => with_version(Event::Delete, object),
             Ok(WatchEvent::Bookmark(bookmark)) => (Some(bookmark.metadata.resource_version), None),
             Ok(WatchEvent::Error(status)) => {
                 self.start_watch();
                 return Err(watcher::Error::WatchError(status.boxed()));
             }
             Err(error) => {
-                // A resumed watch would repeat an event that cannot be decoded, so the open one continues after it.
-                if !matches!(error, kube::Error::SerdeError(_)) {
+                // A resumed watch would repeat an event that cannot be decoded, and skipping the event would lose a change.
+                if matches!(error, kube::Error::SerdeError(_)) {
+                    self.list_again();
+                } else {
                     self.start_watch();
                 }
                 return Err(watcher::Error::WatchFailed(error));
@@ -170,7 +180,7 @@ where
             return Err(watcher::Error::NoResourceVersion);
         };
         self.version = version;
-        Ok(event)
+        Ok(step)
     }
 
     fn read_page(&mut self, continue_token: Option<String>) {
@@ -188,7 +198,7 @@ where
         let request = async move {
             let mut backoff = Backoff::new(PAGE_BACKOFF);
             loop {
-                let error = match api.list(&params).await {
+                let error = match api.list_decoded(&params).await {
                     Ok(page) => return Ok(page),
                     Err(error) => error,
                 };
@@ -222,7 +232,7 @@ where
                 sleep(delay).await;
             }
             let times_out_at = Instant::now() + Duration::from_secs(seconds.into());
-            let events = api.watch(&params, &version).await?.boxed();
+            let events = api.watch(&params, &version).await?;
             Ok(OpenWatch {
                 events,
                 times_out_at,

@@ -45,11 +45,24 @@ impl Api {
 
     /// Returns the API server's response as an error if it rejects the request.
     pub(crate) fn send(&self, method: &str, path: &str, object: &Value) -> Result<String, String> {
+        self.send_bytes(method, path, object.to_string().as_bytes())
+    }
+
+    /// Like [`Api::send`], for JSON that a [`Value`] cannot hold.
+    pub(crate) fn send_bytes(
+        &self,
+        method: &str,
+        path: &str,
+        object: &[u8],
+    ) -> Result<String, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), object.to_string()).unwrap();
+        std::fs::write(file.path(), object).unwrap();
         let body = format!("@{}", file.path().display());
         let url = format!("{}{path}", self.base);
-        let json = "Content-Type: application/json";
+        let json = match method {
+            "PATCH" => "Content-Type: application/merge-patch+json",
+            _ => "Content-Type: application/json",
+        };
         let args = [
             "-s",
             "--fail-with-body",

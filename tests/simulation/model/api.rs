@@ -114,6 +114,7 @@ struct Call {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Faults {
     pub(crate) is_cut: bool,
+    pub(crate) is_token_rejected: bool,
     /// The API server has not loaded its roles.
     pub(crate) is_forbidden: bool,
     pub(crate) delay: Duration,

@@ -93,6 +93,21 @@ fn pods_of_a_dead_node_leave_within_a_second() {
     });
 }
 
+#[test]
+fn pods_with_an_extreme_date_are_marked() {
+    simulate(1, async |cluster, node| {
+        let api = &cluster.programs.api;
+        for (name, _) in api.all("pods") {
+            api.change("pods", "default", &name, |pod| {
+                pod["metadata"]["managedFields"] = json!([{"time": "9999-12-31T23:59:59Z"}]);
+            });
+        }
+        cluster.programs.power_off(node).await;
+        cluster.wait(2).await;
+        assert_eq!(interrupted(cluster), [crate::model::node_name(node)]);
+    });
+}
+
 /// The standby controller takes a renewal as a sign that the leader's node is alive.
 #[test]
 fn leader_renews_its_lease_more_often_while_a_node_is_reported() {

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use ferrolb_core::reason::{Code, Description, Facts, ProbeFailure, Problem, Severity};
-use ferrolb_core::view::{ObjectReference, RESOURCE_KINDS};
+use ferrolb_core::view::ObjectReference;
 use serde_json::{Value, json};
 
 use super::legacy::facts_in_message;
@@ -59,10 +59,7 @@ impl Finding {
 
     /// Converts a component's report. Returns `None` for a kind of object about which no component of this release reports problems.
     pub(super) fn reported(report: &ProblemReport) -> Option<Self> {
-        let kind = ["Service", "Node", "ConfigMap"]
-            .into_iter()
-            .chain(RESOURCE_KINDS)
-            .find(|kind| *kind == report.object.kind)?;
+        let kind = ObjectReference::watched_kind(&report.object.kind)?;
         Some(Self {
             about: object(kind, &report.object.namespace, &report.object.name),
             code_name: report.code.clone(),

@@ -60,7 +60,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
                 metrics.publish_handover(self.handover_state());
                 metrics.problems.publish(self.speaker.reporter());
                 // The next report follows in a second.
-                self.handle(Input::ApiServerReachable(cluster.is_reachable()));
+                self.handle(Input::ApiAccess(cluster.api_access()));
                 if was_state_read {
                     self.handle(Input::StateRead);
                 }

@@ -114,6 +114,8 @@ impl State {
             .is_some_and(|(method, text)| parts.method == method && path.contains(text));
         let answer = if faults.is_cut {
             Answer::ConnectionRefused
+        } else if faults.is_token_rejected {
+            status(401, "Unauthorized")
         } else if is_failing {
             status(500, "failed by the simulation")
         } else if is_denied && parts.method != "GET" {

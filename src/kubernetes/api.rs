@@ -1,0 +1,257 @@
+//! The requests for one kind of object. This replaces kube's `Api`, which fails a whole list or watch because of one object, and has its
+//! method names. All responses go through [`decode`].
+
+use std::error::Error;
+use std::io;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use futures::stream::{self, BoxStream};
+use futures::{AsyncBufReadExt as _, StreamExt as _};
+use kube::api::{
+    DeleteParams, GetParams, ListParams, ObjectList, Patch, PatchParams, PostParams, WatchEvent,
+    WatchParams,
+};
+use kube::core::{PartialObjectMeta, Request, Status, request};
+use kube::{Client, Resource};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::decode::{self, Decoded};
+
+pub(super) type WatchEvents<K> = BoxStream<'static, kube::Result<WatchEvent<Decoded<K>>>>;
+
+type BuiltRequest = Result<http::Request<Vec<u8>>, request::Error>;
+
+#[derive(Clone)]
+pub(super) struct Api<K> {
+    client: Client,
+    request: Request,
+    kind: Arc<str>,
+    objects: PhantomData<fn() -> K>,
+}
+
+impl<K: Resource<DynamicType = ()>> Api<K> {
+    pub(super) fn all(client: Client) -> Self {
+        Self::all_with(client, &())
+    }
+
+    pub(super) fn namespaced(client: Client, namespace: &str) -> Self {
+        Self::namespaced_with(client, namespace, &())
+    }
+
+    pub(super) fn default_namespaced(client: Client) -> Self {
+        Self::default_namespaced_with(client, &())
+    }
+}
+
+impl<K: Resource> Api<K> {
+    fn new(client: Client, namespace: Option<&str>, resource: &K::DynamicType) -> Self {
+        Self {
+            client,
+            request: Request::new(K::url_path(resource, namespace)),
+            kind: K::kind(resource).into(),
+            objects: PhantomData,
+        }
+    }
+
+    pub(super) fn all_with(client: Client, resource: &K::DynamicType) -> Self {
+        Self::new(client, None, resource)
+    }
+
+    pub(super) fn namespaced_with(
+        client: Client,
+        namespace: &str,
+        resource: &K::DynamicType,
+    ) -> Self {
+        Self::new(client, Some(namespace), resource)
+    }
+
+    pub(super) fn default_namespaced_with(client: Client, resource: &K::DynamicType) -> Self {
+        Self::new(client.clone(), Some(client.default_namespace()), resource)
+    }
+
+    pub(super) fn resource_url(&self) -> &str {
+        &self.request.url_path
+    }
+
+    pub(super) fn kind(&self) -> &str {
+        &self.kind
+    }
+}
+
+impl<K: DeserializeOwned + Clone + Send + 'static> Api<K> {
+    async fn send(&self, request: BuiltRequest) -> kube::Result<String> {
+        let request = request.map_err(kube::Error::BuildRequest)?;
+        self.client.request_text(request).await
+    }
+
+    async fn request_object(&self, request: BuiltRequest) -> kube::Result<Decoded<K>> {
+        decode::object(&self.send(request).await?, &self.kind).map_err(kube::Error::SerdeError)
+    }
+
+    async fn request_list<T: DeserializeOwned + Clone>(
+        &self,
+        request: BuiltRequest,
+    ) -> kube::Result<ObjectList<Decoded<T>>> {
+        decode::list(&self.send(request).await?, &self.kind).map_err(kube::Error::SerdeError)
+    }
+
+    /// Fails if a field that FerroLB reads cannot be decoded, because the caller may write the object back.
+    pub(super) async fn get(&self, name: &str) -> kube::Result<K> {
+        let request = self.request.get(name, &GetParams::default());
+        let decoded = self.request_object(request).await?;
+        decoded.usable().map_err(kube::Error::SerdeError)
+    }
+
+    pub(super) async fn get_opt(&self, name: &str) -> kube::Result<Option<K>> {
+        match self.get(name).await {
+            Err(kube::Error::Api(status)) if status.is_not_found() => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// The object with all its fields, also those that `K` lacks or cannot hold.
+    pub(super) async fn get_json(&self, name: &str, params: &GetParams) -> kube::Result<Value> {
+        let text = self.send(self.request.get(name, params)).await?;
+        decode::json(&text).map_err(kube::Error::SerdeError)
+    }
+
+    /// Like [`Api::list`], and tells what each object lacks.
+    pub(super) async fn list_decoded(
+        &self,
+        params: &ListParams,
+    ) -> kube::Result<ObjectList<Decoded<K>>> {
+        self.request_list(self.request.list(params)).await
+    }
+
+    pub(super) async fn list(&self, params: &ListParams) -> kube::Result<ObjectList<K>> {
+        self.list_decoded(params).await.map(only_objects)
+    }
+
+    pub(super) async fn list_metadata(
+        &self,
+        params: &ListParams,
+    ) -> kube::Result<ObjectList<PartialObjectMeta<K>>> {
+        let request = self.request.list_metadata(params);
+        self.request_list(request).await.map(only_objects)
+    }
+
+    pub(super) async fn watch(
+        &self,
+        params: &WatchParams,
+        version: &str,
+    ) -> kube::Result<WatchEvents<K>> {
+        let request = self
+            .request
+            .watch(params, version)
+            .map_err(kube::Error::BuildRequest)?;
+        let body = Box::pin(self.client.request_stream(request).await?);
+        let events = stream::unfold((body, self.kind.clone()), |(mut body, kind)| async move {
+            let mut line = Vec::new();
+            let event = match body.read_until(b'\n', &mut line).await {
+                Ok(_) => decode_line(&String::from_utf8_lossy(&line), &kind)?,
+                Err(error) if is_unexpected_eof(&error) => return None,
+                Err(error) => Err(kube::Error::ReadEvents(error)),
+            };
+            Some((event, (body, kind)))
+        });
+        Ok(events.boxed())
+    }
+
+    pub(super) async fn create(&self, params: &PostParams, object: &K) -> kube::Result<K>
+    where
+        K: Serialize,
+    {
+        let request = self.request.create(params, encode(object)?);
+        Ok(self.request_object(request).await?.object)
+    }
+
+    pub(super) async fn replace(
+        &self,
+        name: &str,
+        params: &PostParams,
+        object: &K,
+    ) -> kube::Result<K>
+    where
+        K: Serialize,
+    {
+        let request = self.request.replace(name, params, encode(object)?);
+        Ok(self.request_object(request).await?.object)
+    }
+
+    pub(super) async fn replace_status(
+        &self,
+        name: &str,
+        params: &PostParams,
+        object: &impl Serialize,
+    ) -> kube::Result<()> {
+        let request = self
+            .request
+            .replace_subresource("status", name, params, encode(object)?);
+        self.send(request).await.map(drop)
+    }
+
+    pub(super) async fn patch(
+        &self,
+        name: &str,
+        params: &PatchParams,
+        patch: &Patch<impl Serialize>,
+    ) -> kube::Result<K> {
+        let request = self.request.patch(name, params, patch);
+        Ok(self.request_object(request).await?.object)
+    }
+
+    pub(super) async fn patch_status(
+        &self,
+        name: &str,
+        params: &PatchParams,
+        patch: &Patch<impl Serialize>,
+    ) -> kube::Result<K> {
+        let request = self
+            .request
+            .patch_subresource("status", name, params, patch);
+        Ok(self.request_object(request).await?.object)
+    }
+
+    pub(super) async fn delete(&self, name: &str, params: &DeleteParams) -> kube::Result<()> {
+        self.send(self.request.delete(name, params)).await.map(drop)
+    }
+}
+
+fn encode(object: &impl Serialize) -> kube::Result<Vec<u8>> {
+    serde_json::to_vec(object).map_err(kube::Error::SerdeError)
+}
+
+fn only_objects<K: Clone>(list: ObjectList<Decoded<K>>) -> ObjectList<K> {
+    ObjectList {
+        types: list.types,
+        metadata: list.metadata,
+        items: list.items.into_iter().map(|item| item.object).collect(),
+    }
+}
+
+/// Returns `None` if the watch has ended before or within this line.
+fn decode_line<K: DeserializeOwned>(
+    line: &str,
+    kind: &str,
+) -> Option<kube::Result<WatchEvent<Decoded<K>>>> {
+    match decode::event(line, kind) {
+        Ok(event) => Some(Ok(event)),
+        Err(error) if error.is_eof() => None,
+        Err(error) => Some(Err(match serde_json::from_str::<Status>(line) {
+            // All fields of a `Status` are optional, so only its code tells it from other JSON.
+            Ok(status) if status.code != 0 => kube::Error::Api(status.boxed()),
+            _ => kube::Error::SerdeError(error),
+        })),
+    }
+}
+
+/// Proxies close an idle watch without the last HTTP chunk or TLS's `close_notify`. As in kube, that counts as the end of the watch.
+fn is_unexpected_eof(error: &io::Error) -> bool {
+    let first: &dyn Error = error;
+    std::iter::successors(Some(first), |&cause| cause.source())
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|cause| cause.kind() == io::ErrorKind::UnexpectedEof)
+}

@@ -1,0 +1,40 @@
+//! Notices that the API server rejects the token of this process. This affects only what is reported, not how requests are retried.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use http::StatusCode;
+
+/// Responses with HTTP 401 in a row before the token counts as rejected. A starting API server can reject a single request, and an idle
+/// speaker may not send another one for a minute. A rejected watch is retried this often within a second.
+const REJECTIONS: u64 = 3;
+
+/// The number of rejections in a row.
+#[derive(Default)]
+pub(super) struct TokenCheck(AtomicU64);
+
+impl TokenCheck {
+    pub(super) fn is_rejected(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= REJECTIONS
+    }
+
+    pub(super) fn observe(&self, status: StatusCode) {
+        // A proxy, or an API server that shuts down, sends these without a look at the token.
+        if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+            return;
+        }
+        if status == StatusCode::UNAUTHORIZED {
+            if self.0.fetch_add(1, Ordering::Relaxed) + 1 == REJECTIONS {
+                tracing::error!(
+                    op = "authenticate",
+                    error = "Unauthorized (HTTP 401)",
+                    "the API server rejects the ServiceAccount token, keeping current state and retrying"
+                );
+            }
+        } else if self.0.swap(0, Ordering::Relaxed) >= REJECTIONS {
+            tracing::info!(
+                event = "connected",
+                "the API server accepts the token again"
+            );
+        }
+    }
+}
