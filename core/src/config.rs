@@ -3,7 +3,6 @@
 //! [`parse`] reads the 0.12 ConfigMap and the custom resources. [`live`] decides which configuration is active.
 
 use ferrolb_compat::Format;
-use std::collections::HashSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
@@ -14,6 +13,7 @@ use ferrolb_protocols::bgp::{Origin, PeerKey};
 use ipnet::IpNet;
 use serde::Serialize;
 
+pub mod advertisements;
 pub mod error;
 pub mod live;
 pub mod parse;
@@ -21,6 +21,7 @@ pub mod pool_index;
 pub mod settings;
 pub mod sources;
 
+use self::advertisements::Advertisements;
 use self::error::Diagnostic;
 use self::settings::Settings;
 use crate::text::MAX_NAMES;
@@ -31,9 +32,9 @@ use crate::view::Labels;
 pub struct Config {
     /// Names are unique, addresses do not overlap.
     pub pools: Vec<Pool>,
-    pub l2_advertisements: Vec<L2Advertisement>,
+    pub l2_advertisements: Advertisements<L2Advertisement>,
     /// Where two advertisements of a pool result in the same route, the later one wins in native mode.
-    pub bgp_advertisements: Vec<BgpAdvertisement>,
+    pub bgp_advertisements: Advertisements<BgpAdvertisement>,
     /// For messages: why an advertisement selects no pool, for the first few such advertisements.
     pub idle_advertisements: Vec<String>,
     /// Community aliases. Only needed to write the configuration: advertisements hold the numbers.
@@ -51,8 +52,7 @@ pub struct Config {
 impl Config {
     /// The layer 2 advertisements of a pool.
     pub fn l2_advertisements_of(&self, pool: &Pool) -> impl Iterator<Item = &L2Advertisement> {
-        let all = self.l2_advertisements.iter();
-        all.filter(|advertisement| advertisement.pools.contains(&pool.name))
+        self.l2_advertisements.of(&pool.name)
     }
 
     pub(crate) fn has_layer2_pool(&self) -> bool {
@@ -80,20 +80,14 @@ impl Config {
     }
 
     pub fn bgp_advertisements_of(&self, pool: &Pool) -> impl Iterator<Item = &BgpAdvertisement> {
-        let all = self.bgp_advertisements.iter();
-        all.filter(|advertisement| advertisement.pools.contains(&pool.name))
+        self.bgp_advertisements.of(&pool.name)
     }
 
     /// The addresses of the pools that BGP advertises.
     pub fn bgp_prefixes(&self) -> impl Iterator<Item = IpNet> {
-        let advertised: HashSet<&String> = self
-            .bgp_advertisements
-            .iter()
-            .flat_map(|advertisement| &advertisement.pools)
-            .collect();
         self.pools
             .iter()
-            .filter(move |pool| advertised.contains(&pool.name))
+            .filter(|pool| self.bgp_advertisements_of(pool).next().is_some())
             .flat_map(|pool| pool.addresses.iter().copied())
     }
 
@@ -236,7 +230,7 @@ pub struct L2Advertisement {
     /// For messages: the name of the custom resource, or of the pool whose `protocol` stands for this advertisement.
     pub name: String,
     /// Names of the pools.
-    pub pools: Vec<String>,
+    pub pools: Arc<[String]>,
     /// The nodes that may announce; see [`Selector::any`].
     pub node_selectors: Vec<Selector>,
     /// Weights of nodes. Of the nodes that may announce, those with the highest sum come first.
@@ -251,7 +245,7 @@ pub struct L2Advertisement {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BgpAdvertisement {
     /// Names of the pools.
-    pub pools: Vec<String>,
+    pub pools: Arc<[String]>,
     /// Prefix length of IPv4 routes.
     pub aggregation_length: u8,
     /// Prefix length of IPv6 routes.

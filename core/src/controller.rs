@@ -45,6 +45,7 @@ mod tests;
 mod waiting;
 mod warnings;
 
+pub(crate) use request::interpret;
 use service::TrackedService;
 use waiting::{Waiting, WaitsFor};
 

@@ -1,11 +1,12 @@
 //! FerroLB's decisions: which address a Service gets, and which node announces it.
 //!
-//! The controller and the speaker receive inputs and return outputs. What only one of them uses is in its module; the other modules import
-//! neither. Nothing here does I/O, reads a clock or starts a task.
+//! The controller and the speaker receive inputs and return outputs. What only one of them uses is in its module; [`dry_run`] and
+//! [`migrate`] run both, and the other modules import neither. Nothing here does I/O, reads a clock or starts a task.
 
 pub mod classes;
 pub mod config;
 pub mod controller;
+pub mod dry_run;
 pub mod ip;
 pub mod ip_conflicts;
 pub mod kernel;

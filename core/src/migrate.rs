@@ -1,11 +1,14 @@
 //! Migration between MetalLB 0.12's ConfigMap and the custom resources of 0.13 and later.
 //!
 //! Both are read into [`Config`]: [`convert`] writes it as resources, [`reverse`] as a ConfigMap, and
-//! [`compare`] compares two of them.
+//! [`compare`] compares two of them. [`switch`] finds the Services and nodes that a change of format affects.
 
 use std::fmt;
 use std::str::FromStr;
 
+use ferrolb_compat::Format;
+
+use self::repair::Patch;
 use crate::config::{BgpType, Config};
 
 pub mod address_pools;
@@ -14,14 +17,28 @@ pub mod convert;
 pub mod names;
 pub mod nodes;
 mod old_fields;
+pub mod repair;
 pub mod reverse;
+mod routes;
 pub mod services;
+pub mod switch;
 mod write;
 
 pub use self::write::to_yaml;
 
 #[cfg(test)]
 mod tests;
+
+/// The code for a setting that differs between the formats.
+pub const NOT_EQUIVALENT: &str = "not-equivalent";
+
+/// A format as a part of a sentence.
+pub fn format_name(format: Format) -> &'static str {
+    match format {
+        Format::ConfigMap => "the ConfigMap",
+        Format::Resources => "the custom resources",
+    }
+}
 
 /// An error or a warning about a conversion. The message never contains a password.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +48,10 @@ pub struct MigrationProblem {
     /// Stable, for `--allow` and scripts.
     pub code: &'static str,
     pub message: String,
+    /// What to do, unless the message says that.
+    pub advice: Option<String>,
+    /// The changes of Services that the advice introduces.
+    pub patches: Vec<Patch>,
 }
 
 impl MigrationProblem {
@@ -39,10 +60,12 @@ impl MigrationProblem {
             is_error: false,
             code,
             message,
+            advice: None,
+            patches: Vec::new(),
         }
     }
 
-    fn error(code: &'static str, message: String) -> Self {
+    pub fn error(code: &'static str, message: String) -> Self {
         Self {
             is_error: true,
             ..Self::warning(code, message)
@@ -71,6 +94,11 @@ impl Release {
         Self::new(15, 3),
         Self::new(16, 1),
     ];
+
+    /// Whether the release reads the annotations with the prefix `metallb.io/`.
+    pub fn has_new_annotations(self) -> bool {
+        self >= Self::new(14, 9)
+    }
 
     pub const fn new(minor: u8, patch: u8) -> Self {
         Self { minor, patch }

@@ -16,8 +16,11 @@ use ferrolb_protocols::memberlist::Metadata;
 use ferrolb_protocols::random::Random;
 use ipnet::IpNet;
 
+pub(crate) use self::announcer::route_attributes;
+pub use self::announcer::{
+    Announcements, Explanation, Forecast, MOVE_EVENT, Move, MoveCause, Route,
+};
 use self::announcer::{Announcer, Context, Trigger};
-pub use self::announcer::{Explanation, MOVE_EVENT, Move, MoveCause};
 use self::conflicts::Conflicts;
 use self::conflicts::prober::Prober;
 pub use self::contract::{Announcement, Input, Output, Params};

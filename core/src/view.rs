@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ferrolb_compat::Format;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -439,6 +440,14 @@ impl Service {
 }
 
 impl ConfigSource {
+    /// The format of a source that has only one.
+    pub fn format(&self) -> Format {
+        match self.resources {
+            Some(_) => Format::Resources,
+            None => Format::ConfigMap,
+        }
+    }
+
     pub fn has_config_map(&self) -> bool {
         self.config.is_some() || self.settings.is_some()
     }

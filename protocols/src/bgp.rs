@@ -101,6 +101,14 @@ impl Params {
         }
     }
 
+    /// Whether the session offers the peer routes of this IP's family.
+    pub fn advertises(&self, ip: IpAddr) -> bool {
+        self.families().contains(&match ip {
+            IpAddr::V4(_) => Family::IPV4_UNICAST,
+            IpAddr::V6(_) => Family::IPV6_UNICAST,
+        })
+    }
+
     /// The interface of a peer without an address.
     pub fn unnumbered(&self) -> Option<&Arc<str>> {
         let interface = self.interface.as_ref();

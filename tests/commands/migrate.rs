@@ -7,6 +7,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+mod services;
+
 const CONFIG_MAP: &str = "/api/v1/namespaces/metallb-system/configmaps/config";
 const NODES: &str = "/api/v1/nodes";
 const PODS: &str = "/api/v1/namespaces/metallb-system/pods";
@@ -60,7 +62,10 @@ impl Cluster {
             let path = request.split([' ', '?']).nth(1)?;
             let empty = json!({"items": []});
             let body = self.0.get(path).unwrap_or(&empty);
-            let (code, body) = (body["code"].as_u64().unwrap_or(200), body.to_string());
+            let code = body["code"].as_u64().unwrap_or(200);
+            let body = body
+                .as_str()
+                .map_or_else(|| body.to_string(), str::to_owned);
             let reply = format!(
                 "HTTP/1.1 {code} X\r\nContent-Length: {}\r\n\r\n{body}",
                 body.len()
@@ -102,6 +107,14 @@ impl Cluster {
             [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         (output.status.code().unwrap(), stdout, stderr)
     }
+}
+
+/// The number of lines on standard error, apart from the notes that name the input.
+fn messages(stderr: &str) -> usize {
+    stderr
+        .lines()
+        .filter(|line| !line.starts_with("note:"))
+        .count()
 }
 
 #[test]
@@ -149,7 +162,7 @@ fn verify_passes_if_the_same_nodes_announce() {
     ] {
         let (status, stdout, stderr) = Cluster::new(speakers, flags).migrate(&["verify"]);
         assert!(status == 0 && stdout.starts_with("equivalent"), "{stderr}");
-        assert_eq!(stderr.lines().count(), warnings, "{stderr}");
+        assert_eq!(messages(&stderr), warnings, "{stderr}");
     }
 }
 
@@ -174,7 +187,7 @@ fn verify_warns_if_the_origin_of_routes_would_change() {
             .migrate(&["verify"]);
         assert_eq!(status, 0, "{stderr}");
         let advice =
-            "kubectl label -n metallb-system bgpadvertisements --all ferrolb.io/origin=incomplete";
+            " label -n metallb-system bgpadvertisements --all ferrolb.io/origin=incomplete";
         assert_eq!(stderr.contains(advice), is_warned, "{stderr}");
     }
 }
@@ -191,7 +204,7 @@ fn without_a_configuration_there_is_nothing_to_convert() {
     ] {
         let (status, stdout, stderr) = cluster.migrate(&["convert"]);
         assert_eq!(
-            (status, &*stdout, stderr.lines().count()),
+            (status, &*stdout, messages(&stderr)),
             (1, "", 1),
             "{stderr}"
         );
@@ -240,5 +253,35 @@ fn missing_crds_are_named_as_the_cause() {
         let (status, _, stderr) = cluster.migrate(&[command]);
         assert_eq!(status, 1);
         assert!(stderr.contains("no CRD for ipaddresspools"), "{stderr}");
+    }
+}
+
+#[test]
+fn output_file_destroys_no_data() {
+    let config = "address-pools: [{name: lan, protocol: layer2, addresses: [192.0.2.0/28]}]\n";
+    for (script, keeper) in [
+        ("$CONVERT a.yaml -o a.yaml", "a.yaml.bak"),
+        ("$CONVERT . -o a.yaml", "a.yaml.bak"),
+        ("cat a.yaml | $CONVERT - -o a.yaml", "a.yaml.bak"),
+        ("ln -s a.yaml link && $CONVERT a.yaml -o link", "a.yaml.bak"),
+        (
+            "touch a.yaml.bak && $CONVERT a.yaml -o ./a.yaml",
+            "a.yaml.2.bak",
+        ),
+        ("$CONVERT a.yaml -o /dev/stdout >>a.yaml", "a.yaml"),
+        ("$CONVERT a.yaml -o /dev/fd/3 3>>a.yaml", "a.yaml"),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("a.yaml"), config).unwrap();
+        let output = Command::new("sh")
+            .args(["-c", &script.replace("$CONVERT", "\"$0\" migrate convert")])
+            .arg(env!("CARGO_BIN_EXE_ferrolb"))
+            .current_dir(&folder)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+        let read = |name| std::fs::read_to_string(folder.path().join(name)).expect(script);
+        assert!(read("a.yaml").contains("kind: IPAddressPool"), "{script}");
+        assert!(read(keeper).starts_with(config), "{script}");
     }
 }

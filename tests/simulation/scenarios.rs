@@ -14,6 +14,7 @@ mod hosts;
 mod ip_conflicts;
 mod limits;
 mod memory;
+mod migration;
 mod mistakes;
 mod moves;
 mod networks;

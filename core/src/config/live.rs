@@ -253,6 +253,10 @@ impl LiveConfig {
         self.sources.is_settled && self.source().is_some()
     }
 
+    pub(crate) fn has_pending_deletion(&self) -> bool {
+        self.sources.has_pending_deletion()
+    }
+
     /// The status of the configuration. `None` unless custom resources are the configuration, or there has never been a configuration. As
     /// in MetalLB, having no configuration is valid.
     pub(crate) fn status(&self) -> Option<ResourceStatus> {

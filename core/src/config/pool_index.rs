@@ -1,6 +1,8 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
+use ipnet::IpNet;
+
 use super::Pool;
 
 /// Finds the pool of an address. Maps the first address of each CIDR to its last address and the index of its pool.
@@ -40,6 +42,14 @@ impl PoolIndex {
     pub(crate) fn find(&self, ip: IpAddr) -> Option<usize> {
         let (_, (last, index)) = self.0.range(..=ip).next_back()?;
         (ip <= *last).then_some(*index)
+    }
+
+    /// The indices of the pools with an address of this CIDR. An index can occur several times.
+    pub(crate) fn overlapping(&self, cidr: IpNet) -> impl Iterator<Item = usize> {
+        self.0
+            .range(cidr.network()..=cidr.broadcast())
+            .map(|(_, (_, index))| *index)
+            .chain(self.find(cidr.network()))
     }
 
     /// The index of the pool that contains all of the addresses.

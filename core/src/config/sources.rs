@@ -123,6 +123,11 @@ impl Sources {
         std::mem::replace(&mut self.kept, next) != self.kept
     }
 
+    /// Whether deleted objects still count.
+    pub(super) fn has_pending_deletion(&self) -> bool {
+        !self.deletions.is_empty()
+    }
+
     /// Starts the delay of each new deletion. A tool deletes its objects one after the other, so the deletions of the last [`SETTLE_TIME`]
     /// take effect together with the new one. Older ones are not postponed.
     fn update_deletions(&mut self, now: Instant) {
@@ -186,15 +191,15 @@ impl Sources {
     /// Services keep the addresses of a deleted pool, but get no new ones.
     fn resources(&self) -> Vec<Value> {
         let mut resources = self.kept.resources().to_vec();
-        let newest = &self.newest.source;
-        let is_deleted = |resource: &Value| {
-            newest
-                .resources()
-                .iter()
-                .all(|other| key(other) != key(resource))
-        };
+        let existing: BTreeSet<_> = self
+            .newest
+            .source
+            .resources()
+            .iter()
+            .map(owned_key)
+            .collect();
         for pool in resources.iter_mut().filter(|resource| is_pool(resource)) {
-            if !self.kept.has_lost_definitions && is_deleted(pool) {
+            if !self.kept.has_lost_definitions && !existing.contains(&owned_key(pool)) {
                 pool["metadata"][DELETED] = true.into();
             }
         }
@@ -244,7 +249,7 @@ fn with_deleted(newest: &ConfigSource, earlier: &ConfigSource) -> ConfigSource {
     });
     let [found, mut deleted] = objects.map(BTreeMap::from_iter);
     let new = found.iter().filter(|(key, _)| !deleted.contains_key(*key));
-    let replaced: Vec<&str> = new.filter_map(|(_, resource)| role(resource)).collect();
+    let replaced: BTreeSet<&str> = new.filter_map(|(_, resource)| role(resource)).collect();
     deleted.retain(|key, resource| {
         !found.contains_key(key) && role(resource).is_none_or(|role| !replaced.contains(&role))
     });

@@ -324,9 +324,13 @@ impl Allocator {
     }
 
     /// The pool of a Service's addresses.
+    pub(crate) fn assigned_pool(&self, service: &ObjectKey) -> Option<&Pool> {
+        self.pools.find(self.addresses(service)?).ok()
+    }
+
+    /// The name of the [`Allocator::assigned_pool`].
     pub(crate) fn pool(&self, service: &ObjectKey) -> Option<&str> {
-        let pool = self.pools.find(self.addresses(service)?).ok()?;
-        Some(&pool.name)
+        Some(&self.assigned_pool(service)?.name)
     }
 
     pub(crate) fn pool_of(&self, ip: IpAddr) -> Option<&Pool> {

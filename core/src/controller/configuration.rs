@@ -1,13 +1,25 @@
 //! The configuration of the controller.
 
+use std::net::IpAddr;
+
 use super::Controller;
-use crate::config::Config;
 use crate::config::live::Rejection;
+use crate::config::{Config, Pool};
 use crate::controller::allocator::Allocator;
 use crate::reason::{self, Problem, Reason};
 use crate::view::ObjectKey;
 
 impl Controller {
+    /// Whether deleted objects of the configuration still count, so that more can change without another edit.
+    pub fn has_pending_deletion(&self) -> bool {
+        self.config.has_pending_deletion()
+    }
+
+    /// The pool of the active configuration that has an IP.
+    pub(crate) fn pool_with(&self, ip: IpAddr) -> Option<&Pool> {
+        self.allocator.pool_of(ip)
+    }
+
     /// Activates the newest valid configuration, if it may replace the active one.
     pub(super) fn update_config(&mut self) {
         let Some(config) = self.config.candidate(self.is_synced) else {

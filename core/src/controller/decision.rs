@@ -156,7 +156,10 @@ impl Decider<'_> {
         let is_adjusted = adjusted.is_some();
         let addresses = adjusted.unwrap_or(addresses);
         let pool = addresses.first().and_then(|ip| self.allocator.pool_of(*ip));
-        if let Err(error) = self.check_reservation(pool) {
+        // A mistake in `serviceAllocation` gets the same time for a correction as one in the pool's addresses.
+        if !self.is_changing
+            && let Err(error) = self.check_reservation(pool)
+        {
             return self.replace("notAllowedByConfig", error);
         }
         match assign_again(self.allocator, self.service, &addresses, self.is_changing) {

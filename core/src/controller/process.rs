@@ -30,6 +30,11 @@ impl Controller {
         }
     }
 
+    /// Why the IPs in a Service's status are being replaced.
+    pub fn why_replaced(&self, key: &ObjectKey) -> Option<&str> {
+        self.services.get(key)?.why_replaced.as_deref()
+    }
+
     fn converge(&mut self, key: &ObjectKey) -> bool {
         let Some((addresses, mut decision)) = self.decide(key) else {
             return false;
@@ -116,8 +121,11 @@ impl Controller {
         let pool = self.allocator.pool(key).unwrap_or_default();
         let addresses = self.allocator.addresses(key).unwrap_or_default();
         let claimed = tracked.claimed_pool.as_ref();
-        let is_misread = config.pools.iter().any(|pool| Some(&pool.name) == claimed);
-        if !self.is_controller_only() {
+        let is_misread =
+            claimed.is_some_and(|name| config.pools.iter().any(|pool| pool.name == *name));
+        if !self.is_controller_only()
+            && let Some(pool) = self.allocator.assigned_pool(key)
+        {
             found.extend(warnings::why_not_announced(config, pool, &service.labels));
         }
         found.extend(warnings::ignored_annotations(service, format, is_misread));

@@ -45,7 +45,7 @@ pub(super) fn families(service: &Service) -> Result<Vec<IpFamily>, FamilyError> 
 }
 
 /// The Service with only the fields that count.
-pub(super) fn interpret(service: &Service, format: Format) -> Cow<'_, Service> {
+pub(crate) fn interpret(service: &Service, format: Format) -> Cow<'_, Service> {
     let is_new = format.new_service_fields();
     if service.new_annotations.is_empty() && (is_new || !service.prefers_dual_stack) {
         return Cow::Borrowed(service);

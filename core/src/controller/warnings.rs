@@ -16,11 +16,7 @@ use crate::text::{MAX_NAMES, excerpt};
 use crate::view::{Labels, REQUESTS, Service};
 
 /// Why a Service with an address of this pool is not announced by any node, whatever their state.
-pub(super) fn why_not_announced(config: &Config, pool: &str, service: &Labels) -> Option<Reason> {
-    let pool = config
-        .pools
-        .iter()
-        .find(|candidate| candidate.name == pool)?;
+pub(super) fn why_not_announced(config: &Config, pool: &Pool, service: &Labels) -> Option<Reason> {
     let selects = |selectors: &[Selector]| Selector::any(selectors, service);
     let mut layer2 = config.l2_advertisements_of(pool).peekable();
     let mut bgp = config.bgp_advertisements_of(pool).peekable();

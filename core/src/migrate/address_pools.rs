@@ -2,12 +2,12 @@
 //!
 //! The result has those other resources too, so that it can replace the input as a whole.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use serde_json::Value;
 
-use super::MigrationProblem;
 use super::convert::{self, Conversion, Options};
+use super::{MigrationProblem, NOT_EQUIVALENT};
 use crate::config::parse::parse_resources;
 use crate::config::{BgpType, Config};
 
@@ -56,7 +56,7 @@ pub fn convert(objects: &[Value], config: &Config, options: &Options) -> Convers
         Ok(only_pools) => only_pools,
         Err(error) => {
             return Conversion {
-                problems: vec![MigrationProblem::error("not-equivalent", error.to_string())],
+                problems: vec![MigrationProblem::error(NOT_EQUIVALENT, error.to_string())],
                 ..Conversion::default()
             };
         }
@@ -109,14 +109,19 @@ fn as_manifest(object: &Value) -> Value {
 
 /// Gives each IPAddressPool the labels of its AddressPool, by which advertisements may select it.
 fn copy_labels(pools: &[Value], converted: &mut [Value]) {
-    for pool in pools
+    let labels: HashMap<(&str, &str), &Value> = pools
         .iter()
-        .filter(|pool| pool["metadata"]["labels"].is_object())
-    {
-        let (_, name) = identity(pool);
-        let is_successor = |object: &&mut Value| identity(object) == (IP_ADDRESS_POOL, name);
-        if let Some(successor) = converted.iter_mut().find(is_successor) {
-            successor["metadata"]["labels"] = pool["metadata"]["labels"].clone();
+        .map(|pool| {
+            (
+                (IP_ADDRESS_POOL, identity(pool).1),
+                &pool["metadata"]["labels"],
+            )
+        })
+        .filter(|(_, labels)| labels.is_object())
+        .collect();
+    for object in converted {
+        if let Some(labels) = labels.get(&identity(object)).copied().cloned() {
+            object["metadata"]["labels"] = labels;
         }
     }
 }

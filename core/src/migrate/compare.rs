@@ -12,27 +12,34 @@ use ferrolb_protocols::bgp::Origin;
 use ipnet::IpNet;
 use serde_json::json;
 
-use super::MigrationProblem;
 use super::old_fields::old_fields;
-use super::write::{address_entries, community_text, has_family};
+use super::write::{address_entries, community_text};
+use super::{MigrationProblem, routes};
+use crate::config::pool_index::PoolIndex;
 use crate::config::{
     BfdProfile, BgpAdvertisement, BgpType, Config, L2Advertisement, Peer, Pool, Requirement,
     Selector, ServiceAllocation,
 };
+
+const PASSWORD: &str = "password";
+
+/// Values by their object and their field, such as `pool web` and `addresses`.
+type Effects = BTreeMap<(String, String), String>;
 
 /// Describes each difference between the ConfigMap and the resources. Names and the order of advertisements, peers and BFD
 /// profiles do not matter. A pool that was renamed is compared with its successor.
 pub fn differences(config_map: &Config, resources: &Config, mode: BgpType) -> Vec<String> {
     let (mut left, mut right) = (peer_effects(config_map), peer_effects(resources));
     let mut differences = Vec::new();
-    let mut unpaired: Vec<&Pool> = resources.pools.iter().collect();
+    let (old, new) = (Pools::new(config_map), Pools::new(resources));
+    let mut unpaired = new.by_name.clone();
     for pool in &config_map.pools {
         let name = &pool.name;
-        let Some(successor) = successor(pool, config_map, resources) else {
+        let Some(successor) = successor(pool, &old, &new) else {
             differences.push(format!("pool {name} is only in the ConfigMap"));
             continue;
         };
-        unpaired.retain(|other| other.name != successor.name);
+        unpaired.remove(&*successor.name);
         if successor.name != *name {
             differences.push(format!(
                 "pool {name} is renamed to {} in the resources, which breaks Services that request it by name",
@@ -42,21 +49,21 @@ pub fn differences(config_map: &Config, resources: &Config, mode: BgpType) -> Ve
         left.extend(pool_effects(config_map, pool, name, mode));
         right.extend(pool_effects(resources, successor, name, mode));
     }
-    for pool in unpaired {
+    for pool in unpaired.into_values() {
         differences.push(format!("pool {} is only in the resources", pool.name));
     }
-    let keys: BTreeSet<&String> = left.keys().chain(right.keys()).collect();
-    for key in keys {
+    let keys: BTreeSet<_> = left.keys().chain(right.keys()).collect();
+    for key @ (object, field) in keys {
         let (one, other) = (left.get(key), right.get(key));
         if one == other {
             continue;
         }
         let [one, other] = [one, other].map(|fact| fact.map_or("absent", String::as_str));
         // Passwords must not be shown.
-        differences.push(if key.ends_with(", password") {
-            format!("{key} differs")
+        differences.push(if field == PASSWORD {
+            format!("{object}, {field} differs")
         } else {
-            format!("{key}: {one} in the ConfigMap, {other} in the resources")
+            format!("{object}, {field}: {one} in the ConfigMap, {other} in the resources")
         });
     }
     differences
@@ -64,52 +71,73 @@ pub fn differences(config_map: &Config, resources: &Config, mode: BgpType) -> Ve
 
 /// The pool of the resources that stands for a pool of the ConfigMap: the one with its name, or else one with a new name and some of its
 /// addresses. A pool that was split or merged has none.
-fn successor<'a>(pool: &Pool, config_map: &Config, resources: &'a Config) -> Option<&'a Pool> {
-    if let Some(same) = resources.pools.iter().find(|other| other.name == pool.name) {
+fn successor<'a>(pool: &Pool, config_map: &Pools<'_>, resources: &Pools<'a>) -> Option<&'a Pool> {
+    if let Some(same) = resources.by_name.get(&*pool.name) {
         return Some(same);
     }
-    let renamed = only_overlapping_pool(pool, resources, config_map)?;
-    only_overlapping_pool(renamed, config_map, resources).map(|_| renamed)
+    let renamed = resources.only_overlapping(pool, config_map)?;
+    config_map
+        .only_overlapping(renamed, resources)
+        .map(|_| renamed)
 }
 
-/// The one pool of `config` that shares addresses with `pool`, among those whose name `pool`'s own configuration does not have.
-fn only_overlapping_pool<'a>(pool: &Pool, config: &'a Config, own: &Config) -> Option<&'a Pool> {
-    let overlaps = |prefix: &IpNet| {
-        let mut addresses = pool.addresses.iter();
-        addresses.any(|other| other.contains(prefix) || prefix.contains(other))
-    };
-    let mut overlapping = config
-        .pools
-        .iter()
-        .filter(|other| own.pools.iter().all(|known| known.name != other.name))
-        .filter(|other| other.addresses.iter().any(overlaps));
-    overlapping.next().filter(|_| overlapping.next().is_none())
+/// Finds the pools of a configuration by name and by address.
+struct Pools<'a> {
+    all: &'a [Pool],
+    by_name: BTreeMap<&'a str, &'a Pool>,
+    by_address: PoolIndex,
+}
+
+impl<'a> Pools<'a> {
+    fn new(config: &'a Config) -> Self {
+        let all = &config.pools;
+        Self {
+            all,
+            by_name: all.iter().map(|pool| (&*pool.name, pool)).collect(),
+            by_address: PoolIndex::new(all),
+        }
+    }
+
+    /// The one pool that shares addresses with `pool`, among those whose name `pool`'s `own` configuration does not have.
+    fn only_overlapping(&self, pool: &Pool, own: &Pools<'_>) -> Option<&'a Pool> {
+        let mut overlapping = pool
+            .addresses
+            .iter()
+            .flat_map(|cidr| self.by_address.overlapping(*cidr))
+            .map(|index| &self.all[index])
+            .filter(|other| !own.by_name.contains_key(&*other.name));
+        let first = overlapping.next()?;
+        overlapping
+            .all(|other| other.name == first.name)
+            .then_some(first)
+    }
 }
 
 /// Warns if routes would get another ORIGIN than with the ConfigMap.
 ///
 /// Routers prefer IGP, and the speakers do not change the format at the same moment. The first one would attract the connections of all
 /// others, and reset them. This is not among the [`differences`], because MetalLB 0.13.2 and later always sends IGP.
-pub fn check_origin(resources: &Config, namespace: &str) -> Option<MigrationProblem> {
+///
+/// `kubectl` is that program with the flags for the cluster.
+pub fn check_origin(
+    resources: &Config,
+    kubectl: &str,
+    namespace: &str,
+) -> Option<MigrationProblem> {
     let changes = resources
         .bgp_advertisements
         .iter()
         .any(|advertisement| advertisement.native_origin != Origin::Incomplete);
     changes.then(|| {
         let message = format!(
-            "in native mode, the ORIGIN of BGP routes would change from INCOMPLETE to IGP, which can reset open connections (FerroLB keeps it after `kubectl label -n {namespace} bgpadvertisements --all {LABEL_ORIGIN}=incomplete`)"
+            "in native mode, the ORIGIN of BGP routes would change from INCOMPLETE to IGP, which can reset open connections (FerroLB keeps it after `{kubectl} label -n {namespace} bgpadvertisements --all {LABEL_ORIGIN}=incomplete`)"
         );
         MigrationProblem::warning("route-origin", message)
     })
 }
 
-/// The effects of a pool that the messages call `name`, for example `pool web, addresses`: `192.0.2.0/24`.
-fn pool_effects(
-    config: &Config,
-    pool: &Pool,
-    name: &str,
-    mode: BgpType,
-) -> BTreeMap<String, String> {
+/// The effects of a pool that the messages call `name`.
+fn pool_effects(config: &Config, pool: &Pool, name: &str, mode: BgpType) -> Effects {
     let mut effects = BTreeMap::new();
     let Pool {
         // Compared by `differences`.
@@ -125,7 +153,7 @@ fn pool_effects(
         is_deleted: _,
     } = pool;
     let mut add = |what: &str, value: &dyn ToString| {
-        effects.insert(format!("pool {name}, {what}"), value.to_string());
+        effects.insert((format!("pool {name}"), what.to_owned()), value.to_string());
     };
     let addresses = address_entries(&IpNet::aggregate(addresses));
     add("addresses", &list(addresses));
@@ -136,35 +164,36 @@ fn pool_effects(
     for (field, values) in unknown_to_0_12(config, pool) {
         add(field, &Vec::from_iter(values).join("; "));
     }
-    for ((v6, length), (local_pref, communities)) in routes(config, pool, mode) {
-        // Without addresses of the family there are no routes.
-        if has_family(pool, v6) {
-            let family = if v6 { "IPv6" } else { "IPv4" };
-            let communities = list(communities.into_iter().map(community_text));
-            add(
-                &format!("{family} routes of length {length}"),
-                &format!("localpref {local_pref}, communities {communities}"),
-            );
-        }
+    for ((is_ipv6, length), attributes) in routes::of_pool(config, pool, mode) {
+        let family = if is_ipv6 { "IPv6" } else { "IPv4" };
+        let communities = list(attributes.communities.iter().copied().map(community_text));
+        add(
+            &format!("{family} routes of length {length}"),
+            &format!(
+                "localpref {}, communities {communities}",
+                attributes.local_pref
+            ),
+        );
     }
     effects
 }
 
-/// The effects of the peers, for example `peer 192.0.2.1, my-asn`: `64512`.
-fn peer_effects(config: &Config) -> BTreeMap<String, String> {
+fn peer_effects(config: &Config) -> Effects {
     let mut effects = BTreeMap::new();
     let peers = config.peers.iter();
     let mut peers: Vec<_> = peers.map(|peer| peer_facts(config, peer)).collect();
     peers.sort();
     for (index, (peer, fields)) in peers.iter().enumerate() {
         // Several peers may have the same address.
-        let same = peers.iter().take(index).filter(|(other, _)| other == peer);
-        let number = match same.count() {
+        let number = match index - peers.partition_point(|(other, _)| other < peer) {
             0 => String::new(),
             count => format!(" ({})", count + 1),
         };
         for (field, value) in fields {
-            effects.insert(format!("peer {peer}{number}, {field}"), value.clone());
+            effects.insert(
+                (format!("peer {peer}{number}"), (*field).to_owned()),
+                value.clone(),
+            );
         }
     }
     effects
@@ -225,7 +254,7 @@ fn newer_bgp_fields(advertisement: &BgpAdvertisement) -> [NewerField; 4] {
     let BgpAdvertisement {
         // The caller has selected the advertisement by its pools.
         pools: _,
-        // These four are compared by `routes`.
+        // These four are compared by `routes::of_pool`.
         aggregation_length: _,
         aggregation_length_v6: _,
         local_pref: _,
@@ -262,28 +291,6 @@ fn allocation_text(allocation: &ServiceAllocation) -> String {
         list(selector_texts(namespace_selectors)),
         list(selector_texts(service_selectors)),
     )
-}
-
-/// The local preference and communities of a pool's routes, by IPv6 and prefix length.
-type Routes = BTreeMap<(bool, u8), (u32, BTreeSet<u32>)>;
-
-fn routes(config: &Config, pool: &Pool, mode: BgpType) -> Routes {
-    let mut routes = Routes::new();
-    for it in config.bgp_advertisements_of(pool) {
-        for key in [
-            (false, it.aggregation_length),
-            (true, it.aggregation_length_v6),
-        ] {
-            let (local_pref, communities) = routes.entry(key).or_default();
-            // MetalLB's native mode announces the last advertisement, FRR mode merges them.
-            if mode == BgpType::Native {
-                (*local_pref, *communities) = Default::default();
-            }
-            *local_pref = it.local_pref.max(*local_pref);
-            communities.extend(&it.communities);
-        }
-    }
-    routes
 }
 
 /// The address of a peer, and its other values by their name.
@@ -328,7 +335,7 @@ fn peer_facts(config: &Config, peer: &Peer) -> (String, BTreeMap<&'static str, S
         ("bfd-profile", list(profile.map(profile_text))),
         ("ebgp-multihop", ebgp_multihop.to_string()),
         ("connect-time", list(connect_time.map(time))),
-        ("password", password.clone()),
+        (PASSWORD, password.clone()),
     ];
     (peer.place(), fields.into())
 }

@@ -3,19 +3,28 @@
 //! The result is the same as that of MetalLB's converter, unless the target release rejects it or interprets it differently than 0.12.
 //! It is parsed again and compared with the configuration before it is written.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 
 use serde_json::Value;
 
 use super::write::{has_family, has_graceful_restart, write};
-use super::{MigrationProblem, Release, compare, names};
+use super::{MigrationProblem, NOT_EQUIVALENT, Release, compare, names, routes};
 use crate::config::parse::{DEFAULT_HOLD_TIME, parse_resources};
 use crate::config::settings::Settings;
 use crate::config::{BgpAdvertisement, BgpType, Config, Peer, Pool};
 
 /// The highest port that the schema of BGPPeer accepts.
 const MAX_PEER_PORT: u16 = 16384;
+
+/// The codes of the errors that `ferrolb migrate convert --allow` accepts.
+pub const CODES: [&str; 5] = [
+    "hold-time",
+    "keepalive-time",
+    "bfd",
+    "echo-mode",
+    NOT_EQUIVALENT,
+];
 
 #[derive(Debug, Clone, Default)]
 pub struct Options {
@@ -24,6 +33,8 @@ pub struct Options {
     pub is_target_named: bool,
     /// The BGP implementation of the target. By default native if that supports the configuration.
     pub mode: Option<BgpType>,
+    /// That of the running speakers, which decides between advertisements of the same route today. By default that of the target.
+    pub current_mode: Option<BgpType>,
     /// Codes of differences that are accepted.
     pub allow: BTreeSet<String>,
 }
@@ -33,8 +44,6 @@ pub struct Conversion {
     /// Incomplete if one of the problems is an error.
     pub resources: Vec<Value>,
     pub problems: Vec<MigrationProblem>,
-    /// New names of pools, by the old ones.
-    pub renamed_pools: BTreeMap<String, String>,
 }
 
 /// Converts a configuration.
@@ -48,8 +57,9 @@ pub fn convert(config: &Config, options: &Options) -> Conversion {
         problems: Vec::new(),
     };
     for (old, new) in &renamed_pools {
-        let message =
-            format!("pool {old:?} is renamed to {new}: Services that request it need the new name");
+        let message = format!(
+            "pool {old:?} is renamed to {new}, which affects Services that request it by name"
+        );
         checks.warn("pool-renamed", message);
     }
     checks.empty_pools();
@@ -58,17 +68,17 @@ pub fn convert(config: &Config, options: &Options) -> Conversion {
         BgpType::Native => checks.native(),
         BgpType::Frr => checks.frr(),
     }
-    let advertisements = checks.merged_advertisements();
+    let current_mode = options.current_mode.unwrap_or(mode);
+    let advertisements = checks.merged_advertisements(current_mode);
     checks.environment();
     let mut problems = checks.problems;
     let resources = write(&checks.config, &advertisements, mode, options.target);
     if !problems.iter().any(|problem| problem.is_error) {
-        problems.extend(verify(&checks.config, &resources, mode));
+        problems.extend(verify(&checks.config, &resources, current_mode));
     }
     Conversion {
         resources,
         problems,
-        renamed_pools,
     }
 }
 
@@ -82,7 +92,7 @@ pub(super) fn verify(config: &Config, resources: &[Value], mode: BgpType) -> Vec
         }
         Err(error) => error.diagnostics().map(ToString::to_string).collect(),
     };
-    let problem = |difference| MigrationProblem::error("not-equivalent", difference);
+    let problem = |difference| MigrationProblem::error(NOT_EQUIVALENT, difference);
     differences.into_iter().map(problem).collect()
 }
 
@@ -127,7 +137,7 @@ impl Checks<'_> {
         if accepted {
             self.warn(code, message);
         } else {
-            self.error(code, format!("{message} (accept this with --allow {code})"));
+            self.error(code, message);
         }
         accepted
     }
@@ -135,17 +145,19 @@ impl Checks<'_> {
     /// Removes pools without addresses, which newer releases reject. 0.12 accepts `192.0.2.1-2001:db8::1`, which contains none.
     fn empty_pools(&mut self) {
         let config = &mut self.config;
-        let empty = config
+        let empty: BTreeSet<String> = config
             .pools
-            .extract_if(.., |pool| pool.addresses.is_empty());
-        for Pool { name, .. } in empty {
-            let is_other = |pools: &[String]| !pools.contains(&name);
-            config
-                .l2_advertisements
-                .retain(|advertisement| is_other(&advertisement.pools));
-            config
-                .bgp_advertisements
-                .retain(|advertisement| is_other(&advertisement.pools));
+            .extract_if(.., |pool| pool.addresses.is_empty())
+            .map(|pool| pool.name)
+            .collect();
+        let is_kept = |pools: &[String]| !pools.iter().any(|name| empty.contains(name));
+        config
+            .l2_advertisements
+            .edit(|all| all.retain(|advertisement| is_kept(&advertisement.pools)));
+        config
+            .bgp_advertisements
+            .edit(|all| all.retain(|advertisement| is_kept(&advertisement.pools)));
+        for name in empty {
             let message = format!("pool {name} has no addresses and is left out");
             self.problems
                 .push(MigrationProblem::warning("empty-pool", message));
@@ -235,63 +247,39 @@ impl Checks<'_> {
     }
 
     /// The advertisements without those that result in the same route: newer releases reject or order them differently.
-    fn merged_advertisements(&mut self) -> Vec<BgpAdvertisement> {
+    fn merged_advertisements(&mut self, current_mode: BgpType) -> Vec<BgpAdvertisement> {
         let target = self.options.target;
-        let mut merged: Vec<BgpAdvertisement> = Vec::new();
-        for advertisement in self.config.bgp_advertisements.clone() {
-            let (pool, (v4, v6)) = self.pool(&advertisement);
-            if v4 && advertisement.aggregation_length == 0
-                || v6 && advertisement.aggregation_length_v6 == 0
-            {
-                let message =
-                    format!("pool {pool}: MetalLB {target} refuses an aggregation length of 0");
+        let mut all = Vec::new();
+        for pool in self.config.pools.clone() {
+            let merged = routes::merged_advertisements(&self.config, &pool, current_mode);
+            let has_default_route = merged.iter().any(|advertisement| {
+                advertisement.aggregation_length == 0 && has_family(&pool, false)
+                    || advertisement.aggregation_length_v6 == 0 && has_family(&pool, true)
+            });
+            if has_default_route {
+                let message = format!(
+                    "pool {}: MetalLB {target} refuses an aggregation length of 0",
+                    pool.name
+                );
                 self.error("aggregation-length", message);
             }
-            let others = merged.iter_mut().rev();
-            let mut others = others.take_while(|other| other.pools == advertisement.pools);
-            let same = others.find(|other| {
-                (!v4 || other.aggregation_length == advertisement.aggregation_length)
-                    && (!v6 || other.aggregation_length_v6 == advertisement.aggregation_length_v6)
-            });
-            match same {
-                None => merged.push(advertisement),
-                Some(other) if self.mode == BgpType::Native => *other = advertisement,
-                Some(other) => {
-                    other.local_pref = other.local_pref.max(advertisement.local_pref);
-                    other.communities.extend(advertisement.communities);
-                    other.communities.sort_unstable();
-                    other.communities.dedup();
-                }
+            if target >= Release::new(13, 10) {
+                self.local_preferences(&pool, &merged);
             }
+            all.extend(merged);
         }
-        if target >= Release::new(13, 10) {
-            self.local_preferences(&merged);
-        }
-        merged
-    }
-
-    /// The name of an advertisement's only pool, and whether it has IPv4 and IPv6 addresses.
-    fn pool(&self, advertisement: &BgpAdvertisement) -> (String, (bool, bool)) {
-        let mut pools = self.config.pools.iter();
-        let pool = pools.find(|pool| advertisement.pools.contains(&pool.name));
-        pool.map(|pool| {
-            let families = (has_family(pool, false), has_family(pool, true));
-            (pool.name.clone(), families)
-        })
-        .unwrap_or_default()
+        all
     }
 
     /// Reports advertisements of one pool with the same aggregation length but different `localPref`, which later MetalLB releases reject.
-    fn local_preferences(&mut self, advertisements: &[BgpAdvertisement]) {
+    fn local_preferences(&mut self, pool: &Pool, advertisements: &[BgpAdvertisement]) {
         let target = self.options.target;
+        // Up to 0.14 the lengths of both families must differ, even if the pool has only one.
+        let is_old = target < Release::new(15, 0);
+        let [v4, v6] = [false, true].map(|is_ipv6| is_old || has_family(pool, is_ipv6));
+        let pool = &pool.name;
         for (index, one) in advertisements.iter().enumerate() {
-            let (pool, (v4, v6)) = self.pool(one);
-            // Up to 0.14 the lengths of both families must differ, even if the pool has only one.
-            let is_old = target < Release::new(15, 0);
-            let (v4, v6) = (v4 || is_old, v6 || is_old);
-            let others = advertisements.iter().take(index).rev();
-            let mut others = others.take_while(|other| other.pools == one.pools);
-            let conflict = others.any(|other| {
+            let conflict = advertisements[..index].iter().any(|other| {
                 one.local_pref != other.local_pref
                     && (v4 && one.aggregation_length == other.aggregation_length
                         || v6 && one.aggregation_length_v6 == other.aggregation_length_v6)

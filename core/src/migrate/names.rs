@@ -1,6 +1,7 @@
 //! Names of pools and BFD profiles, which Kubernetes restricts and 0.12 does not.
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
 use crate::config::Config;
 use crate::config::parse::is_subdomain;
@@ -16,15 +17,21 @@ pub fn rename(config: &Config) -> (Config, BTreeMap<String, String>) {
     for pool in &mut config.pools {
         replace(&mut pool.name, &pools);
     }
-    let layer2 = config.l2_advertisements.iter_mut();
-    let bgp = config.bgp_advertisements.iter_mut();
-    let selected = layer2.map(|advertisement| &mut advertisement.pools);
-    for name in selected
-        .chain(bgp.map(|advertisement| &mut advertisement.pools))
-        .flatten()
-    {
-        replace(name, &pools);
-    }
+    let rename_pools = |names: &mut Arc<[String]>| {
+        for name in Arc::make_mut(names) {
+            replace(name, &pools);
+        }
+    };
+    config.l2_advertisements.edit(|all| {
+        for advertisement in all {
+            rename_pools(&mut advertisement.pools);
+        }
+    });
+    config.bgp_advertisements.edit(|all| {
+        for advertisement in all {
+            rename_pools(&mut advertisement.pools);
+        }
+    });
     for profile in &mut config.bfd_profiles {
         replace(&mut profile.name, &profiles);
     }

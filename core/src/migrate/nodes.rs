@@ -1,13 +1,14 @@
 //! The nodes that announce with the ConfigMap, and stop when custom resources replace it.
-//!
-//! The conditions are those of `Election::exclusion` in the speaker, which applies them only with custom resources.
 
-use ferrolb_compat::names::{LABEL_EXCLUDED_NODE, LABELS_CONTROL_PLANE};
+use ferrolb_compat::Format;
+use ferrolb_compat::names::LABEL_EXCLUDED_NODE;
 
+use super::switch::Cluster;
 use super::{MigrationProblem, Release};
-use crate::config::{Config, Selector};
+use crate::reason::NodeReason;
+use crate::speaker::Replay;
 use crate::text::list;
-use crate::view::{NetworkCondition, Node};
+use crate::view::Node;
 
 const EXCLUDED: &str = "excluded-nodes";
 const NO_NETWORK: &str = "network-unavailable";
@@ -15,14 +16,6 @@ const UNKNOWN: &str = "nodes-not-checked";
 
 /// The codes of the errors about nodes, which `ferrolb migrate verify --allow` accepts.
 pub const CODES: [&str; 3] = [EXCLUDED, NO_NETWORK, UNKNOWN];
-
-/// A speaker that is ready.
-#[derive(Debug, Clone)]
-pub struct Speaker {
-    pub node: Node,
-    /// Whether the speaker runs with `--ignore-exclude-lb`.
-    pub ignores_exclude_label: bool,
-}
 
 fn has_exclude_label(node: &Node) -> bool {
     node.labels.contains_key(LABEL_EXCLUDED_NODE)
@@ -44,26 +37,27 @@ pub fn check_labels(nodes: &[Node], target: Release) -> Option<MigrationProblem>
     })
 }
 
-/// For `verify`: reports the nodes whose speakers announce with this ConfigMap, and would stop.
-pub fn check_speakers(speakers: &[Speaker], config: &Config) -> Vec<MigrationProblem> {
-    let all_have_label = speakers.iter().all(|other| has_exclude_label(&other.node));
-    let announcing = || (speakers.iter()).filter(|speaker| announces(&speaker.node, config));
-    let (kept, excluded): (Vec<&Node>, Vec<&Node>) = announcing()
-        .filter(|speaker| has_exclude_label(&speaker.node) && !speaker.ignores_exclude_label)
-        .map(|speaker| &speaker.node)
-        .partition(|node| {
-            let is_control_plane = |label: &&str| node.labels.contains_key(*label);
-            all_have_label && LABELS_CONTROL_PLANE.iter().any(is_control_plane)
-        });
-    let without_network = announcing()
-        .map(|speaker| &speaker.node)
-        .filter(|node| node.network == NetworkCondition::Unavailable);
-    let (kept, excluded, without_network) = (names(kept), names(excluded), names(without_network));
+/// For `verify`: reports the nodes that may announce `before` the switch, and not `after` it.
+pub(super) fn check_speakers(
+    cluster: &Cluster,
+    before: &Replay,
+    after: &Replay,
+    target: Format,
+) -> Vec<MigrationProblem> {
+    let nodes_with = |verdict: Result<(), NodeReason>| {
+        cluster.nodes.iter().filter(move |node| {
+            before.may_announce(node).is_ok() && after.may_announce(node) == verdict
+        })
+    };
+    let excluded = names(nodes_with(Err(NodeReason::Excluded)));
+    let without_network = names(nodes_with(Err(NodeReason::NoNetwork)));
+    let label_counts = target.select_nodes() && !cluster.params.ignore_exclude_label;
+    let kept = names(nodes_with(Ok(())).filter(|node| label_counts && has_exclude_label(node)));
 
     let mut problems = Vec::new();
-    if let Some(first) = excluded.first() {
+    if !excluded.is_empty() {
         let message = format!(
-            "{} would stop announcing, because custom resources exclude nodes with the label {LABEL_EXCLUDED_NODE} (to keep announcing, start the speakers with --ignore-exclude-lb, Helm value speaker.ignoreExcludeLB, or remove the label, as with `kubectl label node {first} {LABEL_EXCLUDED_NODE}-`; accept this with --allow {EXCLUDED})",
+            "{} would stop announcing, because custom resources exclude nodes with the label {LABEL_EXCLUDED_NODE}. A Service with externalTrafficPolicy Local then needs a pod on another node (to keep announcing, remove the label, or start the speakers with --ignore-exclude-lb, Helm value speaker.ignoreExcludeLB)",
             subject(&excluded)
         );
         problems.push(MigrationProblem::error(EXCLUDED, message));
@@ -77,20 +71,12 @@ pub fn check_speakers(speakers: &[Speaker], config: &Config) -> Vec<MigrationPro
     }
     if !without_network.is_empty() {
         let message = format!(
-            "{} would stop announcing, because custom resources exclude nodes with the condition NetworkUnavailable (to keep announcing, repair the CNI plugin there until it clears the condition; accept this with --allow {NO_NETWORK})",
+            "{} would stop announcing, because custom resources exclude nodes with the condition NetworkUnavailable (to keep announcing, repair the CNI plugin there until it clears the condition)",
             subject(&without_network)
         );
         problems.push(MigrationProblem::error(NO_NETWORK, message));
     }
     problems
-}
-
-/// Whether a node has a BGP session, or can be elected for a layer 2 IP.
-fn announces(node: &Node, config: &Config) -> bool {
-    let mut selectors = config.peers.iter().map(|peer| &peer.node_selectors);
-    !config.l2_advertisements.is_empty()
-        || !config.bgp_advertisements.is_empty()
-            && selectors.any(|all| all.is_empty() || Selector::any(all, &node.labels))
 }
 
 fn subject(names: &[&str]) -> String {
@@ -109,7 +95,7 @@ pub fn not_compared() -> MigrationProblem {
 /// The error if the nodes or the speakers' pods cannot be read.
 pub fn unreadable(error: &str) -> MigrationProblem {
     let message = format!(
-        "cannot check that the same nodes keep announcing: {error} (use an account that may list nodes and pods; accept this with --allow {UNKNOWN})"
+        "cannot check that the same nodes keep announcing: {error} (use an account that may list nodes and pods)"
     );
     MigrationProblem::error(UNKNOWN, message)
 }

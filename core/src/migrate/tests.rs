@@ -2,15 +2,12 @@ use serde_json::{Value, json};
 
 use super::convert::{Conversion, Options, convert, verify};
 use super::reverse::{check_peers, reverse};
-use super::services::check_services;
-use super::{Release, compare, to_yaml};
+use super::{compare, to_yaml};
 use crate::config::parse::tests::manifests;
 use crate::config::parse::{parse, parse_resources, parse_with_settings};
 use crate::config::{BgpType, Config};
 
 const PEER: &str = "my-asn: 64512, peer-asn: 64513, peer-address: 192.0.2.1";
-const LAYER2: &str =
-    "address-pools: [{name: My_Pool, protocol: layer2, addresses: [192.0.2.10-192.0.2.20]}]";
 
 fn config(text: &str) -> Config {
     parse(text).unwrap()
@@ -233,7 +230,7 @@ fn new_names_are_valid_and_unique() {
             "unnamed-2"
         ]
     );
-    assert_eq!(conversion.renamed_pools.len(), 6);
+    assert_eq!(conversion.problems.len(), 6);
 }
 
 #[test]
@@ -268,36 +265,7 @@ fn graceful_restart_and_both_families_need_frr_fields() {
 }
 
 #[test]
-fn warns_of_services_that_lose_their_address() {
-    let config = config(LAYER2);
-    let renamed = convert(&config, &Options::default()).renamed_pools;
-    let service = |annotations, ip| {
-        json!({
-            "metadata": {"namespace": "shop", "name": "web", "annotations": annotations},
-            "spec": {"type": "LoadBalancer"},
-            "status": {"loadBalancer": {"ingress": [{"ip": ip}]}},
-        })
-    };
-    let old = json!({"metallb.universe.tf/address-pool": "My_Pool"});
-    let both = json!({"metallb.universe.tf/address-pool": "My_Pool", "metallb.io/address-pool": "my-pool"});
-    for (annotations, ip, code) in [
-        (json!({}), "192.0.2.10", None),
-        (old, "192.0.2.10", Some("service-pool")),
-        (both, "192.0.2.10", None),
-        (json!({}), "192.0.2.99", Some("service-address")),
-    ] {
-        let problems = check_services(
-            &[service(annotations, ip)],
-            &config,
-            &renamed,
-            Release::default(),
-        );
-        assert_eq!(problems.first().map(|problem| problem.code), code);
-    }
-}
-
-#[test]
-fn reverse_refuses_what_0_12_cannot_express() {
+fn reverse_names_what_0_12_cannot_express() {
     let pool = "---\napiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {name: a}\nspec: {addresses: [192.0.2.0/24]}\n";
     let object = |kind: &str, spec: &str| {
         format!(
@@ -305,8 +273,8 @@ fn reverse_refuses_what_0_12_cannot_express() {
         )
     };
     let layer2 = object("L2Advertisement", "");
-    let read = |text: String| reverse(&manifests(&text).unwrap());
-    let text = read(format!("{pool}{layer2}")).unwrap();
+    let read = |text: String| reverse(&manifests(&text).unwrap(), BgpType::Native).unwrap();
+    let text = read(format!("{pool}{layer2}")).text;
     assert_eq!(
         text,
         "address-pools:\n- addresses:\n  - 192.0.2.0/24\n  name: a\n  protocol: layer2\n"
@@ -337,7 +305,7 @@ fn reverse_refuses_what_0_12_cannot_express() {
             "no equivalent of connectTime",
         ),
     ] {
-        let errors = read(text).unwrap_err();
+        let errors = read(text).differences;
         assert!(errors[0].contains(error), "{errors:?}");
     }
 }

@@ -73,18 +73,23 @@ pub(super) fn write(
     }
     for (number, advertisement) in (1..).zip(advertisements) {
         let mut spec = write_advertisement(advertisement, &aliases);
-        spec["ipAddressPools"] = json!(advertisement.pools);
+        spec["ipAddressPools"] = json!(*advertisement.pools);
         spec["name"] = format!("bgpadvertisement{number}").into();
         add("BGPAdvertisement", spec);
     }
-    for (number, advertisement) in (1..).zip(&config.l2_advertisements) {
+    for (number, advertisement) in (1..).zip(config.l2_advertisements.iter()) {
         let name = format!("l2advertisement{number}");
-        let spec = json!({"name": name, "ipAddressPools": advertisement.pools});
+        let spec = json!({"name": name, "ipAddressPools": *advertisement.pools});
         add("L2Advertisement", spec);
     }
+    let [has_ipv4, has_ipv6] = [false, true].map(|is_ipv6| config.has_bgp_routes(is_ipv6));
     for (number, peer) in (1..).zip(&config.peers) {
         let mut spec = write_peer(peer);
-        let has_other_family = config.has_bgp_routes(peer.peer_address.is_ipv4());
+        let has_other_family = if peer.peer_address.is_ipv4() {
+            has_ipv6
+        } else {
+            has_ipv4
+        };
         if mode == BgpType::Frr && target >= Release::new(15, 0) && has_other_family {
             spec["dualStackAddressFamily"] = true.into();
         }

@@ -148,11 +148,11 @@ impl Describe for ConfigIgnored {
 
     fn advice(&self) -> String {
         let step = if self.by_config_map {
-            "remove the key `config` of the ConfigMap to use the custom resources, or delete them"
+            "to use the custom resources, run `ferrolb migrate verify` and remove the key `config` of the ConfigMap; otherwise delete them"
         } else {
-            "remove its key `config`, or delete the custom resources to use it"
+            "remove its key `config`, or to use it, run `ferrolb migrate verify` and delete the custom resources"
         };
-        format!("{step}; if you have just done so, wait 45 s until the deletion takes effect")
+        format!("{step}. If you have just done so, wait 45 s until the deletion takes effect")
     }
 }
 

@@ -16,8 +16,10 @@ use ferrolb_compat::go::ip::parse_ip;
 use ferrolb_protocols::layer2::Command;
 
 use self::bgp::Bgp;
+pub(crate) use self::bgp::routes::route_attributes;
 use self::claims::AnnouncedAddresses;
 use self::election::{Election, ElectionRules};
+pub use self::forecast::{Announcements, Forecast, Route};
 use self::moves::Moves;
 pub(super) use self::moves::Trigger;
 pub use self::moves::{MOVE_EVENT, Move, MoveCause};
@@ -40,6 +42,7 @@ mod bgp;
 mod claims;
 mod configuration;
 mod election;
+mod forecast;
 mod moves;
 mod ownership;
 mod ping;

@@ -1,4 +1,4 @@
-//! A speaker that belongs to no node, with which `ferrolb status` and `explain` repeat the decisions of speakers that do not serve them.
+//! A speaker that belongs to no node, for [dry runs](crate::dry_run), and to repeat the decisions of speakers that do not serve them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,9 +7,9 @@ use std::time::Instant;
 use ferrolb_protocols::memberlist::{Metadata, Name};
 use ferrolb_protocols::random::Random;
 
-use super::{Explanation, Params, Speaker};
-use crate::reason::Problem;
-use crate::view::{Change, ObjectKey};
+use super::{Explanation, Forecast, Params, Speaker};
+use crate::reason::{NodeReason, Problem};
+use crate::view::{Change, Node, ObjectKey};
 
 /// Announces nothing, and reports the problems of all nodes.
 #[derive(Debug)]
@@ -34,6 +34,15 @@ impl Replay {
 
     pub fn explain(&self, service: &ObjectKey) -> Option<Explanation> {
         self.0.explain(service)
+    }
+
+    pub fn forecast(&self) -> Forecast {
+        self.0.announcer.forecast(&self.0.nodes)
+    }
+
+    /// Whether the configuration lets a node announce anything. Otherwise returns why not.
+    pub(crate) fn may_announce(&self, node: &Node) -> Result<(), NodeReason> {
+        self.0.announcer.may_announce(&self.0.nodes, node)
     }
 
     pub fn problems(&self) -> impl Iterator<Item = Problem> {

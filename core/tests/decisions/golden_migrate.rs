@@ -182,9 +182,10 @@ fn conversion_there_and_back_changes_nothing() {
             }
             converted += 1;
             let written = to_yaml(&result.resources, "metallb-system");
-            let text = reverse(&parse_manifests(&written).unwrap());
-            let text = text.unwrap_or_else(|errors| panic!("{case} {target}: {errors:?}"));
-            let again = parse::parse(&text).unwrap();
+            let reversed =
+                reverse(&parse_manifests(&written).unwrap(), BgpType::of(&config)).unwrap();
+            assert_eq!(reversed.differences, [""; 0], "{case} {target}");
+            let again = parse::parse(&reversed.text).unwrap();
             let (mut renamed, _) = names::rename(&config);
             renamed.pools.retain(|pool| !pool.addresses.is_empty());
             let changes = differences(&renamed, &again, BgpType::of(&config));

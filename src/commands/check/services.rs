@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ferrolb_compat::names::{
     ANNOTATION_ADDRESS_POOL, ANNOTATION_ALLOCATED_FROM_POOL, ANNOTATION_ALLOW_SHARED_IP,
@@ -9,9 +10,10 @@ use ferrolb_compat::names::{
 };
 use ferrolb_compat::yaml::NodeRef;
 use ferrolb_core::controller::Controller;
+use ferrolb_core::dry_run::DryRun;
 use ferrolb_core::reason::{self, Code, ConfigLocation, Problem, Reason, closest_annotations};
 use ferrolb_core::view::{
-    Change, ConfigSource, FOREIGN_ANNOTATIONS, Kind, ObjectKey, Service, is_for_us,
+    Change, ConfigSource, FOREIGN_ANNOTATIONS, ObjectKey, Service, is_for_us,
 };
 use serde_json::json;
 
@@ -86,22 +88,20 @@ pub(super) fn views(services: &[Manifest<'_>]) -> Views {
 
 /// Runs the controller of a new cluster that has these Services.
 pub(super) fn decide(views: &Views, source: &ConfigSource, namespaces: &[Change]) -> Controller {
-    let mut controller = Controller::default();
     let mut services: Vec<&(usize, Service)> = views.values().collect();
     // kubectl creates the Services in this order.
     services.sort_by_key(|(index, _)| *index);
     let services = services
         .into_iter()
         .map(|(_, view)| Change::Service(Box::new(view.clone())));
-    for change in std::iter::once(Change::Config(source.clone().into()))
-        .chain(namespaces.iter().cloned())
-        .chain([Change::Synced(Kind::Services)])
-        .chain(services)
-    {
-        controller.apply(change);
-    }
-    while controller.reconcile() {}
-    controller
+    let mut run = DryRun::new(Instant::now(), Controller::default());
+    run.apply(
+        std::iter::once(Change::Config(source.clone().into()))
+            .chain(namespaces.iter().cloned())
+            .chain(services),
+    );
+    run.wait(Duration::ZERO);
+    run.controller
 }
 
 /// Finds the problems that the Services would have in a new cluster with each of these configurations.

@@ -1,164 +1,190 @@
-//! Reads the configuration of a cluster.
+//! Reads the configuration of a cluster, and how its load balancer is installed.
 
-use std::cell::OnceCell;
-use std::collections::HashMap;
-use std::path::PathBuf;
+use std::collections::HashSet;
+use std::sync::Arc;
 
 use anyhow::Context as _;
-use ferrolb_compat::names::{CONFIG_KEY, DEFAULT_CONFIG_MAP};
-use ferrolb_core::migrate::nodes::Speaker;
-use ferrolb_core::view::Node;
+use ferrolb_compat::Format;
+use ferrolb_compat::names::CONFIG_KEY;
+use ferrolb_core::config::parse;
+use ferrolb_core::migrate::switch::Cluster;
+use ferrolb_core::speaker::Params;
+use ferrolb_core::view::{Change, ConfigSource, Node, ObjectKey, SETTINGS_KEY};
 use serde_json::Value;
-use tokio::runtime::Runtime;
 
-use crate::kubernetes::{DEFAULT_NAMESPACE, Observer, Pod, RESOURCES, decode, objects};
+use super::inputs::NamespacedConfig;
+use super::options::CommonArgs;
+use super::report::{Errors, nothing_to_convert};
+use crate::commands::shared::cluster::{Components, classes, formats};
+use crate::kubernetes::{Observer, Pod, RESOURCES, decode, http_status, objects};
 
 const ADDRESS_POOLS: &str = "addresspools";
 
-#[derive(Debug, Clone, Default, clap::Args)]
-pub(super) struct ClusterArgs {
-    /// MetalLB's namespace [default: that of the input or of the installation, or metallb-system]
-    #[arg(short, long, value_name = "NAMESPACE")]
-    pub(super) namespace: Option<String>,
-    /// The name of the ConfigMap [default: the one that the installation reads, or config]
-    #[arg(long, value_name = "NAME")]
-    config_name: Option<String>,
-    /// The kubeconfig file to use
-    #[arg(long, value_name = "FILE")]
-    kubeconfig: Option<PathBuf>,
-    /// The context in the kubeconfig
-    #[arg(long, value_name = "NAME")]
-    context: Option<String>,
-}
-
-/// Where the load balancer is installed. The cluster is contacted only when a command needs an object from it.
-pub(super) struct Installation<'a> {
-    args: &'a ClusterArgs,
-    cluster: OnceCell<ClusterReader>,
-}
-
-impl<'a> Installation<'a> {
-    pub(super) fn new(args: &'a ClusterArgs) -> Self {
-        Self {
-            args,
-            cluster: OnceCell::new(),
-        }
-    }
-
-    pub(super) fn cluster(&self) -> anyhow::Result<&ClusterReader> {
-        if let Some(cluster) = self.cluster.get() {
-            return Ok(cluster);
-        }
-        let cluster = ClusterReader::connect(self.args)?;
-        Ok(self.cluster.get_or_init(|| cluster))
-    }
-
-    pub(super) fn config_name(&self) -> &str {
-        match self.cluster.get() {
-            Some(cluster) => &cluster.config_name,
-            None => self
-                .args
-                .config_name
-                .as_deref()
-                .unwrap_or(DEFAULT_CONFIG_MAP),
-        }
-    }
-}
-
 pub(super) struct ClusterReader {
-    config_name: String,
+    pub(super) config_name: String,
     observer: Observer,
-    runtime: Runtime,
+    /// RBAC may permit only the configuration.
+    pods: anyhow::Result<Vec<Pod>>,
+    controllers: Components,
 }
 
 impl ClusterReader {
-    /// Finds what the options leave open as `ferrolb status` does. MetalLB's defaults apply if that fails: the load balancer may be
-    /// uninstalled, or RBAC may permit only the configuration.
-    fn connect(args: &ClusterArgs) -> anyhow::Result<Self> {
-        let runtime = Runtime::new()?;
-        let (kubeconfig, context) = (args.kubeconfig.as_deref(), args.context.as_deref());
-        let mut observer = runtime.block_on(Observer::connect(
-            kubeconfig,
-            context,
-            args.namespace.as_deref(),
-        ))?;
-        if args.namespace.is_none() && runtime.block_on(observer.find_load_balancer()).is_err() {
-            DEFAULT_NAMESPACE.clone_into(&mut observer.namespace);
-        }
-        let config_name = args.config_name.clone().unwrap_or_else(|| {
-            let pods = runtime.block_on(observer.pods()).unwrap_or_default();
-            Pod::config_map_of(&pods).to_owned()
-        });
-        Ok(Self {
-            config_name,
+    pub(super) async fn new(observer: Observer, args: &CommonArgs) -> Self {
+        let pods = observer.pods().await;
+        let known = pods.as_deref().unwrap_or_default();
+        let config_name = args
+            .config_name
+            .as_deref()
+            .unwrap_or(Pod::config_map_of(known));
+        let controllers = known.iter().filter(|pod| !pod.is_speaker).cloned();
+        Self {
+            config_name: config_name.to_owned(),
+            controllers: Components::read(&observer, controllers.collect()).await,
             observer,
-            runtime,
-        })
+            pods,
+        }
     }
 
     pub(super) fn namespace(&self) -> &str {
         &self.observer.namespace
     }
 
-    fn get(&self, path: &str) -> anyhow::Result<Value> {
-        let object = self.runtime.block_on(self.observer.get(path));
+    pub(super) fn flags(&self) -> &str {
+        &self.observer.flags
+    }
+
+    pub(super) fn config_key(&self) -> ObjectKey {
+        ObjectKey::new(self.namespace(), &self.config_name)
+    }
+
+    async fn get(&self, path: &str) -> anyhow::Result<Value> {
+        let object = self.observer.get(path).await;
         object.with_context(|| format!("cannot read {path}"))
     }
 
-    pub(super) fn list(&self, path: &str) -> anyhow::Result<Vec<Value>> {
-        let list = self.runtime.block_on(self.observer.list(path));
+    pub(super) async fn list(&self, path: &str) -> anyhow::Result<Vec<Value>> {
+        let list = self.observer.list(path).await;
         list.with_context(|| format!("cannot read {path}"))
     }
 
-    /// MetalLB's ConfigMap, if it exists.
-    pub(super) fn config_map(&self) -> anyhow::Result<Option<Value>> {
+    /// The keys of MetalLB's ConfigMap, if it exists.
+    async fn config_map_keys(&self) -> anyhow::Result<Option<ConfigSource>> {
         let (namespace, name) = (self.namespace(), &self.config_name);
-        match self.get(&format!("/api/v1/namespaces/{namespace}/configmaps/{name}")) {
-            Err(error) if has_status(&error, 404) => Ok(None),
-            result => result.map(Some),
-        }
+        let object = match self
+            .get(&format!("/api/v1/namespaces/{namespace}/configmaps/{name}"))
+            .await
+        {
+            Err(error) if has_status(&error, 404) => return Ok(None),
+            result => result?,
+        };
+        let text = |key: &str| object["data"][key].as_str().map(Arc::from);
+        Ok(Some(ConfigSource {
+            key: self.config_key(),
+            config: text(CONFIG_KEY),
+            settings: text(SETTINGS_KEY),
+            ..ConfigSource::default()
+        }))
     }
 
-    pub(super) fn nodes(&self) -> anyhow::Result<Vec<Node>> {
-        self.list("/api/v1/nodes")?
+    pub(super) async fn config_map(&self) -> Result<NamespacedConfig, Errors> {
+        let help = "if the cluster does not use custom resources yet, name MetalLB's ConfigMap with --namespace and --config-name";
+        let missing = |what: &str| {
+            nothing_to_convert(&format!("ConfigMap {} {what} ({help})", self.config_key()))
+        };
+        let view = self
+            .config_map_keys()
+            .await?
+            .ok_or_else(|| missing("does not exist"))?;
+        let text = view
+            .config
+            .as_deref()
+            .ok_or_else(|| missing("has no key `config`"))?;
+        let config = parse::parse_with_settings(text, view.settings.as_deref());
+        Ok(NamespacedConfig {
+            config: config.map_err(anyhow::Error::from)?,
+            namespace: self.namespace().to_owned(),
+            view,
+        })
+    }
+
+    /// # Errors
+    /// The nodes cannot be read, or the pods, without which the nodes with a speaker are unknown.
+    pub(super) async fn nodes(&self) -> anyhow::Result<Vec<Node>> {
+        if let Err(error) = &self.pods {
+            anyhow::bail!("{error:#}");
+        }
+        self.list("/api/v1/nodes")
+            .await?
             .into_iter()
             .map(|node| Ok(objects::node(decode::from_value(node)?)))
             .collect()
     }
 
-    /// The speakers that are ready, with their nodes.
-    pub(super) fn speakers(&self) -> anyhow::Result<Vec<Speaker>> {
-        let pods = self.runtime.block_on(self.observer.pods())?;
-        let pods: HashMap<&str, &Pod> = pods
-            .iter()
-            .filter(|pod| pod.is_speaker && pod.is_ready)
-            .map(|pod| (&*pod.node, pod))
-            .collect();
-        let speakers = self.nodes()?.into_iter().filter_map(|node| {
-            let flag = pods.get(&*node.name)?.flag("ignore-exclude-lb");
-            let is_on = |value| ["", "1", "t", "T", "true", "TRUE", "True"].contains(&value);
-            Some(Speaker {
-                node,
-                ignores_exclude_label: flag.is_some_and(is_on),
-            })
-        });
-        Ok(speakers.collect())
+    pub(super) async fn namespaces(&self) -> anyhow::Result<Vec<Change>> {
+        let change = |mut object: Value| Change::Namespace {
+            name: object["metadata"]["name"]
+                .as_str()
+                .unwrap_or_default()
+                .into(),
+            labels: serde_json::from_value(object["metadata"]["labels"].take()).unwrap_or_default(),
+        };
+        Ok(self
+            .list("/api/v1/namespaces")
+            .await?
+            .into_iter()
+            .map(change)
+            .collect())
+    }
+
+    pub(super) fn speakers(&self) -> impl Iterator<Item = &Pod> {
+        self.pods.iter().flatten().filter(|pod| pod.is_speaker)
+    }
+
+    /// What the pods contribute to a dry run.
+    pub(super) fn installation(&self, nodes: &[Node]) -> Cluster {
+        let ready = || self.speakers().filter(|pod| pod.is_ready);
+        let with_speaker: HashSet<&str> = ready().map(|pod| &*pod.node).collect();
+        // A class counts only once the speakers have its flag, too.
+        let any_pod = ready().chain(self.pods.iter().flatten()).next();
+        Cluster {
+            params: Params {
+                classes: classes::handled_by(any_pod),
+                bgp_type: any_pod.map(|pod| pod.bgp_type).unwrap_or_default(),
+                ignore_exclude_label: ready().all(|pod| pod.is_on("ignore-exclude-lb")),
+                ..Params::default()
+            },
+            nodes: nodes
+                .iter()
+                .filter(|node| with_speaker.contains(&*node.name))
+                .cloned()
+                .collect(),
+            has_earlier_config: self
+                .controllers
+                .iter()
+                .any(|controller| controller.state.has_config && controller.state.is_config_stale),
+            ..Cluster::default()
+        }
+    }
+
+    /// The format that the controller uses, if there is a controller.
+    pub(super) async fn active_format(&self) -> Option<Format> {
+        formats::active(&self.observer, &self.controllers, &self.config_name).await
     }
 
     /// Whether there are AddressPools, and no ConfigMap to convert instead.
-    pub(super) fn has_only_address_pools(&self) -> anyhow::Result<bool> {
-        let config_map = self.config_map()?.unwrap_or_default();
-        Ok(config_map["data"][CONFIG_KEY].is_null()
-            && !self.objects_of("v1beta1", ADDRESS_POOLS)?.is_empty())
+    pub(super) async fn has_only_address_pools(&self) -> anyhow::Result<bool> {
+        let config_map = self.config_map_keys().await?.unwrap_or_default();
+        Ok(config_map.config.is_none()
+            && !self.objects_of("v1beta1", ADDRESS_POOLS).await?.is_empty())
     }
 
     /// The custom resources of one kind.
-    fn objects_of(&self, version: &str, plural: &str) -> anyhow::Result<Vec<Value>> {
+    async fn objects_of(&self, version: &str, plural: &str) -> anyhow::Result<Vec<Value>> {
         let namespace = self.namespace();
         let path = format!("/apis/metallb.io/{version}/namespaces/{namespace}/{plural}");
         // Later releases have neither the CRD for AddressPools nor RBAC rules for them.
         let is_unknown = |error: &anyhow::Error| has_status(error, 404) || has_status(error, 403);
-        match self.list(&path) {
+        match self.list(&path).await {
             Err(error) if plural == ADDRESS_POOLS && is_unknown(&error) => Ok(Vec::new()),
             Err(error) if has_status(&error, 404) => anyhow::bail!(
                 "the cluster has no CRD for {plural}.metallb.io in version {version}: install the CRDs with manifests/metallb-native.yaml or the Helm chart, and apply the custom resources. To read custom resources from a file instead, name it (for verify, with --resources)"
@@ -168,28 +194,40 @@ impl ClusterReader {
     }
 
     /// MetalLB's custom resources and the Secrets that they refer to.
-    pub(super) fn resources(&self) -> anyhow::Result<Vec<Value>> {
+    pub(super) async fn resources(&self) -> anyhow::Result<NamespacedConfig> {
         let namespace = self.namespace();
         let mut resources = Vec::new();
         for (version, kind, plural) in RESOURCES {
-            for mut object in self.objects_of(version, plural)? {
+            for mut object in self.objects_of(version, plural).await? {
                 // The API server omits `apiVersion` and `kind` in lists.
                 object["apiVersion"] = format!("metallb.io/{version}").into();
                 object["kind"] = kind.into();
                 if let Some(secret) = object["spec"]["passwordSecret"]["name"].as_str() {
                     let path = format!("/api/v1/namespaces/{namespace}/secrets/{secret}");
-                    resources.push(self.get(&path)?);
+                    match self.get(&path).await {
+                        // The parser reports a missing Secret as an error of its peer.
+                        Err(error) if has_status(&error, 404) => {}
+                        secret => resources.push(secret?),
+                    }
                 }
                 resources.push(object);
             }
         }
-        Ok(resources)
+        // An account for custom resources may lack access to the ConfigMap with the settings.
+        let config_map = self.config_map_keys().await.ok().flatten();
+        Ok(NamespacedConfig {
+            config: parse::parse_resources(&resources, None)?,
+            namespace: namespace.to_owned(),
+            view: ConfigSource {
+                key: self.config_key(),
+                settings: config_map.and_then(|keys| keys.settings),
+                resources: Some(Arc::new(resources)),
+                ..ConfigSource::default()
+            },
+        })
     }
 }
 
 fn has_status(error: &anyhow::Error, code: u16) -> bool {
-    error
-        .root_cause()
-        .to_string()
-        .ends_with(&format!("(HTTP {code})"))
+    http_status(error) == Some(code)
 }

@@ -10,25 +10,39 @@ use anyhow::Context as _;
 use ferrolb_compat::Format;
 use ferrolb_core::migrate::address_pools::is_address_pool;
 use ferrolb_core::text::list;
+use serde_json::Value;
 
-use super::{Errors, NamespacedConfig, nothing_to_convert, read_input};
+use super::inputs::NamespacedConfig;
+use super::report::{Errors, nothing_to_convert};
 use crate::commands::shared::files::repository::{self, Group};
 use crate::commands::shared::files::{
-    self, Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK,
+    self, Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK, to_value,
 };
 
 const SEVERAL: &str = "several-configurations";
 
+pub(super) fn read_input(path: &Path, stdin: &mut dyn Read) -> anyhow::Result<Input> {
+    Input::read(path, stdin).with_context(|| format!("cannot read {}", path.display()))
+}
+
+fn services_in(input: &Input) -> impl Iterator<Item = Value> {
+    input
+        .objects()
+        .filter(|(_, object)| object.text(&["kind"]) == "Service")
+        .map(|(_, object)| to_value(object))
+}
+
 /// `is_resources` is whether custom resources are expected. Otherwise the result consists of custom resources only if the input has
-/// AddressPools instead of a ConfigMap.
+/// AddressPools instead of a ConfigMap. The Services of the same files are added to `services`.
 pub(super) fn read(
     path: &Path,
     is_resources: bool,
     stdin: &mut dyn Read,
+    services: &mut Vec<Value>,
     stderr: &mut dyn Write,
 ) -> Result<NamespacedConfig, Errors> {
     let mut warnings = Vec::new();
-    let result = choose(path, is_resources, stdin, &mut warnings);
+    let result = choose(path, is_resources, stdin, services, &mut warnings);
     // The commands in the advice must lead back here. `verify` takes the same inputs as these two.
     let command = if is_resources { "reverse" } else { "convert" };
     let pipe = format!("| ferrolb migrate {command} -");
@@ -43,14 +57,23 @@ fn choose(
     path: &Path,
     is_resources: bool,
     stdin: &mut dyn Read,
+    services: &mut Vec<Value>,
     warnings: &mut Vec<String>,
 ) -> Result<NamespacedConfig, Errors> {
     let input = read_input(path, stdin);
     if !repository::is_repository(path) {
-        return choose_in_input(&input?, is_resources, warnings);
+        let input = input?;
+        services.extend(services_in(&input));
+        return choose_in_input(&input, is_resources, warnings);
     }
     let name = path.display().to_string();
     let groups = repository::read(path, &mut io::empty());
+    services.extend(
+        groups
+            .iter()
+            .flatten()
+            .flat_map(|group| services_in(&group.input)),
+    );
     // A configuration directly in a folder has precedence over those in its subfolders, unless it needs the variables of the repository.
     let has_own = |input: &Input| match input.source(is_resources) {
         Ok(Some(source)) => {
@@ -268,7 +291,7 @@ fn validate(
     Ok(NamespacedConfig {
         config,
         namespace,
-        objects: source.resources(),
+        view: source.to_view(),
     })
 }
 

@@ -306,3 +306,52 @@ fn warns_about_the_chart_of_metallb_only_with_a_target() {
         assert_eq!((status, err.contains("[bgp-mode]")), (SUCCESS, is_warned));
     }
 }
+
+/// Verifies a text on standard input against a file with these resources.
+fn verify_texts(input: &str, resources: &str) -> (u8, String) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, resources).unwrap();
+    let path = file.path().to_str().unwrap();
+    let (status, _, err) = migrate(&["verify", "-", "--resources", path], input);
+    (status, err)
+}
+
+#[test]
+fn verify_checks_the_services_in_its_files() {
+    let (_, resources, _) = migrate(&["convert", "-"], CONFIG_MAP);
+    let (status, err) = verify_texts(CONFIG_MAP, &resources);
+    assert!(
+        status == SUCCESS && err.contains("[services-not-checked]"),
+        "{err}"
+    );
+    let service = "---
+apiVersion: v1
+kind: Service
+metadata: {name: web, annotations: {metallb.universe.tf/address-pool: My_Pool}}
+spec: {type: LoadBalancer}
+";
+    let (status, err) = verify_texts(&format!("{CONFIG_MAP}{service}"), &resources);
+    assert!(status == FAILURE && err.contains("default/web"), "{err}");
+    // Only the cluster knows the IP.
+    assert!(
+        !err.contains("192.0.2.10") && !err.contains("[services-not-checked]"),
+        "{err}"
+    );
+}
+
+#[test]
+fn advertisements_of_one_route_are_merged_as_by_the_speaker() {
+    let config = "address-pools:
+- {name: internal, protocol: bgp, addresses: [10.5.0.0/24], bgp-advertisements: [{communities: ['65535:65281']}]}
+- {name: public, protocol: bgp, addresses: [198.51.100.0/24]}
+";
+    let (_, resources, _) = migrate(&["convert", "-"], config);
+    assert_eq!(verify_texts(config, &resources).0, SUCCESS);
+    let for_all_pools = resources.replace("  ipAddressPools:\n  - internal\n", "");
+    let (status, err) = verify_texts(config, &for_all_pools);
+    assert!(status == FAILURE && err.contains("pool public"), "{err}");
+
+    let (_, reversed, err) = migrate(&["reverse", "-"], &for_all_pools);
+    assert_eq!(reversed.matches("65535:65281").count(), 2, "{err}");
+    assert_eq!(verify_texts(&reversed, &for_all_pools).0, SUCCESS);
+}

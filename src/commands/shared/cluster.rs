@@ -23,6 +23,7 @@ mod component;
 mod components;
 mod degraded;
 mod finding;
+pub(crate) mod formats;
 pub(crate) mod handover;
 pub(crate) mod installation;
 mod ip_changes;
@@ -132,7 +133,12 @@ impl ClusterSnapshot {
         let (changes, daemon_sets) = (changes?, daemon_sets.ok());
         let nodes = Nodes::new(&changes);
         let findings = nodes::examine(observer, &nodes, &mut components);
-        let changes = assignments::with_format_in_use(&components, changes);
+        let only_format = formats::only_readable(observer, &components, &changes).await;
+        let changes = formats::with_format_in_use(
+            &components,
+            only_format.filter(|_| !with_our_manifest),
+            changes,
+        );
         let mut replay = (with_our_manifest || !components.speakers_serve_decisions())
             .then(|| Replay::new(&components, classes.clone(), &changes));
         let has_speakers = components.speakers().next().is_some();
@@ -173,6 +179,13 @@ impl ClusterSnapshot {
         let config_map = object("ConfigMap", &observer.namespace, &config_map);
         (snapshot.findings, snapshot.parked) =
             problems::collect(observer, &snapshot, config_map, with_our_manifest).await;
+        if let Some(format) = only_format {
+            formats::adapt_advice(
+                &mut snapshot.findings,
+                format,
+                &snapshot.assignments.controller,
+            );
+        }
         Ok(snapshot)
     }
 

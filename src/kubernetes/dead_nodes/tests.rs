@@ -324,8 +324,10 @@ impl Cluster {
         });
         let client = fake::client(server);
         let service = json!({"metadata": {"namespace": "shop", "name": "web"}});
-        let service =
-            crate::kubernetes::tasks::service_changed(serde_json::from_value(service).unwrap(), &Default::default());
+        let service = crate::kubernetes::tasks::service_changed(
+            serde_json::from_value(service).unwrap(),
+            &Default::default(),
+        );
         let specs = &client.0.service_specs;
         specs.send_modify(|specs| specs.apply(&service));
         client.mark_dead(true, Vec::new());

@@ -39,12 +39,6 @@ impl Observer {
         classes: &Classes,
         service: Option<&ObjectKey>,
     ) -> anyhow::Result<Vec<Change>> {
-        let place = ConfigOrigin {
-            config_map: ObjectKey::new(&self.namespace, config_map),
-            has_flag,
-            classes: classes.clone(),
-            is_controller: true,
-        };
         let services = self.list_all(Some("spec.type=LoadBalancer"), service_changed);
         let nodes = self.list_all(None, |node, _| node_changed(node));
         let (server, service) = (self.server.clone(), service.cloned());
@@ -52,7 +46,7 @@ impl Observer {
             let changes = endpoints::list(&server, service.as_ref()).await;
             changes.map_err(cannot("list endpoints"))
         });
-        let config = self.configuration(place);
+        let config = self.configuration(config_map, has_flag, classes);
         let codec = taken_addresses::Codec::new(classes.class_in_names());
         let taken = taken_addresses::read(&self.server, &self.namespace, &codec);
         let (config, services, nodes, endpoints, taken) =
@@ -96,7 +90,18 @@ impl Observer {
     }
 
     /// The configuration, and the namespaces, which its pools may select.
-    async fn configuration(&self, place: ConfigOrigin) -> anyhow::Result<Vec<Change>> {
+    pub(crate) async fn configuration(
+        &self,
+        config_map: &str,
+        has_flag: bool,
+        classes: &Classes,
+    ) -> anyhow::Result<Vec<Change>> {
+        let place = ConfigOrigin {
+            config_map: ObjectKey::new(&self.namespace, config_map),
+            has_flag,
+            classes: classes.clone(),
+            is_controller: true,
+        };
         let (sender, mut receiver) = mpsc::channel(CHANGES);
         let tasks = Tasks {
             server: self.server.clone(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ferrolb_compat::names::DEFAULT_CONFIG_MAP;
+use ferrolb_core::config::BgpType;
 use ferrolb_core::view::Labels;
 use serde_json::Value;
 
@@ -20,6 +21,7 @@ pub struct Pod {
     pub args: Vec<String>,
     /// The names of the container's environment variables that are not empty.
     pub(super) variables: Vec<String>,
+    pub bgp_type: BgpType,
     /// The name of its service account.
     pub account: String,
     pub address: String,
@@ -61,6 +63,11 @@ impl Pod {
                 })
                 .map(|variable| text(&variable["name"]))
                 .collect(),
+            bgp_type: list(&container["env"])
+                .iter()
+                .find(|variable| variable["name"] == "METALLB_BGP_TYPE")
+                .and_then(|variable| text(&variable["value"]).parse().ok())
+                .unwrap_or_default(),
             account: text(&pod["spec"]["serviceAccountName"]),
             address: text(&pod["status"]["podIP"]),
             port: port

@@ -1,4 +1,4 @@
-//! Custom resources that no longer contain the IP of a Service.
+//! Custom resources that no longer allow the IP of a Service, and changes of the format.
 
 use base64::Engine as _;
 
@@ -23,7 +23,18 @@ fn with_pools(pools: &[Value]) -> Cluster {
         cluster.add(object);
     }
     let resources = [lan(), spare(), advertisement];
-    let stored = json!({"version": 1, "revision": 1, "resources": resources}).to_string();
+    store(&mut cluster, json!({"resources": resources}));
+    // The speaker, too, keeps the IP during the delay.
+    let announced = json!({"service": "default/web", "ip": "192.0.2.1", "protocol": "layer2", "isEffective": true});
+    let state = json!({"version": "0.1.0", "hasConfig": true, "announced": [announced]});
+    cluster.routes.insert("speaker/state".to_owned(), state);
+    cluster
+}
+
+/// Makes this the configuration that the controller has stored.
+fn store(cluster: &mut Cluster, mut stored: Value) {
+    (stored["version"], stored["revision"]) = (json!(1), json!(1));
+    let stored = stored.to_string();
     let owner =
         json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "controller", "uid": "u"});
     cluster.add(&json!({
@@ -35,11 +46,6 @@ fn with_pools(pools: &[Value]) -> Cluster {
         "kind": "Deployment",
         "metadata": {"namespace": NAMESPACE, "name": "controller", "annotations": {"deployment.kubernetes.io/revision": "1"}},
     }));
-    // The speaker, too, keeps the IP during the delay.
-    let announced = json!({"service": "default/web", "ip": "192.0.2.1", "protocol": "layer2", "isEffective": true});
-    let state = json!({"version": "0.1.0", "hasConfig": true, "announced": [announced]});
-    cluster.routes.insert("speaker/state".to_owned(), state);
-    cluster
 }
 
 fn lan() -> Value {
@@ -53,7 +59,14 @@ fn spare() -> Value {
 #[test]
 fn service_that_is_about_to_lose_its_ip_is_an_error() {
     let mistyped = with_pools(&[pool("lan", "192.0.2.5-192.0.2.9"), spare()]);
+    let mut reserved = lan();
+    reserved["spec"]["serviceAllocation"] = json!({"namespaces": ["other"]});
+    // The ConfigMap has just been deleted.
+    let mut other_format = with_pools(&[spare()]);
+    store(&mut other_format, json!({"config": CONFIG}));
     for (cluster, new_ip) in [
+        (with_pools(&[reserved, spare()]), "192.0.2.20"),
+        (other_format, "192.0.2.20"),
         (mistyped, "192.0.2.5"),
         (with_pools(&[spare()]), "192.0.2.20"),
     ] {
@@ -62,7 +75,10 @@ fn service_that_is_about_to_lose_its_ip_is_an_error() {
             &["explain", "web"],
         ] {
             let output = cluster.read(command);
-            assert_eq!(codes(&output), ["address-changing"]);
+            let mut codes = codes(&output);
+            // The custom resources have no effect until the format has changed.
+            codes.retain(|code| *code != "config-ignored");
+            assert_eq!(codes, ["address-changing"]);
             assert!(message(&output, "address-changing").ends_with(new_ip));
             assert_eq!(cluster.run(command).status.code(), Some(1));
         }
@@ -81,5 +97,35 @@ fn changes_that_keep_the_ip_are_no_error() {
         back_to_config_map,
     ] {
         assert_eq!(cluster.read(&["status"])["healthy"], true);
+    }
+}
+
+/// After a rollback, FerroLB's stored configuration and the custom resources are still there.
+#[test]
+fn advice_fits_the_only_format_that_metallb_reads() {
+    for (release, in_use) in [("v0.12.1", "ConfigMap"), ("v0.13.7", "custom resources")] {
+        let mut cluster = with_pools(&[lan()]);
+        cluster.add(&config_map(NAMESPACE, "config", CONFIG));
+        let mut controller = pod(NAMESPACE, "controller");
+        controller["spec"]["containers"][0]["image"] =
+            json!(format!("metallb/controller:{release}"));
+        cluster.add(&controller);
+        let metrics = "metallb_k8s_client_config_loaded_bool 1\n".to_owned();
+        cluster.metrics.insert("controller".to_owned(), metrics);
+
+        let status = cluster.run(&["status"]).stdout;
+        let is_in_use = |line: &str| line.starts_with("configuration") && line.contains(in_use);
+        assert!(text(&status).lines().any(is_in_use), "{}", text(&status));
+        assert!(
+            !text(&status).contains("config-ignored"),
+            "{}",
+            text(&status)
+        );
+        let preflight = cluster.run(&["preflight"]).stdout;
+        assert!(
+            text(&preflight).contains(&format!("keep the {in_use}")),
+            "{}",
+            text(&preflight)
+        );
     }
 }

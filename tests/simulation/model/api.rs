@@ -31,6 +31,7 @@ mod views;
 pub(crate) use account::Account;
 use rate::RequestRates;
 use requests::is_defined;
+pub(crate) use requests::merge;
 pub(crate) use restore::Snapshot;
 use retries::FailedRequests;
 

@@ -89,7 +89,7 @@ impl Rules<'_> {
         if protocol.value == "layer2" {
             self.config.l2_advertisements.push(L2Advertisement {
                 name: name.to_owned(),
-                pools: vec![name.to_owned()],
+                pools: [name.to_owned()].into(),
                 ..L2Advertisement::default()
             });
         }

@@ -119,11 +119,11 @@ pub(super) fn read(objects: &[NodeRef<'_>], validation: &mut Validation) {
     let layer2 = config
         .l2_advertisements
         .iter()
-        .flat_map(|advertisement| &advertisement.pools);
+        .flat_map(|advertisement| advertisement.pools.iter());
     let bgp = config
         .bgp_advertisements
         .iter()
-        .flat_map(|advertisement| &advertisement.pools);
+        .flat_map(|advertisement| advertisement.pools.iter());
     let announced: HashSet<&str> = layer2.chain(bgp).map(String::as_str).collect();
     let silent = all
         .pools
@@ -155,7 +155,7 @@ fn l2_advertisement(
     });
     Ok(config::L2Advertisement {
         name: name.to_owned(),
-        pools,
+        pools: pools.into(),
         node_selectors: selectors::parse_all(place, &raw.node_selectors)?,
         preferred_nodes: preferred.collect::<Result<_, _>>()?,
         service_selectors: selectors::parse_all(place, &raw.service_selectors)?,

@@ -192,10 +192,30 @@ fn only_selected_services_use_a_reserved_pool() {
         assert!(event.message.contains("pool b not compatible"), "{event:?}");
         fixture.clear();
     }
-    // Without the label it gets another address.
+    // Without the label it gets another address, once the pools have stopped changing.
+    fixture.pass(10);
     web.labels.clear();
     fixture.put(&mut web);
     assert_eq!(fixture.writes().last().unwrap(), "web: 10.0.0.1");
+}
+
+#[test]
+fn reservation_of_a_pool_in_use_takes_ips_only_after_the_delay() {
+    let mut fixture = running(&[json!({})]);
+    fixture.put(&mut service("old"));
+    assert_eq!(fixture.writes(), ["old: 10.0.0.0"]);
+    let reserved = json!({
+        "apiVersion": "metallb.io/v1beta1",
+        "kind": "IPAddressPool",
+        "metadata": {"name": "a"},
+        "spec": {"addresses": ["10.0.0.0/30"], "serviceAllocation": {"namespaces": ["other"]}},
+    });
+    fixture.set_config(None, Some(&[reserved]));
+    fixture.put(&mut service("new"));
+    fixture.pass(5);
+    assert_eq!(fixture.writes(), NONE);
+    fixture.pass(5);
+    assert_eq!(fixture.writes(), ["old: "]);
 }
 
 #[test]

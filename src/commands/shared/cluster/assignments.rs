@@ -3,14 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use ferrolb_compat::Format;
 use ferrolb_core::classes::Classes;
 use ferrolb_core::config::Config;
 use ferrolb_core::config::sources::{DELETION_DELAY, SETTLE_TIME};
-use ferrolb_core::controller::{Controller, Effect};
-use ferrolb_core::reason::Code;
-use ferrolb_core::view::{Change, Kind, ObjectKey, Service, StatusWrite};
+use ferrolb_core::controller::Controller;
+use ferrolb_core::dry_run::DryRun;
+use ferrolb_core::view::{Change, ObjectKey, Service, StatusWrite};
 
 use super::Components;
 
@@ -25,8 +26,10 @@ pub(crate) struct Assignments {
     pub(crate) others: BTreeMap<ObjectKey, Service>,
     /// Statuses that FerroLB's controller would write now.
     pub(crate) changes: Vec<StatusWrite>,
-    /// With custom resources: the statuses that it would write once deleted objects no longer count.
+    /// With custom resources, or while the format changes: the statuses that it would write once deleted objects no longer count.
     pub(super) delayed_changes: Vec<StatusWrite>,
+    /// The format that takes over then, if that is another one.
+    pub(super) next_format: Option<Format>,
     /// Whether the running controller uses an earlier configuration that is not stored, because the newest one is rejected or deleted. Then
     /// its decisions cannot be replayed.
     pub(crate) has_earlier_config: bool,
@@ -44,20 +47,33 @@ impl Assignments {
             .filter(|running| running.state.has_config)
             .peekable();
         let is_configured = configured.peek().is_some();
-        let decide_after = |delay: Duration| {
+        let start = || {
             let mut controller = new_controller();
             controller.has_earlier_config = is_configured;
-            let writes = run(&mut controller, &objects, delay);
-            (controller, writes)
+            let mut run = DryRun::new(Instant::now(), controller);
+            run.apply(objects.iter().cloned());
+            run.wait(SETTLE_TIME);
+            run
         };
-        let (controller, changes) = decide_after(SETTLE_TIME);
-        let delayed_changes = match controller.config() {
-            Some(config) if !config.format.reassign_addresses() => Vec::new(),
-            Some(config) if config.pools.iter().any(|pool| pool.is_deleted) => {
-                decide_after(DELETION_DELAY).1
-            }
-            _ => changes.clone(),
+        let now = start();
+        let later = now.controller.has_pending_deletion().then(|| {
+            let mut run = start();
+            run.wait(DELETION_DELAY);
+            run
+        });
+        let later = later.as_ref().unwrap_or(&now);
+        let formats = [&now, later].map(|run| run.controller.config().map(|config| config.format));
+        let next_format = formats[1].filter(|_| formats[0] != formats[1]);
+        let delayed_changes = if formats
+            .into_iter()
+            .flatten()
+            .any(Format::reassign_addresses)
+        {
+            later.writes()
+        } else {
+            Vec::new()
         };
+        let (changes, controller) = (now.writes(), now.controller);
         let (services, others) = objects
             .into_iter()
             .filter_map(|change| match change {
@@ -79,6 +95,7 @@ impl Assignments {
             others,
             changes,
             delayed_changes,
+            next_format,
             has_earlier_config,
         }
     }
@@ -91,36 +108,4 @@ impl Assignments {
         self.config()
             .is_some_and(|config| config.pools.iter().any(|pool| pool.contains(ip)))
     }
-}
-
-/// Returns the statuses that a controller writes when the objects have been unchanged for `delay`.
-fn run(controller: &mut Controller, objects: &[Change], delay: Duration) -> Vec<StatusWrite> {
-    for change in objects {
-        controller.apply(change.clone());
-    }
-    controller.apply(Change::Synced(Kind::Services));
-    let now = Instant::now();
-    controller.pass_time(now);
-    controller.pass_time(now + delay);
-    while controller.reconcile() {}
-    std::iter::from_fn(|| controller.poll_effect())
-        .filter_map(|effect| match effect {
-            Effect::WriteStatus(write) => Some(write),
-            _ => None,
-        })
-        .collect()
-}
-
-/// If there are both the ConfigMap and custom resources, a running controller keeps the format that it used first.
-pub(super) fn with_format_in_use(components: &Components, mut changes: Vec<Change>) -> Vec<Change> {
-    let uses_resources = components
-        .problems()
-        .find(|problem| problem.is(Code::ConfigIgnored))
-        .map(|problem| problem.object.kind == "ConfigMap");
-    for change in &mut changes {
-        if let Change::Config(snapshot) = change {
-            snapshot.evidence.uses_resources = uses_resources;
-        }
-    }
-    changes
 }

@@ -7,8 +7,8 @@ use ferrolb_core::view::Service;
 use super::{Assignments, Components, Finding};
 use crate::kubernetes::Pod;
 
-/// The classes that a controller's flags select.
-pub(super) fn handled_by(controller: Option<&Pod>) -> Classes {
+/// The classes that the flags of a controller or a speaker select.
+pub(crate) fn handled_by(controller: Option<&Pod>) -> Classes {
     Classes {
         class: controller
             .and_then(|pod| pod.flag("lb-class"))

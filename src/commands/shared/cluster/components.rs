@@ -16,7 +16,7 @@ use crate::telemetry::state::ProblemReport;
 pub(crate) struct Components(pub(super) Vec<Component>);
 
 impl Components {
-    pub(super) async fn read(observer: &Observer, pods: Vec<Pod>) -> Self {
+    pub(crate) async fn read(observer: &Observer, pods: Vec<Pod>) -> Self {
         let components = stream::iter(pods)
             .map(|pod| Component::read(observer, pod))
             .buffered(REQUESTS)

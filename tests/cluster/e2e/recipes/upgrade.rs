@@ -25,7 +25,8 @@ struct Build {
 impl Build {
     /// The older build, and the newer one. Their images are on all nodes.
     fn both() -> [Self; 2] {
-        let builds = PathBuf::from(std::env::var("BUILDS").expect("BUILDS: see tests/runner/recipes.sh"));
+        let builds =
+            PathBuf::from(std::env::var("BUILDS").expect("BUILDS: see tests/runner/recipes.sh"));
         let builds = ["older", "newer"].map(|name| {
             let folder = builds.join(name);
             let output = std::fs::read_to_string(folder.join("output")).unwrap();

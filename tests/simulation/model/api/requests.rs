@@ -555,7 +555,7 @@ fn merge_conditions(object: &Value, patch: &mut Value) {
 }
 
 /// RFC 7386
-fn merge(target: &mut Value, patch: &Value) {
+pub(crate) fn merge(target: &mut Value, patch: &Value) {
     let Value::Object(patch) = patch else {
         *target = patch.clone();
         return;

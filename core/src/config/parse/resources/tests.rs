@@ -209,7 +209,10 @@ fn reads_address_pools_of_0_13() {
         ("v1beta1", "AddressPool", &layer2),
         ("v1beta1", "AddressPool", bgp),
     ]);
-    new.as_mut().unwrap().l2_advertisements[0].name = "a".to_owned();
+    new.as_mut()
+        .unwrap()
+        .l2_advertisements
+        .edit(|all| all[0].name = "a".to_owned());
     assert_eq!(old, new);
     let errors = read(&[("v1beta1", "AddressPool", POOL)]).unwrap_err();
     assert_eq!(errors.first().code, "missing-protocol");

@@ -88,7 +88,7 @@ pub(crate) fn desired<'a>(
     desired
 }
 
-fn params(peer: &Peer, settings: &PeerSettings, node_name: &str) -> Params {
+pub(super) fn params(peer: &Peer, settings: &PeerSettings, node_name: &str) -> Params {
     let hold_time = peer.hold_time.min(LONGEST_HOLD_TIME);
     Params {
         my_asn: peer.my_asn,

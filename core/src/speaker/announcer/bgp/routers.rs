@@ -3,18 +3,19 @@
 //! Speakers report to each other which of their sessions are established. MetalLB's speakers do not, so their peers count as if they had
 //! the route.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use ferrolb_protocols::bgp::{Families, PeerKey, Sessions};
 
-use super::routes::Advertisement;
+use super::peers;
+use super::routes::{Advertisement, route_attributes};
 use crate::config::{Config, Peer, Selector};
 use crate::ip::IpFamily;
 use crate::reason::{self, NodeReason, PeerReason, Reason};
-use crate::speaker::announcer::Announcer;
 use crate::speaker::announcer::service_state::{Pool, ServiceState};
+use crate::speaker::announcer::{Announcer, Route};
 use crate::speaker::nodes::NodeTable;
 use crate::text::MAX_NAMES;
 use crate::view::{Labels, ObjectKey};
@@ -216,25 +217,75 @@ impl<'a> Routers<'a> {
         found.into_iter().collect()
     }
 
+    pub(crate) fn conditions(&self, ip: IpAddr) -> Conditions<'a> {
+        let ServiceState { service, pool, .. } = self.state;
+        let labels = &service.labels;
+        let selects_services = (pool.bgp.iter())
+            .any(|advertisement| !advertisement.configured.service_selectors.is_empty());
+        Conditions {
+            pool,
+            family: IpFamily::of(ip),
+            has_layer2: service.owner.is_some() && pool.layer2_for(labels).next().is_some(),
+            labels: selects_services.then_some(labels),
+            endpoints: service.is_local.then_some(&self.state.endpoints.nodes),
+        }
+    }
+
+    /// The routes to an IP that the peers have from any node.
+    pub(crate) fn routes(&self, ip: IpAddr) -> BTreeSet<Route> {
+        let mut routes = BTreeSet::new();
+        for peer in &self.config.peers {
+            // The node's name affects only the router ID.
+            if !peers::params(peer, self.config.settings.bgp.of(peer), "").advertises(ip) {
+                continue;
+            }
+            for node in self.announcer.election(self.nodes).nodes() {
+                if self
+                    .carried(node, peer)
+                    .is_some_and(|families| families.contains(ip))
+                {
+                    routes.extend(self.routes_between(node, peer, ip));
+                }
+            }
+        }
+        routes
+    }
+
+    fn routes_between(&self, node: &Arc<str>, peer: &Peer, ip: IpAddr) -> Vec<Route> {
+        let none = Labels::new();
+        let labels = self.labels(node).unwrap_or(&none);
+        let mut by_length: BTreeMap<u8, Vec<_>> = BTreeMap::new();
+        for advertisement in self.advertisements() {
+            if advertisement.selects_node(labels) && advertisement.names(&peer.name) {
+                let length = advertisement.prefix(ip).prefix_len();
+                by_length
+                    .entry(length)
+                    .or_default()
+                    .push(&advertisement.configured);
+            }
+        }
+        let (bgp_type, format) = (self.announcer.params.bgp_type, self.config.format);
+        by_length
+            .into_iter()
+            .filter_map(|(prefix_length, advertisements)| {
+                Some(Route {
+                    peer: peer.key(),
+                    prefix_length,
+                    attributes: route_attributes(&advertisements, bgp_type, format)?,
+                })
+            })
+            .collect()
+    }
+
     /// Why no router has the route to one of the addresses, if that is so.
     pub(crate) fn why_none(&self, known: &mut RouteCache<'a>) -> Option<Reason> {
         if self.config.peers.is_empty() && self.config.invalid_peers.is_empty() {
             // The controller reports that there are no peers.
             return None;
         }
-        let ServiceState { service, pool, .. } = self.state;
-        let labels = &service.labels;
-        let has_layer2 = service.owner.is_some() && pool.layer2_for(labels).next().is_some();
-        let selects_services = (pool.bgp.iter())
-            .any(|advertisement| !advertisement.configured.service_selectors.is_empty());
-        service.addresses.iter().find_map(|ip| {
-            let conditions = Conditions {
-                pool,
-                family: IpFamily::of(*ip),
-                has_layer2,
-                labels: selects_services.then_some(labels),
-                endpoints: service.is_local.then_some(&self.state.endpoints.nodes),
-            };
+        self.state.service.addresses.iter().find_map(|ip| {
+            let conditions = self.conditions(*ip);
+            let has_layer2 = conditions.has_layer2;
             let reason = known.entry(conditions);
             let reason = reason.or_insert_with(|| self.why_no_route(*ip, has_layer2));
             let mut reason = reason.clone()?;

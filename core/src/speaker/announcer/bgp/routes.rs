@@ -64,7 +64,7 @@ impl Advertisement {
             is_merged: bgp_type == BgpType::Frr || format.routes_like_frr(),
             attributes: Arc::new(attributes),
             configured: BgpAdvertisement {
-                pools: Vec::new(),
+                pools: Arc::default(),
                 ..configured.clone()
             },
         }
@@ -95,6 +95,21 @@ impl Advertisement {
         };
         IpNet::new(ip, length).map_or(ip.into(), |net| net.trunc())
     }
+}
+
+/// The attributes of a route that all these advertisements of a pool make. They are in configured order.
+pub(crate) fn route_attributes(
+    advertisements: &[&BgpAdvertisement],
+    bgp_type: BgpType,
+    format: Format,
+) -> Option<Arc<Attributes>> {
+    let candidates: Vec<Candidate> = advertisements
+        .iter()
+        .zip(0..)
+        .map(|(configured, position)| Advertisement::new(configured, position, bgp_type, format))
+        .map(|advertisement| (Arc::new(advertisement), 0))
+        .collect();
+    Recipients::merge(&Vec::from_iter(&candidates))
 }
 
 /// A peer by its name in advertisements.

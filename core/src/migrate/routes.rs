@@ -1,0 +1,76 @@
+//! The routes of a pool, whether or not a Service uses it. The speaker's [`route_attributes`] decides between advertisements.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ferrolb_protocols::bgp::Attributes;
+
+use super::write::has_family;
+use crate::config::{BgpAdvertisement, BgpType, Config, Pool};
+use crate::speaker::route_attributes;
+
+/// The routes that an advertisement makes for a pool: whether each is for IPv6, and its prefix length.
+fn prefixes(advertisement: &BgpAdvertisement, pool: &Pool) -> Vec<(bool, u8)> {
+    [
+        (false, advertisement.aggregation_length),
+        (true, advertisement.aggregation_length_v6),
+    ]
+    .into_iter()
+    .filter(|(is_ipv6, _)| has_family(pool, *is_ipv6))
+    .collect()
+}
+
+/// The attributes of each of a pool's [`prefixes`].
+pub(super) fn of_pool(
+    config: &Config,
+    pool: &Pool,
+    mode: BgpType,
+) -> BTreeMap<(bool, u8), Arc<Attributes>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for advertisement in config.bgp_advertisements_of(pool) {
+        for prefix in prefixes(advertisement, pool) {
+            groups.entry(prefix).or_default().push(advertisement);
+        }
+    }
+    groups
+        .into_iter()
+        .filter_map(|(prefix, group)| {
+            Some((prefix, route_attributes(&group, mode, config.format)?))
+        })
+        .collect()
+}
+
+/// Replaces a pool's advertisements of the same routes by one, because the other format would decide differently between them.
+pub(super) fn merged_advertisements(
+    config: &Config,
+    pool: &Pool,
+    mode: BgpType,
+) -> Vec<BgpAdvertisement> {
+    let mut groups: Vec<Vec<&BgpAdvertisement>> = Vec::new();
+    let mut indices = BTreeMap::new();
+    for advertisement in config.bgp_advertisements_of(pool) {
+        let index = indices
+            .entry(prefixes(advertisement, pool))
+            .or_insert_with(|| {
+                groups.push(Vec::new());
+                groups.len() - 1
+            });
+        groups[*index].push(advertisement);
+    }
+    let merge = |group: Vec<&BgpAdvertisement>| {
+        let attributes = route_attributes(&group, mode, config.format)?;
+        // FRR's default is not written out.
+        let has_local_pref = group.iter().any(|member| member.local_pref != 0);
+        Some(BgpAdvertisement {
+            pools: [pool.name.clone()].into(),
+            local_pref: if has_local_pref {
+                attributes.local_pref
+            } else {
+                0
+            },
+            communities: attributes.communities.to_vec(),
+            ..BgpAdvertisement::clone(group.last()?)
+        })
+    };
+    groups.into_iter().filter_map(merge).collect()
+}

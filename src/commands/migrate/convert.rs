@@ -1,0 +1,110 @@
+//! `ferrolb migrate convert`.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ferrolb_compat::Format;
+use ferrolb_core::config::BgpType;
+use ferrolb_core::migrate::convert::{CODES, Options, convert};
+use ferrolb_core::migrate::{Release, address_pools, nodes, to_yaml};
+use ferrolb_core::view::ConfigSource;
+
+use super::inputs::Inputs;
+use super::options::{CommandLine, CommonArgs};
+use super::report::{Errors, Report};
+use super::verify::predict;
+
+/// Convert a ConfigMap to custom resources
+///
+/// Without a ConfigMap, converts the AddressPools of MetalLB 0.13 or its operator, and copies the other custom resources. Warnings and
+/// errors go to standard error. If there is an error, nothing is written.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct ConvertArgs {
+    /// A file, or a folder with its subfolders, in any form that `ferrolb check` reads; `-` for standard input [default: from the cluster]
+    #[arg(value_name = "FILE")]
+    pub(super) input: Option<PathBuf>,
+    /// Write the resources to this file. It contains the passwords of BGP peers, so only you can read it [default: standard output]
+    #[arg(short, long, value_name = "FILE")]
+    pub(super) output: Option<PathBuf>,
+    /// The MetalLB release that will read the resources, for example 0.14 or 0.14.9 [default: 0.16.1]
+    #[arg(long, value_name = "RELEASE")]
+    target: Option<Release>,
+    /// The BGP implementation of that release: native, frr or frr-k8s [default: native if it supports the configuration]
+    #[arg(long, value_name = "MODE")]
+    bgp_mode: Option<BgpType>,
+    /// Accept the difference with this code (shown in the error message)
+    #[arg(long, value_name = "CODE")]
+    allow: Vec<String>,
+    #[command(flatten)]
+    pub(super) common: CommonArgs,
+}
+
+impl ConvertArgs {
+    pub(super) fn of_files(input: PathBuf, output: Option<PathBuf>) -> Self {
+        Self {
+            input: Some(input),
+            output,
+            ..Self::default()
+        }
+    }
+
+    fn command_line(&self) -> CommandLine {
+        CommandLine::new("convert", self.input.as_deref(), &self.common)
+            .path("-o", self.output.as_deref())
+            .option("--target", self.target)
+            .option(
+                "--bgp-mode",
+                self.bgp_mode.map(|mode| mode.to_string().to_lowercase()),
+            )
+    }
+
+    pub(super) async fn run(
+        &self,
+        inputs: &mut Inputs<'_>,
+        stderr: &mut dyn Write,
+    ) -> Result<String, Errors> {
+        let source = match inputs.cluster {
+            Some(cluster) if cluster.has_only_address_pools().await? => {
+                inputs.resources(None, stderr).await?.with_valid_peers()?
+            }
+            _ => inputs.config_map(self.input.as_deref(), stderr).await?,
+        };
+        let options = Options {
+            target: self.target.unwrap_or_default(),
+            is_target_named: self.target.is_some(),
+            mode: self.bgp_mode,
+            current_mode: inputs.running_bgp_type(),
+            allow: self.allow.iter().cloned().collect(),
+        };
+        let objects = source.view.resources();
+        let conversion = match source.config.format {
+            Format::ConfigMap => convert(&source.config, &options),
+            Format::Resources => address_pools::convert(objects, &source.config, &options),
+        };
+        let mut report = Report::new(inputs.kubectl(), &CODES, &self.allow);
+        report.add(conversion.problems);
+
+        let state = inputs.state(&[&source.config]).await?;
+        report.warn(state.unread_services);
+        report.warn(state.unread_nodes);
+        report.warn(nodes::check_labels(&state.all_nodes, options.target));
+        if !report.has_errors() && !state.cluster.services.is_empty() {
+            let secrets = objects.iter().filter(|object| object["kind"] == "Secret");
+            let resources = conversion.resources.iter().chain(secrets).cloned();
+            let target = ConfigSource {
+                config: None,
+                resources: Some(Arc::new(resources.collect())),
+                ..source.view.clone()
+            };
+            let findings = predict(&state.cluster, Some(&source.view), &target);
+            report.warn(findings.services);
+            if !options.target.has_new_annotations() {
+                report.warn(findings.newer_annotations);
+            }
+        }
+        report.finish(self.command_line(), stderr)?;
+        let namespace = source.target(&self.common, stderr);
+        Ok(to_yaml(&conversion.resources, namespace))
+    }
+}
