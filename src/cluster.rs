@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ferrolb_core::controller::Controller;
 use ferrolb_core::ip_conflicts::Update;
 use ferrolb_core::status::ResourceStatus;
 use ferrolb_core::view;
@@ -54,6 +55,9 @@ pub trait Cluster: Clone + Send + Sync + 'static {
     /// Replaces the stored configuration, which controller and speakers continue with after a restart. `None` means that another controller
     /// is the leader. Never blocks.
     fn keep(&self, _configuration: Option<Arc<view::ConfigSource>>) {}
+
+    /// Shows the controller's state after each batch of changes. The demo prints its verdict on the configuration.
+    fn observe_controller(&self, _controller: &Controller) {}
 
     /// Replaces the nodes that this speaker finds dead. Never blocks.
     fn report_dead(&self, _nodes: BTreeSet<Arc<str>>) {}

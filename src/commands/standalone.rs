@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use nix::net::if_::if_nametoindex;
+use nix::unistd::geteuid;
 use tracing_subscriber::filter::LevelFilter;
 
 use self::components::{Network, Options};
+use crate::kubernetes::shell_word;
 use crate::net::namespace;
 use crate::run;
 use crate::telemetry::logging::{self, Format, Log};
@@ -17,15 +19,10 @@ use crate::terminal::output::println;
 
 mod components;
 mod demo;
+mod differences;
 mod folder;
 mod manifests;
-
-/// For systems where users cannot create namespaces: Ubuntu 24.04, most containers.
-const HELP: &str = "\
-To see a client find and open each address in a private network, run the same command
-  as root:         sudo ferrolb standalone DIR
-  in a container:  docker run --cap-add SYS_ADMIN --cap-add NET_ADMIN ...
-To announce on a real network: ferrolb standalone DIR --interface eth0";
+mod responses;
 
 /// Try FerroLB without Kubernetes, on a folder of manifests
 ///
@@ -69,7 +66,7 @@ pub fn run(args: Args) -> ExitCode {
     }
     let (network, log, filter) = if args.interfaces.is_empty() {
         let network = create_network(&folder);
-        println!("Edit the manifests to see what changes. Press Ctrl-C to stop.");
+        println!("Edit a manifest there, for example a pool or a port. Press Ctrl-C to stop.");
         let filter = match args.log_level {
             Some(level) => logging::filter(level),
             None => logging::filter(LevelFilter::WARN)
@@ -107,10 +104,25 @@ fn create_network(folder: &Path) -> Network {
         Err(error) => {
             println!(
                 "Assigning addresses to the Services in {folder}.\n\
-                 Nothing is announced, because this user cannot create a private network here: {error:#}\n\
-                 {HELP}"
+                 Nothing is announced, because this user cannot create a private network here: {error:#}"
             );
+            print_alternatives(&folder.to_string());
             Network::None
         }
     }
+}
+
+/// For systems where users cannot create namespaces: Ubuntu 24.04, most containers.
+fn print_alternatives(folder: &str) {
+    // After `cargo run` or `cargo install`, the program is not in the PATH of sudo.
+    let program = std::env::current_exe().unwrap_or_else(|_| "ferrolb".into());
+    let program = shell_word(&program.to_string_lossy());
+    let mut command = format!("{program} standalone {}", shell_word(folder));
+    println!("To see a client find and open each address in a private network, run the demo");
+    if !geteuid().is_root() {
+        command.insert_str(0, "sudo ");
+        println!("  as root:         {command}");
+    }
+    println!("  in a container:  docker run --cap-add SYS_ADMIN --cap-add NET_ADMIN ...");
+    println!("To announce on a real network: {command} --interface eth0");
 }

@@ -132,6 +132,7 @@ pub async fn drive<C: Cluster>(
             driver.role.may_write() && driver.cluster.api_access() == ApiAccess::Working;
         driver.context.metrics.set_leader(is_leader);
         driver.publish_configuration();
+        driver.cluster.observe_controller(&driver.controller);
     }
 }
 

@@ -9,7 +9,12 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tempfile::TempDir;
+
+mod edits;
+mod readme;
 
 const FERROLB: &str = env!("CARGO_BIN_EXE_ferrolb");
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/manifests/examples/standalone");
@@ -32,9 +37,11 @@ struct Running {
 impl Running {
     fn start(wrapper: &[&str], folder: &Path) -> Self {
         let words = [wrapper, &[FERROLB, "standalone"]].concat();
-        let mut child = Command::new(words[0])
-            .args(&words[1..])
-            .arg(folder)
+        Self::spawn(Command::new(words[0]).args(&words[1..]).arg(folder))
+    }
+
+    fn spawn(command: &mut Command) -> Self {
+        let mut child = command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
@@ -64,14 +71,8 @@ impl Running {
     }
 
     fn interrupt(mut self) {
-        let id = self.child.id().to_string();
-        assert!(
-            Command::new("kill")
-                .args(["-INT", &id])
-                .status()
-                .unwrap()
-                .success()
-        );
+        let id = Pid::from_raw(self.child.id().try_into().unwrap());
+        kill(id, Signal::SIGINT).unwrap();
         assert!(self.child.wait().unwrap().success());
     }
 }
@@ -145,6 +146,7 @@ fn try_example(wrapper: &[&str]) {
     .unwrap();
     running.line(&["default/dns", "192.168.1.245"]);
     running.line(&["192.168.1.246 is at "]);
+    running.line(&["http://192.168.1.240:8080/", "Hello"]);
     assert!(!running.left.concat().contains("192.168.1.240 is no longer"));
     running.interrupt();
 
@@ -195,7 +197,8 @@ fn only_assigns_addresses_without_namespaces() {
     let mut running = Running::start(&wrapper, folder.path());
     running.line(&["Nothing is announced"]);
     running.line(&["docker run --cap-add"]);
-    running.line(&["--interface"]);
+    running.line(&[FERROLB, folder.path().to_str().unwrap(), "--interface"]);
+    assert!(!running.left.concat().contains("sudo"));
     running.line(&["default/dns", "192.168.1.245"]);
     running.line(&["default/web", "192.168.1.240"]);
 

@@ -35,7 +35,8 @@ mod unchecked;
 
 pub use causes::Causes;
 pub use contents::{Contents, NO_CONFIG};
-use disk::{SIZE_LIMIT, manifests, read_text};
+pub(crate) use disk::manifests;
+use disk::{SIZE_LIMIT, read_text};
 pub use file::File;
 pub use requests::IpRequest;
 pub use source::{Checked, Source};

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::demo;
 use super::folder::Folder;
+use super::responses::Responses;
 use crate::cluster::Kind;
 use crate::http::health::Health;
 use crate::kubernetes::Role;
@@ -56,8 +57,12 @@ pub(super) const DETAILS: [&str; 5] = [
 /// The folder cannot be watched, or a capability is missing.
 pub(super) async fn run(options: Options, stop: CancellationToken) -> anyhow::Result<()> {
     let node: Arc<str> = Arc::from(options.node_name);
-    let (folder, controller_changes, speaker_changes) =
-        Folder::open(&options.folder, node.clone())?;
+    let is_demo = !matches!(options.network, Network::Interfaces(_));
+    let (folder, controller_changes, speaker_changes) = Folder::open(
+        &options.folder,
+        node.clone(),
+        is_demo.then(Responses::default),
+    )?;
 
     let needs = [Kind::Config, Kind::Services, Kind::Endpoints];
     let health = Arc::new(Health::new(&needs));

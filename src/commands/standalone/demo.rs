@@ -1,6 +1,6 @@
 //! A client in the private network that connects to each announced address and prints the results.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -66,43 +66,58 @@ pub(super) fn start(
 }
 
 async fn run(folder: &Folder, speaker: &metrics::Speaker, node: &Handle) -> anyhow::Result<()> {
-    let mut shown = BTreeSet::new();
-    let mut ports = BTreeSet::new();
+    // The TCP ports of each announcement.
+    let mut shown = BTreeMap::<_, Vec<u16>>::new();
+    let mut served_ports = BTreeSet::new();
     loop {
-        let announced = speaker.announcements().into_iter();
-        let announced = announced
-            .map(|announcement| (announcement.service, announcement.ip, announcement.protocol));
-        let announced = BTreeSet::from_iter(announced);
-        for (service, ip, _) in shown.difference(&announced) {
+        let mut announced = BTreeMap::new();
+        for announcement in speaker.announcements() {
+            let ports = match announcement.protocol {
+                Protocol::Layer2 => folder.tcp_ports(&announcement.service).await,
+                Protocol::Bgp => Vec::new(),
+            };
+            announced.insert(
+                (announcement.service, announcement.ip, announcement.protocol),
+                ports,
+            );
+        }
+        for (service, ip, _) in shown.keys().filter(|key| !announced.contains_key(*key)) {
             println!("{service}: {ip} is no longer announced");
         }
-        for (service, ip, protocol) in announced.difference(&shown) {
-            println!("{service}: assigned {ip}");
-            if *protocol == Protocol::Bgp {
-                println!("  announced with BGP, but this network has no router");
-                continue;
+        for (key @ (service, ip, protocol), ports) in &announced {
+            if !shown.contains_key(key) {
+                println!("{service}: assigned {ip}");
+                print_owner(*ip, *protocol).await;
             }
-            match timeout(CLIENT_TIMEOUT, mac_of(*ip)).await {
-                Ok(Ok(mac)) => println!("  {ip} is at {mac}"),
-                Ok(Err(error)) => println!("  cannot resolve {ip}: {error}"),
-                Err(_) => println!("  no host answers ARP or NDP for {ip}"),
-            }
-            for port in folder.tcp_ports(service).await {
-                if ports.insert(port) {
+            let shown_ports = shown.remove(key).unwrap_or_default();
+            for &port in ports.iter().filter(|port| !shown_ports.contains(port)) {
+                if served_ports.insert(port) {
                     node.spawn(serve_page(port)).await??;
                 }
-                let address = SocketAddr::new(*ip, port);
-                match timeout(CLIENT_TIMEOUT, http::client::get(address, "/")).await {
-                    Ok(Ok(page)) => {
-                        println!("  http://{address}/ returns {:?}", page.trim_end());
-                    }
-                    Ok(Err(error)) => println!("  http://{address}/ fails: {error}"),
-                    Err(_) => println!("  http://{address}/ fails: timeout"),
-                }
+                print_page(SocketAddr::new(*ip, port)).await;
             }
         }
         shown = announced;
         sleep(INTERVAL).await;
+    }
+}
+
+async fn print_owner(ip: IpAddr, protocol: Protocol) {
+    if protocol == Protocol::Bgp {
+        return println!("  announced with BGP, but this network has no router");
+    }
+    match timeout(CLIENT_TIMEOUT, mac_of(ip)).await {
+        Ok(Ok(mac)) => println!("  {ip} is at {mac}"),
+        Ok(Err(error)) => println!("  cannot resolve {ip}: {error}"),
+        Err(_) => println!("  no host answers ARP or NDP for {ip}"),
+    }
+}
+
+async fn print_page(address: SocketAddr) {
+    match timeout(CLIENT_TIMEOUT, http::client::get(address, "/")).await {
+        Ok(Ok(page)) => println!("  http://{address}/ returns {:?}", page.trim_end()),
+        Ok(Err(error)) => println!("  http://{address}/ fails: {error}"),
+        Err(_) => println!("  http://{address}/ fails: timeout"),
     }
 }
 

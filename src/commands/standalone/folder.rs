@@ -1,18 +1,19 @@
 //! A folder of manifests in place of the API server.
 //!
-//! After every change, the whole folder is read again. An invalid file changes nothing. A state file in the folder keeps the
-//! assigned addresses across restarts.
+//! After every change, the whole folder is read again, and loaded if a manifest differs. An invalid file changes nothing.
+//! A state file in the folder keeps the assigned addresses across restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{self, Arc, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
+use ferrolb_core::controller::Controller;
 use ferrolb_core::view::{self, ObjectKey};
 use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
 use tokio::sync::{Mutex, Notify, mpsc};
@@ -21,12 +22,21 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::manifests::Objects;
+use super::responses::{self, Responses};
 use crate::cluster::{Change, Cluster, Kind, WriteError};
+use crate::commands::shared::files::{self, Input};
+use crate::terminal::output::println;
 
 const STATE_FILE: &str = ".ferrolb-state.json";
 
 /// The content of the state file: the addresses of each Service.
 type Addresses = BTreeMap<String, Vec<String>>;
+
+/// The name and the text of each manifest, or why they cannot be read.
+type Texts = Result<Vec<(String, String)>, String>;
+
+/// The reasons of the Events that would repeat the demo's response.
+const VERDICT_EVENTS: [&str; 2] = ["ConfigRefused", "ConfigMissing"];
 
 /// How long to wait for further changes: editors write a file in several steps, and statuses are written in bursts.
 const SETTLE: Duration = Duration::from_millis(50);
@@ -50,6 +60,8 @@ struct Shared {
     speaker: mpsc::Sender<Change>,
     files_changed: Arc<Notify>,
     addresses_changed: Notify,
+    /// `None` outside the demo, where errors are logged instead.
+    responses: Option<sync::Mutex<Responses>>,
     _watcher: RecommendedWatcher,
 }
 
@@ -62,6 +74,7 @@ impl Folder {
     pub(super) fn open(
         path: &Path,
         node: Arc<str>,
+        responses: Option<Responses>,
     ) -> anyhow::Result<(Self, mpsc::Receiver<Change>, mpsc::Receiver<Change>)> {
         let files_changed = Arc::new(Notify::new());
         let watcher = watch(path, files_changed.clone())
@@ -77,6 +90,7 @@ impl Folder {
             speaker,
             files_changed,
             addresses_changed: Notify::new(),
+            responses: responses.map(sync::Mutex::new),
             _watcher: watcher,
         }));
         Ok((folder, controller_changes, speaker_changes))
@@ -85,7 +99,8 @@ impl Folder {
     /// Sends the folder's objects and each change of them, and keeps the state file up to date.
     pub(super) async fn follow(self, stop: CancellationToken) {
         let mut addresses = block_in_place(|| self.load_addresses());
-        self.reload(&mut addresses).await;
+        let mut texts = None;
+        self.reload(&mut texts, &mut addresses).await;
         loop {
             tokio::select! {
                 () = stop.cancelled() => break,
@@ -98,7 +113,7 @@ impl Folder {
                     while block_in_place(|| self.has_emptied_file()) {
                         sleep(SETTLE).await;
                     }
-                    self.reload(&mut addresses).await;
+                    self.reload(&mut texts, &mut addresses).await;
                 }
                 () = self.0.addresses_changed.notified() => {
                     sleep(SETTLE).await;
@@ -112,22 +127,34 @@ impl Folder {
     /// Many programs empty a file before they write it. Its Services must not lose their addresses in between.
     fn has_emptied_file(&self) -> bool {
         let is_new = |at: SystemTime| at.elapsed().is_ok_and(|age| age < WRITE_TIMEOUT);
-        let files = fs::read_dir(&self.0.path).into_iter().flatten().flatten();
-        let mut files = files.filter_map(|file| file.metadata().ok());
-        files.any(|file| file.is_file() && file.len() == 0 && file.modified().is_ok_and(is_new))
+        files::manifests(&self.0.path)
+            .unwrap_or_default()
+            .iter()
+            .filter_map(|path| path.metadata().ok())
+            .any(|file| file.len() == 0 && file.modified().is_ok_and(is_new))
+    }
+
+    /// Returns `None` if the manifests are as at the last reading. The names in file system events cannot tell that, because a manifest
+    /// can be a symbolic link, as in a mounted ConfigMap.
+    fn read_if_changed(&self, last: &mut Option<Texts>) -> Option<anyhow::Result<Objects>> {
+        let input = Input::read(&self.0.path, &mut io::empty());
+        let texts = match &input {
+            Ok(input) => Ok(input
+                .files()
+                .map(|file| (file.name.clone(), file.text.clone()))
+                .collect()),
+            Err(error) => Err(error.to_string()),
+        };
+        let is_changed = last.replace(texts) != *last;
+        is_changed.then(|| Objects::read(&input?))
     }
 
     /// Reads all manifests. `addresses` are those from the state file.
-    async fn reload(&self, addresses: &mut Addresses) {
-        let mut new = match block_in_place(|| Objects::read(&self.0.path)) {
-            Ok(new) => new,
-            Err(error) => {
-                return tracing::error!(
-                    op = "readManifests",
-                    error = format!("{error:#}"),
-                    "cannot read the manifests, keeping the current state"
-                );
-            }
+    async fn reload(&self, texts: &mut Option<Texts>, addresses: &mut Addresses) {
+        let mut new = match block_in_place(|| self.read_if_changed(texts)) {
+            None => return,
+            Some(Ok(new)) => new,
+            Some(Err(error)) => return self.report_unreadable(&format!("{error:#}")),
         };
         let mut objects = self.0.objects.lock().await;
         for (key, service) in &mut new.services {
@@ -143,8 +170,13 @@ impl Folder {
             }
         }
         self.add_defaults(&mut new);
+        self.report_edit(&objects, &new);
         for change in changes(&objects, &new) {
             self.send(change).await;
+        }
+        // The changes below wake the controller again, so its task responds at once.
+        if let Some(mut responses) = self.responses() {
+            responses.end_edit();
         }
         let speakers = BTreeSet::from([self.0.node.clone()]);
         self.send(Change::Speakers(Some(speakers))).await;
@@ -154,6 +186,37 @@ impl Folder {
         *objects = new;
         addresses.clear();
         self.0.addresses_changed.notify_one();
+    }
+
+    fn responses(&self) -> Option<sync::MutexGuard<'_, Responses>> {
+        let responses = self.0.responses.as_ref()?;
+        Some(responses.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn report_edit(&self, old: &Objects, new: &Objects) {
+        if let Some(mut responses) = self.responses() {
+            return responses.begin_edit(old, new);
+        }
+        for finding in new.findings.errors.iter().chain(&new.findings.warnings) {
+            tracing::warn!(
+                op = "readManifests",
+                file = finding.file,
+                "{}",
+                finding.message
+            );
+        }
+    }
+
+    fn report_unreadable(&self, error: &str) {
+        if self.0.responses.is_some() {
+            println!("{}", responses::unreadable(error));
+        } else {
+            tracing::error!(
+                op = "readManifests",
+                error,
+                "cannot read the manifests, keeping the current state"
+            );
+        }
     }
 
     /// Adds a Node for this host, and Endpoints on it for each Service that has none.
@@ -262,7 +325,21 @@ impl Cluster for Folder {
         Ok(())
     }
 
+    fn observe_controller(&self, controller: &Controller) {
+        // With changes in its queue, the controller has not decided yet.
+        if let Some(mut responses) = self.responses()
+            && self.0.controller.capacity() == QUEUE
+        {
+            for line in responses.respond(controller) {
+                println!("{line}");
+            }
+        }
+    }
+
     fn record(&self, event: view::KubernetesEvent) {
+        if self.0.responses.is_some() && VERDICT_EVENTS.contains(&event.reason) {
+            return;
+        }
         let object = format!("{} {}", event.about.kind, event.about.key);
         if event.warning {
             tracing::warn!(event = event.reason, object, "{}", event.message);

@@ -1,8 +1,7 @@
 //! Reads the Kubernetes objects in a folder of YAML or JSON files.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::path::Path;
+use std::fmt;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -19,6 +18,35 @@ pub(super) struct Objects {
     pub(super) services: BTreeMap<ObjectKey, view::Service>,
     pub(super) endpoints: BTreeMap<ObjectKey, view::Endpoints>,
     pub(super) nodes: BTreeMap<Arc<str>, view::Node>,
+    pub(super) findings: Findings,
+}
+
+/// What is wrong in files that could be read. The controller gets an invalid configuration too, as in a cluster.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Findings {
+    pub(super) errors: Vec<Finding>,
+    pub(super) warnings: Vec<Finding>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Finding {
+    pub(super) file: String,
+    pub(super) message: String,
+}
+
+impl Finding {
+    fn new(file: &str, message: impl fmt::Display) -> Self {
+        Self {
+            file: file.to_owned(),
+            message: message.to_string(),
+        }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.file, self.message)
+    }
 }
 
 /// The fields that decide how the rest of a manifest is read.
@@ -44,11 +72,12 @@ impl Objects {
     ///
     /// # Errors
     ///
-    /// A file cannot be read or is invalid, or an object is defined twice.
-    pub(super) fn read(folder: &Path) -> anyhow::Result<Self> {
-        let input = Input::read(folder, &mut io::empty())?;
+    /// A file is invalid, or an object is defined twice.
+    pub(super) fn read(input: &Input) -> anyhow::Result<Self> {
+        let mut findings = Findings::default();
         let mut objects = Self {
-            config: read_config(&input)?,
+            config: read_config(input, &mut findings)?,
+            findings,
             ..Self::default()
         };
         for file in input.files().filter(|file| file.has_objects()) {
@@ -135,11 +164,8 @@ impl Objects {
     }
 }
 
-/// Finds the configuration, and logs what has no effect.
-fn read_config(input: &Input) -> anyhow::Result<view::ConfigSource> {
-    let warn = |file: &str, warning: &dyn std::fmt::Display| {
-        tracing::warn!(op = "readManifests", file, "{warning}");
-    };
+/// Finds the configuration, its errors, and what has no effect.
+fn read_config(input: &Input, findings: &mut Findings) -> anyhow::Result<view::ConfigSource> {
     let error = |errors: Vec<String>| anyhow!(errors.join("; "));
     let config_map = input.source(false).map_err(error)?;
     let resources = input.source(true).map_err(error)?;
@@ -147,20 +173,24 @@ fn read_config(input: &Input) -> anyhow::Result<view::ConfigSource> {
     for file in input.files() {
         let is_used = file.has_objects() || sources().any(|source| source.name == file.name);
         if !is_used && !file.text.trim().is_empty() {
-            warn(
-                &file.name,
-                &"ignoring this file, it has no Kubernetes objects",
-            );
+            let message = "ignoring this file, it has no Kubernetes objects";
+            findings.warnings.push(Finding::new(&file.name, message));
         }
     }
     let Some(source) = sources().next() else {
-        warn(&input.name, &input.not_found());
+        findings
+            .warnings
+            .push(Finding::new(&input.name, input.not_found()));
         return Ok(view::ConfigSource::default());
     };
     let found = source.check(None);
-    for (file, problem) in found.errors.iter().chain(&found.warnings) {
-        warn(file, problem);
-    }
+    let finding = |(file, problem)| Finding::new(file, problem);
+    findings
+        .errors
+        .extend(found.errors.into_iter().map(finding));
+    findings
+        .warnings
+        .extend(found.warnings.into_iter().map(finding));
     let view = source.to_view();
     Ok(view::ConfigSource {
         resources: resources

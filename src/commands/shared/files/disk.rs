@@ -44,7 +44,7 @@ pub(super) fn is_manifest(path: &Path) -> bool {
 }
 
 /// The YAML and JSON files in a folder that are not hidden, sorted by name.
-pub(super) fn manifests(folder: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn manifests(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let is_visible = |path: &Path| {
         !path
             .file_name()

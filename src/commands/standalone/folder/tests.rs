@@ -18,7 +18,7 @@ struct Running {
 
 impl Running {
     fn start(path: &Path) -> Self {
-        let (folder, mut other, changes) = Folder::open(path, Arc::from("node-1")).unwrap();
+        let (folder, mut other, changes) = Folder::open(path, Arc::from("node-1"), None).unwrap();
         tokio::spawn(async move { while other.recv().await.is_some() {} });
         let stop = CancellationToken::new();
         let task = tokio::spawn(folder.clone().follow(stop.clone()));

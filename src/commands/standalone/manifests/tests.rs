@@ -19,7 +19,8 @@ fn read(files: &[(&str, &str)]) -> Result<Objects, String> {
     for (name, text) in files {
         fs::write(folder.path().join(name), text).unwrap();
     }
-    Objects::read(folder.path()).map_err(|error| format!("{error:#}"))
+    let input = Input::read(folder.path(), &mut std::io::empty()).unwrap();
+    Objects::read(&input).map_err(|error| format!("{error:#}"))
 }
 
 fn service(spec: &str) -> view::Service {

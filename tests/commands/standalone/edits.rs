@@ -1,0 +1,91 @@
+//! The demo's responses to edits. They are the same with and without network namespaces.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::thread::sleep;
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use super::{Running, example};
+
+struct Demo {
+    running: Running,
+    folder: TempDir,
+}
+
+impl Demo {
+    fn start() -> Self {
+        let folder = example();
+        let mut running = Running::start(&["env"], folder.path());
+        running.line(&["configuration loaded", "pool lan"]);
+        running.line(&["default/dns: assigned"]);
+        running.line(&["default/web: assigned"]);
+        Self { running, folder }
+    }
+
+    /// Replaces a text in a file, and waits for the only response.
+    fn edit(&mut self, file: &str, [old, new]: [&str; 2], response: &str) {
+        let path = self.folder.path().join(file);
+        let text = fs::read_to_string(&path).unwrap();
+        fs::write(&path, text.replace(old, new)).unwrap();
+        self.running.line(&[response]);
+        let other_lines = self.running.left.join("\n");
+        for word in ["loaded", "rejected", "refused", "warning"] {
+            assert!(!other_lines.contains(word), "{other_lines}");
+        }
+    }
+}
+
+#[test]
+fn each_edit_gets_one_response() {
+    let mut demo = Demo::start();
+    demo.edit(
+        "config.yaml",
+        ["layer2", "layer3"],
+        "configuration rejected",
+    );
+    demo.running.line(&["config.yaml: line 11", "layer3"]);
+    demo.edit(
+        "web.yaml",
+        ["53", "54"],
+        "loaded: Service default/dns changed",
+    );
+    demo.edit("config.yaml", ["layer3", "layer2"], "configuration loaded");
+
+    demo.edit("config.yaml", ["168.1", "168.2"], "configuration rejected");
+    demo.running.line(&["default/web", "192.168.1.240"]);
+    demo.edit("config.yaml", ["168.2", "168.1"], "configuration loaded");
+    demo.edit(
+        "config.yaml",
+        ["name: lan", "name: dmz"],
+        "pool lan removed",
+    );
+
+    demo.edit("web.yaml", ["80", "http"], "manifests rejected");
+    demo.running.line(&["web.yaml", "line 8"]);
+    demo.edit("web.yaml", ["http", "80"], "manifests loaded");
+}
+
+#[test]
+fn other_files_cause_no_reload() {
+    let mut demo = Demo::start();
+    fs::write(demo.folder.path().join("list.yaml"), "[1, 2]").unwrap();
+    demo.running.line(&["manifests loaded"]);
+    demo.running.line(&["warning", "list.yaml"]);
+    for name in ["demo.log", ".config.yaml.swp", "config.yaml~"] {
+        fs::write(demo.folder.path().join(name), "text").unwrap();
+    }
+    sleep(Duration::from_millis(500));
+    demo.edit("web.yaml", ["53", "54"], "default/dns changed");
+}
+
+#[test]
+fn follows_a_manifest_that_is_a_symbolic_link() {
+    let mut demo = Demo::start();
+    let folder = demo.folder.path();
+    fs::write(folder.join("data"), "{kind: Node, metadata: {name: first}}").unwrap();
+    symlink("data", folder.join("node.yaml")).unwrap();
+    demo.running.line(&["Node first added"]);
+    demo.edit("data", ["first", "second"], "Node second added");
+}
