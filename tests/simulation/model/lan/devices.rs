@@ -23,6 +23,8 @@ struct Conflict {
     replied_to: BTreeSet<(usize, u32)>,
     /// The speakers whose last probe has not reached the device, because their node was cut off.
     unanswered: BTreeSet<(usize, u32)>,
+    /// Whether any probe has gone unanswered. The clients' ARP entries outlast the next reply.
+    has_missed_probe: bool,
 }
 
 /// The ARP requests that speakers have sent as probes.
@@ -95,6 +97,7 @@ impl State {
         for (ip, conflict) in &mut sent.conflicts {
             if !is_connected && ips.contains(ip) {
                 conflict.unanswered.insert(speaker);
+                conflict.has_missed_probe = true;
             }
         }
         sent.ips.extend(ips);
@@ -123,13 +126,13 @@ impl State {
     /// Clients know a node for the IP of a device only because of an exception. When that IP returns to a speaker that knows of the
     /// device, no node announces it any longer.
     pub(super) fn why_left_to_device(&self, ip: IpAddr) -> Option<Exception> {
+        let conflict = self.probes.conflicts.get(&ip)?;
         let cause = if self.is_manifest_of_metallb {
-            UNSHARED_CONFLICT
+            Some(UNSHARED_CONFLICT)
         } else {
-            PROBE_UNANSWERED
+            conflict.has_missed_probe.then_some(PROBE_UNANSWERED)
         };
-        let is_left = self.probes.conflicts.contains_key(&ip) && self.owners(ip).is_empty();
-        is_left.then_some(cause)
+        cause.filter(|_| self.owners(ip).is_empty())
     }
 
     fn why_taken(&self, node: usize, conflict: &Conflict) -> Option<Exception> {
