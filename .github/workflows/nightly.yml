@@ -19,6 +19,7 @@ jobs:
           "tests/run release",
           "tests/run simulation",
           "tests/run memory",
+          "tests/run slow",
           "tests/run bench",
           "tests/run cluster failover",
           "tests/run routers debian13",

@@ -171,43 +171,47 @@ fn example_works_as_root() {
     try_example(&["env"]);
 }
 
-#[test]
-#[ignore = "needs root, to become an unprivileged user"]
-fn example_works_without_privileges() {
-    try_example(&UNPRIVILEGED);
-}
+mod needs_user_namespaces {
+    use super::*;
 
-#[test]
-#[ignore = "needs root, to drop capabilities"]
-fn only_assigns_addresses_without_namespaces() {
-    // As in a container: root in a user namespace that allows no further ones, without the capabilities for new networks and raw
-    // sockets.
-    let script = "echo 0 >/proc/sys/user/max_user_namespaces
+    #[test]
+    #[ignore = "needs root, to become an unprivileged user"]
+    fn example_works_without_privileges() {
+        try_example(&UNPRIVILEGED);
+    }
+
+    #[test]
+    #[ignore = "needs root, to drop capabilities"]
+    fn only_assigns_addresses_without_namespaces() {
+        // As in a container: root in a user namespace that allows no further ones, without the capabilities for new networks and raw
+        // sockets.
+        let script = "echo 0 >/proc/sys/user/max_user_namespaces
         exec setpriv --bounding-set=-sys_admin,-net_admin,-net_raw --inh-caps=-all \"$@\"";
-    let wrapper = [
-        "unshare",
-        "--user",
-        "--map-root-user",
-        "sh",
-        "-c",
-        script,
-        "sh",
-    ];
-    let folder = example();
-    let mut running = Running::start(&wrapper, folder.path());
-    running.line(&["Nothing is announced"]);
-    running.line(&["docker run --cap-add"]);
-    running.line(&[FERROLB, folder.path().to_str().unwrap(), "--interface"]);
-    assert!(!running.left.concat().contains("sudo"));
-    running.line(&["default/dns", "192.168.1.245"]);
-    running.line(&["default/web", "192.168.1.240"]);
+        let wrapper = [
+            "unshare",
+            "--user",
+            "--map-root-user",
+            "sh",
+            "-c",
+            script,
+            "sh",
+        ];
+        let folder = example();
+        let mut running = Running::start(&wrapper, folder.path());
+        running.line(&["Nothing is announced"]);
+        running.line(&["docker run --cap-add"]);
+        running.line(&[FERROLB, folder.path().to_str().unwrap(), "--interface"]);
+        assert!(!running.left.concat().contains("sudo"));
+        running.line(&["default/dns", "192.168.1.245"]);
+        running.line(&["default/web", "192.168.1.240"]);
 
-    let web = folder.path().join("web.yaml");
-    let manifests = fs::read_to_string(&web).unwrap();
-    fs::write(&web, manifests.replace(".245", ".246")).unwrap();
-    running.line(&["default/dns", "192.168.1.246"]);
-    running.interrupt();
-    keeps_addresses_after_restart(&wrapper, folder.path());
+        let web = folder.path().join("web.yaml");
+        let manifests = fs::read_to_string(&web).unwrap();
+        fs::write(&web, manifests.replace(".245", ".246")).unwrap();
+        running.line(&["default/dns", "192.168.1.246"]);
+        running.interrupt();
+        keeps_addresses_after_restart(&wrapper, folder.path());
+    }
 }
 
 #[test]

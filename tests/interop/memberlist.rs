@@ -129,61 +129,65 @@ fn detects_after_a_suspicion(stop_and_wait: impl FnOnce()) {
     latency::check("detection", elapsed, 3 * SUSPICION);
 }
 
-#[test]
-#[ignore = "needs Go's memberlist: run by tests/run"]
-fn both_detect_a_dead_node() {
-    std::thread::scope(|scope| {
-        for secret in [SECRET, "", LONG_SECRET, HASHED_SECRET] {
-            scope.spawn(move || {
-                let (ours, go) = pair(secret);
-                detects_after_a_suspicion(|| {
-                    drop(go);
-                    all_see(&[&ours], &[], &["ours"]);
-                });
-            });
-            scope.spawn(move || {
-                let (ours, go) = pair(secret);
-                detects_after_a_suspicion(|| {
-                    drop(ours);
-                    all_see(&[], &[&go], &["go"]);
-                });
-            });
-        }
-    });
-}
+mod timed {
+    use super::*;
 
-#[test]
-#[ignore = "needs Go's memberlist: run by tests/run"]
-fn go_node_accepts_deaths_detected_by_heartbeats() {
-    let (first, go) = pair(SECRET);
-    let second = Ours::start(SECRET, "ours-2", address(), &[go.address()]);
-    let third = Ours::start(SECRET, "ours-3", address(), &[go.address()]);
-    let names = ["go", "ours", "ours-2", "ours-3"];
-    all_see(&[&first, &second, &third], &[&go], &names);
-    for node in [&first, &second] {
-        let reliable = || node.counters().memberlist.heartbeat_peers_reliable;
-        wait_until(|| reliable() == 2, || node.state());
-    }
-    drop(third);
-    let took = all_see(&[&first, &second], &[&go], &["go", "ours", "ours-2"]);
-    latency::check("death", took, GOSSIP);
-    let failures = |node: &Ours| node.counters().memberlist.heartbeat_failures;
-    wait_until(
-        || failures(&first) + failures(&second) > 0,
-        || first.state(),
-    );
-}
-
-#[test]
-#[ignore = "needs Go's memberlist: run by tests/run"]
-fn node_can_be_upgraded_and_downgraded() {
-    std::thread::scope(|scope| {
-        for secret in [SECRET, "", LONG_SECRET, HASHED_SECRET] {
-            for leaves in [true, false] {
-                scope.spawn(move || replace(secret, leaves));
+    #[test]
+    #[ignore = "needs Go's memberlist: run by tests/run"]
+    fn both_detect_a_dead_node() {
+        std::thread::scope(|scope| {
+            for secret in [SECRET, "", LONG_SECRET, HASHED_SECRET] {
+                scope.spawn(move || {
+                    let (ours, go) = pair(secret);
+                    detects_after_a_suspicion(|| {
+                        drop(go);
+                        all_see(&[&ours], &[], &["ours"]);
+                    });
+                });
+                scope.spawn(move || {
+                    let (ours, go) = pair(secret);
+                    detects_after_a_suspicion(|| {
+                        drop(ours);
+                        all_see(&[], &[&go], &["go"]);
+                    });
+                });
             }
+        });
+    }
+
+    #[test]
+    #[ignore = "needs Go's memberlist: run by tests/run"]
+    fn go_node_accepts_deaths_detected_by_heartbeats() {
+        let (first, go) = pair(SECRET);
+        let second = Ours::start(SECRET, "ours-2", address(), &[go.address()]);
+        let third = Ours::start(SECRET, "ours-3", address(), &[go.address()]);
+        let names = ["go", "ours", "ours-2", "ours-3"];
+        all_see(&[&first, &second, &third], &[&go], &names);
+        for node in [&first, &second] {
+            let reliable = || node.counters().memberlist.heartbeat_peers_reliable;
+            wait_until(|| reliable() == 2, || node.state());
         }
-    });
+        drop(third);
+        let took = all_see(&[&first, &second], &[&go], &["go", "ours", "ours-2"]);
+        latency::check("death", took, GOSSIP);
+        let failures = |node: &Ours| node.counters().memberlist.heartbeat_failures;
+        wait_until(
+            || failures(&first) + failures(&second) > 0,
+            || first.state(),
+        );
+    }
+
+    #[test]
+    #[ignore = "needs Go's memberlist: run by tests/run"]
+    fn node_can_be_upgraded_and_downgraded() {
+        std::thread::scope(|scope| {
+            for secret in [SECRET, "", LONG_SECRET, HASHED_SECRET] {
+                for leaves in [true, false] {
+                    scope.spawn(move || replace(secret, leaves));
+                }
+            }
+        });
+    }
 }
 
 /// Replaces a Go node by ours and the other way round, with the same name and address. `leaves`: the old node is not killed.

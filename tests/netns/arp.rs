@@ -129,84 +129,39 @@ fn ignores_requests_for_other_hosts_and_addresses() {
     );
 }
 
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn needs_vlan_answers_only_in_its_vlan() {
-    let lan = Lan::new();
-    lan.host
-        .ip("link add link eth0 name eth0.100 type vlan id 100");
-    lan.host.ip("link set eth0.100 up");
-    lan.client
-        .ip("link add link eth0 name eth0.100 type vlan id 100");
-    lan.client.ip("link set eth0.100 up");
-    let tap = lan.client.tap("eth0.100");
-    let untagged = lan.client.tap("eth0");
-    let running = lan.host.layer2(&[]);
-    running.logged("createARPResponder", "eth0.100");
-    running.logged("createARPResponder", "eth0");
-    running.announce(VIP);
-    tap.find("burst", Arp::read_gratuitous);
-    tap.send(&request(VIP));
-    assert_eq!(tap.find("answer", Arp::read_answer).source, HOST);
-    untagged.send(&request(VIP));
-    // The tap on eth0 also sees the tagged frames, without their tags.
-    for _ in 0..2 {
-        untagged.find("answer", Arp::read_answer);
-    }
-    // A reply is counted only after it was sent.
-    eventually("two requests and two replies are counted", || {
-        let counters = running.counters(VIP);
-        (counters.requests_received, counters.responses_sent) == (2, 2)
-    });
-}
+mod needs_vlan {
+    use super::*;
 
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn sends_five_pairs_of_gratuitous_packets() {
-    let lan = Lan::new();
-    let tap = lan.client.tap("eth0");
-    let running = lan.host.layer2(&[]);
-    running.logged("createARPResponder", "eth0");
-    let start = now();
-    running.announce(VIP);
-    running.announce(VIP);
-    let mut repeated = false;
-    let seen = tap.take(10, |frame| {
-        if !repeated {
-            running.announce(VIP);
-            repeated = true;
+    #[test]
+    #[ignore = "needs root: run `tests/run net`"]
+    fn answers_only_in_its_vlan() {
+        let lan = Lan::new();
+        lan.host
+            .ip("link add link eth0 name eth0.100 type vlan id 100");
+        lan.host.ip("link set eth0.100 up");
+        lan.client
+            .ip("link add link eth0 name eth0.100 type vlan id 100");
+        lan.client.ip("link set eth0.100 up");
+        let tap = lan.client.tap("eth0.100");
+        let untagged = lan.client.tap("eth0");
+        let running = lan.host.layer2(&[]);
+        running.logged("createARPResponder", "eth0.100");
+        running.logged("createARPResponder", "eth0");
+        running.announce(VIP);
+        tap.find("burst", Arp::read_gratuitous);
+        tap.send(&request(VIP));
+        assert_eq!(tap.find("answer", Arp::read_answer).source, HOST);
+        untagged.send(&request(VIP));
+        // The tap on eth0 also sees the tagged frames, without their tags.
+        for _ in 0..2 {
+            untagged.find("answer", Arp::read_answer);
         }
-        Arp::read_gratuitous(frame)
-    });
-    let operations: Vec<u16> = seen.iter().map(|(_, arp)| arp.operation).collect();
-    assert_eq!(
-        operations,
-        [1, 2, 1, 2, 1, 2, 1, 2, 1, 2],
-        "a request and a reply, five times"
-    );
-    for (index, (at, arp)) in seen.iter().enumerate() {
-        let vip = VIP.parse().unwrap();
-        assert_eq!(
-            (arp.source, arp.sender, arp.target.1),
-            (HOST, (HOST, vip), vip)
-        );
-        let due = Duration::from_millis(1100) * u32::try_from(index / 2).unwrap();
-        let off = at.duration_since(start).abs_diff(due);
-        latency::check(
-            "deviation from the schedule",
-            off,
-            Duration::from_millis(500),
-        );
+        // A reply is counted only after it was sent.
+        eventually("two requests and two replies are counted", || {
+            let counters = running.counters(VIP);
+            (counters.requests_received, counters.responses_sent) == (2, 2)
+        });
     }
-    let further = tap.find_until(now() + Duration::from_millis(1500), Arp::read_gratuitous);
-    assert_eq!(further, None);
-    assert_eq!(
-        running.counters(VIP),
-        Counters {
-            gratuitous_sent: 10,
-            ..Counters::default()
-        }
-    );
 }
 
 /// Linux ignores other replies within a second (LOCKTIME) of the last change.
@@ -366,23 +321,76 @@ fn arping_gets_one_reply_per_request() {
     );
 }
 
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn announces_10000_addresses() {
-    let lan = Lan::new();
-    let tap = lan.client.tap("eth0");
-    let running = lan.host.layer2(&[]);
-    running.logged("createARPResponder", "eth0");
-    let start = now();
-    for low in 0..10_000_u32 {
-        running.announce(&format!("10.1.{}.{}", low / 256, low % 256));
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root: run `tests/run net`"]
+    fn sends_five_pairs_of_gratuitous_packets() {
+        let lan = Lan::new();
+        let tap = lan.client.tap("eth0");
+        let running = lan.host.layer2(&[]);
+        running.logged("createARPResponder", "eth0");
+        let start = now();
+        running.announce(VIP);
+        running.announce(VIP);
+        let mut repeated = false;
+        let seen = tap.take(10, |frame| {
+            if !repeated {
+                running.announce(VIP);
+                repeated = true;
+            }
+            Arp::read_gratuitous(frame)
+        });
+        let operations: Vec<u16> = seen.iter().map(|(_, arp)| arp.operation).collect();
+        assert_eq!(
+            operations,
+            [1, 2, 1, 2, 1, 2, 1, 2, 1, 2],
+            "a request and a reply, five times"
+        );
+        for (index, (at, arp)) in seen.iter().enumerate() {
+            let vip = VIP.parse().unwrap();
+            assert_eq!(
+                (arp.source, arp.sender, arp.target.1),
+                (HOST, (HOST, vip), vip)
+            );
+            let due = Duration::from_millis(1100) * u32::try_from(index / 2).unwrap();
+            let off = at.duration_since(start).abs_diff(due);
+            latency::check(
+                "deviation from the schedule",
+                off,
+                Duration::from_millis(500),
+            );
+        }
+        let further = tap.find_until(now() + Duration::from_millis(1500), Arp::read_gratuitous);
+        assert_eq!(further, None);
+        assert_eq!(
+            running.counters(VIP),
+            Counters {
+                gratuitous_sent: 10,
+                ..Counters::default()
+            }
+        );
     }
-    let mut first = std::collections::HashSet::new();
-    let elapsed = tap.find("a gratuitous packet of every address", |frame| {
-        first.insert(Arp::read_gratuitous(frame)?.sender.1);
-        (first.len() == 10_000).then(|| now().duration_since(start))
-    });
-    latency::check("10,000 announcements", elapsed, Duration::from_secs(3));
-    tap.send(&Arp::request(CLIENT, "10.2.0.1", "10.1.39.15").frame());
-    tap.find("answer", Arp::read_answer);
+
+    #[test]
+    #[ignore = "needs root: run `tests/run net`"]
+    fn announces_10000_addresses() {
+        let lan = Lan::new();
+        let tap = lan.client.tap("eth0");
+        let running = lan.host.layer2(&[]);
+        running.logged("createARPResponder", "eth0");
+        let start = now();
+        for low in 0..10_000_u32 {
+            running.announce(&format!("10.1.{}.{}", low / 256, low % 256));
+        }
+        let mut first = std::collections::HashSet::new();
+        let elapsed = tap.find("a gratuitous packet of every address", |frame| {
+            first.insert(Arp::read_gratuitous(frame)?.sender.1);
+            (first.len() == 10_000).then(|| now().duration_since(start))
+        });
+        latency::check("10,000 announcements", elapsed, Duration::from_secs(3));
+        tap.send(&Arp::request(CLIENT, "10.2.0.1", "10.1.39.15").frame());
+        tap.find("answer", Arp::read_answer);
+    }
 }

@@ -136,88 +136,96 @@ fn takeover_times(lan: &Lan, gone: usize, moved: usize, begin: Instant) -> (Dura
     (times.clone().min().unwrap(), times.max().unwrap())
 }
 
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn link_failure_moves_1000_addresses() {
-    let (lan, gone, moved) = with_addresses(1_000);
-    let begin = now();
-    lan.cut(gone);
-    let (first, last) = takeover_times(&lan, gone, moved, begin);
-    latency::check("first announcement", first, Duration::from_secs(1));
-    latency::check("all others", last - first, Duration::from_secs(1));
-}
+mod timed {
+    use super::*;
 
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn stopping_speaker_hands_over_1000_addresses() {
-    let (lan, gone, moved) = with_addresses(1_000);
-    let begin = now();
-    lan.stop(gone);
-    let (_, last) = takeover_times(&lan, gone, moved, begin);
-    latency::check("last announcement", last, Duration::from_secs(1));
-}
-
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn address_leaves_a_node_that_only_other_nodes_reach() {
-    let mut lan = Lan::new(3, POOL);
-    let tap = lan.connect_again();
-    (0..3).for_each(|node| lan.start(node));
-    lan.agree();
-    lan.serve("web", "10.0.0.100", false);
-    lan.set_endpoints("web", &["node-1".to_owned()], &[]);
-    let node = |arp: &Arp| usize::from(arp.source[5]) - 1;
-    let first = node(&tap.find("burst", Arp::read_gratuitous));
-    let begin = now();
-    lan.cut_from_clients(first);
-    tap.find("burst of another node", |frame| {
-        Arp::read_gratuitous(frame).filter(|arp| node(arp) != first)
-    });
-    latency::check("takeover", begin.elapsed(), Duration::from_secs(1));
-}
-
-#[test]
-#[ignore = "takes ten minutes: run `tests/run all`"]
-fn slow_no_speaker_is_declared_dead_under_load() {
-    let mut lan = Lan::with_speakers(3, POOL);
-    for i in 0..50 {
-        let name = format!("s{i}");
-        lan.serve(&name, &format!("10.0.0.{}", 1 + i), false);
-        lan.set_endpoints(&name, &["node-1".to_owned()], &[]);
+    #[test]
+    #[ignore = "needs root: run `tests/run net`"]
+    fn link_failure_moves_1000_addresses() {
+        let (lan, gone, moved) = with_addresses(1_000);
+        let begin = now();
+        lan.cut(gone);
+        let (first, last) = takeover_times(&lan, gone, moved, begin);
+        latency::check("first announcement", first, Duration::from_secs(1));
+        latency::check("all others", last - first, Duration::from_secs(1));
     }
-    for node in &lan.nodes {
-        let rule = "-A INPUT -m statistic --mode random --probability 0.05 -j DROP";
-        let words: Vec<&str> = rule.split(' ').collect();
-        let output = node.namespace.exec("iptables", &words);
-        assert!(output.status.success(), "{output:?}");
+
+    #[test]
+    #[ignore = "needs root: run `tests/run net`"]
+    fn stopping_speaker_hands_over_1000_addresses() {
+        let (lan, gone, moved) = with_addresses(1_000);
+        let begin = now();
+        lan.stop(gone);
+        let (_, last) = takeover_times(&lan, gone, moved, begin);
+        latency::check("last announcement", last, Duration::from_secs(1));
     }
-    let processors = std::thread::available_parallelism().unwrap().get();
-    let mut busy: Vec<std::process::Child> = (0..2 * processors)
-        .map(|_| {
-            std::process::Command::new("sh")
-                .args(["-c", "while :; do :; done"])
-                .spawn()
+
+    #[test]
+    #[ignore = "needs root: run `tests/run net`"]
+    fn address_leaves_a_node_that_only_other_nodes_reach() {
+        let mut lan = Lan::new(3, POOL);
+        let tap = lan.connect_again();
+        (0..3).for_each(|node| lan.start(node));
+        lan.agree();
+        lan.serve("web", "10.0.0.100", false);
+        lan.set_endpoints("web", &["node-1".to_owned()], &[]);
+        let node = |arp: &Arp| usize::from(arp.source[5]) - 1;
+        let first = node(&tap.find("burst", Arp::read_gratuitous));
+        let begin = now();
+        lan.cut_from_clients(first);
+        tap.find("burst of another node", |frame| {
+            Arp::read_gratuitous(frame).filter(|arp| node(arp) != first)
+        });
+        latency::check("takeover", begin.elapsed(), Duration::from_secs(1));
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "takes ten minutes: run `tests/run all`"]
+    fn no_speaker_is_declared_dead_under_load() {
+        let mut lan = Lan::with_speakers(3, POOL);
+        for i in 0..50 {
+            let name = format!("s{i}");
+            lan.serve(&name, &format!("10.0.0.{}", 1 + i), false);
+            lan.set_endpoints(&name, &["node-1".to_owned()], &[]);
+        }
+        for node in &lan.nodes {
+            let rule = "-A INPUT -m statistic --mode random --probability 0.05 -j DROP";
+            let words: Vec<&str> = rule.split(' ').collect();
+            let output = node.namespace.exec("iptables", &words);
+            assert!(output.status.success(), "{output:?}");
+        }
+        let processors = std::thread::available_parallelism().unwrap().get();
+        let mut busy: Vec<std::process::Child> = (0..2 * processors)
+            .map(|_| {
+                std::process::Command::new("sh")
+                    .args(["-c", "while :; do :; done"])
+                    .spawn()
+                    .unwrap()
+            })
+            .collect();
+        std::thread::sleep(Duration::from_secs(600));
+        for process in &mut busy {
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+        let mut deaths = 0;
+        for node in &lan.nodes {
+            let counters = node
+                .speaker
+                .as_ref()
                 .unwrap()
-        })
-        .collect();
-    std::thread::sleep(Duration::from_secs(600));
-    for process in &mut busy {
-        let _ = process.kill();
-        let _ = process.wait();
+                .gossip
+                .counters()
+                .borrow()
+                .memberlist;
+            deaths += counters.deaths;
+        }
+        assert_eq!(deaths, 0);
     }
-    let mut deaths = 0;
-    for node in &lan.nodes {
-        let counters = node
-            .speaker
-            .as_ref()
-            .unwrap()
-            .gossip
-            .counters()
-            .borrow()
-            .memberlist;
-        deaths += counters.deaths;
-    }
-    assert_eq!(deaths, 0);
 }
 
 #[test]

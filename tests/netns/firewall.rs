@@ -66,35 +66,39 @@ fn node_that_drops_all_ip_packets_for_a_moment_stays_a_member() {
     assert_eq!(counters(&lan).map(|counters| counters.deaths), [0, 0]);
 }
 
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn switch_that_replies_for_a_dead_node_only_postpones_the_verdict() {
-    let lan = lan();
-    let victim = &lan.nodes[VICTIM];
-    let (ip, victim_mac) = (victim.ip, mac(victim.mac));
-    lan.hub
-        .ip(&format!("neighbour add {ip} lladdr {victim_mac} dev br0"));
-    let port = ["link", "set", "dev", "p0", "neigh_suppress", "on"];
-    run(&lan.hub, "bridge", &port);
-    // The bridge now replies to the requests, and floods none of them. Only the monitor's own port sees them.
-    let requests = lan.hub.tap("p1");
-    let failed_at = now();
-    drop_ip_packets(&victim.namespace, Duration::from_secs(600));
-    victim.namespace.ip("link set eth0 arp off");
-    eventually("both monitors know of the death", || {
-        counters(&lan).iter().all(|counters| counters.deaths > 0)
-    });
-    let took = failed_at.elapsed();
-    assert!(took >= FIREWALL_RELOAD, "{took:?}");
-    latency::check(
-        "failover with ARP suppression",
-        took,
-        Duration::from_secs(3),
-    );
+mod timed {
+    use super::*;
 
-    let requests = requests.collect(now() + Duration::from_millis(100), |frame| {
-        Arp::read(frame).filter(|arp| arp.operation == 1 && arp.target.1 == ip)
-    });
-    // The kernel can add a request to confirm its neighbour entry.
-    assert!((1..=3).contains(&requests.len()), "{requests:?}");
+    #[test]
+    #[ignore = "needs root: run `tests/run net`"]
+    fn switch_that_replies_for_a_dead_node_only_postpones_the_verdict() {
+        let lan = lan();
+        let victim = &lan.nodes[VICTIM];
+        let (ip, victim_mac) = (victim.ip, mac(victim.mac));
+        lan.hub
+            .ip(&format!("neighbour add {ip} lladdr {victim_mac} dev br0"));
+        let port = ["link", "set", "dev", "p0", "neigh_suppress", "on"];
+        run(&lan.hub, "bridge", &port);
+        // The bridge now replies to the requests, and floods none of them. Only the monitor's own port sees them.
+        let requests = lan.hub.tap("p1");
+        let failed_at = now();
+        drop_ip_packets(&victim.namespace, Duration::from_secs(600));
+        victim.namespace.ip("link set eth0 arp off");
+        eventually("both monitors know of the death", || {
+            counters(&lan).iter().all(|counters| counters.deaths > 0)
+        });
+        let took = failed_at.elapsed();
+        assert!(took >= FIREWALL_RELOAD, "{took:?}");
+        latency::check(
+            "failover with ARP suppression",
+            took,
+            Duration::from_secs(3),
+        );
+
+        let requests = requests.collect(now() + Duration::from_millis(100), |frame| {
+            Arp::read(frame).filter(|arp| arp.operation == 1 && arp.target.1 == ip)
+        });
+        // The kernel can add a request to confirm its neighbour entry.
+        assert!((1..=3).contains(&requests.len()), "{requests:?}");
+    }
 }

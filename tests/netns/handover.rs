@@ -375,16 +375,24 @@ fn connections_through_all_nodes_work_and_close_after_moves() {
     }
 }
 
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn needs_vlan_and_needs_bond_connections_work_after_moves() {
-    for (uplink, family) in [Uplink::Vlan, Uplink::VlanOnBond].into_iter().zip(FAMILIES) {
-        let ring = Ring::on(uplink, family);
-        ring.close();
-        let mut connections = [0, 1, 2].map(|node| ring.connect(node));
-        for node in 0..3 {
-            ring.move_to(node);
-            connections.iter_mut().for_each(exchange);
+mod needs_vlan {
+    use super::*;
+
+    mod needs_bond {
+        use super::*;
+
+        #[test]
+        #[ignore = "needs root: run `tests/run net`"]
+        fn connections_work_after_moves() {
+            for (uplink, family) in [Uplink::Vlan, Uplink::VlanOnBond].into_iter().zip(FAMILIES) {
+                let ring = Ring::on(uplink, family);
+                ring.close();
+                let mut connections = [0, 1, 2].map(|node| ring.connect(node));
+                for node in 0..3 {
+                    ring.move_to(node);
+                    connections.iter_mut().for_each(exchange);
+                }
+            }
         }
     }
 }

@@ -180,19 +180,23 @@ fn bridge_answers_instead_of_its_port() {
     assert_eq!(ask(&tap).source, HOST);
 }
 
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn needs_vrf_member_answers_itself() {
-    let (lan, tap, running) = ready();
-    lan.host.ip("link add name blue type vrf table 10");
-    lan.host.ip("link set blue up");
-    lan.host.ip("link set eth0 master blue");
-    eventually("the master is known", || {
-        let output = lan.host.exec("ip", &["-d", "link", "show", "eth0"]);
-        String::from_utf8_lossy(&output.stdout).contains("vrf_slave")
-    });
-    assert_eq!(ask(&tap).source, HOST);
-    assert_eq!(running.log.find("deleteARPResponder", ""), None);
+mod needs_vrf {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root: run `tests/run net`"]
+    fn member_answers_itself() {
+        let (lan, tap, running) = ready();
+        lan.host.ip("link add name blue type vrf table 10");
+        lan.host.ip("link set blue up");
+        lan.host.ip("link set eth0 master blue");
+        eventually("the master is known", || {
+            let output = lan.host.exec("ip", &["-d", "link", "show", "eth0"]);
+            String::from_utf8_lossy(&output.stdout).contains("vrf_slave")
+        });
+        assert_eq!(ask(&tap).source, HOST);
+        assert_eq!(running.log.find("deleteARPResponder", ""), None);
+    }
 }
 
 #[test]
@@ -318,38 +322,42 @@ fn pods_get_replies_but_no_gratuitous_packets() {
     );
 }
 
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn needs_bond_balance_alb_is_no_conflict_and_announces_after_a_port_fails() {
-    let lan = Lan::new();
-    lan.cable("eth1", [2, 0, 0, 0, 0, 0xa2], [2, 0, 0, 0, 0, 0xc2]);
-    lan.host
-        .ip("link add bond0 type bond mode balance-alb miimon 100");
-    lan.client.ip("link add switch type bridge");
-    for port in ["eth0", "eth1"] {
-        lan.host.ip(&format!("link set {port} down"));
-        lan.host.ip(&format!("link set {port} master bond0"));
-        lan.client.ip(&format!("link set {port} master switch"));
-    }
-    lan.host.ip("link set bond0 up");
-    lan.client.ip("link set switch up");
-    let tap = lan.client.tap("switch");
-    let running = lan.host.layer2(&[]);
-    running.announce(VIP);
-    tap.find("burst", Arp::read_gratuitous);
+mod needs_bond {
+    use super::*;
 
-    // The bond rewrites replies to the MAC address of any port, and the switch floods them back.
-    let mut rewritten = Arp::request([2, 0, 0, 0, 0, 0xa2], VIP, VIP);
-    (rewritten.source, rewritten.operation) = (CLIENT, 2);
-    for _ in 0..14 {
-        tap.send(&rewritten.frame());
-        std::thread::sleep(Duration::from_millis(500));
-    }
-    assert_eq!(running.problems(), []);
+    #[test]
+    #[ignore = "needs root: run `tests/run net`"]
+    fn balance_alb_is_no_conflict_and_announces_after_a_port_fails() {
+        let lan = Lan::new();
+        lan.cable("eth1", [2, 0, 0, 0, 0, 0xa2], [2, 0, 0, 0, 0, 0xc2]);
+        lan.host
+            .ip("link add bond0 type bond mode balance-alb miimon 100");
+        lan.client.ip("link add switch type bridge");
+        for port in ["eth0", "eth1"] {
+            lan.host.ip(&format!("link set {port} down"));
+            lan.host.ip(&format!("link set {port} master bond0"));
+            lan.client.ip(&format!("link set {port} master switch"));
+        }
+        lan.host.ip("link set bond0 up");
+        lan.client.ip("link set switch up");
+        let tap = lan.client.tap("switch");
+        let running = lan.host.layer2(&[]);
+        running.announce(VIP);
+        tap.find("burst", Arp::read_gratuitous);
 
-    let before = running.counters(VIP).gratuitous_sent;
-    lan.client.ip("link set eth1 down");
-    eventually("a new burst", || {
-        running.counters(VIP).gratuitous_sent > before
-    });
+        // The bond rewrites replies to the MAC address of any port, and the switch floods them back.
+        let mut rewritten = Arp::request([2, 0, 0, 0, 0, 0xa2], VIP, VIP);
+        (rewritten.source, rewritten.operation) = (CLIENT, 2);
+        for _ in 0..14 {
+            tap.send(&rewritten.frame());
+            std::thread::sleep(Duration::from_millis(500));
+        }
+        assert_eq!(running.problems(), []);
+
+        let before = running.counters(VIP).gratuitous_sent;
+        lan.client.ip("link set eth1 down");
+        eventually("a new burst", || {
+            running.counters(VIP).gratuitous_sent > before
+        });
+    }
 }

@@ -1,6 +1,6 @@
 //! Layer 2 on real interfaces in network namespaces. `tests/run net` runs these tests as root.
 //!
-//! Tests named `needs_vlan_*` and `needs_vrf_*` need a kernel with these interfaces, and `slow_*` take minutes.
+//! CONTRIBUTING.md explains the submodules `slow`, `timed` and `needs_*`.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod arp;

@@ -293,53 +293,6 @@ impl Cluster {
     }
 }
 
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn api_server_address_survives_faults_of_its_owner() {
-    let mut cluster = Cluster::new();
-    let outside = Client::start(&cluster.lan.client);
-    let nodes = cluster.lan.nodes.iter().map(|node| &node.namespace);
-    let nodes: Vec<Client> = nodes.map(Client::start).collect();
-    let pods: Vec<Client> = cluster.pods.iter().map(Client::start).collect();
-    for fault in ["process", "cable", "stopped", "hangs", "rules", "table"] {
-        let all = || std::iter::once(&outside).chain(&nodes).chain(&pods);
-        let owner = cluster.settled_owner();
-        for client in all() {
-            client.wait_until_served_by(owner);
-        }
-        let number = usize::from(owner);
-        let begin = now();
-        match fault {
-            "process" => cluster.running[number] = None,
-            "cable" => cluster.lan.cut(number),
-            "stopped" => cluster.servers[number].0.store(STOPPED, SeqCst),
-            "hangs" => cluster.servers[number].0.store(HANGS, SeqCst),
-            "rules" => nft(&cluster.lan.nodes[number].namespace, "flush ruleset"),
-            _ => nft(
-                &cluster.lan.nodes[number].namespace,
-                "flush table ip ferrolb-vip",
-            ),
-        }
-        let moves = !["rules", "table"].contains(&fault);
-        let mut times = vec![outside.recovers(begin, Some(owner).filter(|_| moves))];
-        for (node, client) in (0..3).zip(&nodes).chain((0..3).zip(&pods)) {
-            // Without the network, a node does not reach the others.
-            if fault != "cable" || node != owner {
-                times.push(client.recovers(begin, None));
-            }
-        }
-        let longest = times.iter().max().unwrap();
-        // Usually 1 s, and 3 s for an API server that hangs.
-        let limit = Duration::from_secs(if fault == "hangs" { 6 } else { 3 });
-        latency::check(fault, *longest, limit);
-        match fault {
-            "process" => cluster.start(number),
-            "cable" => cluster.lan.reconnect(number),
-            _ => cluster.servers[number].0.store(RUNS, SeqCst),
-        }
-    }
-}
-
 /// The number of the node that answers.
 fn ask(mut stream: TcpStream) -> u8 {
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -387,40 +340,91 @@ fn restarted_owner_sends_only_new_connections_to_the_new_owner() {
     assert_eq!(connect(&cluster, 20000).map(ask), [new; 2]);
 }
 
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn ipv6_address_moves_when_its_owner_stops() {
-    let lan = Lan::new(2, "");
-    let folder = tempfile::tempdir().unwrap();
-    let key = key(folder.path(), "0123456789abcdef");
-    lan.client.ip("addr add fd00::250/64 dev eth0");
-    let mut running = Vec::new();
-    for (node, number) in lan.nodes.iter().zip(0..) {
-        let node = &node.namespace;
-        node.write("net/ipv6/conf/all/forwarding", "1");
-        node.ip(&format!("addr add fd00::1{number}/64 dev eth0"));
-        ApiServer::start(node, number);
-        running.push(Some(start(node, &key, &["--address", "fd00::100"])));
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root: run `tests/run net`"]
+    fn api_server_address_survives_faults_of_its_owner() {
+        let mut cluster = Cluster::new();
+        let outside = Client::start(&cluster.lan.client);
+        let nodes = cluster.lan.nodes.iter().map(|node| &node.namespace);
+        let nodes: Vec<Client> = nodes.map(Client::start).collect();
+        let pods: Vec<Client> = cluster.pods.iter().map(Client::start).collect();
+        for fault in ["process", "cable", "stopped", "hangs", "rules", "table"] {
+            let all = || std::iter::once(&outside).chain(&nodes).chain(&pods);
+            let owner = cluster.settled_owner();
+            for client in all() {
+                client.wait_until_served_by(owner);
+            }
+            let number = usize::from(owner);
+            let begin = now();
+            match fault {
+                "process" => cluster.running[number] = None,
+                "cable" => cluster.lan.cut(number),
+                "stopped" => cluster.servers[number].0.store(STOPPED, SeqCst),
+                "hangs" => cluster.servers[number].0.store(HANGS, SeqCst),
+                "rules" => nft(&cluster.lan.nodes[number].namespace, "flush ruleset"),
+                _ => nft(
+                    &cluster.lan.nodes[number].namespace,
+                    "flush table ip ferrolb-vip",
+                ),
+            }
+            let moves = !["rules", "table"].contains(&fault);
+            let mut times = vec![outside.recovers(begin, Some(owner).filter(|_| moves))];
+            for (node, client) in (0..3).zip(&nodes).chain((0..3).zip(&pods)) {
+                // Without the network, a node does not reach the others.
+                if fault != "cable" || node != owner {
+                    times.push(client.recovers(begin, None));
+                }
+            }
+            let longest = times.iter().max().unwrap();
+            // Usually 1 s, and 3 s for an API server that hangs.
+            let limit = Duration::from_secs(if fault == "hangs" { 6 } else { 3 });
+            latency::check(fault, *longest, limit);
+            match fault {
+                "process" => cluster.start(number),
+                "cable" => cluster.lan.reconnect(number),
+                _ => cluster.servers[number].0.store(RUNS, SeqCst),
+            }
+        }
     }
-    let owner = members::settled_owner(&lan, "fd00::100");
-    let idle = failover::open(&lan.client, ("fd00::100", PORT));
-    members::wait_until_replicated(&lan, "fd00::100", owner, 1);
-    let inside = lan.nodes.iter();
-    let inside = inside.map(|node| Client::of(&node.namespace, "fd00::100"));
-    let mut clients: Vec<Client> = inside.collect();
-    clients.push(Client::of(&lan.client, "fd00::100"));
-    for client in &clients {
-        client.wait_until_served_by(owner);
+
+    #[test]
+    #[ignore = "needs root: run `tests/run net`"]
+    fn ipv6_address_moves_when_its_owner_stops() {
+        let lan = Lan::new(2, "");
+        let folder = tempfile::tempdir().unwrap();
+        let key = key(folder.path(), "0123456789abcdef");
+        lan.client.ip("addr add fd00::250/64 dev eth0");
+        let mut running = Vec::new();
+        for (node, number) in lan.nodes.iter().zip(0..) {
+            let node = &node.namespace;
+            node.write("net/ipv6/conf/all/forwarding", "1");
+            node.ip(&format!("addr add fd00::1{number}/64 dev eth0"));
+            ApiServer::start(node, number);
+            running.push(Some(start(node, &key, &["--address", "fd00::100"])));
+        }
+        let owner = members::settled_owner(&lan, "fd00::100");
+        let idle = failover::open(&lan.client, ("fd00::100", PORT));
+        members::wait_until_replicated(&lan, "fd00::100", owner, 1);
+        let inside = lan.nodes.iter();
+        let inside = inside.map(|node| Client::of(&node.namespace, "fd00::100"));
+        let mut clients: Vec<Client> = inside.collect();
+        clients.push(Client::of(&lan.client, "fd00::100"));
+        for client in &clients {
+            client.wait_until_served_by(owner);
+        }
+        // Like SIGTERM, without a pause.
+        let process = running[usize::from(owner)].take().unwrap();
+        let stopped = now();
+        lan.client.exec("kill", &[&process.0.id().to_string()]);
+        for client in &clients {
+            let time = client.recovers(stopped, Some(owner));
+            latency::check(&client.name, time, Duration::from_secs(3));
+        }
+        eventually("the idle connection is reset", || failover::is_reset(&idle));
     }
-    // Like SIGTERM, without a pause.
-    let process = running[usize::from(owner)].take().unwrap();
-    let stopped = now();
-    lan.client.exec("kill", &[&process.0.id().to_string()]);
-    for client in &clients {
-        let time = client.recovers(stopped, Some(owner));
-        latency::check(&client.name, time, Duration::from_secs(3));
-    }
-    eventually("the idle connection is reset", || failover::is_reset(&idle));
 }
 
 #[test]

@@ -30,16 +30,16 @@ build_two_commits() (
 )
 
 recipe_upgrade() { in_lab 3 with_upgrade; }
-with_upgrade() { test_with_root "upgrade between two builds" e2e --test-threads=1 --nocapture recipes::upgrade::; }
+with_upgrade() { test_modules "upgrade between two builds" e2e --test-threads=1 --nocapture recipes::upgrade; }
 
 recipe_ansible() {
   step "Ansible" install ansible-core && step "Debian's root file system" lab/host build || return
   STACK=systemd in_lab "" with_ansible
 }
-with_ansible() { test_with_root "the Ansible play" e2e --nocapture recipes::ansible::; }
+with_ansible() { test_modules "the Ansible play" e2e --nocapture recipes::ansible; }
 
 recipe_argocd() {
-  if ! command -v micromamba >/dev/null; then
+  if ! has micromamba; then
     skip "Argo CD" "needs micromamba"
     return
   fi
@@ -48,9 +48,9 @@ recipe_argocd() {
 with_argocd() {
   local without=()
   if [[ ! -d ${METALLB_NATIVE:-}/chart ]]; then
-    without+=(--skip replaces_a_managed_metallb)
+    without+=(-::needs_metallb_chart)
     skip "Argo CD: replace MetalLB" "METALLB_NATIVE does not name a folder with MetalLB's chart"
   fi
   step "Argo CD: start" lab/argocd start || return
-  test_with_root "the recipes for Argo CD" e2e --test-threads=1 --nocapture recipes::argocd:: "${without[@]}"
+  test_modules "the recipes for Argo CD" e2e --test-threads=1 --nocapture recipes::argocd "${without[@]}"
 }

@@ -26,7 +26,7 @@ stacks() {
 }
 
 # Each of two nodes passes packets on to the other, and neither has a third one to confirm a failure.
-two_nodes() { test_with_root "two nodes: open connections" e2e --test-threads=1 --nocapture handover::connections_survive; }
+two_nodes() { test_modules "two nodes: open connections" e2e --test-threads=1 --nocapture acceptance::handover::continuity; }
 
 on_stack() { # STACK
   # Inside its namespaces, the lab cannot download anything.
@@ -42,7 +42,7 @@ real_hosts() {
   # With the lab's shorter grace period, Kubernetes would notice a reboot before the node is off.
   NODE_GRACE=50s STACK=systemd in_lab "" with_real_hosts
 }
-with_real_hosts() { test_with_root "systemd: reboots, firewalls and restarts" e2e --test-threads=1 --nocapture compare::systemd::; }
+with_real_hosts() { test_modules "systemd: reboots, firewalls and restarts" e2e --test-threads=1 --nocapture compare::systemd; }
 
 # The cluster that many users of MetalLB 0.12 have.
 calico_ipvs() {
@@ -54,27 +54,25 @@ calico_ipvs() {
 with_calico_ipvs() {
   acceptance
   if [[ ${METALLB:-} ]]; then
-    test_with_root "$STACK: replacement of MetalLB" e2e --nocapture acceptance::replacement::
+    test_modules "$STACK: replacement of MetalLB" e2e --nocapture acceptance::replacement
   else
     skip "$STACK: replacement of MetalLB" "METALLB does not name a folder with MetalLB's programs and manifests"
   fi
-  test_with_root "$STACK: handover beside the control" e2e --test-threads=1 --nocapture compare::calico_ipvs::
+  test_modules "$STACK: handover beside the control" e2e --test-threads=1 --nocapture compare::calico_ipvs
 }
 
 acceptance() {
-  local without=(--skip guide:: --skip replacement::)
-  [[ $STACK == *ipvs ]] || without+=(--skip without_strict_arp)
-  [[ $STACK == kubeadm ]] || without+=(--skip acceptance::vip::)
-  [[ ! ${QUICK:-} ]] || without+=(--skip handover::slow)
+  local without=(-acceptance::guide -acceptance::replacement)
+  [[ $STACK == *ipvs ]] || without+=(-acceptance::with_ipvs)
+  [[ $STACK == kubeadm ]] || without+=(-acceptance::vip)
+  [[ ! ${QUICK:-} ]] || without+=(-::slow)
   case $STACK in
   # Netfilter does not see the packets of Services.
-  cilium) without+=(--skip handover::) ;;
+  cilium) without+=(-acceptance::handover) ;;
   # An emulated node has no fast detection, and its speaker takes minutes to restart.
-  *ipvs) without+=(--skip=handover::{slow,drain_counts,connections_survive_{an_update,short,until}}) ;;
+  *ipvs) without+=(-::slow -::needs_fast_nodes) ;;
   esac
-  # Each test takes an emulated node minutes. Those in which IPVS matters least are left to the nightly run.
-  [[ $STACK != ipvs || ! ${QUICK:-} ]] || without+=(--skip={node_failure::,restarts::,healthy_cluster})
-  test_with_root "$STACK: acceptance tests" e2e --test-threads=1 --nocapture acceptance:: "${without[@]}"
+  test_modules "$STACK: acceptance tests" e2e --test-threads=1 --nocapture acceptance "${without[@]}"
 }
 
 # docs/replace-metallb.md, across the upgrade that removes PodSecurityPolicies.
@@ -91,12 +89,15 @@ guide() {
   read -ra methods <<<"${GUIDE:-manifests helm}"
   together "${methods[@]/#/follow_guide }"
 }
-follow_guide() { STACK=flannel in_lab "" "guide_$1"; } # manifests|helm
-guide_manifests() { test_with_root "the guide with manifests" e2e --nocapture guide::works_with_manifests; }
-guide_helm() { test_with_root "the guide with Helm" e2e --nocapture guide::works_with_helm; }
+follow_guide() { STACK=flannel in_lab "" "guide_$1"; } # manifests|helm|metallb_0_9
+guide_manifests() { test_modules "the guide with manifests" e2e --nocapture acceptance::guide::works_with_manifests; }
+guide_helm() { test_modules "the guide with Helm" e2e --nocapture acceptance::guide::works_with_helm; }
+guide_metallb_0_9() { test_modules "the guide from MetalLB 0.9" e2e --nocapture acceptance::guide::replaces_all_speakers_of_metallb_0_9_at_once; }
+
+prepare_guest() { [[ $(id -u) == 0 ]] && install arping ndisc6 ethtool iproute2 iputils-ping nftables bird2 && lab/guest build; }
 
 guest() {
-  if [[ $(id -u) != 0 ]] || ! install arping ndisc6 ethtool iproute2 iputils-ping nftables bird2 || ! lab/guest build; then
+  if ! prepare_guest; then
     skip "guest" "needs root, QEMU and Debian's kernel"
     return
   fi
@@ -105,12 +106,12 @@ guest() {
 }
 
 guest_layer2() {
-  RUNNER="lab/guest run $IMAGES.guest.layer2" test_with_root "VLANs, VRFs and bonds on Debian's kernel" netns --test-threads=1 --color=never needs_vlan needs_vrf needs_bond
+  RUNNER="lab/guest run $IMAGES.guest.layer2" test_modules "VLANs, VRFs and bonds on Debian's kernel" netns --test-threads=1 --color=never ::needs_vlan ::needs_vrf ::needs_bond
 }
 
-guest_bgp() { RUNNER="lab/guest run $IMAGES.guest.bgp" test_with_root "BGP and BFD in VRFs" interop --color=never needs_vrf; }
+guest_bgp() { RUNNER="lab/guest run $IMAGES.guest.bgp" test_modules "BGP and BFD in VRFs" interop --color=never bgp::vrf; }
 
-# "Never worse than MetalLB", for the events in EVENTS or for all. It needs no browser, which `cluster` would install.
+# The promise of docs/comparison.md, for the events in EVENTS or for all. It needs no browser, which `cluster` would install.
 compare() {
   step "the rule of the comparison" cargo test --workspace --locked --test e2e
   QUICK=yes cluster comparison
@@ -119,15 +120,15 @@ comparison() { in_lab 3 with_comparison; }
 with_comparison() {
   local events
   read -ra events <<<"${EVENTS:-}"
-  ((${#events[@]})) || events=("")
-  test_with_root "comparison with MetalLB's behaviour" e2e --test-threads=1 --nocapture "${events[@]/#/compare::events::}"
+  events=("${events[@]/#/compare::events::}")
+  test_modules "comparison with MetalLB's behaviour" e2e --test-threads=1 --nocapture "${events[@]:-compare::events}"
 }
 
 # The cluster tests of .ci/run. kubeadm's three control planes can keep two cores busy for minutes, and nodes have priority over
-# other processes. Beside them, another lab's API server would stop responding, and an emulated node fail its liveness probes.
+# other processes. Beside them, another lab's API server would stop responding.
 gate() {
   cluster "on_stack kubeadm"
-  cluster "on_stack ipvs" api_server
+  cluster config_map api_server
   cluster hosts
   EVENTS=reboot compare
 }

@@ -72,6 +72,15 @@ class Selection(unittest.TestCase):
             self.assertIn(f"== {tier}: skipped", output)
             self.assertNotIn("unit tests", output)
 
+    def test_module_matches_only_whole_names(self) -> None:
+        mocks = {"bin/cargo": cargo("hosts::a hosts::old::b hosts_of_others::c acceptance::hosts::d")}
+        self.assertIn("--exact hosts::a hosts::old::b --", run("hosts", mocks).stdout)
+        self.assertEqual(run("--list hosts", mocks).stdout, "e2e hosts::a\ne2e hosts::old::b\n")
+
+    def test_renamed_module_fails(self) -> None:
+        for arguments in ["hosts", "--list hosts"]:
+            self.assertEqual(run(arguments, {"bin/cargo": cargo("machines::a")}).returncode, 1)
+
     def test_option_without_a_tier_is_rejected(self) -> None:
         self.assertEqual(run("--kubernetes 1.24.3", {}).returncode, 2)
 

@@ -342,17 +342,25 @@ fn pause(milliseconds: u64) {
     std::thread::sleep(Duration::from_millis(milliseconds));
 }
 
-#[test]
-#[ignore = "needs root and the lab's API server; run by tests/run"]
-fn recorded_histories_end_as_with_metallb() {
-    let cut_short = replay(&histories::all()[3..5]);
-    assert_eq!(cut_short, 0, "Kubernetes rejects a status");
+mod recorded {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root and the lab's API server; run by tests/run"]
+    fn histories_end_as_with_metallb() {
+        let cut_short = replay(&histories::all()[3..5]);
+        assert_eq!(cut_short, 0, "Kubernetes rejects a status");
+    }
 }
 
-#[test]
-#[ignore = "takes five minutes; run by tests/run all"]
-fn slow_all_recorded_histories_end_as_with_metallb() {
-    replay(&histories::all());
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "takes five minutes; run by tests/run all"]
+    fn all_recorded_histories_end_as_with_metallb() {
+        replay(&histories::all());
+    }
 }
 
 /// Returns how many histories were cut short because Kubernetes 1.24 and later reject a status that 1.20 accepted when they

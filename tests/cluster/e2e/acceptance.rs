@@ -427,28 +427,32 @@ fn set_strict_arp(is_on: bool) {
     run_commands(&lab::root(), &format!("{commands}{wait}"));
 }
 
-#[test]
-#[ignore = "needs the lab: tests/run stacks ipvs"]
-fn without_strict_arp_ipvs_serves_and_status_names_the_cause() {
-    let own_ip = prepare();
-    let other_ip = ip_announced_by(1);
-    set_strict_arp(false);
-    wait_for("IPVS replies for another node's IP, too", LATER, || {
-        (super::arp(&other_ip).len() > 1).then_some(())
-    });
-    wait_until_served(&own_ip);
-    wait_until_served(&other_ip);
-    let mut problems = wait_for("status names strict ARP", LATER, || {
-        let problems = status_problems();
-        let is_named = problems.iter().any(|text| text.contains("strict-arp-off"));
-        is_named.then_some(problems)
-    });
-    wait_for("preflight names strict ARP", LATER, || {
-        let output = lab::try_run(FERROLB, &["preflight"]).err();
-        output.filter(|output| output.contains("error[strict-arp-off]"))
-    });
-    set_strict_arp(true);
-    wait_for("one node replies to ARP", LATER, || owner(&other_ip));
-    problems.retain(|text| !text.contains("strict-arp-off"));
-    judge("strict ARP is the only finding", require_none(problems));
+mod with_ipvs {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs the lab: tests/run stacks ipvs"]
+    fn without_strict_arp_ipvs_serves_and_status_names_the_cause() {
+        let own_ip = prepare();
+        let other_ip = ip_announced_by(1);
+        set_strict_arp(false);
+        wait_for("IPVS replies for another node's IP, too", LATER, || {
+            (crate::arp(&other_ip).len() > 1).then_some(())
+        });
+        wait_until_served(&own_ip);
+        wait_until_served(&other_ip);
+        let mut problems = wait_for("status names strict ARP", LATER, || {
+            let problems = status_problems();
+            let is_named = problems.iter().any(|text| text.contains("strict-arp-off"));
+            is_named.then_some(problems)
+        });
+        wait_for("preflight names strict ARP", LATER, || {
+            let output = lab::try_run(FERROLB, &["preflight"]).err();
+            output.filter(|output| output.contains("error[strict-arp-off]"))
+        });
+        set_strict_arp(true);
+        wait_for("one node replies to ARP", LATER, || owner(&other_ip));
+        problems.retain(|text| !text.contains("strict-arp-off"));
+        judge("strict ARP is the only finding", require_none(problems));
+    }
 }

@@ -379,33 +379,37 @@ impl Drop for SecondApiServer {
     }
 }
 
-#[test]
-#[ignore = "needs the lab: tests/run cluster"]
-fn connections_work_soon_after_a_control_plane_node_dies() {
-    let _server = SecondApiServer::new();
-    fresh();
-    permit_marks();
-    let addresses = addresses("172.30.0.128/26");
-    wait_for("most speakers use the second API server", 2 * LATER, || {
-        let is_used = SecondApiServer::nodes() >= 2;
-        if !is_used {
-            let restart = ["rollout", "restart", "-n", "metallb-system"];
-            kubectl(&[&restart[..], &["daemonset/speaker"]].concat());
-            wait_for_rollout();
-        }
-        is_used.then_some(())
-    });
-    let dead = leader();
-    let address = &addresses[dead - 1];
-    serve(address);
-    let fault = "a control plane node with the announcement and the leading controller";
-    let outage = observe(fault, "labclient", address, || {
-        lab_command("apiserver", &["disconnect"]);
-        lab_command("node", &["disconnect", &dead.to_string()]);
-    });
-    lab_command("node", &["connect", &dead.to_string()]);
-    outage.assert_recovered(2);
-    wait_until_repaired();
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs the lab: tests/run cluster"]
+    fn connections_work_soon_after_a_control_plane_node_dies() {
+        let _server = SecondApiServer::new();
+        fresh();
+        permit_marks();
+        let addresses = addresses("172.30.0.128/26");
+        wait_for("most speakers use the second API server", 2 * LATER, || {
+            let is_used = SecondApiServer::nodes() >= 2;
+            if !is_used {
+                let restart = ["rollout", "restart", "-n", "metallb-system"];
+                kubectl(&[&restart[..], &["daemonset/speaker"]].concat());
+                wait_for_rollout();
+            }
+            is_used.then_some(())
+        });
+        let dead = leader();
+        let address = &addresses[dead - 1];
+        serve(address);
+        let fault = "a control plane node with the announcement and the leading controller";
+        let outage = observe(fault, "labclient", address, || {
+            lab_command("apiserver", &["disconnect"]);
+            lab_command("node", &["disconnect", &dead.to_string()]);
+        });
+        lab_command("node", &["connect", &dead.to_string()]);
+        outage.assert_recovered(2);
+        wait_until_repaired();
+    }
 }
 
 /// A network of its own for clients. The nodes reach each other by the lab's.

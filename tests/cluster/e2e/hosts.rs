@@ -111,7 +111,7 @@ address-pools:
 - {{name: lan, protocol: layer2, addresses: [172.30.0.128/26, 'fd30::1000/120']}}
 - {{name: routed, protocol: bgp, addresses: [{BGP_IP}/32], auto-assign: false}}"
     )));
-    apply(&crate::ip_conflicts::requesting("routed", BGP_IP));
+    apply(&crate::services::ip_conflicts::requesting("routed", BGP_IP));
     router.wait_for_next_hops(BGP_IP, LATER, &NODES);
     router
 }

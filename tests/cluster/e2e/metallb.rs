@@ -97,29 +97,6 @@ fn assert_served(before: &[Vec<String>]) {
     wait_for("the client is served", SOON, || curl(ADDRESS));
 }
 
-/// Needs the programs of MetalLB 0.12.1 in the folder that METALLB names.
-#[test]
-#[ignore = "needs the lab and METALLB: tests/run all"]
-fn upgrade_from_metallb_and_back_keeps_addresses() {
-    let folder = std::env::var("METALLB").expect("METALLB: a folder with controller and speaker");
-    load_programs(&folder, "docker.io/metallb", "v0.12.1");
-    fresh();
-    run_one_controller();
-    use_options_of_0_12();
-    set_images("docker.io/metallb", "v0.12.1");
-    wait_for_rollout();
-    let before = assign_addresses(20);
-    assert_explained_unchanged(&before);
-    for (registry, version) in [
-        ("ghcr.io/ferrolb", "v0.1.0"),
-        ("docker.io/metallb", "v0.12.1"),
-    ] {
-        set_images(registry, version);
-        wait_for_rollout();
-        assert_served(&before);
-    }
-}
-
 /// The folder that METALLB_NATIVE names, with the programs of MetalLB 0.13 to 0.16, after their images were made.
 fn later_metallb() -> String {
     let folder = std::env::var("METALLB_NATIVE").expect("METALLB_NATIVE: a folder, see tests/run");
@@ -161,128 +138,164 @@ fn change_resources() {
     kubectl(&[&["delete", "-n", "metallb-system"], &new[..]].concat());
 }
 
-#[test]
-#[ignore = "needs the lab and METALLB_NATIVE: tests/run all"]
-fn manifests_replace_metallb_and_back() {
-    let folder = later_metallb();
-    fresh();
-    apply(RESOURCES);
-    delete_config_map();
-    let before = assign_addresses(10);
-    let ours = lab::root().join(NATIVE);
-    for mode in ["native", "frr"] {
-        let theirs = format!("{folder}/metallb-{mode}.yaml");
-        if !Path::new(&theirs).exists() {
-            continue;
-        }
-        for manifest in [theirs.as_str(), ours.to_str().unwrap()] {
-            kubectl(&["apply", "-f", manifest]);
-            wait_for_rollout();
-            assert_served(&before);
-            assert_explained_unchanged(&before);
-            change_resources();
-            // One that was forgotten when 0.12 was replaced.
-            if mode == "native" {
-                apply(&layer2_pool("192.0.2.0/24"));
-            } else {
-                delete_config_map();
+mod from_later_manifests {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs the lab and METALLB_NATIVE: tests/run all"]
+    fn manifests_replace_metallb_and_back() {
+        let folder = later_metallb();
+        fresh();
+        apply(RESOURCES);
+        delete_config_map();
+        let before = assign_addresses(10);
+        let ours = lab::root().join(NATIVE);
+        for mode in ["native", "frr"] {
+            let theirs = format!("{folder}/metallb-{mode}.yaml");
+            if !Path::new(&theirs).exists() {
+                continue;
+            }
+            for manifest in [theirs.as_str(), ours.to_str().unwrap()] {
+                kubectl(&["apply", "-f", manifest]);
+                wait_for_rollout();
+                assert_served(&before);
+                assert_explained_unchanged(&before);
+                change_resources();
+                // One that was forgotten when 0.12 was replaced.
+                if mode == "native" {
+                    apply(&layer2_pool("192.0.2.0/24"));
+                } else {
+                    delete_config_map();
+                }
             }
         }
     }
 }
 
-#[test]
-#[ignore = "needs the lab, helm and METALLB_NATIVE: tests/run all"]
-fn chart_replaces_metallb_and_back() {
-    let folder = later_metallb();
-    let helm = |args: &[&str]| {
-        let common = ["-n", "metallb-system", "--wait", "--timeout=5m"];
-        lab::run("helm", &[args, &common].concat())
-    };
-    // Helm does not take over what `kubectl apply` has created.
-    fresh();
-    delete_services();
-    let manifest = lab::root().join(NATIVE);
-    kubectl(&[
-        "delete",
-        "--ignore-not-found",
-        "-f",
-        manifest.to_str().unwrap(),
-    ]);
-    let theirs = format!("{folder}/chart");
-    let ours = lab::root().join("charts/ferrolb");
-    let ours = ours.to_str().unwrap();
-    let mut before = Vec::new();
-    for is_frr in [false, true] {
-        let frr = format!("--set=frrk8s.enabled=false,speaker.frr.enabled={is_frr}");
-        let install = ["upgrade", "--install", "--create-namespace", "metallb"];
-        helm(
-            &[
-                &install[..],
-                &[&theirs, "--reset-values", "--force-conflicts", &frr],
-            ]
-            .concat(),
-        );
-        if before.is_empty() {
-            wait_for("the resources are accepted", LATER, || {
-                lab::try_apply(RESOURCES).ok()
-            });
-            apply_file("manifests/tutorial-2.yaml");
-            before = assign_addresses(10);
-        }
-        assert_served(&before);
-        // As docs/helm.md describes it.
-        for kind in ["bgppeers", "addresspools"] {
-            let patch =
-                r#"[{"op": "replace", "path": "/spec/conversion", "value": {"strategy": "None"}}]"#;
-            let definition = format!("customresourcedefinition/{kind}.metallb.io");
-            let _ = lab::try_run(
-                "kubectl",
-                &["patch", &definition, "--type=json", "-p", patch],
+mod from_later_chart {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs the lab, helm and METALLB_NATIVE: tests/run all"]
+    fn chart_replaces_metallb_and_back() {
+        let folder = later_metallb();
+        let helm = |args: &[&str]| {
+            let common = ["-n", "metallb-system", "--wait", "--timeout=5m"];
+            lab::run("helm", &[args, &common].concat())
+        };
+        // Helm does not take over what `kubectl apply` has created.
+        fresh();
+        delete_services();
+        let manifest = lab::root().join(NATIVE);
+        kubectl(&[
+            "delete",
+            "--ignore-not-found",
+            "-f",
+            manifest.to_str().unwrap(),
+        ]);
+        let theirs = format!("{folder}/chart");
+        let ours = lab::root().join("charts/ferrolb");
+        let ours = ours.to_str().unwrap();
+        let mut before = Vec::new();
+        for is_frr in [false, true] {
+            let frr = format!("--set=frrk8s.enabled=false,speaker.frr.enabled={is_frr}");
+            let install = ["upgrade", "--install", "--create-namespace", "metallb"];
+            helm(
+                &[
+                    &install[..],
+                    &[&theirs, "--reset-values", "--force-conflicts", &frr],
+                ]
+                .concat(),
             );
+            if before.is_empty() {
+                wait_for("the resources are accepted", LATER, || {
+                    lab::try_apply(RESOURCES).ok()
+                });
+                apply_file("manifests/tutorial-2.yaml");
+                before = assign_addresses(10);
+            }
+            assert_served(&before);
+            // As docs/helm.md describes it.
+            for kind in ["bgppeers", "addresspools"] {
+                let patch = r#"[{"op": "replace", "path": "/spec/conversion", "value": {"strategy": "None"}}]"#;
+                let definition = format!("customresourcedefinition/{kind}.metallb.io");
+                let _ = lab::try_run(
+                    "kubectl",
+                    &["patch", &definition, "--type=json", "-p", patch],
+                );
+            }
+            helm(&["upgrade", "metallb", ours, "--reset-then-reuse-values"]);
+            assert_served(&before);
+            change_resources();
         }
-        helm(&["upgrade", "metallb", ours, "--reset-then-reuse-values"]);
-        assert_served(&before);
-        change_resources();
+        helm(&["uninstall", "metallb"]);
     }
-    helm(&["uninstall", "metallb"]);
 }
 
-/// Also passes with a controller of FerroLB from before it used a Lease.
-#[test]
-#[ignore = "needs the lab and METALLB: tests/run all"]
-fn upgrade_from_metallb_gives_no_address_twice() {
-    const SERVICES: usize = 200;
-    let folder = std::env::var("METALLB").expect("METALLB: a folder with controller and speaker");
-    load_programs(&folder, "docker.io/metallb", "v0.12.1");
-    fresh();
-    use_options_of_0_12();
-    run_one_controller();
-    let set_image = |registry: &str| {
-        let image = format!("controller={registry}/controller:v0.12.1");
-        let set = ["set", "image", "deployment/controller", &image];
-        kubectl(&[&set[..], &["-n", "metallb-system"]].concat());
-    };
-    set_image("docker.io/metallb");
-    wait_for_rollout();
-    apply(&config_map(
-        "address-pools:\n- {name: lan, protocol: layer2, auto-assign: false, addresses: [172.30.0.128/32]}\n- {name: many, protocol: layer2, addresses: [10.99.0.1-10.99.0.200]}\n",
-    ));
-    let services = (0..SERVICES).map(|number| service(&format!("m{number}")));
-    let services = services.collect::<String>();
-    std::thread::scope(|scope| {
-        scope.spawn(|| apply(&services));
-        wait_for("some have an address", LATER, || {
-            (!ingress("default", "m9").is_empty()).then_some(())
-        });
-        set_image("quay.io/metallb");
+mod from_0_12 {
+    use super::*;
+
+    /// Needs the programs of MetalLB 0.12.1 in the folder that METALLB names.
+    #[test]
+    #[ignore = "needs the lab and METALLB: tests/run all"]
+    fn upgrade_from_metallb_and_back_keeps_addresses() {
+        let folder =
+            std::env::var("METALLB").expect("METALLB: a folder with controller and speaker");
+        load_programs(&folder, "docker.io/metallb", "v0.12.1");
+        fresh();
+        run_one_controller();
+        use_options_of_0_12();
+        set_images("docker.io/metallb", "v0.12.1");
         wait_for_rollout();
-    });
-    let updated = Instant::now();
-    wait_for("each has an address of its own", SOON, || {
-        let all: BTreeSet<String> = addresses().into_iter().flatten().collect();
-        (all.len() == SERVICES + 1).then_some(())
-    });
-    eprintln!("{:.1?} after the update", updated.elapsed());
-    assert!(addresses().iter().all(|one| one.len() == 1));
+        let before = assign_addresses(20);
+        assert_explained_unchanged(&before);
+        for (registry, version) in [
+            ("ghcr.io/ferrolb", "v0.1.0"),
+            ("docker.io/metallb", "v0.12.1"),
+        ] {
+            set_images(registry, version);
+            wait_for_rollout();
+            assert_served(&before);
+        }
+    }
+
+    /// Also passes with a controller of FerroLB from before it used a Lease.
+    #[test]
+    #[ignore = "needs the lab and METALLB: tests/run all"]
+    fn upgrade_from_metallb_gives_no_address_twice() {
+        const SERVICES: usize = 200;
+        let folder =
+            std::env::var("METALLB").expect("METALLB: a folder with controller and speaker");
+        load_programs(&folder, "docker.io/metallb", "v0.12.1");
+        fresh();
+        use_options_of_0_12();
+        run_one_controller();
+        let set_image = |registry: &str| {
+            let image = format!("controller={registry}/controller:v0.12.1");
+            let set = ["set", "image", "deployment/controller", &image];
+            kubectl(&[&set[..], &["-n", "metallb-system"]].concat());
+        };
+        set_image("docker.io/metallb");
+        wait_for_rollout();
+        apply(&config_map(
+            "address-pools:\n- {name: lan, protocol: layer2, auto-assign: false, addresses: [172.30.0.128/32]}\n- {name: many, protocol: layer2, addresses: [10.99.0.1-10.99.0.200]}\n",
+        ));
+        let services = (0..SERVICES).map(|number| service(&format!("m{number}")));
+        let services = services.collect::<String>();
+        std::thread::scope(|scope| {
+            scope.spawn(|| apply(&services));
+            wait_for("some have an address", LATER, || {
+                (!ingress("default", "m9").is_empty()).then_some(())
+            });
+            set_image("quay.io/metallb");
+            wait_for_rollout();
+        });
+        let updated = Instant::now();
+        wait_for("each has an address of its own", SOON, || {
+            let all: BTreeSet<String> = addresses().into_iter().flatten().collect();
+            (all.len() == SERVICES + 1).then_some(())
+        });
+        eprintln!("{:.1?} after the update", updated.elapsed());
+        assert!(addresses().iter().all(|one| one.len() == 1));
+    }
 }

@@ -364,52 +364,56 @@ fn bgp_tutorial_works_as_written() {
     ]);
 }
 
-#[test]
-#[ignore = "needs the lab and FRR: tests/run cluster"]
-fn client_behind_a_router_survives_a_node_failure() {
-    install();
-    let router = Router::start();
-    let timers = [
-        "receive-interval 100",
-        "transmit-interval 100",
-        "detect-multiplier 4",
-    ];
-    router.configure(&[&["bfd", "profile quick"], &timers[..]].concat());
-    create_service(|| {
-        let quick = "receive-interval: 100, transmit-interval: 100, detect-multiplier: 4";
-        let slow = "receive-interval: 200, transmit-interval: 200, detect-multiplier: 5";
-        apply(&with_pools(POOL).replace(slow, quick));
-    });
-    permit_marks();
-    spread_pods();
-    router.wait_until_reachable();
-    wait_for_sessions(7472);
+mod timed {
+    use super::*;
 
-    // The router sends each connection another way.
-    client(&["sysctl", "-qw", "net.ipv4.fib_multipath_hash_policy=1"]).unwrap();
-    let leader = leader();
-    let dead = failover::NODES.rev().find(|node| *node != leader).unwrap();
-    let fault = "with BGP, a node crashes";
-    let outage = observe(fault, "labfar", ADDRESS, || {
-        lab_command("node", &["disconnect", &dead.to_string()]);
-    });
-    let mut others = NODES.to_vec();
-    others.remove(dead - 1);
-    router.wait_for_next_hops(ADDRESS, Duration::from_secs(20), &others);
-    lab_command("node", &["connect", &dead.to_string()]);
-    router.wait_for_next_hops(ADDRESS, Duration::from_secs(180), &NODES);
-    outage.assert_recovered(1);
+    #[test]
+    #[ignore = "needs the lab and FRR: tests/run cluster"]
+    fn client_behind_a_router_survives_a_node_failure() {
+        install();
+        let router = Router::start();
+        let timers = [
+            "receive-interval 100",
+            "transmit-interval 100",
+            "detect-multiplier 4",
+        ];
+        router.configure(&[&["bfd", "profile quick"], &timers[..]].concat());
+        create_service(|| {
+            let quick = "receive-interval: 100, transmit-interval: 100, detect-multiplier: 4";
+            let slow = "receive-interval: 200, transmit-interval: 200, detect-multiplier: 5";
+            apply(&with_pools(POOL).replace(slow, quick));
+        });
+        permit_marks();
+        spread_pods();
+        router.wait_until_reachable();
+        wait_for_sessions(7472);
 
-    kubectl(&["delete", "service", "nginx"]);
-    router.wait_for_next_hops(ADDRESS, Duration::from_secs(20), &[]);
-    assert_eq!(
-        router
-            .vtysh("show bgp ipv4 unicast json")
-            .matches("\"valid\"")
-            .count(),
-        0,
-        "no route is left"
-    );
+        // The router sends each connection another way.
+        client(&["sysctl", "-qw", "net.ipv4.fib_multipath_hash_policy=1"]).unwrap();
+        let leader = leader();
+        let dead = failover::NODES.rev().find(|node| *node != leader).unwrap();
+        let fault = "with BGP, a node crashes";
+        let outage = observe(fault, "labfar", ADDRESS, || {
+            lab_command("node", &["disconnect", &dead.to_string()]);
+        });
+        let mut others = NODES.to_vec();
+        others.remove(dead - 1);
+        router.wait_for_next_hops(ADDRESS, Duration::from_secs(20), &others);
+        lab_command("node", &["connect", &dead.to_string()]);
+        router.wait_for_next_hops(ADDRESS, Duration::from_secs(180), &NODES);
+        outage.assert_recovered(1);
+
+        kubectl(&["delete", "service", "nginx"]);
+        router.wait_for_next_hops(ADDRESS, Duration::from_secs(20), &[]);
+        assert_eq!(
+            router
+                .vtysh("show bgp ipv4 unicast json")
+                .matches("\"valid\"")
+                .count(),
+            0,
+            "no route is left"
+        );
+    }
 }
 
 /// The resources of a BGP configuration, one document each.

@@ -500,118 +500,43 @@ fn definition_accepts_the_addresses_of_metallb() {
     }
 }
 
-/// As docs/install.md describes it.
-#[test]
-#[ignore = "needs kubectl: tests/run cluster"]
-fn kustomization_sets_namespace_and_images_everywhere() {
-    let folder = tempfile::tempdir().unwrap();
-    let manifests = root().join("manifests");
-    run(
-        "cp",
-        &[
-            "-r",
-            manifests.to_str().unwrap(),
-            folder.path().to_str().unwrap(),
-        ],
-    );
-    let text = "resources: [manifests, manifests/prometheus-operator.yaml]
+mod kustomize {
+    use super::*;
+
+    /// As docs/install.md describes it.
+    #[test]
+    #[ignore = "needs kubectl: tests/run cluster"]
+    fn kustomization_sets_namespace_and_images_everywhere() {
+        let folder = tempfile::tempdir().unwrap();
+        let manifests = root().join("manifests");
+        run(
+            "cp",
+            &[
+                "-r",
+                manifests.to_str().unwrap(),
+                folder.path().to_str().unwrap(),
+            ],
+        );
+        let text = "resources: [manifests, manifests/prometheus-operator.yaml]
 patches: [{path: manifests/metallb-frr.yaml}]
 namespace: lb
 images:
 - {name: ghcr.io/ferrolb/controller, newName: registry.example/controller}
 - {name: ghcr.io/ferrolb/speaker, newName: registry.example/speaker}
 ";
-    std::fs::write(folder.path().join("kustomization.yaml"), text).unwrap();
-    let objects = objects(&kubectl(&["kustomize", folder.path().to_str().unwrap()]));
-    let fields = all_fields(&objects);
-    let unchanged = |field: &&String| {
-        field.contains("ghcr.io")
-            || field.contains(r#" "metallb-system""#)
-            || field.contains("metadata.namespace ") && !field.ends_with(r#""lb""#)
-    };
-    let unchanged: Vec<_> = fields.iter().filter(unchanged).collect();
-    assert!(unchanged.is_empty(), "{unchanged:#?}");
-    let containers = &objects["DaemonSet speaker"]["spec"]["template"]["spec"]["containers"];
-    assert_eq!(containers[1]["name"], "frr-metrics");
-}
-
-#[test]
-#[ignore = "needs the lab and helm: tests/run cluster"]
-fn upgrade_from_metallbs_chart_and_rollback_keep_addresses() {
-    let namespace = "metallb-system";
-    let release = |command: &[&str]| {
-        run(
-            "helm",
-            &[command, &["-n", namespace, "--wait", "--timeout=3m"]].concat(),
-        )
-    };
-    // Helm does not take over what `kubectl apply` has created.
-    let applied = root().join("manifests/metallb-native.yaml");
-    let applied = applied.to_str().unwrap();
-    kubectl(&["delete", "--ignore-not-found", "-f", applied]);
-    kubectl(&["delete", "namespace", namespace, "--ignore-not-found"]);
-    kubectl(&["delete", "service", "-l", "!component"]);
-    let folder = tempfile::tempdir().unwrap();
-    // The lab has FerroLB's images under MetalLB's names.
-    old_chart::write(folder.path(), "quay.io/metallb/");
-    let old = folder.path().to_str().unwrap();
-    let config = r#"configInline={"address-pools": [{"name": "lan", "protocol": "layer2", "addresses": ["172.30.0.128/26"]}]}"#;
-    release(&[
-        "install",
-        "metallb",
-        old,
-        "--create-namespace",
-        "--set=psp.create=false",
-        "--set-json",
-        config,
-    ]);
-    let tutorial = root().join("manifests/tutorial-2.yaml");
-    kubectl(&["apply", "-f", tutorial.to_str().unwrap()]);
-    let service = |name| {
-        format!(
-            "{{apiVersion: v1, kind: Service, metadata: {{name: s{name}}}, spec: {{type: LoadBalancer, ports: [{{port: 80}}]}}}}\n---\n"
-        )
-    };
-    apply(&(0..10).map(service).collect::<String>());
-    let addresses = || {
-        let services = get(&["services", "--field-selector=metadata.name!=kubernetes"]);
-        let services = services["items"].as_array().unwrap().iter();
-        services.map(lab::ingress_of).collect::<Vec<_>>()
-    };
-    let before = wait_for("all Services have an address", LATER, || {
-        Some(addresses()).filter(|all| all.iter().all(|one| one.len() == 1))
-    });
-    let url = format!("http://{}/", lab::ingress("default", "nginx")[0]);
-    let check = |chart: &str| {
-        let releases = run("helm", &["list", "-n", namespace]);
-        assert!(releases.contains(chart), "{releases}");
-        assert_eq!(addresses(), before);
-        wait_for("the client is served", LATER, || {
-            client(&["curl", "-sfm1", &url])
-        });
-    };
-    check("metallb-0.12.1");
-
-    let upgrade = [
-        "upgrade",
-        "metallb",
-        &chart(),
-        "--reset-then-reuse-values",
-        "--set=crds.enabled=true",
-    ];
-    release(&upgrade);
-    check("ferrolb-");
-    release(&["rollback", "metallb"]);
-    check("metallb-0.12.1");
-    // Deleting the definitions would delete all resources.
-    kubectl(&[
-        "get",
-        "customresourcedefinition",
-        "ipaddresspools.metallb.io",
-    ]);
-    release(&upgrade);
-    check("ferrolb-");
-    release(&["uninstall", "metallb"]);
+        std::fs::write(folder.path().join("kustomization.yaml"), text).unwrap();
+        let objects = objects(&kubectl(&["kustomize", folder.path().to_str().unwrap()]));
+        let fields = all_fields(&objects);
+        let unchanged = |field: &&String| {
+            field.contains("ghcr.io")
+                || field.contains(r#" "metallb-system""#)
+                || field.contains("metadata.namespace ") && !field.ends_with(r#""lb""#)
+        };
+        let unchanged: Vec<_> = fields.iter().filter(unchanged).collect();
+        assert!(unchanged.is_empty(), "{unchanged:#?}");
+        let containers = &objects["DaemonSet speaker"]["spec"]["template"]["spec"]["containers"];
+        assert_eq!(containers[1]["name"], "frr-metrics");
+    }
 }
 
 /// What a chart of MetalLB in FRR mode leaves behind: definitions without `helm.sh/resource-policy`, and its settings in the cluster.
@@ -645,163 +570,248 @@ spec:
       - {name: speaker, image: none, env: [{name: METALLB_BGP_TYPE, value: frr-k8s}]}
 "#;
 
-#[test]
-#[ignore = "needs the lab and helm: tests/run cluster"]
-fn upgrade_from_later_charts_keeps_custom_resources_and_settings() {
-    let namespace = "upgrade-test";
-    let helm = |args: &[&str]| run("helm", &[args, &["-n", namespace]].concat());
-    let manifest = std::fs::read_to_string(root().join("manifests/metallb-native.yaml")).unwrap();
-    let definitions: Vec<&str> = manifest
-        .split("\n---\n")
-        .filter(|object| object.contains("kind: CustomResourceDefinition"))
-        .collect();
-    let definitions = definitions.join("\n---\n");
-    // Helm does not take over what `kubectl apply` has created.
-    let names = objects(&definitions).into_keys();
-    let names: Vec<String> = names
-        .map(|name| name.replace(' ', "/"))
-        .chain(["CustomResourceDefinition/frrconfigurations.frrk8s.metallb.io".to_owned()])
-        .collect();
-    let delete_definitions = || {
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        kubectl(&[&["delete", "--ignore-not-found"], &names[..]].concat());
-    };
-    delete_definitions();
-    let folder = tempfile::tempdir().unwrap();
-    let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
-    write(
-        "Chart.yaml",
-        "{apiVersion: v2, name: metallb, version: 0.14.2}",
-    );
-    std::fs::create_dir(folder.path().join("templates")).unwrap();
-    write("templates/crds.yaml", &definitions);
-    write("templates/objects.yaml", LATER_CHART);
-    let old = folder.path().to_str().unwrap();
-    helm(&["install", "metallb", old, "--create-namespace"]);
-    let resources = [
-        ("metallb.io/v1beta1", "AddressPool"),
-        ("frrk8s.metallb.io/v1beta1", "FRRConfiguration"),
-    ];
-    let yaml = resources.map(|(version, kind)| {
-        format!("{{apiVersion: {version}, kind: {kind}, metadata: {{name: mine, namespace: {namespace}}}, spec: {{}}}}\n---\n")
-    });
-    let yaml = yaml.concat();
-    wait_for("the definitions can be used", LATER, || {
-        lab::try_apply(&yaml).ok()
-    });
-    let check = || {
-        for (_, kind) in resources {
-            kubectl(&["get", "-n", namespace, kind, "mine"]);
-        }
-        let speaker = get(&["-n", namespace, "daemonset", "metallb-speaker"]);
-        let env = &speaker["spec"]["template"]["spec"]["containers"][0]["env"];
-        let bgp_type = serde_json::json!({"name": "METALLB_BGP_TYPE", "value": "frr-k8s"});
-        assert!(env.as_array().unwrap().contains(&bgp_type), "{env}");
-        let excluded = get(&["-n", namespace, "configmap", "metallb-excludel2"]);
-        assert!(
-            excluded["data"]["excludel2.yaml"]
-                .as_str()
-                .unwrap()
-                .contains("^mine$")
-        );
-    };
-    // Also with crds.enabled=false, and when FerroLB is upgraded.
-    for enabled in ["false", "true", "false"] {
-        let crds = format!("--set=crds.enabled={enabled}");
-        helm(&[
+mod on_cluster {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs the lab and helm: tests/run cluster"]
+    fn upgrade_from_metallbs_chart_and_rollback_keep_addresses() {
+        let namespace = "metallb-system";
+        let release = |command: &[&str]| {
+            run(
+                "helm",
+                &[command, &["-n", namespace, "--wait", "--timeout=3m"]].concat(),
+            )
+        };
+        // Helm does not take over what `kubectl apply` has created.
+        let applied = root().join("manifests/metallb-native.yaml");
+        let applied = applied.to_str().unwrap();
+        kubectl(&["delete", "--ignore-not-found", "-f", applied]);
+        kubectl(&["delete", "namespace", namespace, "--ignore-not-found"]);
+        kubectl(&["delete", "service", "-l", "!component"]);
+        let folder = tempfile::tempdir().unwrap();
+        // The lab has FerroLB's images under MetalLB's names.
+        old_chart::write(folder.path(), "quay.io/metallb/");
+        let old = folder.path().to_str().unwrap();
+        let config = r#"configInline={"address-pools": [{"name": "lan", "protocol": "layer2", "addresses": ["172.30.0.128/26"]}]}"#;
+        release(&[
+            "install",
+            "metallb",
+            old,
+            "--create-namespace",
+            "--set=psp.create=false",
+            "--set-json",
+            config,
+        ]);
+        let tutorial = root().join("manifests/tutorial-2.yaml");
+        kubectl(&["apply", "-f", tutorial.to_str().unwrap()]);
+        let service = |name| {
+            format!(
+                "{{apiVersion: v1, kind: Service, metadata: {{name: s{name}}}, spec: {{type: LoadBalancer, ports: [{{port: 80}}]}}}}\n---\n"
+            )
+        };
+        apply(&(0..10).map(service).collect::<String>());
+        let addresses = || {
+            let services = get(&["services", "--field-selector=metadata.name!=kubernetes"]);
+            let services = services["items"].as_array().unwrap().iter();
+            services.map(lab::ingress_of).collect::<Vec<_>>()
+        };
+        let before = wait_for("all Services have an address", LATER, || {
+            Some(addresses()).filter(|all| all.iter().all(|one| one.len() == 1))
+        });
+        let url = format!("http://{}/", lab::ingress("default", "nginx")[0]);
+        let check = |chart: &str| {
+            let releases = run("helm", &["list", "-n", namespace]);
+            assert!(releases.contains(chart), "{releases}");
+            assert_eq!(addresses(), before);
+            wait_for("the client is served", LATER, || {
+                client(&["curl", "-sfm1", &url])
+            });
+        };
+        check("metallb-0.12.1");
+
+        let upgrade = [
             "upgrade",
             "metallb",
             &chart(),
             "--reset-then-reuse-values",
-            &crds,
-        ]);
-        check();
-    }
-    helm(&["uninstall", "metallb"]);
-    for (_, kind) in resources {
-        kubectl(&["get", "-n", namespace, kind, "mine"]);
-    }
-    kubectl(&["delete", "namespace", namespace, "--wait=false"]);
-    delete_definitions();
-}
-
-#[test]
-#[ignore = "needs the lab and helm: tests/run cluster"]
-fn two_releases_share_a_namespace() {
-    let helm = |args: &[&str]| run("helm", &[args, &["-n", "two-releases"]].concat());
-    let releases = ["first", "second"];
-    let shared = ["-n", "two-releases", "configmap", "ferrolb-taken-addresses"];
-    let entries = serde_json::json!({"192.0.2.1": "02:00:00:00:00:01"});
-    // The second round is an upgrade.
-    for name in releases.into_iter().cycle().take(4) {
-        let class = format!("--set=loadBalancerClass=example.org/{name}");
-        let options = [
-            "--set=crds.enabled=false,speaker.enabled=false",
-            "--create-namespace",
+            "--set=crds.enabled=true",
         ];
-        helm(
-            &[
-                &["upgrade", "--install", name, &chart(), &class],
-                &options[..],
-            ]
-            .concat(),
-        );
-        if get(&shared)["data"].is_null() {
-            assert_eq!(
-                helm(&["list", "--short"]).trim(),
-                "first",
-                "the entries are gone"
-            );
-            let patch = format!(r#"--patch={{"data": {entries}}}"#);
-            kubectl(&[&["patch", &patch], &shared[..]].concat());
-        }
+        release(&upgrade);
+        check("ferrolb-");
+        release(&["rollback", "metallb"]);
+        check("metallb-0.12.1");
+        // Deleting the definitions would delete all resources.
+        kubectl(&[
+            "get",
+            "customresourcedefinition",
+            "ipaddresspools.metallb.io",
+        ]);
+        release(&upgrade);
+        check("ferrolb-");
+        release(&["uninstall", "metallb"]);
     }
-    let records = get(&shared);
-    assert_eq!(
-        records["metadata"]["annotations"]["meta.helm.sh/release-name"],
-        "first"
-    );
-    // Neither release counts as another application.
-    let notes = || {
-        helm(&[
-            "upgrade",
-            "second",
-            &chart(),
-            "--reuse-values",
-            "--dry-run=server",
-        ])
-    };
-    wait_for("both releases have pods", LATER, || {
-        let pods = kubectl(&["get", "pods", "-n", "two-releases", "-o", "name"]);
-        releases
-            .iter()
-            .all(|name| pods.contains(name))
-            .then_some(())
+
+    #[test]
+    #[ignore = "needs the lab and helm: tests/run cluster"]
+    fn upgrade_from_later_charts_keeps_custom_resources_and_settings() {
+        let namespace = "upgrade-test";
+        let helm = |args: &[&str]| run("helm", &[args, &["-n", namespace]].concat());
+        let manifest =
+            std::fs::read_to_string(root().join("manifests/metallb-native.yaml")).unwrap();
+        let definitions: Vec<&str> = manifest
+            .split("\n---\n")
+            .filter(|object| object.contains("kind: CustomResourceDefinition"))
+            .collect();
+        let definitions = definitions.join("\n---\n");
+        // Helm does not take over what `kubectl apply` has created.
+        let names = objects(&definitions).into_keys();
+        let names: Vec<String> = names
+            .map(|name| name.replace(' ', "/"))
+            .chain(["CustomResourceDefinition/frrconfigurations.frrk8s.metallb.io".to_owned()])
+            .collect();
+        let delete_definitions = || {
+            let names: Vec<&str> = names.iter().map(String::as_str).collect();
+            kubectl(&[&["delete", "--ignore-not-found"], &names[..]].concat());
+        };
+        delete_definitions();
+        let folder = tempfile::tempdir().unwrap();
+        let write =
+            |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
+        write(
+            "Chart.yaml",
+            "{apiVersion: v2, name: metallb, version: 0.14.2}",
+        );
+        std::fs::create_dir(folder.path().join("templates")).unwrap();
+        write("templates/crds.yaml", &definitions);
+        write("templates/objects.yaml", LATER_CHART);
+        let old = folder.path().to_str().unwrap();
+        helm(&["install", "metallb", old, "--create-namespace"]);
+        let resources = [
+            ("metallb.io/v1beta1", "AddressPool"),
+            ("frrk8s.metallb.io/v1beta1", "FRRConfiguration"),
+        ];
+        let yaml = resources.map(|(version, kind)| {
+        format!("{{apiVersion: {version}, kind: {kind}, metadata: {{name: mine, namespace: {namespace}}}, spec: {{}}}}\n---\n")
     });
-    assert!(!notes().contains("all Secrets"));
-    kubectl(&[
-        "run",
-        "shop",
-        "-n",
-        "two-releases",
-        "--image=localhost/absent",
-    ]);
-    let text = notes();
-    assert!(
-        text.contains("other applications: shop.") && text.contains("all Secrets"),
-        "{text}"
-    );
-    kubectl(&[
-        "delete",
-        "pod",
-        "shop",
-        "-n",
-        "two-releases",
-        "--wait=false",
-    ]);
-    for name in releases {
-        helm(&["uninstall", name]);
-        assert_eq!(get(&shared)["data"], entries);
+        let yaml = yaml.concat();
+        wait_for("the definitions can be used", LATER, || {
+            lab::try_apply(&yaml).ok()
+        });
+        let check = || {
+            for (_, kind) in resources {
+                kubectl(&["get", "-n", namespace, kind, "mine"]);
+            }
+            let speaker = get(&["-n", namespace, "daemonset", "metallb-speaker"]);
+            let env = &speaker["spec"]["template"]["spec"]["containers"][0]["env"];
+            let bgp_type = serde_json::json!({"name": "METALLB_BGP_TYPE", "value": "frr-k8s"});
+            assert!(env.as_array().unwrap().contains(&bgp_type), "{env}");
+            let excluded = get(&["-n", namespace, "configmap", "metallb-excludel2"]);
+            assert!(
+                excluded["data"]["excludel2.yaml"]
+                    .as_str()
+                    .unwrap()
+                    .contains("^mine$")
+            );
+        };
+        // Also with crds.enabled=false, and when FerroLB is upgraded.
+        for enabled in ["false", "true", "false"] {
+            let crds = format!("--set=crds.enabled={enabled}");
+            helm(&[
+                "upgrade",
+                "metallb",
+                &chart(),
+                "--reset-then-reuse-values",
+                &crds,
+            ]);
+            check();
+        }
+        helm(&["uninstall", "metallb"]);
+        for (_, kind) in resources {
+            kubectl(&["get", "-n", namespace, kind, "mine"]);
+        }
+        kubectl(&["delete", "namespace", namespace, "--wait=false"]);
+        delete_definitions();
+    }
+
+    #[test]
+    #[ignore = "needs the lab and helm: tests/run cluster"]
+    fn two_releases_share_a_namespace() {
+        let helm = |args: &[&str]| run("helm", &[args, &["-n", "two-releases"]].concat());
+        let releases = ["first", "second"];
+        let shared = ["-n", "two-releases", "configmap", "ferrolb-taken-addresses"];
+        let entries = serde_json::json!({"192.0.2.1": "02:00:00:00:00:01"});
+        // The second round is an upgrade.
+        for name in releases.into_iter().cycle().take(4) {
+            let class = format!("--set=loadBalancerClass=example.org/{name}");
+            let options = [
+                "--set=crds.enabled=false,speaker.enabled=false",
+                "--create-namespace",
+            ];
+            helm(
+                &[
+                    &["upgrade", "--install", name, &chart(), &class],
+                    &options[..],
+                ]
+                .concat(),
+            );
+            if get(&shared)["data"].is_null() {
+                assert_eq!(
+                    helm(&["list", "--short"]).trim(),
+                    "first",
+                    "the entries are gone"
+                );
+                let patch = format!(r#"--patch={{"data": {entries}}}"#);
+                kubectl(&[&["patch", &patch], &shared[..]].concat());
+            }
+        }
+        let records = get(&shared);
+        assert_eq!(
+            records["metadata"]["annotations"]["meta.helm.sh/release-name"],
+            "first"
+        );
+        // Neither release counts as another application.
+        let notes = || {
+            helm(&[
+                "upgrade",
+                "second",
+                &chart(),
+                "--reuse-values",
+                "--dry-run=server",
+            ])
+        };
+        wait_for("both releases have pods", LATER, || {
+            let pods = kubectl(&["get", "pods", "-n", "two-releases", "-o", "name"]);
+            releases
+                .iter()
+                .all(|name| pods.contains(name))
+                .then_some(())
+        });
+        assert!(!notes().contains("all Secrets"));
+        kubectl(&[
+            "run",
+            "shop",
+            "-n",
+            "two-releases",
+            "--image=localhost/absent",
+        ]);
+        let text = notes();
+        assert!(
+            text.contains("other applications: shop.") && text.contains("all Secrets"),
+            "{text}"
+        );
+        kubectl(&[
+            "delete",
+            "pod",
+            "shop",
+            "-n",
+            "two-releases",
+            "--wait=false",
+        ]);
+        for name in releases {
+            helm(&["uninstall", name]);
+            assert_eq!(get(&shared)["data"], entries);
+        }
     }
 }
 

@@ -57,51 +57,6 @@ fn rules(documents: &str) -> Vec<Value> {
 }
 
 #[test]
-#[ignore = "needs helm: run by tests/run release"]
-fn chart_and_manifest_differ_only_in_their_selectors() {
-    let selector = regex::Regex::new(r"\{.*?\}").unwrap();
-    let without_selectors = |mut rules: Vec<Value>| {
-        for rule in &mut rules {
-            rule["expr"] = json!(selector.replace_all(rule["expr"].as_str().unwrap(), ""));
-        }
-        rules
-    };
-    assert_eq!(
-        without_selectors(rules_of_chart(&[
-            "--set=prometheus.podMonitor.enabled=true"
-        ])),
-        without_selectors(rules(&file("prometheus-operator.yaml")))
-    );
-}
-
-#[test]
-#[ignore = "needs helm: run by tests/run release"]
-fn chart_does_not_miss_pods_that_it_does_not_monitor() {
-    for values in [
-        "prometheus.scrapeAnnotations=true",
-        "prometheus.podMonitor.enabled=true,speaker.enabled=false,controller.enabled=false",
-    ] {
-        let rules = json!(rules_of_chart(&["--set", values])).to_string();
-        assert!(!rules.contains("absent("), "{rules}");
-    }
-}
-
-#[test]
-#[ignore = "needs helm: run by tests/run release"]
-fn documented_values_restore_the_severities_of_later_charts() {
-    let page = include_str!("../../../docs/replace-later-metallb.md");
-    let (_, values) = page.split_once("# severities.yaml\n").unwrap();
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, values.split_once("```").unwrap().0).unwrap();
-    let defaults = json!(rules_of_chart(&[])).to_string();
-    assert_eq!(defaults.matches(r#""severity":"alert""#).count(), 3);
-    assert_eq!(
-        json!(rules_of_chart(&["-f", file.path().to_str().unwrap()])).to_string(),
-        defaults.replace(r#""severity":"alert""#, r#""severity":"critical""#)
-    );
-}
-
-#[test]
 #[ignore = "needs promtool: run by tests/run release"]
 fn alert_names_the_problem_when_it_lasts() {
     let problem =
@@ -194,21 +149,70 @@ fn alerts_report_full_pools_of_two_controllers() {
     reports_only_the_full_pool(&alerts(&file("prometheus-operator.yaml")), None);
 }
 
-#[test]
-#[ignore = "needs promtool and helm: run by tests/run release"]
-fn alerts_of_the_chart_ignore_excluded_pools() {
-    let rule = "prometheus.prometheusRule";
-    let exclude = |alert| format!(r"--set={rule}.{alert}.excludePools=a: .* #\\d");
-    let arguments = [
-        "template",
-        "charts/ferrolb",
-        "--show-only=templates/prometheus.yaml",
-        &format!("--set={rule}.enabled=true"),
-        &exclude("addressPoolExhausted"),
-        &exclude("addressPoolUsage"),
-    ];
-    let objects = run("helm", &arguments, &root());
-    reports_only_the_full_pool(&alerts(&objects), Some("a: pool #1"));
+mod needs_helm {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs helm: run by tests/run release"]
+    fn chart_and_manifest_differ_only_in_their_selectors() {
+        let selector = regex::Regex::new(r"\{.*?\}").unwrap();
+        let without_selectors = |mut rules: Vec<Value>| {
+            for rule in &mut rules {
+                rule["expr"] = json!(selector.replace_all(rule["expr"].as_str().unwrap(), ""));
+            }
+            rules
+        };
+        assert_eq!(
+            without_selectors(rules_of_chart(&[
+                "--set=prometheus.podMonitor.enabled=true"
+            ])),
+            without_selectors(rules(&file("prometheus-operator.yaml")))
+        );
+    }
+
+    #[test]
+    #[ignore = "needs helm: run by tests/run release"]
+    fn chart_does_not_miss_pods_that_it_does_not_monitor() {
+        for values in [
+            "prometheus.scrapeAnnotations=true",
+            "prometheus.podMonitor.enabled=true,speaker.enabled=false,controller.enabled=false",
+        ] {
+            let rules = json!(rules_of_chart(&["--set", values])).to_string();
+            assert!(!rules.contains("absent("), "{rules}");
+        }
+    }
+
+    #[test]
+    #[ignore = "needs helm: run by tests/run release"]
+    fn documented_values_restore_the_severities_of_later_charts() {
+        let page = include_str!("../../../docs/replace-later-metallb.md");
+        let (_, values) = page.split_once("# severities.yaml\n").unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, values.split_once("```").unwrap().0).unwrap();
+        let defaults = json!(rules_of_chart(&[])).to_string();
+        assert_eq!(defaults.matches(r#""severity":"alert""#).count(), 3);
+        assert_eq!(
+            json!(rules_of_chart(&["-f", file.path().to_str().unwrap()])).to_string(),
+            defaults.replace(r#""severity":"alert""#, r#""severity":"critical""#)
+        );
+    }
+
+    #[test]
+    #[ignore = "needs promtool and helm: run by tests/run release"]
+    fn alerts_of_the_chart_ignore_excluded_pools() {
+        let rule = "prometheus.prometheusRule";
+        let exclude = |alert| format!(r"--set={rule}.{alert}.excludePools=a: .* #\\d");
+        let arguments = [
+            "template",
+            "charts/ferrolb",
+            "--show-only=templates/prometheus.yaml",
+            &format!("--set={rule}.enabled=true"),
+            &exclude("addressPoolExhausted"),
+            &exclude("addressPoolUsage"),
+        ];
+        let objects = run("helm", &arguments, &root());
+        reports_only_the_full_pool(&alerts(&objects), Some("a: pool #1"));
+    }
 }
 
 #[test]

@@ -65,6 +65,7 @@ impl Setup {
             early_downs: None,
         };
         setup.wait_until_up();
+        setup.router.wait_until_bfd_can_close_the_session();
         setup.early_downs = setup.bfd("session_down_events");
         assert!(setup.early_downs.is_some(), "{}", setup.state());
         setup
@@ -123,29 +124,33 @@ impl Setup {
     }
 }
 
-#[test]
-#[ignore = "needs root, FRR, BIRD and GoBGP"]
-fn link_failure_closes_the_bgp_session() {
-    for addresses in [Host::ip4, Host::ip6, Host::link_local] {
-        let setup = Setup::new(addresses, &bfd_profile(FAST), FAST);
-        let cut = Instant::now();
-        setup.lan.plug(250, false);
-        setup.speaker.logs(&["sessionDown", "BFD session down"]);
-        setup.route_disappears_soon(cut);
-        setup.lan.plug(250, true);
+mod timed {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root, FRR, BIRD and GoBGP"]
+    fn link_failure_closes_the_bgp_session() {
+        for addresses in [Host::ip4, Host::ip6, Host::link_local] {
+            let setup = Setup::new(addresses, &bfd_profile(FAST), FAST);
+            let cut = Instant::now();
+            setup.lan.plug(250, false);
+            setup.speaker.logs(&["sessionDown", "BFD session down"]);
+            setup.route_disappears_soon(cut);
+            setup.lan.plug(250, true);
+            setup.wait_until_up();
+        }
+    }
+
+    #[test]
+    #[ignore = "needs root, FRR, BIRD and GoBGP"]
+    fn router_removes_routes_of_a_stopped_speaker() {
+        let setup = Setup::fast();
+        let frozen = Instant::now();
+        setup.speaker.freeze(true);
+        setup.route_disappears_soon(frozen);
+        setup.speaker.freeze(false);
         setup.wait_until_up();
     }
-}
-
-#[test]
-#[ignore = "needs root, FRR, BIRD and GoBGP"]
-fn router_removes_routes_of_a_stopped_speaker() {
-    let setup = Setup::fast();
-    let frozen = Instant::now();
-    setup.speaker.freeze(true);
-    setup.route_disappears_soon(frozen);
-    setup.speaker.freeze(false);
-    setup.wait_until_up();
 }
 
 #[test]
@@ -189,22 +194,6 @@ fn intervals_are_negotiated_and_change_without_interruption() {
 
 #[test]
 #[ignore = "needs root, FRR, BIRD and GoBGP"]
-fn router_in_echo_mode_sends_no_echo_packets() {
-    let setup = Setup::fast();
-    let commands = ["configure terminal", "bfd", "profile fast", "echo-mode"];
-    setup.router.vtysh(&commands);
-    until(
-        "echo mode is on",
-        || setup.frr_session()["echo-transmit-interval"] == 50,
-        || setup.state(),
-    );
-    setup.stays_up();
-    let counters = &setup.router.json("show bfd peers counters")[0];
-    assert_eq!(counters["echo-packet-output"], 0, "{counters}");
-}
-
-#[test]
-#[ignore = "needs root, FRR, BIRD and GoBGP"]
 fn follows_the_router_to_multihop_and_back() {
     for (field, settings, line, is_multihop) in [
         // FRR regards every `ttl-security` as multihop.
@@ -218,25 +207,46 @@ fn follows_the_router_to_multihop_and_back() {
     }
 }
 
-/// As with MetalLB's FRR manifest, which starts a bfdd in the speaker's Pod.
-#[test]
-#[ignore = "needs root, FRR, BIRD and GoBGP"]
-fn works_beside_another_bfdd() {
-    let lan = Lan::new();
-    let (router, speaker) = (lan.host(250), lan.host(11));
-    let neighbour = Neighbour::new(speaker.ip4(), 64512).more("bfd profile fast");
-    let router = Frr::with_bfd(router, &Router::new(64513).neighbour(neighbour), FAST);
-    let (speaker, _bfdd) = Frr::with_idle_bfdd(speaker);
-    let peers = [peer(64512, 64513, "172.31.0.250", &["bfd-profile: fast"])];
-    let folder = Folder::new(&(config(&peers) + &bfd_profile(FAST)), "");
-    let speaker = Speaker::start(speaker, folder);
-    speaker.logs(&["bfdPortShared"]);
-    speaker.counts("metallb_bfd_session_up", "172.31.0.250", 1);
-    until(
-        "BFD is up",
-        || router.json("show bfd peers")[0]["status"] == "up",
-        || router.state(),
-    );
+/// The current FRR opens the port of BFD with the first session, and does not return echo packets.
+mod needs_older_frr {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root, FRR, BIRD and GoBGP"]
+    fn router_in_echo_mode_sends_no_echo_packets() {
+        let setup = Setup::fast();
+        let commands = ["configure terminal", "bfd", "profile fast", "echo-mode"];
+        setup.router.vtysh(&commands);
+        until(
+            "echo mode is on",
+            || setup.frr_session()["echo-transmit-interval"] == 50,
+            || setup.state(),
+        );
+        setup.stays_up();
+        let counters = &setup.router.json("show bfd peers counters")[0];
+        assert_eq!(counters["echo-packet-output"], 0, "{counters}");
+    }
+
+    /// As with MetalLB's FRR manifest, which starts a bfdd in the speaker's Pod.
+    #[test]
+    #[ignore = "needs root, FRR, BIRD and GoBGP"]
+    fn works_beside_another_bfdd() {
+        let lan = Lan::new();
+        let (router, speaker) = (lan.host(250), lan.host(11));
+        let neighbour = Neighbour::new(speaker.ip4(), 64512).more("bfd profile fast");
+        let router = Frr::with_bfd(router, &Router::new(64513).neighbour(neighbour), FAST);
+        let (speaker, _bfdd) = Frr::with_idle_bfdd(speaker);
+        let peers = [peer(64512, 64513, "172.31.0.250", &["bfd-profile: fast"])];
+        let folder = Folder::new(&(config(&peers) + &bfd_profile(FAST)), "");
+        let speaker = Speaker::start(speaker, folder);
+        speaker.logs(&["bfdPortShared"]);
+        speaker.counts("metallb_bfd_session_up", "172.31.0.250", 1);
+        until(
+            "BFD is up",
+            || router.json("show bfd peers")[0]["status"] == "up",
+            || router.state(),
+        );
+    }
 }
 
 #[test]

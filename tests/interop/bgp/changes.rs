@@ -282,29 +282,35 @@ fn ipv4_routes_over_an_ipv6_session() {
     assert_eq!(cannot.neighbour(&ip)["connectionsEstablished"], 1);
 }
 
-#[test]
-#[ignore = "needs root, FRR, BIRD and GoBGP"]
-fn link_local_peer() {
-    let lan = Lan::new();
-    let (router, speaker) = (lan.host(250), lan.host(11));
-    let address = router.link_local();
-    let text = config(&[peer(64512, 64513, &address, &[])]);
-    let settings = format!("bgp:\n  peers:\n  - peer-address: '{address}'\n    interface: eth0\n");
-    let neighbour = Neighbour::new(speaker.link_local(), 64512)
-        .more("interface eth0")
-        .more("capability extended-nexthop");
-    let ip = speaker.link_local();
-    let router = Frr::start(router, &Router::new(64513).neighbour(neighbour));
-    let folder = Folder::new(&text, &settings);
-    folder.service(&Service::new("web", "10.80.0.1").and("fd80::1"));
-    let speaker = Speaker::start(speaker, folder);
-    router.knows("fd80::1/128", &[&ip]);
-    router.knows("10.80.0.1/32", &[&ip]);
-    until(
-        "the router's kernel forwards",
-        || router.host().next_hops("fd80::1/128") == [ip.clone()],
-        || format!("{}\n{}", router.state(), speaker.state()),
-    );
+/// FRR 10.3 marks the next hop of such a neighbour as inaccessible if the neighbour has opened the connection, also if that is another FRR.
+mod link_local {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root, FRR, BIRD and GoBGP"]
+    fn link_local_peer() {
+        let lan = Lan::new();
+        let (router, speaker) = (lan.host(250), lan.host(11));
+        let address = router.link_local();
+        let text = config(&[peer(64512, 64513, &address, &[])]);
+        let settings =
+            format!("bgp:\n  peers:\n  - peer-address: '{address}'\n    interface: eth0\n");
+        let neighbour = Neighbour::new(speaker.link_local(), 64512)
+            .more("interface eth0")
+            .more("capability extended-nexthop");
+        let ip = speaker.link_local();
+        let router = Frr::start(router, &Router::new(64513).neighbour(neighbour));
+        let folder = Folder::new(&text, &settings);
+        folder.service(&Service::new("web", "10.80.0.1").and("fd80::1"));
+        let speaker = Speaker::start(speaker, folder);
+        router.knows("fd80::1/128", &[&ip]);
+        router.knows("10.80.0.1/32", &[&ip]);
+        until(
+            "the router's kernel forwards",
+            || router.host().next_hops("fd80::1/128") == [ip.clone()],
+            || format!("{}\n{}", router.state(), speaker.state()),
+        );
+    }
 }
 
 #[test]
@@ -371,36 +377,40 @@ fn longer_as_path_makes_a_node_the_backup() {
     assert_eq!(router.neighbour(&backup_ip)["connectionsEstablished"], 1);
 }
 
-/// It loses its connections without closing them, as in a power failure.
-#[test]
-#[ignore = "needs root, FRR, BIRD and GoBGP"]
-fn router_that_was_away_has_the_routes_again() {
-    let lan = Lan::new();
-    let router = |lan: &Lan| {
-        let neighbour = Neighbour::new("172.31.0.11", 64512);
-        Frr::start(lan.host(250), &Router::new(64513).neighbour(neighbour))
-    };
-    let first = router(&lan);
-    let folder = Folder::new(&config(&[peer(64512, 64513, ROUTER, &[])]), "");
-    folder.service(&Service::new("web", "10.80.0.1"));
-    let speaker = Speaker::start(lan.host(11), folder);
-    first.knows("10.80.0.1/32", &[&speaker.ip4()]);
-    lan.remove(250);
-    drop(first);
-    if latency::measured().is_some() {
-        // The worst case: TCP has backed off while it retransmitted the speaker's KEEPALIVE.
-        std::thread::sleep(Duration::from_secs(55));
+mod timed {
+    use super::*;
+
+    /// It loses its connections without closing them, as in a power failure.
+    #[test]
+    #[ignore = "needs root, FRR, BIRD and GoBGP"]
+    fn router_that_was_away_has_the_routes_again() {
+        let lan = Lan::new();
+        let router = |lan: &Lan| {
+            let neighbour = Neighbour::new("172.31.0.11", 64512);
+            Frr::start(lan.host(250), &Router::new(64513).neighbour(neighbour))
+        };
+        let first = router(&lan);
+        let folder = Folder::new(&config(&[peer(64512, 64513, ROUTER, &[])]), "");
+        folder.service(&Service::new("web", "10.80.0.1"));
+        let speaker = Speaker::start(lan.host(11), folder);
+        first.knows("10.80.0.1/32", &[&speaker.ip4()]);
+        lan.remove(250);
+        drop(first);
+        if latency::measured().is_some() {
+            // The worst case: TCP has backed off while it retransmitted the speaker's KEEPALIVE.
+            std::thread::sleep(Duration::from_secs(55));
+        }
+        let second = router(&lan);
+        let back = Instant::now();
+        second.knows("10.80.0.1/32", &[&speaker.ip4()]);
+        let time = back.elapsed();
+        // An older kernel takes longer to repeat a packet.
+        let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+        let mut version = kernel
+            .split('.')
+            .map_while(|number| number.parse::<u32>().ok());
+        let is_new = (version.next(), version.next()) >= (Some(6), Some(15));
+        let limit = Duration::from_secs(if is_new { 12 } else { 35 });
+        latency::check("routes after the router's return", time, limit);
     }
-    let second = router(&lan);
-    let back = Instant::now();
-    second.knows("10.80.0.1/32", &[&speaker.ip4()]);
-    let time = back.elapsed();
-    // An older kernel takes longer to repeat a packet.
-    let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
-    let mut version = kernel
-        .split('.')
-        .map_while(|number| number.parse::<u32>().ok());
-    let is_new = (version.next(), version.next()) >= (Some(6), Some(15));
-    let limit = Duration::from_secs(if is_new { 12 } else { 35 });
-    latency::check("routes after the router's return", time, limit);
 }

@@ -62,29 +62,33 @@ fn route_returns_after_each_reset<P: Peer>(reset: impl Fn(&P) -> String) {
     }
 }
 
-#[test]
-#[ignore = "needs root, FRR, BIRD and GoBGP"]
-fn route_returns_after_each_reset_by_frr() {
-    route_returns_after_each_reset(|frr: &Frr| frr.vtysh(&["clear bgp *"]));
-}
+mod timed {
+    use super::*;
 
-#[test]
-#[ignore = "needs root, FRR, BIRD and GoBGP"]
-fn route_returns_after_each_reset_by_bird() {
-    route_returns_after_each_reset(|bird: &Bird| bird.birdc("restart b0"));
-}
+    #[test]
+    #[ignore = "needs root, FRR, BIRD and GoBGP"]
+    fn route_returns_after_each_reset_by_frr() {
+        route_returns_after_each_reset(|frr: &Frr| frr.vtysh(&["clear bgp *"]));
+    }
 
-/// A node that returns before the others gets their connections, and resets them.
-#[test]
-#[ignore = "needs root, FRR, BIRD and GoBGP"]
-fn nodes_return_together_to_a_restarted_router() {
-    let lan = Lan::new();
-    let (mut frr, speakers) = setup::<Frr>(&lan, &[11, 12, 13, 14]);
-    // FRR is back halfway between the attempts after 7 s and 15 s.
-    frr.restart_bgpd(Duration::from_secs(10));
-    wait_for_paths(&frr, 1);
-    let first = Instant::now();
-    wait_for_paths(&frr, speakers.len());
-    let limit = Duration::from_millis(300);
-    latency::check("from the first route to the last", first.elapsed(), limit);
+    #[test]
+    #[ignore = "needs root, FRR, BIRD and GoBGP"]
+    fn route_returns_after_each_reset_by_bird() {
+        route_returns_after_each_reset(|bird: &Bird| bird.birdc("restart b0"));
+    }
+
+    /// A node that returns before the others gets their connections, and resets them.
+    #[test]
+    #[ignore = "needs root, FRR, BIRD and GoBGP"]
+    fn nodes_return_together_to_a_restarted_router() {
+        let lan = Lan::new();
+        let (mut frr, speakers) = setup::<Frr>(&lan, &[11, 12, 13, 14]);
+        // FRR is back halfway between the attempts after 7 s and 15 s.
+        frr.restart_bgpd(Duration::from_secs(10));
+        wait_for_paths(&frr, 1);
+        let first = Instant::now();
+        wait_for_paths(&frr, speakers.len());
+        let limit = Duration::from_millis(300);
+        latency::check("from the first route to the last", first.elapsed(), limit);
+    }
 }

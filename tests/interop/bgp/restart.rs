@@ -41,7 +41,9 @@ fn with_bfd<P: Peer>(neighbour: &[&str], start: impl FnOnce(Host, &Router) -> P)
 }
 
 fn frr_with_bfd(neighbour: &[&str]) -> Setup<Frr> {
-    with_bfd(neighbour, |host, router| Frr::with_bfd(host, router, FAST))
+    let setup = with_bfd(neighbour, |host, router| Frr::with_bfd(host, router, FAST));
+    setup.router.wait_until_bfd_can_close_the_session();
+    setup
 }
 
 fn bird_with_bfd(neighbour: &[&str]) -> Setup<Bird> {
@@ -146,41 +148,45 @@ fn graceful_restart_keeps_routes_after_sigkill() {
     setup(GRACEFUL_RESTART).keeps_routes_during_restart(libc::SIGKILL);
 }
 
-/// FRR 10.4.2 and later close the new connection until the restart time is over, and then remove the routes.
-#[test]
-#[ignore = "needs root, FRR, BIRD and GoBGP"]
-fn returns_soon_to_a_router_with_listen_range() {
-    let lan = Lan::new();
-    let (router, speaker) = (lan.host(250), lan.host(11));
-    let group = Router::new(64513)
-        .more("neighbor NODES peer-group")
-        .more("neighbor NODES remote-as 64512")
-        .more("bgp listen range 172.31.0.0/24 peer-group NODES")
-        .neighbour(Neighbour::new("NODES", 64512));
-    let router = Frr::start(router, &group);
-    let folder = Folder::new(&with_peer(&[]), "bgp: {graceful-restart: 16s}\n");
-    folder.service(&Service::new("web", "10.80.0.1"));
-    let mut speaker = Speaker::start(speaker, folder);
-    let ip = speaker.ip4();
-    router.knows("10.80.0.1/32", &[&ip]);
-    speaker.end(libc::SIGTERM);
-    speaker.restart();
-    let mut without_route = Duration::ZERO;
-    let mut last = Instant::now();
-    until(
-        "the session is up again",
-        || {
-            let now = Instant::now();
-            if router.host().next_hops("10.80.0.1/32").is_empty() {
-                without_route += now - last;
-            }
-            last = now;
-            !speaker.lines(&["sessionUp"]).is_empty()
-        },
-        || format!("{}\n{}", router.state(), speaker.state()),
-    );
-    latency::check("without a route", without_route, Duration::from_secs(5));
-    router.knows("10.80.0.1/32", &[&ip]);
+mod timed {
+    use super::*;
+
+    /// FRR 10.4.2 and later close the new connection until the restart time is over, and then remove the routes.
+    #[test]
+    #[ignore = "needs root, FRR, BIRD and GoBGP"]
+    fn returns_soon_to_a_router_with_listen_range() {
+        let lan = Lan::new();
+        let (router, speaker) = (lan.host(250), lan.host(11));
+        let group = Router::new(64513)
+            .more("neighbor NODES peer-group")
+            .more("neighbor NODES remote-as 64512")
+            .more("bgp listen range 172.31.0.0/24 peer-group NODES")
+            .neighbour(Neighbour::new("NODES", 64512));
+        let router = Frr::start(router, &group);
+        let folder = Folder::new(&with_peer(&[]), "bgp: {graceful-restart: 16s}\n");
+        folder.service(&Service::new("web", "10.80.0.1"));
+        let mut speaker = Speaker::start(speaker, folder);
+        let ip = speaker.ip4();
+        router.knows("10.80.0.1/32", &[&ip]);
+        speaker.end(libc::SIGTERM);
+        speaker.restart();
+        let mut without_route = Duration::ZERO;
+        let mut last = Instant::now();
+        until(
+            "the session is up again",
+            || {
+                let now = Instant::now();
+                if router.host().next_hops("10.80.0.1/32").is_empty() {
+                    without_route += now - last;
+                }
+                last = now;
+                !speaker.lines(&["sessionUp"]).is_empty()
+            },
+            || format!("{}\n{}", router.state(), speaker.state()),
+        );
+        latency::check("without a route", without_route, Duration::from_secs(5));
+        router.knows("10.80.0.1/32", &[&ip]);
+    }
 }
 
 #[test]

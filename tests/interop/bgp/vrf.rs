@@ -70,7 +70,7 @@ fn wait_for_state(speaker: &Speaker, vrf: &str, state: u8) {
 
 #[test]
 #[ignore = "needs root, BIRD and VRF devices"]
-fn needs_vrf_routers_with_the_same_address_are_independent() {
+fn routers_with_the_same_address_are_independent() {
     let names = ["default", "red", "blue"];
     let lans = names.map(|_| Lan::new());
     let routers = [0, 1, 2].map(|index| {

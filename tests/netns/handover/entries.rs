@@ -173,32 +173,36 @@ fn connections_of_local_pods_neither_count_nor_end_whatever_their_bridge_is_call
     }
 }
 
-/// It needs no VLAN, but Debian's kernel, on which the tests with this name run.
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn needs_vlan_connection_in_a_flowtable_is_open() {
-    let ring = Ring::new(FAMILIES[0]);
-    let (node, pod) = (&ring.nodes[0], ring.add_pod("cni0"));
-    let listener = pod.enter(|| TcpListener::bind(("0.0.0.0", PORT)).unwrap());
-    nft(
-        node,
-        "insert rule ip proxy prerouting tcp dport 80 dnat to 10.32.0.2",
-    );
-    let flowtable = "flowtable flows { hook ingress priority 0; devices = { eth0 }; }";
-    let chain = "chain offloading { type filter hook forward priority 0; ct state established flow add @flows; }";
-    nft(
-        node,
-        &format!("table inet fast {{ {flowtable}; {chain}; }}"),
-    );
-    ring.move_to(0);
-    let client = ring
-        .client
-        .enter(|| TcpStream::connect_timeout(&ring.service(), TIMEOUT).unwrap());
-    let mut connection = [client, listener.accept().unwrap().0];
-    exchange(&mut connection);
-    let entries = node.exec("cat", &["/proc/net/nf_conntrack"]).stdout;
-    assert!(String::from_utf8_lossy(&entries).contains("[OFFLOAD]"));
-    assert_eq!(ring.count(&[[10, 32, 0, 2].into()]), 1);
+mod needs_vlan {
+    use super::*;
+
+    /// It needs no VLAN, but Debian's kernel, on which the tests with this name run.
+    #[test]
+    #[ignore = "needs root: run `tests/run net`"]
+    fn connection_in_a_flowtable_is_open() {
+        let ring = Ring::new(FAMILIES[0]);
+        let (node, pod) = (&ring.nodes[0], ring.add_pod("cni0"));
+        let listener = pod.enter(|| TcpListener::bind(("0.0.0.0", PORT)).unwrap());
+        nft(
+            node,
+            "insert rule ip proxy prerouting tcp dport 80 dnat to 10.32.0.2",
+        );
+        let flowtable = "flowtable flows { hook ingress priority 0; devices = { eth0 }; }";
+        let chain = "chain offloading { type filter hook forward priority 0; ct state established flow add @flows; }";
+        nft(
+            node,
+            &format!("table inet fast {{ {flowtable}; {chain}; }}"),
+        );
+        ring.move_to(0);
+        let client = ring
+            .client
+            .enter(|| TcpStream::connect_timeout(&ring.service(), TIMEOUT).unwrap());
+        let mut connection = [client, listener.accept().unwrap().0];
+        exchange(&mut connection);
+        let entries = node.exec("cat", &["/proc/net/nf_conntrack"]).stdout;
+        assert!(String::from_utf8_lossy(&entries).contains("[OFFLOAD]"));
+        assert_eq!(ring.count(&[[10, 32, 0, 2].into()]), 1);
+    }
 }
 
 #[test]

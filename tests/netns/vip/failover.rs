@@ -116,87 +116,100 @@ fn idle_connections_of_all_clients_are_reset_after_a_takeover() {
     assert!(!new.iter().any(is_reset), "new connections stay");
 }
 
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn slow_twenty_thousand_connections_are_reset() {
-    let (cluster, _listeners, owner) = settled_cluster();
-    let client = &cluster.lan.client;
-    // Linux finds a free port slowly once half of the range is in use.
-    client.write("net/ipv4/ip_local_port_range", "10000 65535");
-    // A process may be limited to fewer open files.
-    let script = format!(
-        "ulimit -n 5100; for _ in {{1..5000}}; do exec {{fd}}<>/dev/tcp/{VIP}/{IDLE}; done; exec sleep 600"
-    );
-    let _holders = [(); 4].map(|()| {
-        Running(
-            client
-                .command("bash")
-                .args(["-c", &script])
-                .spawn()
-                .unwrap(),
-        )
-    });
-    let established = || {
-        let sockets = client.exec("ss", &["-Htn", "state", "established", "dst", VIP]);
-        String::from_utf8_lossy(&sockets.stdout).lines().count()
-    };
-    for count in (2_000..=20_000).step_by(2_000) {
-        eventually(&format!("{count} are open"), || established() >= count);
-    }
-    wait_until_replicated(&cluster.lan, VIP, owner, 20_000);
-    for running in cluster.running.iter().flatten() {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", running.0.id())).unwrap();
-        println!(
-            "{}",
-            status
-                .lines()
-                .find(|line| line.starts_with("RssAnon"))
-                .unwrap()
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root: run `tests/run net`"]
+    fn twenty_thousand_connections_are_reset() {
+        let (cluster, _listeners, owner) = settled_cluster();
+        let client = &cluster.lan.client;
+        // Linux finds a free port slowly once half of the range is in use.
+        client.write("net/ipv4/ip_local_port_range", "10000 65535");
+        // A process may be limited to fewer open files.
+        let script = format!(
+            "ulimit -n 5100; for _ in {{1..5000}}; do exec {{fd}}<>/dev/tcp/{VIP}/{IDLE}; done; exec sleep 600"
         );
+        let _holders = [(); 4].map(|()| {
+            Running(
+                client
+                    .command("bash")
+                    .args(["-c", &script])
+                    .spawn()
+                    .unwrap(),
+            )
+        });
+        let established = || {
+            let sockets = client.exec("ss", &["-Htn", "state", "established", "dst", VIP]);
+            String::from_utf8_lossy(&sockets.stdout).lines().count()
+        };
+        for count in (2_000..=20_000).step_by(2_000) {
+            eventually(&format!("{count} are open"), || established() >= count);
+        }
+        wait_until_replicated(&cluster.lan, VIP, owner, 20_000);
+        for running in cluster.running.iter().flatten() {
+            let status =
+                std::fs::read_to_string(format!("/proc/{}/status", running.0.id())).unwrap();
+            println!(
+                "{}",
+                status
+                    .lines()
+                    .find(|line| line.starts_with("RssAnon"))
+                    .unwrap()
+            );
+        }
+        let fault = now();
+        cluster.lan.cut(owner.into());
+        eventually("all connections are reset", || established() == 0);
+        println!("all reset after {:?}", now() - fault);
     }
-    let fault = now();
-    cluster.lan.cut(owner.into());
-    eventually("all connections are reset", || established() == 0);
-    println!("all reset after {:?}", now() - fault);
 }
 
-#[test]
-#[ignore = "needs root, and RELEASED: run `tests/run cluster updates`"]
-fn rolling_update_from_the_last_release_keeps_one_owner() {
-    let released = std::env::var("RELEASED").unwrap() + "/bin/ferrolb";
-    let mut cluster = Cluster::with(&released, &[]);
-    let client = Client::start(&cluster.lan.client);
-    client.recovers(now(), None);
-    for program in [FERROLB, &released] {
-        program.clone_into(&mut cluster.program);
-        for node in 0..3 {
-            let mut process = cluster.running[node].take().unwrap();
-            cluster
-                .lan
-                .client
-                .exec("kill", &[&process.0.id().to_string()]);
-            process.0.wait().unwrap();
-            cluster.start(node);
-            let owner = cluster.settled_owner();
-            client.wait_until_served_by(owner);
+mod needs_last_release {
+    use super::*;
 
-            // Each mix of releases also survives the failure of the owner.
-            let fault = now();
-            cluster.lan.cut(owner.into());
-            let time = client.recovers(fault, Some(owner));
-            latency::check("takeover", time, Duration::from_secs(3));
-            cluster.lan.reconnect(owner.into());
-            eventually("one node replies to ARP", || {
-                let replies = cluster
-                    .lan
-                    .client
-                    .exec("arping", &["-c", "1", "-W", "0.5", "-i", "eth0", VIP]);
-                String::from_utf8_lossy(&replies.stdout)
-                    .matches(" from ")
-                    .count()
-                    == 1
-            });
-            cluster.settled_owner();
+    mod timed {
+        use super::*;
+
+        #[test]
+        #[ignore = "needs root, and RELEASED: run `tests/run cluster updates`"]
+        fn rolling_update_from_the_last_release_keeps_one_owner() {
+            let released = std::env::var("RELEASED").unwrap() + "/bin/ferrolb";
+            let mut cluster = Cluster::with(&released, &[]);
+            let client = Client::start(&cluster.lan.client);
+            client.recovers(now(), None);
+            for program in [FERROLB, &released] {
+                program.clone_into(&mut cluster.program);
+                for node in 0..3 {
+                    let mut process = cluster.running[node].take().unwrap();
+                    cluster
+                        .lan
+                        .client
+                        .exec("kill", &[&process.0.id().to_string()]);
+                    process.0.wait().unwrap();
+                    cluster.start(node);
+                    let owner = cluster.settled_owner();
+                    client.wait_until_served_by(owner);
+
+                    // Each mix of releases also survives the failure of the owner.
+                    let fault = now();
+                    cluster.lan.cut(owner.into());
+                    let time = client.recovers(fault, Some(owner));
+                    latency::check("takeover", time, Duration::from_secs(3));
+                    cluster.lan.reconnect(owner.into());
+                    eventually("one node replies to ARP", || {
+                        let replies = cluster
+                            .lan
+                            .client
+                            .exec("arping", &["-c", "1", "-W", "0.5", "-i", "eth0", VIP]);
+                        String::from_utf8_lossy(&replies.stdout)
+                            .matches(" from ")
+                            .count()
+                            == 1
+                    });
+                    cluster.settled_owner();
+                }
+            }
         }
     }
 }

@@ -411,12 +411,16 @@ fn some_mistakes_are_named() {
     );
 }
 
-#[test]
-#[ignore = "takes minutes: run by tests/run simulation"]
-fn every_mistake_is_named() {
-    let (count, failures) = run(|_, _| true);
-    println!("{count} mistakes, {} unexplained", failures.len());
-    assert!(failures.is_empty());
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "takes minutes: run by tests/run simulation"]
+    fn every_mistake_is_named() {
+        let (count, failures) = run(|_, _| true);
+        println!("{count} mistakes, {} unexplained", failures.len());
+        assert!(failures.is_empty());
+    }
 }
 
 #[test]

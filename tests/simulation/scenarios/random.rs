@@ -82,36 +82,28 @@ fn chosen_seeds(default_count: u64) -> Range<u64> {
     first..first + variable("HISTORIES", default_count)
 }
 
-#[test]
-#[ignore = "takes a minute: run by tests/run scenarios"]
-fn fixed_histories_with_one_fault_at_a_time() {
-    let tally = run_all(Kind::OneAtATime, 0..QUICK_HISTORIES);
-    assert!(tally.failovers_within(FAST_FAILOVER) > 0);
-}
+mod fixed {
+    use super::*;
 
-#[test]
-#[ignore = "takes a minute: run by tests/run scenarios"]
-fn fixed_histories_with_any_faults_at_once() {
-    // The same seeds would begin with the same events as the other kind.
-    let totals = run_all(Kind::AnyAtOnce, QUICK_HISTORIES..2 * QUICK_HISTORIES).totals;
-    assert!(
-        totals.lost <= CEILINGS.lost
-            && totals.hangs <= CEILINGS.hangs
-            && totals.unserved <= CEILINGS.unserved,
-        "{totals}, but the ceilings are {CEILINGS}"
-    );
-}
+    #[test]
+    #[ignore = "takes a minute: run by tests/run scenarios"]
+    fn histories_with_one_fault_at_a_time() {
+        let tally = run_all(Kind::OneAtATime, 0..QUICK_HISTORIES);
+        assert!(tally.failovers_within(FAST_FAILOVER) > 0);
+    }
 
-#[test]
-#[ignore = "takes ten minutes: run by tests/run simulation"]
-fn many_histories_with_one_fault_at_a_time() {
-    run_all(Kind::OneAtATime, chosen_seeds(2_000));
-}
-
-#[test]
-#[ignore = "takes ten minutes: run by tests/run simulation"]
-fn many_histories_with_any_faults_at_once() {
-    run_all(Kind::AnyAtOnce, chosen_seeds(2_000));
+    #[test]
+    #[ignore = "takes a minute: run by tests/run scenarios"]
+    fn histories_with_any_faults_at_once() {
+        // The same seeds would begin with the same events as the other kind.
+        let totals = run_all(Kind::AnyAtOnce, QUICK_HISTORIES..2 * QUICK_HISTORIES).totals;
+        assert!(
+            totals.lost <= CEILINGS.lost
+                && totals.hangs <= CEILINGS.hangs
+                && totals.unserved <= CEILINGS.unserved,
+            "{totals}, but the ceilings are {CEILINGS}"
+        );
+    }
 }
 
 fn environment_name(history: &History, conditions: Conditions) -> String {
@@ -123,11 +115,11 @@ fn environment_name(history: &History, conditions: Conditions) -> String {
 
 /// Prints the totals of each environment, beside those of the same histories with `defaults: metallb`. Before that, it lists the
 /// histories in which FerroLB's clients have more losses or hangs, for [`one`].
-#[test]
-#[ignore = "takes five minutes: run by tests/run simulation"]
-fn totals_beside_those_with_the_defaults_of_metallb() {
+///
+/// Returns the totals of all environments: FerroLB's, and the control's.
+fn compare_with_control(seeds: Range<u64>) -> [Totals; 2] {
     let rows = Mutex::new(BTreeMap::<String, [Tally; 2]>::new());
-    for_each_seed(chosen_seeds(500), |seed| {
+    for_each_seed(seeds, |seed| {
         let (mut history, conditions) = History::random(seed, Kind::AnyAtOnce);
         history.keep_settings();
         let [ours, control] = [false, true].map(|is_control| {
@@ -153,10 +145,59 @@ fn totals_beside_those_with_the_defaults_of_metallb() {
         row[0].add(ours);
         row[1].add(control);
     });
+    let mut sums = <[Tally; 2]>::default();
     for (environment, [ours, control]) in rows.into_inner().unwrap() {
         println!("{environment}, {} histories", ours.histories);
         println!("  FerroLB            {}", ours.totals);
         println!("  defaults: metallb  {}", control.totals);
+        sums[0].add(ours);
+        sums[1].add(control);
+    }
+    sums.map(|sum| sum.totals)
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "takes ten minutes: run by tests/run simulation"]
+    fn many_histories_with_one_fault_at_a_time() {
+        run_all(Kind::OneAtATime, chosen_seeds(2_000));
+    }
+
+    #[test]
+    #[ignore = "takes ten minutes: run by tests/run simulation"]
+    fn many_histories_with_any_faults_at_once() {
+        run_all(Kind::AnyAtOnce, chosen_seeds(2_000));
+    }
+
+    #[test]
+    #[ignore = "takes five minutes: run by tests/run simulation"]
+    fn totals_beside_those_with_the_defaults_of_metallb() {
+        compare_with_control(chosen_seeds(500));
+    }
+
+    #[test]
+    #[ignore = "takes a minute: run by tests/run simulation"]
+    fn ratios_to_the_defaults_of_metallb_stay_below_their_ceilings() {
+        let [ours, control] = compare_with_control(0..QUICK_HISTORIES);
+        // The ceilings are percentages of the control's totals. Each is about a tenth above today's ratio.
+        let ratios = [
+            ("lost connections", ours.lost, control.lost, 1),
+            ("hangs", ours.hangs, control.hangs, 2),
+            (
+                "seconds unserved",
+                ours.unserved.as_secs(),
+                control.unserved.as_secs(),
+                3,
+            ),
+        ];
+        for (what, ours, control, ceiling) in ratios {
+            assert!(
+                100 * ours <= ceiling * control,
+                "{ours} {what} are more than {ceiling} % of the control's {control}"
+            );
+        }
     }
 }
 

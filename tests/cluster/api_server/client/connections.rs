@@ -218,67 +218,71 @@ fn assert_advice(output: &Output, advice: &str) {
     assert!(error.lines().count() == 1 && error.len() < 240, "{text}");
 }
 
-#[test]
-#[ignore = "needs the lab: tests/run cluster"]
-fn proxy_variables() {
-    let mut station = Workstation::new();
-    station.configure(&json!({}), &station.account());
-    let proxy = station.start_proxy("");
-    let tunnels = || {
-        station
-            .read("daemons.log")
-            .matches(&format!("CONNECT {SERVER}"))
-            .count()
-    };
-    for variable in [
-        ("HTTPS_PROXY", &*format!("http://{proxy}")),
-        ("https_proxy", &proxy),
-    ] {
-        station.connects_as(ACCOUNT, &[variable]);
-        let before = tunnels();
-        station.ferrolb(&[variable]);
-        assert!(tunnels() > before, "{}", station.read("daemons.log"));
-    }
-    let dead = ("HTTPS_PROXY", DEAD_PROXY);
-    for exempt in ["*", "example.com, 172.30.0.1", "172.30.0.0/24", SERVER] {
-        station.connects_as(ACCOUNT, &[dead, ("NO_PROXY", exempt)]);
-    }
-    station.connects_as(ACCOUNT, &[("HTTPS_PROXY", "not a URL"), ("no_proxy", "*")]);
-    station.connects_as(
-        ACCOUNT,
-        &[("HTTP_PROXY", DEAD_PROXY), ("ALL_PROXY", DEAD_PROXY)],
-    );
-    station.fails(
-        "NO_PROXY",
-        &[dead, ("NO_PROXY", "172.30.0.1:443,10.0.0.0/8")],
-    );
-    let loopback = json!({"server": "https://127.0.0.1:6443", "tls-server-name": "kubernetes"});
-    station.configure(&loopback, &station.account());
-    station.connects_as(ACCOUNT, &[dead]);
-}
+mod needs_proxies {
+    use super::*;
 
-#[test]
-#[ignore = "needs the lab: tests/run cluster"]
-fn proxy_url() {
-    let mut station = Workstation::new();
-    let http = station.start_proxy("'BasicAuth alice S3CRET'");
-    let https = station.start_tls(&http);
-    let socks = station.start("exec microsocks -i 127.0.0.1 -p $PORT -u alice -P S3CRET");
-    // The field takes precedence over both variables.
-    let variables = [("HTTPS_PROXY", DEAD_PROXY), ("NO_PROXY", "*")];
-    for (scheme, address) in [("http", http), ("https", https), ("socks5", socks)] {
-        let cluster =
-            |password| json!({"proxy-url": format!("{scheme}://alice:{password}@{address}")});
-        station.configure(&cluster("S3%43RET"), &station.account());
-        station.connects_as(ACCOUNT, &variables[..1]);
-        station.configure(&cluster("wrongS3CRET"), &station.account());
-        station.fails("proxy-url", &variables);
+    #[test]
+    #[ignore = "needs the lab: tests/run cluster"]
+    fn proxy_variables() {
+        let mut station = Workstation::new();
+        station.configure(&json!({}), &station.account());
+        let proxy = station.start_proxy("");
+        let tunnels = || {
+            station
+                .read("daemons.log")
+                .matches(&format!("CONNECT {SERVER}"))
+                .count()
+        };
+        for variable in [
+            ("HTTPS_PROXY", &*format!("http://{proxy}")),
+            ("https_proxy", &proxy),
+        ] {
+            station.connects_as(ACCOUNT, &[variable]);
+            let before = tunnels();
+            station.ferrolb(&[variable]);
+            assert!(tunnels() > before, "{}", station.read("daemons.log"));
+        }
+        let dead = ("HTTPS_PROXY", DEAD_PROXY);
+        for exempt in ["*", "example.com, 172.30.0.1", "172.30.0.0/24", SERVER] {
+            station.connects_as(ACCOUNT, &[dead, ("NO_PROXY", exempt)]);
+        }
+        station.connects_as(ACCOUNT, &[("HTTPS_PROXY", "not a URL"), ("no_proxy", "*")]);
+        station.connects_as(
+            ACCOUNT,
+            &[("HTTP_PROXY", DEAD_PROXY), ("ALL_PROXY", DEAD_PROXY)],
+        );
+        station.fails(
+            "NO_PROXY",
+            &[dead, ("NO_PROXY", "172.30.0.1:443,10.0.0.0/8")],
+        );
+        let loopback = json!({"server": "https://127.0.0.1:6443", "tls-server-name": "kubernetes"});
+        station.configure(&loopback, &station.account());
+        station.connects_as(ACCOUNT, &[dead]);
     }
-    station.configure(
-        &json!({"proxy-url": "ftp://alice:S3CRET@127.0.0.1"}),
-        &station.account(),
-    );
-    station.fails("socks5://", &[]);
+
+    #[test]
+    #[ignore = "needs the lab: tests/run cluster"]
+    fn proxy_url() {
+        let mut station = Workstation::new();
+        let http = station.start_proxy("'BasicAuth alice S3CRET'");
+        let https = station.start_tls(&http);
+        let socks = station.start("exec microsocks -i 127.0.0.1 -p $PORT -u alice -P S3CRET");
+        // The field takes precedence over both variables.
+        let variables = [("HTTPS_PROXY", DEAD_PROXY), ("NO_PROXY", "*")];
+        for (scheme, address) in [("http", http), ("https", https), ("socks5", socks)] {
+            let cluster =
+                |password| json!({"proxy-url": format!("{scheme}://alice:{password}@{address}")});
+            station.configure(&cluster("S3%43RET"), &station.account());
+            station.connects_as(ACCOUNT, &variables[..1]);
+            station.configure(&cluster("wrongS3CRET"), &station.account());
+            station.fails("proxy-url", &variables);
+        }
+        station.configure(
+            &json!({"proxy-url": "ftp://alice:S3CRET@127.0.0.1"}),
+            &station.account(),
+        );
+        station.fails("socks5://", &[]);
+    }
 }
 
 #[test]

@@ -91,8 +91,12 @@ fn restored_state_applies_after_the_api_server_was_killed() {
     restore("kill", false);
 }
 
-#[test]
-#[ignore = "the API server takes a minute to stop; run by tests/run all"]
-fn slow_restored_state_applies_after_an_orderly_stop_and_beyond_the_old_revision() {
-    restore("stop", true);
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "the API server takes a minute to stop; run by tests/run all"]
+    fn restored_state_applies_after_an_orderly_stop_and_beyond_the_old_revision() {
+        restore("stop", true);
+    }
 }

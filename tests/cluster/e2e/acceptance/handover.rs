@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::echo::{self, wait_for_handover, wait_until_moved_from, wait_until_sent_to};
 use super::long_lived::{self, Client};
+use super::moves;
 use super::{
     configure, ferrolb, ips_announced_by, judge, on_node, prepare, proxy_timeout,
     wait_until_served, worker,
@@ -128,42 +129,124 @@ fn client_behind_a_router() -> Namespace {
     far
 }
 
-#[test]
-#[ignore = "needs the lab: tests/run stacks"]
-fn connections_survive_drains() {
-    let node = worker();
-    prepare_echo();
-    let ip = echo::serve_from(node, "Cluster");
-    let outcome = long_lived::during(&[&ip], |client| drain_and_undo(client, &ip, node));
-    judge("drain and undo", outcome.all_survive());
-    if !stack::guests().is_empty() {
-        return;
-    }
+/// These tests also run on two nodes.
+mod continuity {
+    use super::*;
 
-    if stack::nodes().count() > 2 {
-        let outcome = long_lived::during(&[&ip], |client| {
-            ferrolb(&["drain", &name(node)]);
-            let second = wait_until_moved_from(&ip, &[node]);
-            client.open_more();
-            ferrolb(&["drain", &name(second)]);
-            wait_until_moved_from(&ip, &[node, second]);
-            client.open_more();
-            ferrolb(&["drain", "--undo", &name(node)]);
-            wait_until_sent_to(&ip, node);
-            ferrolb(&["drain", "--undo", &name(second)]);
-        });
-        judge("from A to B to C to A", outcome.all_survive());
-    }
-
-    let far = client_behind_a_router();
-    let outcome = long_lived::during_from(&far, &[&ip], |client| drain_and_undo(client, &ip, node));
-    judge("a client behind a router", outcome.all_survive());
-
-    if stack::setting("FAMILIES") == "dual" {
-        let ip = echo::ipv6_announced_by(node);
-        echo::serve(&ip, "Cluster");
+    #[test]
+    #[ignore = "needs the lab: tests/run stacks"]
+    fn connections_survive_drains() {
+        let node = worker();
+        prepare_echo();
+        let ip = echo::serve_from(node, "Cluster");
         let outcome = long_lived::during(&[&ip], |client| drain_and_undo(client, &ip, node));
-        judge("drain and undo with IPv6", outcome.all_survive());
+        judge("drain and undo", outcome.all_survive());
+        if !stack::guests().is_empty() {
+            return;
+        }
+
+        if stack::nodes().count() > 2 {
+            let outcome = long_lived::during(&[&ip], |client| {
+                ferrolb(&["drain", &name(node)]);
+                let second = wait_until_moved_from(&ip, &[node]);
+                client.open_more();
+                ferrolb(&["drain", &name(second)]);
+                wait_until_moved_from(&ip, &[node, second]);
+                client.open_more();
+                ferrolb(&["drain", "--undo", &name(node)]);
+                wait_until_sent_to(&ip, node);
+                ferrolb(&["drain", "--undo", &name(second)]);
+            });
+            judge("from A to B to C to A", outcome.all_survive());
+        }
+
+        let far = client_behind_a_router();
+        let outcome =
+            long_lived::during_from(&far, &[&ip], |client| drain_and_undo(client, &ip, node));
+        judge("a client behind a router", outcome.all_survive());
+
+        if stack::setting("FAMILIES") == "dual" {
+            let ip = echo::ipv6_announced_by(node);
+            echo::serve(&ip, "Cluster");
+            let outcome = long_lived::during(&[&ip], |client| drain_and_undo(client, &ip, node));
+            judge("drain and undo with IPv6", outcome.all_survive());
+        }
+    }
+
+    mod needs_fast_nodes {
+        use super::*;
+
+        #[test]
+        #[ignore = "needs the lab: tests/run stacks"]
+        fn connections_survive_an_update_and_a_killed_speaker() {
+            let node = worker();
+            prepare_echo();
+            let ip = echo::serve_from(node, "Cluster");
+            let outcome = long_lived::during(&[&ip], |_| {
+                kubectl(&[
+                    "rollout",
+                    "restart",
+                    "-n",
+                    "metallb-system",
+                    "daemonset/speaker",
+                ]);
+                wait_for_rollout();
+                wait_until_sent_to(&ip, node);
+            });
+            judge("rolling update", outcome.all_survive());
+            moves::wait_until_reported(&ip, &format!("to node-{node}"), "node-returned");
+
+            let outcome = long_lived::during(&[&ip], |client| {
+                // The kubelet restarts a killed speaker at once, so the speaker hangs first, until the IP has moved. A second kill would move it too,
+                // but the kubelet's backoff of 10 to 15 s can outlast the time for which a node without a speaker keeps its connections.
+                let signal = |signal| on_node(node, &["pkill", signal, "-x", "speaker"]).unwrap();
+                signal("-STOP");
+                wait_for("the IP moves", LATER, || {
+                    echo::cached_node(&ip).filter(|cached| *cached != node)
+                });
+                signal("-KILL");
+                client.open_more();
+                wait_until_sent_to(&ip, node);
+            });
+            judge("killed speaker", outcome.all_survive());
+        }
+
+        #[test]
+        #[ignore = "needs the lab: tests/run stacks"]
+        fn connections_survive_until_a_local_pod_exits() {
+            let node = worker();
+            prepare_echo();
+            let ip = echo::serve_from(node, "Local");
+            let on_node = format!("--field-selector=spec.nodeName={}", name(node));
+            let pod =
+                get(&["pods", "-l", "app=echo", &on_node])["items"][0]["metadata"]["name"].take();
+            let delete = |grace| {
+                kubectl(&[
+                    "delete",
+                    "pod",
+                    pod.as_str().unwrap(),
+                    "--wait=false",
+                    grace,
+                ])
+            };
+            let outcome = long_lived::during(&[&ip], |client| {
+                delete("--grace-period=300");
+                wait_until_moved_from(&ip, &[node]);
+                client.open_more();
+            });
+            // The kubelet may wait for the first grace period even if a later one is shorter, and the next tests need a new pod.
+            delete("--force");
+            judge("policy Local, terminating pod", outcome.all_survive());
+        }
+
+        #[test]
+        #[ignore = "needs the lab: tests/run stacks"]
+        fn connections_survive_short_faults() {
+            prepare_echo();
+            restart_speakers();
+            let moves = survive_short_faults(SHORT_FAULTS[1]);
+            assert_eq!(moves, ["dropped frames", "lost carrier"]);
+        }
     }
 }
 
@@ -198,110 +281,6 @@ fn idle_connections_behind_nat_survive_a_drain_and_a_failback() {
     let verdict = echo_on_each().map_err(|error| error.to_string());
     lab_command("client", &["nft", "delete table ip far"]);
     judge("idle connections behind NAT", verdict);
-}
-
-#[test]
-#[ignore = "needs the lab: tests/run stacks"]
-fn drain_counts_connections_and_waits_for_them() {
-    let node = worker();
-    prepare_echo();
-    let ip = echo::serve_from(node, "Cluster");
-    let drain = |flags: &[&str]| lab::try_run(FERROLB, &[&["drain", &name(node)], flags].concat());
-    let outcome = long_lived::during(&[&ip], |client| {
-        let before = client.opened();
-        let output = drain(&["--wait=2s"]).unwrap_err();
-        println!("{output}");
-        let (_, rest) = output.split_once(" still has ").unwrap();
-        let count: usize = rest.split(' ').next().unwrap().parse().unwrap();
-        assert!((before..=client.opened()).contains(&count), "{output}");
-
-        let service = format!("echo-{}", ip.replace('.', "-"));
-        let explanation = lab::run(FERROLB, &["explain", &service]);
-        println!("{explanation}");
-        for text in [
-            format!("on to {}", name(node)),
-            format!("{} announced {ip} before", name(node)),
-        ] {
-            assert!(explanation.contains(&text), "{explanation}");
-        }
-        let url = format!("http://172.30.0.{}:7472/metrics", 10 + node);
-        let metrics = lab::run("curl", &["-s", &url]);
-        let series = format!("ferrolb_handover_connections{{ip=\"{ip}\"}} {count}");
-        assert!(metrics.contains(&series), "{metrics}");
-    });
-    judge("drain --wait", outcome.all_survive());
-    super::moves::wait_until_reported(&ip, &format!("from node-{node}"), "drained");
-    // The clients' FIN packets have reached the drained node, too.
-    println!("{}", drain(&["--wait=2m"]).unwrap());
-    for node in stack::nodes() {
-        wait_for("the node passes nothing on any more", LATER, || {
-            let map = on_node(node, &["nft", "list map ip ferrolb-handover next"]).unwrap();
-            (!map.contains(&format!("{ip} "))).then_some(())
-        });
-    }
-    ferrolb(&["drain", "--undo", &name(node)]);
-}
-
-#[test]
-#[ignore = "needs the lab: tests/run stacks"]
-fn connections_survive_an_update_and_a_killed_speaker() {
-    let node = worker();
-    prepare_echo();
-    let ip = echo::serve_from(node, "Cluster");
-    let outcome = long_lived::during(&[&ip], |_| {
-        kubectl(&[
-            "rollout",
-            "restart",
-            "-n",
-            "metallb-system",
-            "daemonset/speaker",
-        ]);
-        wait_for_rollout();
-        wait_until_sent_to(&ip, node);
-    });
-    judge("rolling update", outcome.all_survive());
-    super::moves::wait_until_reported(&ip, &format!("to node-{node}"), "node-returned");
-
-    let outcome = long_lived::during(&[&ip], |client| {
-        // The kubelet restarts a killed speaker at once, so the speaker hangs first, until the IP has moved. A second kill would move it too,
-        // but the kubelet's backoff of 10 to 15 s can outlast the time for which a node without a speaker keeps its connections.
-        let signal = |signal| on_node(node, &["pkill", signal, "-x", "speaker"]).unwrap();
-        signal("-STOP");
-        wait_for("the IP moves", LATER, || {
-            echo::cached_node(&ip).filter(|cached| *cached != node)
-        });
-        signal("-KILL");
-        client.open_more();
-        wait_until_sent_to(&ip, node);
-    });
-    judge("killed speaker", outcome.all_survive());
-}
-
-#[test]
-#[ignore = "needs the lab: tests/run stacks"]
-fn connections_survive_until_a_local_pod_exits() {
-    let node = worker();
-    prepare_echo();
-    let ip = echo::serve_from(node, "Local");
-    let on_node = format!("--field-selector=spec.nodeName={}", name(node));
-    let pod = get(&["pods", "-l", "app=echo", &on_node])["items"][0]["metadata"]["name"].take();
-    let delete = |grace| {
-        kubectl(&[
-            "delete",
-            "pod",
-            pod.as_str().unwrap(),
-            "--wait=false",
-            grace,
-        ])
-    };
-    let outcome = long_lived::during(&[&ip], |client| {
-        delete("--grace-period=300");
-        wait_until_moved_from(&ip, &[node]);
-        client.open_more();
-    });
-    // The kubelet may wait for the first grace period even if a later one is shorter, and the next tests need a new pod.
-    delete("--force");
-    judge("policy Local, terminating pod", outcome.all_survive());
 }
 
 /// Causes each kind of short fault on a node of its own: after one false alarm, the next is detected slowly. Returns the faults that have moved
@@ -341,24 +320,6 @@ fn survive_short_faults(time: Duration) -> Vec<&'static str> {
         moves.extend(has_moved.then_some(case));
     }
     moves
-}
-
-#[test]
-#[ignore = "needs the lab: tests/run stacks"]
-fn connections_survive_short_faults() {
-    prepare_echo();
-    restart_speakers();
-    let moves = survive_short_faults(SHORT_FAULTS[1]);
-    assert_eq!(moves, ["dropped frames", "lost carrier"]);
-}
-
-#[test]
-#[ignore = "needs the lab: tests/run stacks"]
-fn slow_connections_survive_the_shortest_faults() {
-    prepare_echo();
-    restart_speakers();
-    // A busy machine may miss so short a fault, so the IP need not move.
-    survive_short_faults(SHORT_FAULTS[0]);
 }
 
 /// The policy exempts administrators, as many do.
@@ -427,78 +388,6 @@ subjects: [{kind: ServiceAccount, name: reader, namespace: default}]
     assert!(!output.contains("capability-rejected"), "{output}");
 }
 
-#[test]
-#[ignore = "needs the lab: tests/run stacks"]
-fn slow_without_net_admin_short_faults_move_no_ip() {
-    prepare_echo();
-    let remove = r#"[{"op": "replace", "path": "/spec/template/spec/containers/0/securityContext/capabilities/add", "value": ["NET_RAW"]}]"#;
-    kubectl(&[
-        "patch",
-        "-n",
-        "metallb-system",
-        "daemonset/speaker",
-        "--type=json",
-        "-p",
-        remove,
-    ]);
-    restart_speakers();
-    wait_for_handover(false);
-    let status = lab::run(FERROLB, &["status"]);
-    let preflight = lab::run(FERROLB, &["preflight"]);
-    println!("{status}{preflight}");
-    for output in [&status, &preflight] {
-        assert!(
-            output.contains("NET_ADMIN") && output.contains("fast-detection: true"),
-            "{output}"
-        );
-    }
-    assert!(preflight.contains("accepts a speaker"), "{preflight}");
-    preflight_says_when_it_may_not_check_net_admin();
-    if stack::minor_version() >= 30 {
-        preflight_finds_a_policy_against_net_admin();
-    }
-    for time in SHORT_FAULTS {
-        assert_eq!(survive_short_faults(time), [""; 0]);
-    }
-}
-
-#[test]
-#[ignore = "needs the lab: tests/run stacks"]
-fn slow_connections_survive_a_rebalance_of_shared_ips() {
-    prepare_echo();
-    configure("layer2: {ownership: sticky}");
-    let ips: Vec<String> = ips_announced_by(worker()).skip(1).take(4).collect();
-    for ip in &ips {
-        echo::serve(ip, "Cluster");
-    }
-    let shared = "metallb.universe.tf/allow-shared-ip=echo";
-    kubectl(&["annotate", "services", "-l", "app=echo", shared]);
-    lab::apply(&format!(
-        "apiVersion: v1
-kind: Service
-metadata: {{name: echo-web, labels: {{app: echo}}, annotations: {{metallb.universe.tf/allow-shared-ip: echo}}}}
-spec: {{type: LoadBalancer, loadBalancerIP: {}, selector: {{app: nginx}}, ports: [{{port: 80}}]}}
-",
-        ips[0]
-    ));
-    wait_until_served(&ips[0]);
-    let ips: Vec<&str> = ips.iter().map(String::as_str).collect();
-    let outcome = long_lived::during(&ips, |client| {
-        ferrolb(&["rebalance"]);
-        wait_for("an IP has moved", LATER, || {
-            ips.iter()
-                .find(|ip| echo::cached_node(ip) != Some(worker()))
-        });
-        client.open_more();
-        // This moves the shared IP for certain.
-        let node = owner(ips[0]).unwrap();
-        ferrolb(&["drain", &name(node)]);
-        wait_until_moved_from(ips[0], &[node]);
-        ferrolb(&["drain", "--undo", &name(node)]);
-    });
-    judge("rebalance", outcome.all_survive());
-}
-
 /// Expects that `end` makes the connections through a drained node end with a reset, and leaves the later ones alone.
 fn resets_connections_of_drained_node(
     case: &str,
@@ -545,101 +434,234 @@ fn wait_until_passed_packets_are_forgotten(node: usize) {
     );
 }
 
-#[test]
-#[ignore = "needs the lab: tests/run stacks"]
-fn slow_source_guard_causes_resets_and_a_report() {
-    prepare_echo();
-    wait_until_passed_packets_are_forgotten(worker());
-    let mut filter = None;
-    let guard = || {
-        filter = Some(SwitchFilter::new(&[
-            "iifname \"lan-n*\" ip saddr 172.30.0.200".to_owned(),
-        ]))
-    };
-    resets_connections_of_drained_node("source guard", guard, || {});
-    wait_for("status names the cause", LATER, || {
-        let status = problems::ferrolb(&["status", "-o", "json"]);
-        let mut problems = status["problems"].as_array()?.iter();
-        problems
-            .any(|problem| problem["code"] == "handover-dropped")
-            .then_some(())
-    });
-    println!("{}", lab::run(FERROLB, &["status"]));
-    drop(filter);
-    restart_speakers();
+mod needs_fast_nodes {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs the lab: tests/run stacks"]
+    fn drain_counts_connections_and_waits_for_them() {
+        let node = worker();
+        prepare_echo();
+        let ip = echo::serve_from(node, "Cluster");
+        let drain =
+            |flags: &[&str]| lab::try_run(FERROLB, &[&["drain", &name(node)], flags].concat());
+        let outcome = long_lived::during(&[&ip], |client| {
+            let before = client.opened();
+            let output = drain(&["--wait=2s"]).unwrap_err();
+            println!("{output}");
+            let (_, rest) = output.split_once(" still has ").unwrap();
+            let count: usize = rest.split(' ').next().unwrap().parse().unwrap();
+            assert!((before..=client.opened()).contains(&count), "{output}");
+
+            let service = format!("echo-{}", ip.replace('.', "-"));
+            let explanation = lab::run(FERROLB, &["explain", &service]);
+            println!("{explanation}");
+            for text in [
+                format!("on to {}", name(node)),
+                format!("{} announced {ip} before", name(node)),
+            ] {
+                assert!(explanation.contains(&text), "{explanation}");
+            }
+            let url = format!("http://172.30.0.{}:7472/metrics", 10 + node);
+            let metrics = lab::run("curl", &["-s", &url]);
+            let series = format!("ferrolb_handover_connections{{ip=\"{ip}\"}} {count}");
+            assert!(metrics.contains(&series), "{metrics}");
+        });
+        judge("drain --wait", outcome.all_survive());
+        moves::wait_until_reported(&ip, &format!("from node-{node}"), "drained");
+        // The clients' FIN packets have reached the drained node, too.
+        println!("{}", drain(&["--wait=2m"]).unwrap());
+        for node in stack::nodes() {
+            wait_for("the node passes nothing on any more", LATER, || {
+                let map = on_node(node, &["nft", "list map ip ferrolb-handover next"]).unwrap();
+                (!map.contains(&format!("{ip} "))).then_some(())
+            });
+        }
+        ferrolb(&["drain", "--undo", &name(node)]);
+    }
+
+    #[test]
+    #[ignore = "needs the lab: tests/run stacks"]
+    fn drain_counts_and_resets_the_connections_of_a_node_that_does_not_forward() {
+        let node = worker();
+        prepare_echo();
+        let set_forwarding = |value| {
+            on_node(
+                node,
+                &["sysctl", "-qw", &format!("net.ipv4.ip_forward={value}")],
+            )
+            .unwrap()
+        };
+        resets_connections_of_drained_node(
+            "drain --reset",
+            || {},
+            || {
+                set_forwarding(0);
+                let drain = |flags: &[&str]| {
+                    lab::try_run(FERROLB, &[&["drain", &name(node)], flags].concat())
+                };
+                let (timed_out, reset) = (drain(&["--wait=1s"]), drain(&["--wait=1s", "--reset"]));
+                set_forwarding(1);
+                let (timed_out, reset) = (timed_out.unwrap_err(), reset.unwrap());
+                println!("{timed_out}\n{reset}");
+                assert!(timed_out.contains("--reset") && reset.contains("has reset"));
+            },
+        );
+        ferrolb(&["drain", "--undo", &name(node)]);
+    }
 }
 
-#[test]
-#[ignore = "needs the lab: tests/run stacks"]
-fn drain_counts_and_resets_the_connections_of_a_node_that_does_not_forward() {
-    let node = worker();
-    prepare_echo();
-    let set_forwarding = |value| {
-        on_node(
-            node,
-            &["sysctl", "-qw", &format!("net.ipv4.ip_forward={value}")],
-        )
-        .unwrap()
-    };
-    resets_connections_of_drained_node(
-        "drain --reset",
-        || {},
-        || {
-            set_forwarding(0);
-            let drain =
-                |flags: &[&str]| lab::try_run(FERROLB, &[&["drain", &name(node)], flags].concat());
-            let (timed_out, reset) = (drain(&["--wait=1s"]), drain(&["--wait=1s", "--reset"]));
-            set_forwarding(1);
-            let (timed_out, reset) = (timed_out.unwrap_err(), reset.unwrap());
-            println!("{timed_out}\n{reset}");
-            assert!(timed_out.contains("--reset") && reset.contains("has reset"));
-        },
-    );
-    ferrolb(&["drain", "--undo", &name(node)]);
-}
+mod slow {
+    use super::*;
 
-#[test]
-#[ignore = "needs the lab: tests/run stacks"]
-fn slow_unreachable_or_deleted_node_causes_resets() {
-    let node = worker();
-    prepare_echo();
-    let port = node.to_string();
-    resets_connections_of_drained_node(
-        "link down",
-        || {},
-        || drop(lab_command("node", &["disconnect", &port])),
-    );
-    lab_command("node", &["connect", &port]);
+    #[test]
+    #[ignore = "needs the lab: tests/run stacks"]
+    fn connections_survive_the_shortest_faults() {
+        prepare_echo();
+        restart_speakers();
+        // A busy machine may miss so short a fault, so the IP need not move.
+        survive_short_faults(SHORT_FAULTS[0]);
+    }
 
-    prepare_echo();
-    let spec = kubectl(&["get", "node", &name(node), "-o", "jsonpath={.spec}"]);
-    resets_connections_of_drained_node(
-        "Node deleted",
-        || {},
-        || drop(kubectl(&["delete", "node", &name(node)])),
-    );
-    // A Node that the kubelet registers gets another subnet than the one of its running pods.
-    lab::apply(&format!(
-        "apiVersion: v1\nkind: Node\nmetadata: {{name: {}}}\nspec: {spec}",
-        name(node)
+    #[test]
+    #[ignore = "needs the lab: tests/run stacks"]
+    fn without_net_admin_short_faults_move_no_ip() {
+        prepare_echo();
+        let remove = r#"[{"op": "replace", "path": "/spec/template/spec/containers/0/securityContext/capabilities/add", "value": ["NET_RAW"]}]"#;
+        kubectl(&[
+            "patch",
+            "-n",
+            "metallb-system",
+            "daemonset/speaker",
+            "--type=json",
+            "-p",
+            remove,
+        ]);
+        restart_speakers();
+        wait_for_handover(false);
+        let status = lab::run(FERROLB, &["status"]);
+        let preflight = lab::run(FERROLB, &["preflight"]);
+        println!("{status}{preflight}");
+        for output in [&status, &preflight] {
+            assert!(
+                output.contains("NET_ADMIN") && output.contains("fast-detection: true"),
+                "{output}"
+            );
+        }
+        assert!(preflight.contains("accepts a speaker"), "{preflight}");
+        preflight_says_when_it_may_not_check_net_admin();
+        if stack::minor_version() >= 30 {
+            preflight_finds_a_policy_against_net_admin();
+        }
+        for time in SHORT_FAULTS {
+            assert_eq!(survive_short_faults(time), [""; 0]);
+        }
+    }
+
+    #[test]
+    #[ignore = "needs the lab: tests/run stacks"]
+    fn connections_survive_a_rebalance_of_shared_ips() {
+        prepare_echo();
+        configure("layer2: {ownership: sticky}");
+        let ips: Vec<String> = ips_announced_by(worker()).skip(1).take(4).collect();
+        for ip in &ips {
+            echo::serve(ip, "Cluster");
+        }
+        let shared = "metallb.universe.tf/allow-shared-ip=echo";
+        kubectl(&["annotate", "services", "-l", "app=echo", shared]);
+        lab::apply(&format!(
+        "apiVersion: v1
+kind: Service
+metadata: {{name: echo-web, labels: {{app: echo}}, annotations: {{metallb.universe.tf/allow-shared-ip: echo}}}}
+spec: {{type: LoadBalancer, loadBalancerIP: {}, selector: {{app: nginx}}, ports: [{{port: 80}}]}}
+",
+        ips[0]
     ));
-    on_node(node, &["systemctl", "restart", "kubelet"]).unwrap();
-    kubectl(&[
-        "wait",
-        "--for=condition=Ready",
-        "--timeout=2m",
-        "node",
-        &name(node),
-    ]);
-    // Calico's agent writes the node's BGP address into the Node only when it starts.
-    let on_node = format!("--field-selector=spec.nodeName={}", name(node));
-    kubectl(&[
-        "delete",
-        "pods",
-        "-n",
-        "kube-system",
-        "-l",
-        "role=cni",
-        &on_node,
-    ]);
+        wait_until_served(&ips[0]);
+        let ips: Vec<&str> = ips.iter().map(String::as_str).collect();
+        let outcome = long_lived::during(&ips, |client| {
+            ferrolb(&["rebalance"]);
+            wait_for("an IP has moved", LATER, || {
+                ips.iter()
+                    .find(|ip| echo::cached_node(ip) != Some(worker()))
+            });
+            client.open_more();
+            // This moves the shared IP for certain.
+            let node = owner(ips[0]).unwrap();
+            ferrolb(&["drain", &name(node)]);
+            wait_until_moved_from(ips[0], &[node]);
+            ferrolb(&["drain", "--undo", &name(node)]);
+        });
+        judge("rebalance", outcome.all_survive());
+    }
+
+    #[test]
+    #[ignore = "needs the lab: tests/run stacks"]
+    fn source_guard_causes_resets_and_a_report() {
+        prepare_echo();
+        wait_until_passed_packets_are_forgotten(worker());
+        let mut filter = None;
+        let guard = || {
+            filter = Some(SwitchFilter::new(&[
+                "iifname \"lan-n*\" ip saddr 172.30.0.200".to_owned(),
+            ]))
+        };
+        resets_connections_of_drained_node("source guard", guard, || {});
+        wait_for("status names the cause", LATER, || {
+            let status = problems::ferrolb(&["status", "-o", "json"]);
+            let mut problems = status["problems"].as_array()?.iter();
+            problems
+                .any(|problem| problem["code"] == "handover-dropped")
+                .then_some(())
+        });
+        println!("{}", lab::run(FERROLB, &["status"]));
+        drop(filter);
+        restart_speakers();
+    }
+
+    #[test]
+    #[ignore = "needs the lab: tests/run stacks"]
+    fn unreachable_or_deleted_node_causes_resets() {
+        let node = worker();
+        prepare_echo();
+        let port = node.to_string();
+        resets_connections_of_drained_node(
+            "link down",
+            || {},
+            || drop(lab_command("node", &["disconnect", &port])),
+        );
+        lab_command("node", &["connect", &port]);
+
+        prepare_echo();
+        let spec = kubectl(&["get", "node", &name(node), "-o", "jsonpath={.spec}"]);
+        resets_connections_of_drained_node(
+            "Node deleted",
+            || {},
+            || drop(kubectl(&["delete", "node", &name(node)])),
+        );
+        // A Node that the kubelet registers gets another subnet than the one of its running pods.
+        lab::apply(&format!(
+            "apiVersion: v1\nkind: Node\nmetadata: {{name: {}}}\nspec: {spec}",
+            name(node)
+        ));
+        on_node(node, &["systemctl", "restart", "kubelet"]).unwrap();
+        kubectl(&[
+            "wait",
+            "--for=condition=Ready",
+            "--timeout=2m",
+            "node",
+            &name(node),
+        ]);
+        // Calico's agent writes the node's BGP address into the Node only when it starts.
+        let on_node = format!("--field-selector=spec.nodeName={}", name(node));
+        kubectl(&[
+            "delete",
+            "pods",
+            "-n",
+            "kube-system",
+            "-l",
+            "role=cni",
+            &on_node,
+        ]);
+    }
 }

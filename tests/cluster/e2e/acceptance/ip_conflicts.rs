@@ -1,10 +1,10 @@
 //! IPs that nodes have outside of Kubernetes. With IPVS, a status write alone would take them away from all other nodes.
 
 use super::{on_node, prepare, worker};
-use crate::ip_conflicts::{
+use crate::lab::run_dir;
+use crate::services::ip_conflicts::{
     patch_records, requesting, wait_for_event, wait_for_ip, wait_for_prober,
 };
-use crate::lab::run_dir;
 use crate::{LATER, apply, arp, ingress, kubectl, stack, wait_for};
 
 const KEEPALIVED: &str = "172.30.0.193";

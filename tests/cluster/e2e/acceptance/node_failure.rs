@@ -9,7 +9,7 @@ use super::{
     remove_hold_downs, wait_until_served, worker,
 };
 use crate::failover::wait_until_repaired;
-use crate::ip_conflicts::requesting;
+use crate::services::ip_conflicts::requesting;
 use crate::{LATER, apply, curl, get, kubectl, lab, lab_command, owner, stack, wait_for};
 
 #[test]

@@ -159,44 +159,49 @@ fn write_ca_bundle() {
     kubectl(&[&["patch", "crd/bgppeers.metallb.io"], &options[..]].concat());
 }
 
-#[test]
-#[ignore = "needs the lab, Argo CD and METALLB_NATIVE: tests/run recipes argocd"]
-fn replaces_a_managed_metallb_in_each_setup() {
-    push_chart();
-    let metallb_version = push_metallb_chart();
-    // MetalLB's users recommend this to each other, because its controller changes the CRD.
-    let ca_bundle = json!([{
-        "group": "apiextensions.k8s.io",
-        "kind": "CustomResourceDefinition",
-        "jsonPointers": ["/spec/conversion/webhook/clientConfig/caBundle"],
-    }]);
-    for (has_pruning, options, ignored) in [
-        (false, json!([]), json!([])),
-        (true, json!([]), json!([])),
-        (true, json!(["ServerSideApply=true"]), json!([])),
-        (true, json!(["RespectIgnoreDifferences=true"]), ca_bundle),
-    ] {
-        println!(
-            "== from MetalLB {metallb_version}, with prune: {has_pruning} and the options {options}"
-        );
-        start_anew();
-        let mut ours = application();
-        ours["spec"]["syncPolicy"] = json!({"automated": {"prune": true}, "syncOptions": options});
-        ours["spec"]["ignoreDifferences"] = ignored;
-        let mut theirs = ours.clone();
-        theirs["spec"]["syncPolicy"]["automated"]["prune"] = json!(has_pruning);
-        theirs["spec"]["source"]["chart"] = json!("metallb");
-        theirs["spec"]["source"]["targetRevision"] = metallb_version.clone();
-        deploy(&theirs);
-        write_ca_bundle();
+mod needs_metallb_chart {
+    use super::*;
 
-        if options != json!([]) {
-            let steps = Section::of("docs/helm.md", "If they manage MetalLB");
-            run_commands(&lab::root(), &steps.commands("kubectl patch"));
+    #[test]
+    #[ignore = "needs the lab, Argo CD and METALLB_NATIVE: tests/run recipes argocd"]
+    fn replaces_a_managed_metallb_in_each_setup() {
+        push_chart();
+        let metallb_version = push_metallb_chart();
+        // MetalLB's users recommend this to each other, because its controller changes the CRD.
+        let ca_bundle = json!([{
+            "group": "apiextensions.k8s.io",
+            "kind": "CustomResourceDefinition",
+            "jsonPointers": ["/spec/conversion/webhook/clientConfig/caBundle"],
+        }]);
+        for (has_pruning, options, ignored) in [
+            (false, json!([]), json!([])),
+            (true, json!([]), json!([])),
+            (true, json!(["ServerSideApply=true"]), json!([])),
+            (true, json!(["RespectIgnoreDifferences=true"]), ca_bundle),
+        ] {
+            println!(
+                "== from MetalLB {metallb_version}, with prune: {has_pruning} and the options {options}"
+            );
+            start_anew();
+            let mut ours = application();
+            ours["spec"]["syncPolicy"] =
+                json!({"automated": {"prune": true}, "syncOptions": options});
+            ours["spec"]["ignoreDifferences"] = ignored;
+            let mut theirs = ours.clone();
+            theirs["spec"]["syncPolicy"]["automated"]["prune"] = json!(has_pruning);
+            theirs["spec"]["source"]["chart"] = json!("metallb");
+            theirs["spec"]["source"]["targetRevision"] = metallb_version.clone();
+            deploy(&theirs);
+            write_ca_bundle();
+
+            if options != json!([]) {
+                let steps = Section::of("docs/helm.md", "If they manage MetalLB");
+                run_commands(&lab::root(), &steps.commands("kubectl patch"));
+            }
+            // Argo CD computes its patches from a cache of the cluster's objects.
+            objects_out_of_sync();
+            deploy(&ours);
+            assert_serves_and_stays_synced();
         }
-        // Argo CD computes its patches from a cache of the cluster's objects.
-        objects_out_of_sync();
-        deploy(&ours);
-        assert_serves_and_stays_synced();
     }
 }

@@ -174,6 +174,21 @@ impl Frr {
             .unwrap_or_default()
     }
 
+    /// FRR 10.3 ignores a BFD failure within the second in which the BGP session came up, because it compares whole seconds.
+    pub(crate) fn wait_until_bfd_can_close_the_session(&self) {
+        let is_old = |neighbour: &Value| neighbour["bgpTimerUpMsec"].as_u64() >= Some(1000);
+        until(
+            "the BGP session is a second old",
+            || {
+                let neighbours = self.json("show bgp neighbors");
+                neighbours
+                    .as_object()
+                    .is_some_and(|all| all.values().any(is_old))
+            },
+            || self.state(),
+        );
+    }
+
     pub(crate) fn prefixes(&self, family: &str) -> Vec<String> {
         let output = self.json(&format!("show bgp {family} unicast"));
         output["routes"]

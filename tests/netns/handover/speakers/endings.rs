@@ -59,13 +59,17 @@ fn reset_request_ends_only_the_connections_of_external_clients_through_that_node
     reset_request_ends_the_connections_of_a_broken_node(3);
 }
 
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn slow_reset_request_ends_thousands_of_connections() {
-    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-    setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
-    // This process has both ends of each connection, and some machines allow it only 20,000 files.
-    reset_request_ends_the_connections_of_a_broken_node(4_900);
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root: run `tests/run net`"]
+    fn reset_request_ends_thousands_of_connections() {
+        let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+        setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
+        // This process has both ends of each connection, and some machines allow it only 20,000 files.
+        reset_request_ends_the_connections_of_a_broken_node(4_900);
+    }
 }
 
 /// The number of nftables transactions that a node has had.

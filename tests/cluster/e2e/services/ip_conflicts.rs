@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::lab::root;
-use super::namespace::Namespace;
-use super::{
+use crate::lab::root;
+use crate::namespace::Namespace;
+use crate::{
     ADDRESS, LATER, SOON, apply, arp, client, config_map, curl, fresh, get, has_event, ingress,
     install, kubectl, lab, layer2_pool, service, wait_for,
 };
@@ -97,13 +97,13 @@ fn prepare() {
     wait_for_prober();
 }
 
-pub(super) fn wait_for_prober() {
+pub(crate) fn wait_for_prober() {
     wait_for("a speaker registers for the LAN", LATER, || {
         annotation("subnet-172.30.0.0_24")
     });
 }
 
-pub(super) fn patch_records(patch: &str) {
+pub(crate) fn patch_records(patch: &str) {
     kubectl(&[&["patch", "--type=merge", "-p", patch], &RECORDS[..]].concat());
 }
 
@@ -132,18 +132,18 @@ fn annotation(name: &str) -> Option<String> {
     annotation.as_str().map(str::to_owned)
 }
 
-pub(super) fn requesting(name: &str, ip: &str) -> String {
+pub(crate) fn requesting(name: &str, ip: &str) -> String {
     service(name).replace("spec: {", &format!("spec: {{loadBalancerIP: {ip}, "))
 }
 
-pub(super) fn wait_for_ip(name: &str, ip: &str) {
+pub(crate) fn wait_for_ip(name: &str, ip: &str) {
     let assigned = wait_for(&format!("{name} gets an IP"), LATER, || {
         ingress("default", name).pop()
     });
     assert_eq!(assigned, ip, "{name}");
 }
 
-pub(super) fn wait_for_event(name: &str, reason: &str, text: &str) {
+pub(crate) fn wait_for_event(name: &str, reason: &str, text: &str) {
     wait_for(&format!("an Event on {name} says {text:?}"), LATER, || {
         has_event("Service", name, reason, text).then_some(())
     });
@@ -343,7 +343,7 @@ fn proxy_arp_costs_no_ip() {
             "-l",
             "component=speaker",
         ]);
-        wait_for("the new speakers announce", LATER, || super::owner(ADDRESS));
+        wait_for("the new speakers announce", LATER, || crate::owner(ADDRESS));
     };
     restart_speakers();
     set_proxy(1);

@@ -39,7 +39,7 @@ impl Drop for Applied {
 fn advice_on_a_leftover_webhook_makes_pools_editable() {
     fresh();
     install_manifest(NATIVE);
-    let _webhooks = Applied::new("tests/cluster/e2e/distributions/webhooks.yaml");
+    let _webhooks = Applied::new("tests/cluster/e2e/services/distributions/webhooks.yaml");
     let pool = "\
 apiVersion: metallb.io/v1beta1
 kind: IPAddressPool
@@ -87,7 +87,7 @@ spec: {addresses: [172.30.0.195/32]}
     assert_eq!(names(), ["widgets.example.com"]);
 
     // As MetalLB has left it, without the webhook of another controller.
-    apply_file("tests/cluster/e2e/distributions/webhooks.yaml");
+    apply_file("tests/cluster/e2e/services/distributions/webhooks.yaml");
     let patch = json!({"webhooks": [{"name": "widgets.example.com", "$patch": "delete"}]});
     kubectl(&[
         "patch",
@@ -111,7 +111,7 @@ fn add_on_without_memberlist_is_ready_and_gets_no_advice_on_it() {
         "deployment/controller",
         "daemonset/speaker",
     ]);
-    let _add_on = Applied::new("tests/cluster/e2e/distributions/add-on.yaml");
+    let _add_on = Applied::new("tests/cluster/e2e/services/distributions/add-on.yaml");
     wait_for("the add-on is ready", LATER, || {
         (ready_pods("app=add-on") == stack::nodes().count() + 1).then_some(())
     });

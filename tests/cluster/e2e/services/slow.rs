@@ -1,4 +1,6 @@
 //! Which node keeps an address, seen by a client that keeps its connection.
+//!
+//! These tests take minutes. `core/tests/decisions/ownership.rs` simulates the same.
 
 #![expect(clippy::print_stdout, reason = "the figures are of interest")]
 
@@ -6,10 +8,10 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::{
+use crate::lab::FERROLB;
+use crate::{
     ADDRESS, LATER, SOON, apply, config_map, fresh, get, kubectl, lab, lab_command, owner, wait_for,
 };
-use crate::lab::FERROLB;
 
 const POOL: &str = "address-pools: [{name: lan, protocol: layer2, addresses: [172.30.0.128/26]}]\n";
 
@@ -109,10 +111,10 @@ fn rebalance_moves_addresses_after_a_drain() {
     fresh();
     let settings = "  ferrolb: 'layer2: {ownership: sticky}'\n";
     apply(&(config_map(POOL) + settings));
-    let names = (0..12).map(|number| super::service(&format!("r{number}")));
+    let names = (0..12).map(|number| crate::service(&format!("r{number}")));
     apply(&names.collect::<String>());
     let addresses = wait_for("all have addresses", SOON, || {
-        Some(super::addresses()).filter(|all| all.iter().all(|ips| ips.len() == 1))
+        Some(crate::addresses()).filter(|all| all.iter().all(|ips| ips.len() == 1))
     });
     let counts = || {
         let mut counts = [0; 3];
