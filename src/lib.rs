@@ -30,7 +30,7 @@ pub const BUILD_VERSION: &str = match option_env!("FERROLB_VERSION") {
     None => VERSION,
 };
 
-/// The commit of this build, if `FERROLB_COMMIT` was set while compiling.
+/// The commit of this build, from `build.rs` or `release/build`. Debug builds do not know it.
 pub const COMMIT: &str = match option_env!("FERROLB_COMMIT") {
     Some(commit) => commit,
     None => "unknown",
