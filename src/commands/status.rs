@@ -1,18 +1,21 @@
 //! `ferrolb status`: reads the cluster once, or with `--wait` until the load balancer works.
 
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::commands::shared::cluster::options::{ClusterOptions, Format, block_on};
 use crate::commands::shared::cluster::vip::Vips;
-use crate::commands::shared::cluster::{ClusterSnapshot, applications};
+use crate::commands::shared::cluster::{ClusterSnapshot, Finding, applications};
 use crate::kubernetes::Observer;
 use crate::terminal::plain::write_json;
 
+mod baseline;
 mod ignored_nodes;
 mod output;
 mod wait;
 
+use baseline::Baseline;
 pub use output::{status_json, write_status};
 
 /// Show whether the load balancer works, and what is wrong
@@ -30,6 +33,12 @@ pub struct Args {
     /// Only warn if these nodes are off, and do not wait for them
     #[arg(long, value_name = "NODE,...", value_delimiter = ',')]
     ignore_nodes: Vec<String>,
+    /// Save which IPs are announced for which Services, unless FILE exists
+    #[arg(long, value_name = "FILE")]
+    save_baseline: Option<PathBuf>,
+    /// Report each IP in this saved file that is no longer announced for its Service, even with --ignore-applications
+    #[arg(long, value_name = "FILE", value_parser = Baseline::read)]
+    baseline: Option<Baseline>,
     #[command(flatten)]
     cluster: ClusterOptions,
 }
@@ -43,6 +52,8 @@ enum Status {
 impl Status {
     async fn read(args: &Args, observer: &mut Observer) -> anyhow::Result<Self> {
         if args.cluster.finds_nothing(observer).await?
+            && args.baseline.is_none()
+            && args.save_baseline.is_none()
             && let vips = Vips::read(observer).await
             && !vips.is_empty()
         {
@@ -54,7 +65,18 @@ impl Status {
             applications::tolerate_faults(&mut cluster.findings);
         }
         ignored_nodes::tolerate(&mut cluster, &args.ignore_nodes);
+        if let Some(baseline) = &args.baseline {
+            cluster.findings.extend(baseline.losses(&cluster));
+            cluster.findings.sort_by_key(Finding::weight);
+        }
         Ok(Self::LoadBalancer(Box::new(cluster)))
+    }
+
+    fn save_baseline(&self, args: &Args, stderr: &mut dyn Write) -> anyhow::Result<()> {
+        match (self, &args.save_baseline) {
+            (Self::LoadBalancer(cluster), Some(path)) => Baseline::of(cluster).save(path, stderr),
+            _ => Ok(()),
+        }
     }
 
     fn reason_to_wait(&self, args: &Args) -> Option<String> {
@@ -85,9 +107,11 @@ pub fn run(args: &Args, out: &mut dyn Write, stderr: &mut dyn Write) -> anyhow::
         // As with `kubectl wait`, a timeout of zero means to check once.
         let Some(limit) = args.wait.filter(|limit| !limit.is_zero()) else {
             let status = Status::read(args, &mut args.cluster.connect().await?).await?;
+            status.save_baseline(args, stderr)?;
             return Ok(status.write(args.output, out)?);
         };
         let status = wait::until_ready(args, limit).await?;
+        status.save_baseline(args, stderr)?;
         status.write(args.output, out)?;
         let Some(reason) = status.reason_to_wait(args) else {
             return Ok(true);

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 mod advice;
 mod applications;
+mod baseline;
 mod closed_pipe;
 mod command_line;
 mod controller_only;

@@ -70,6 +70,7 @@ codes! {
     NoEndpoint => "no-endpoint",
     NoFreeAddress => "no-free-address",
     NoGossip => "no-gossip",
+    NoLongerAnnounced => "no-longer-announced",
     NoNode => "no-node",
     NoPermission => "no-permission",
     NoPing => "no-ping",

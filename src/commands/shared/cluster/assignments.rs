@@ -104,7 +104,7 @@ impl Assignments {
         self.controller.config()
     }
 
-    pub(super) fn is_in_pool(&self, ip: IpAddr) -> bool {
+    pub(crate) fn is_in_pool(&self, ip: IpAddr) -> bool {
         self.config()
             .is_some_and(|config| config.pools.iter().any(|pool| pool.contains(ip)))
     }
