@@ -24,6 +24,11 @@ const WITH_CUSTOM_RESOURCES: u32 = 13;
 const LATER_GUIDE: &str = "replace-later-metallb.md";
 const GUIDE: &str = "replace-metallb.md";
 
+/// The file in which the guide saves the announced IPs.
+const BASELINE: &str = "announced.txt";
+
+const INDENT: &str = "    ";
+
 /// Collects the lines. Commands are indented, and have the flags with which the user has selected the cluster.
 struct Script<'a> {
     observer: &'a Observer,
@@ -44,15 +49,23 @@ impl<'a> Script<'a> {
         self.lines.push(sentence.to_owned());
     }
 
+    /// Commands that follow each other are joined with `&&`, so that a pasted block stops at the first failure.
+    fn command(&mut self, command: &str) {
+        match self.lines.last_mut() {
+            Some(previous) if previous.starts_with(INDENT) => {
+                previous.push_str(" &&");
+                self.lines.push(format!("{INDENT}  {command}"));
+            }
+            _ => self.lines.push(format!("{INDENT}{command}")),
+        }
+    }
+
     fn kubectl(&mut self, arguments: &str) {
-        self.say(&format!("    kubectl{} {arguments}", self.observer.flags));
+        self.command(&format!("kubectl{} {arguments}", self.observer.flags));
     }
 
     fn helm(&mut self, arguments: &str) {
-        self.say(&format!(
-            "    helm{} {arguments}",
-            self.options.helm_flags()
-        ));
+        self.command(&format!("helm{} {arguments}", self.options.helm_flags()));
     }
 
     /// The option `-n` for the load balancer's namespace.
@@ -69,36 +82,47 @@ impl<'a> Script<'a> {
         self.kubectl(&format!("rollout status {namespace} {workload}"));
     }
 
-    fn wait_for_status(&mut self) {
+    fn status(&mut self, options: &str) {
         let namespace = match self.options.namespace {
             Some(_) => format!(" {}", self.namespace()),
             None => String::new(),
         };
-        self.say(&format!(
-            "    ferrolb{}{namespace} status --wait --ignore-applications",
+        self.command(&format!(
+            "ferrolb{}{namespace} status {options}",
             self.observer.flags
         ));
     }
 
     fn upgrade_release(&mut self, release: &Release, kubernetes: &str, waits: bool) {
         let (namespace, name) = (self.namespace(), shell_word(&release.name));
+        let chart = format!("ferrolb-{BUILD_VERSION}.tgz -f values.yaml");
+        self.say("Save the values of the Helm release:");
+        // The shell empties the target of a redirection even if Helm fails, and values.yaml may be the only copy by then.
         self.helm(&format!(
-            "get values {namespace} {name} -o yaml >values.yaml"
+            "get values {namespace} {name} -o yaml >values.new"
         ));
+        self.command("mv values.new values.yaml");
         if release.sets_images {
-            self.say("Remove controller.image and speaker.image from values.yaml, and go on:");
+            self.say("Remove controller.image and speaker.image from values.yaml.");
         }
         let is_stuck = release.has_pod_security_policies
             && is_at_least(kubernetes, WITHOUT_POD_SECURITY_POLICIES);
         if is_stuck {
-            self.say("Helm cannot upgrade a release with PodSecurityPolicies here. Make it forget the release, which rules out `helm rollback`:");
+            self.say("Helm cannot upgrade a release with PodSecurityPolicies here, so the next commands delete its history.");
+        }
+        self.say(
+            "When values.yaml has your values, install the chart that `release/build files` makes:",
+        );
+        self.command("test -s values.yaml");
+        if is_stuck {
+            self.helm(&format!("template {namespace} {name} {chart} >/dev/null"));
             let selector = shell_word(&format!("owner=helm,name={}", release.name));
             self.kubectl(&format!("delete secret {namespace} -l {selector}"));
         }
         let install = if is_stuck { " --install" } else { "" };
         let wait = if waits { " --wait" } else { "" };
         self.helm(&format!(
-            "upgrade{install} {namespace} {name} ferrolb-{BUILD_VERSION}.tgz -f values.yaml{wait}"
+            "upgrade{install} {namespace} {name} {chart}{wait}"
         ));
     }
 
@@ -164,11 +188,12 @@ pub(super) async fn for_replacement(
 
     let is_at_once = older_election::is_in_use(components, config);
     let mut script = Script::new(observer, options);
-    script.say("To switch to this build of FerroLB, run these commands in its folder dist/:");
+    script.say("To switch to this build of FerroLB, go to its folder dist/, and save which IPs are announced:");
+    script.status(&format!("--ignore-applications --save-baseline {BASELINE}"));
     if let Owner::Helm(release) = &owner {
         script.upgrade_release(release, kubernetes, !is_at_once);
     } else {
-        script.say("If you have changed the installed manifest, first make the same changes in manifests/.");
+        script.say("If you have changed the installed manifest, make the same changes in manifests/. Then run:");
         let needs_crds =
             is_later_metallb || config.is_some_and(|config| config.format == Format::Resources);
         if needs_crds || is_at_least(kubernetes, WITHOUT_POD_SECURITY_POLICIES) {
@@ -190,7 +215,9 @@ pub(super) async fn for_replacement(
         script.wait_for_rollout(&format!("deployment/{}", components.workload("controller")));
         script.wait_for_rollout(&format!("daemonset/{}", components.workload("speaker")));
     }
-    script.wait_for_status();
+    script.status(&format!(
+        "--wait --ignore-applications --baseline {BASELINE}"
+    ));
     script.lines
 }
 

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::*;
 
 const READY: &str = "Ready to use FerroLB";
-const STATUS: &str = "ferrolb status --wait --ignore-applications";
+const STATUS: &str = "ferrolb status --wait --ignore-applications --baseline announced.txt";
 
 /// MetalLB with this tag, installed from its manifest.
 fn metallb(tag: &str) -> Cluster {
@@ -52,7 +52,7 @@ fn commands(cluster: &Cluster, options: &[&str]) -> Vec<String> {
     output
         .lines()
         .filter_map(|line| line.strip_prefix("    "))
-        .map(str::to_owned)
+        .map(|command| command.trim_start().trim_end_matches(" &&").to_owned())
         .collect()
 }
 
@@ -133,15 +133,46 @@ fn helm_forgets_only_a_release_that_it_cannot_upgrade() {
 }
 
 #[test]
+fn pasted_commands_delete_nothing_after_a_failure() {
+    // Helm finds neither the release nor the chart, and kubectl does not find the manifest.
+    let failing_tools = r#"ferrolb() { :; }; helm() { echo helm; false; }; kubectl() { echo "kubectl $1"; false; }"#;
+    for (cluster, expected_calls) in [
+        (with_release("metallb", "kind: PodSecurityPolicy"), ""),
+        (metallb("v0.9.6"), "kubectl apply\n"),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let values = folder.path().join("values.yaml");
+        std::fs::write(&values, "existingConfigMap: pools").unwrap();
+        let output = cluster.run(&["preflight"]);
+        let output = text(&output.stdout);
+        let printed: Vec<&str> = output
+            .lines()
+            .filter(|line| line.starts_with("    "))
+            .collect();
+        let shell = Command::new("sh")
+            .args(["-c", &format!("{failing_tools}\n{}", printed.join("\n"))])
+            .current_dir(&folder)
+            .output()
+            .unwrap();
+        assert_eq!(shell.status.code(), Some(1));
+        assert_eq!(text(&shell.stdout), expected_calls);
+        assert_eq!(
+            std::fs::read_to_string(values).unwrap(),
+            "existingConfigMap: pools"
+        );
+    }
+}
+
+#[test]
 fn commands_select_the_cluster_that_was_checked() {
     for cluster in [metallb("v0.9.6"), with_release("metallb", "")] {
         let commands = commands(&cluster, &["--context=test"]);
         assert!(!commands.is_empty());
         for command in commands {
-            let flag = if command.starts_with("helm") {
-                " --kube-context=test "
-            } else {
-                " --context=test "
+            let flag = match command.split(' ').next() {
+                Some("mv" | "test") => continue,
+                Some("helm") => " --kube-context=test ",
+                _ => " --context=test ",
             };
             assert!(command.contains(flag), "{command}");
         }
