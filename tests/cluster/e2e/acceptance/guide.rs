@@ -1,30 +1,33 @@
 //! Runs the commands of `docs/replace-metallb.md`, from MetalLB 0.12 on Kubernetes 1.24 to custom resources on 1.25, with open connections
-//! and with applications that are parked or broken. Then it begins again with MetalLB on 1.25.
+//! and with applications that are parked or broken. Then it begins again with MetalLB on 1.25, and goes back from a failed migration.
 //!
 //! The guide's first table says which connections must survive each step.
 
 #![expect(clippy::print_stdout, reason = "the commands' output is of interest")]
 
 pub(crate) mod applications;
+mod backup;
 mod metallb;
+mod migration;
 mod page;
+mod untidy;
 
 use std::path::Path;
 
 use tempfile::TempDir;
 
 use self::metallb::{StoredRelease, install_metallb, install_metallb_0_9, uninstall};
-use self::page::{Method, commands_of, promises_of};
+use self::page::{CHECK_EXIT_CODE, GUIDE, Method, blocks_of, commands_of, promises_of};
 use super::long_lived::Load;
 use super::{echo, ips_announced_by, long_lived};
 use crate::lab::FERROLB;
-use crate::manual::run_commands;
+use crate::manual::{run_commands, shell};
 use crate::routers::{NODES, Router};
 use crate::{
     LATER, addresses, apply, ingress, kubectl, lab, lab_command, service, stack, wait_for,
 };
 
-const BACK: Option<&str> = Some("Going back");
+const BACK: &str = "Going back";
 const ON_1_25: Option<&str> = Some("On Kubernetes 1.25");
 
 /// The alternative to a direct switch, which has no number.
@@ -70,6 +73,7 @@ impl Journey {
             echo::serve(ip, "Cluster");
         }
         applications::create();
+        untidy::create();
         Self {
             method,
             folder,
@@ -82,12 +86,73 @@ impl Journey {
         run_commands(self.folder.path(), commands);
     }
 
+    /// Runs commands as a terminal does, which goes on after a failure. Returns their output, as an error if the last one fails.
+    fn paste(&self, commands: &str) -> Result<String, String> {
+        let script = format!("set +e; exec 2>&1\n{commands}");
+        let result = shell(self.folder.path(), &script).output().unwrap();
+        let output = String::from_utf8_lossy(&result.stdout).into_owned();
+        print!("{output}");
+        if result.status.success() {
+            Ok(output)
+        } else {
+            Err(output)
+        }
+    }
+
+    /// The images and the configuration in the cluster, and the operator's saved files.
+    fn configuration(&self) -> String {
+        let script = r#"set +e
+            show() { kubectl get -n metallb-system "${@:2}" -o "jsonpath={range .items[*]}{.metadata.name} $1{'\n'}{end}"; }
+            show '{..image} {.spec.replicas} {.data.config}' deployments,daemonsets,configmaps
+            show '{.spec} {.metadata.labels}' ipaddresspools,l2advertisements,bgpadvertisements,bgppeers
+            show '{.data}' secrets --field-selector=type=kubernetes.io/basic-auth
+            cat announced.txt values*.yaml configmap*.yaml resources.yaml"#;
+        let output = shell(self.folder.path(), script).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Pastes commands that may fail. Returns their output if they do.
+    fn assert_changes_nothing(&self, commands: &str) -> Option<String> {
+        println!("== these commands must change nothing:\n{commands}");
+        let before = (self.configuration(), addresses());
+        let result = self.paste(commands);
+        assert_eq!((self.configuration(), addresses()), before);
+        result.err()
+    }
+
+    fn assert_stops(&self, commands: &str) -> String {
+        self.assert_changes_nothing(commands)
+            .expect("the commands fail")
+    }
+
+    fn blocks_for_going_back(&self) -> Vec<String> {
+        let mut blocks = blocks_of(GUIDE, BACK, self.method);
+        if stack::minor_version() >= 25 {
+            blocks[0] = blocks[0].replace("helm upgrade", "helm upgrade --set psp.create=false");
+        }
+        blocks
+    }
+
+    /// Returns to MetalLB's images and RBAC, and stays there if the commands are repeated.
+    fn go_back_to_metallb(&self) {
+        let commands = self.blocks_for_going_back().concat();
+        self.during(BACK, "to MetalLB", || self.run(&commands));
+        assert_eq!(self.assert_changes_nothing(&commands), None);
+        let configuration = self.configuration();
+        for workload in ["/metallb/controller:v0.12.1 1", "/metallb/speaker:v0.12.1"] {
+            assert!(configuration.contains(workload), "{configuration}");
+        }
+        let roles = kubectl(&["get", "roles", "-n", "metallb-system", "-o", "yaml"]);
+        assert!(!roles.contains("ferrolb-"), "{roles}");
+    }
+
     fn assert_served(&self) {
         assert_eq!(addresses(), self.addresses);
         for ip in &self.layer2_ips {
             echo::wait_until_reachable(ip);
         }
         applications::wait_until_single_pod_serves();
+        untidy::wait_until_served();
     }
 
     /// Checks that no IP changes, that all Services accept connections afterwards, and that the open ones survive where `step` promises it.
@@ -113,10 +178,6 @@ impl Journey {
 
     fn take(&self, step: &str, heading: Option<&str>) {
         let commands = commands_of(step, heading, self.method);
-        assert!(
-            !commands.is_empty(),
-            "step {step} has no commands: {heading:?}"
-        );
         self.during(step, heading.unwrap_or("forward"), || self.run(&commands));
     }
 
@@ -132,12 +193,10 @@ impl Journey {
             commands_of("2", None, self.method) + &commands_of("3", heading, self.method);
         let expected: Vec<&str> = expected
             .lines()
-            .filter(|line| !line.starts_with('#') && !line.starts_with("test "))
+            .filter(|line| !line.starts_with('#') && *line != CHECK_EXIT_CODE.trim_end())
             .collect();
         assert_eq!(printed, expected, "{output}");
-        if self.method == Method::Helm {
-            self.take("2", None);
-        }
+        self.take("2", None);
     }
 
     /// Drains the node that is hardest to drain. The guide promises no open connection there.
@@ -159,14 +218,24 @@ impl Journey {
         if let Some(release) = release {
             release.restore();
         }
+        untidy::create();
         self.assert_served();
         self.check_and_prepare(ON_1_25);
-        self.take("3", ON_1_25);
-        echo::wait_for_handover(true);
-        match self.method {
-            Method::Manifests => self.take("3", BACK),
-            Method::Helm => self.take("3", Some("Going back with Helm")),
+        let steps = commands_of("2", None, self.method) + &commands_of("3", ON_1_25, self.method);
+        if self.method == Method::Helm {
+            self.assert_stops(&steps.replace(".tgz", "-not-built.tgz"));
+            self.run("helm get values -n metallb-system metallb");
+            // This attempt deletes the release's history, so that step 2 fails from now on.
+            let interrupted = steps.replace("helm upgrade", "false");
+            self.assert_stops(&interrupted);
+            self.assert_stops(&interrupted);
         }
+        self.take("3", ON_1_25);
+        assert_eq!(self.assert_changes_nothing(&steps), None);
+        echo::wait_for_handover(true);
+        backup::uninstall_and_restore(self);
+        migration::break_services_and_go_back(self);
+        self.go_back_to_metallb();
     }
 
     /// Later upgrades must not bring the ConfigMap back, wherever they take the values from.
@@ -233,7 +302,7 @@ fn follow_guide(method: Method) {
     // Each of these steps can start from MetalLB.
     for step in [ONLY_IMAGES, "3"] {
         journey.take(step, None);
-        journey.take(step, BACK);
+        journey.go_back_to_metallb();
     }
     journey.take(ONLY_IMAGES, None);
     journey.take("3", None);
@@ -245,16 +314,13 @@ fn follow_guide(method: Method) {
     });
     journey.drain_and_undo();
     journey.take("4", Some("After"));
-    if method == Method::Manifests {
-        journey.take("4", BACK);
-        journey.take("4", Some("After"));
-    }
 
     router.wait_for_next_hops(BGP_IP, LATER, &NODES);
     let (sessions, origins) = (router.sessions_opened(), router.origins(BGP_IP));
-    for heading in [None, BACK, None] {
-        journey.take("5", heading);
-    }
+    journey.during("5", "repairs", || migration::repair_services(&journey));
+    journey.during("5", "forward", || migration::switch(&journey));
+    journey.during("5", "back", || migration::go_back(&journey));
+    journey.during("5", "forward again", || migration::switch(&journey));
     if method == Method::Helm {
         journey.during("5", "later upgrades", || journey.upgrade_release_again());
     }
@@ -264,6 +330,7 @@ fn follow_guide(method: Method) {
     router.wait_for_next_hops(BGP_IP, LATER, &NODES);
 
     applications::assert_only_broken_one_is_reported();
+    backup::uninstall_and_restore(&journey);
 
     journey.begin_again_on_1_25(release.as_ref());
 }

@@ -32,14 +32,17 @@ fn link_dist(folder: &Path) {
     symlink(lab::root().join("manifests"), folder.join("dist/manifests")).unwrap();
 }
 
-fn install_metallb(folder: &str) {
+/// Keeps the manifest in the working folder, for the way back.
+fn install_metallb(folder: &str, working_folder: &Path) {
     load_programs(folder, "docker.io/metallb", "v0.12.1");
     kubectl(&["delete", "services", "-l", "!component"]);
     kubectl(&["delete", "--ignore-not-found", "namespace/metallb-system"]);
     apply_file(&format!("{folder}/namespace.yaml"));
     let manifest = std::fs::read_to_string(format!("{folder}/metallb.yaml")).unwrap();
     // In the lab, FerroLB's images have MetalLB's names.
-    apply(&manifest.replace("quay.io/metallb/", "docker.io/metallb/"));
+    let manifest = manifest.replace("quay.io/metallb/", "docker.io/metallb/");
+    std::fs::write(working_folder.join("metallb-0.12.yaml"), &manifest).unwrap();
+    apply(&manifest);
     configure("");
     wait_for_rollout();
     // MetalLB's speakers that start together can miss each other for five minutes.
@@ -96,7 +99,7 @@ fn readme_replaces_metallb_and_goes_back() {
         .expect("METALLB: a folder with controller, speaker, namespace.yaml and metallb.yaml");
     let folder = tempfile::tempdir().unwrap();
     link_dist(folder.path());
-    install_metallb(&metallb);
+    install_metallb(&metallb, folder.path());
     let services = create_services();
     let before = addresses();
     assert_reported_truly("MetalLB", &services);
@@ -109,14 +112,16 @@ fn readme_replaces_metallb_and_goes_back() {
     }
     set_strict_arp(true);
 
-    run_commands(folder.path(), &commands("kubectl apply"));
+    run_commands(folder.path(), &commands("metallb-native.yaml"));
     assert_eq!(addresses(), before);
     assert_reported_truly("FerroLB", &services);
 
-    run_commands(folder.path(), &commands("rollout undo"));
-    wait_for_rollout();
-    assert_eq!(addresses(), before);
-    assert_reported_truly("MetalLB", &services);
+    for _ in 0..2 {
+        run_commands(folder.path(), &commands("--rollback"));
+        wait_for_rollout();
+        assert_eq!(addresses(), before);
+        assert_reported_truly("MetalLB", &services);
+    }
     // Other tests request its IP.
     kubectl(&["delete", "service", "automatic"]);
 }

@@ -95,7 +95,7 @@ fn with_manifests() {
     apply_file(LAYER2_CONFIG);
     wait_for_rollout();
     upgrade_and_go_back(&builds, || newer.run(&install), || older.run(&install));
-    older.run(&page("Uninstalling").commands("kubectl delete"));
+    older.run(&page("Uninstalling").blocks("sh")[0]);
 }
 
 #[test]

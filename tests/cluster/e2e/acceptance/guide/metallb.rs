@@ -83,6 +83,7 @@ fn config() -> Value {
         "peers": [{"my-asn": 64512, "peer-asn": 64513, "peer-address": ROUTER}],
         "address-pools": [
             {"name": "lan", "protocol": "layer2", "addresses": ["172.30.0.128/26"]},
+            {"name": "DMZ", "protocol": "layer2", "addresses": ["172.30.0.192/29"], "auto-assign": false},
             {"name": "routed", "protocol": "bgp", "addresses": [format!("{BGP_IP}/32")], "auto-assign": false},
         ],
     })
@@ -100,7 +101,7 @@ pub(super) fn install_metallb(method: Method, folder: &Path) {
     };
     let config = config();
     match method {
-        Method::Manifests => install_manifest(registry, &config),
+        Method::Manifests => install_manifest(registry, &config, folder),
         Method::Helm => install_chart(registry, &config, folder),
     }
 }
@@ -139,16 +140,35 @@ fn install_chart(registry: &str, config: &Value, folder: &Path) {
     );
 }
 
-fn install_manifest(registry: &str, config: &Value) {
+/// MetalLB's own manifest if METALLB has it, or else an imitation.
+fn manifest_objects(registry: &str) -> Vec<Value> {
+    let parse = |manifest: &str| -> Vec<Value> {
+        serde_yaml::Deserializer::from_str(manifest)
+            .map(|document| Value::deserialize(document).unwrap())
+            .collect()
+    };
+    if let Ok(folder) = std::env::var("METALLB")
+        && let Ok(manifest) = std::fs::read_to_string(format!("{folder}/metallb.yaml"))
+    {
+        return parse(&manifest.replace("quay.io/metallb/", registry));
+    }
     let manifest = include_str!("../../../../../manifests/metallb.yaml")
         .replace("ghcr.io/ferrolb/", registry)
         .replace(":v0.1.0", ":v0.12.1");
-    let objects: Vec<Value> = serde_yaml::Deserializer::from_str(&manifest)
-        .filter_map(|document| as_in_metallb(Value::deserialize(document).unwrap()))
-        .filter(|object| has_pod_security_policies() || object["kind"] != "PodSecurityPolicy")
-        .collect();
+    parse(&manifest)
+        .into_iter()
+        .filter_map(as_in_metallb)
+        .collect()
+}
+
+/// Also puts the manifest where the guide expects it.
+fn install_manifest(registry: &str, config: &Value, folder: &Path) {
+    let mut objects = manifest_objects(registry);
+    objects.retain(|object| has_pod_security_policies() || object["kind"] != "PodSecurityPolicy");
+    let manifest = json!({"apiVersion": "v1", "kind": "List", "items": objects}).to_string();
+    std::fs::write(folder.join("metallb-0.12.yaml"), &manifest).unwrap();
     apply_file("manifests/namespace.yaml");
-    apply(&json!({"apiVersion": "v1", "kind": "List", "items": objects}).to_string());
+    apply(&manifest);
     apply(&config_map(&serde_yaml::to_string(config).unwrap()));
     wait_for_rollout();
 }

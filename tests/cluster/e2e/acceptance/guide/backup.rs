@@ -1,0 +1,46 @@
+//! Uninstalls FerroLB with the blocks of `docs/install.md`, and restores their backup.
+
+use super::Journey;
+use super::page::blocks_of;
+use crate::{apply, stack};
+
+fn commands(journey: &Journey, heading: &str) -> String {
+    let commands = blocks_of("docs/install.md", heading, journey.method).concat();
+    // The journey's folder is dist/.
+    let commands = commands.replace("dist/", "");
+    match stack::minor_version() {
+        ..30 => commands.replace(" -f manifests/dead-nodes.yaml", ""),
+        30.. => commands,
+    }
+}
+
+pub(super) fn uninstall_and_restore(journey: &Journey) {
+    println!("== uninstall, and restore the backup");
+    let uninstall = commands(journey, "Uninstalling");
+    // The lab's router has no password, so no BGPPeer needs this Secret.
+    apply(
+        "apiVersion: v1
+kind: Secret
+metadata: {name: bgp-password, namespace: metallb-system}
+type: kubernetes.io/basic-auth
+stringData: {password: secret}
+",
+    );
+    let before = journey.configuration();
+
+    let full_disk = uninstall.replace(">ferrolb-backup/bgp-passwords.yaml", ">/dev/full");
+    journey.assert_stops(&full_disk.replace(">ferrolb-backup/values.yaml", ">/dev/full"));
+    journey.run("rm -r ferrolb-backup");
+
+    journey.run(&uninstall);
+    assert_ne!(journey.configuration(), before);
+    journey.assert_stops(&uninstall);
+
+    let restore = commands(journey, "Restore the backup");
+    journey.run(&restore);
+    journey.assert_changes_nothing(&restore);
+    assert_eq!(journey.configuration(), before);
+    journey.run("ferrolb status --wait --ignore-applications --baseline announced.txt");
+    journey.assert_served();
+    journey.run("rm -r ferrolb-backup");
+}
