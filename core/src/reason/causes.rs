@@ -8,17 +8,22 @@ use super::{Code, Severity};
 use crate::view::ObjectReference;
 
 /// What a failed reachability probe is reported as. Its advice is only a guess.
-pub const FAILED_PROBES: [Code; 2] = [Code::NoAnswer, Code::NeverAnswered];
+pub const FAILED_PROBES: [Code; 3] = [
+    Code::NoAnswer,
+    Code::NeverAnswered,
+    Code::IntermittentTimeouts,
+];
 
 /// The code of a cause, and those of its symptoms. A cause on another object than a Service explains the symptoms of every Service, and
 /// a symptom on such an object is explained by a cause on any Service.
-const SYMPTOMS: [(Code, &[Code]); 11] = [
+const SYMPTOMS: [(Code, &[Code]); 12] = [
     // The speakers cannot reach each other, so each one announces every IP, and takes the other nodes for external devices.
     (
         Code::DuplicateNodeIp,
         &[
             Code::AddressConflict,
             Code::AddressTaken,
+            Code::IntermittentTimeouts,
             Code::NeverAnswered,
             Code::NoAnswer,
             Code::NoGossip,
@@ -29,6 +34,7 @@ const SYMPTOMS: [(Code, &[Code]); 11] = [
     (Code::AddressConflict, &FAILED_PROBES),
     (Code::AddressOnHost, &FAILED_PROBES),
     (Code::AddressTaken, &FAILED_PROBES),
+    (Code::NoAnswer, &[Code::IntermittentTimeouts]),
     (Code::NoPort, &FAILED_PROBES),
     (
         Code::OtherLoadBalancer,
@@ -44,12 +50,22 @@ const SYMPTOMS: [(Code, &[Code]); 11] = [
     // Each of the nodes sees the ARP replies of the other.
     (
         Code::TwoAnnouncers,
-        &[Code::AddressConflict, Code::NoAnswer, Code::NeverAnswered],
+        &[
+            Code::AddressConflict,
+            Code::NoAnswer,
+            Code::NeverAnswered,
+            Code::IntermittentTimeouts,
+        ],
     ),
     // Every node then replies to ARP, and looks like another device to the announcing one.
     (
         Code::StrictArpOff,
-        &[Code::AddressConflict, Code::NoAnswer, Code::NeverAnswered],
+        &[
+            Code::AddressConflict,
+            Code::NoAnswer,
+            Code::NeverAnswered,
+            Code::IntermittentTimeouts,
+        ],
     ),
 ];
 

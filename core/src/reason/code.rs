@@ -52,6 +52,7 @@ codes! {
     HandoverDropped => "handover-dropped",
     HostBits => "host-bits",
     InterfaceMissing => "interface-missing",
+    IntermittentTimeouts => "intermittent-timeouts",
     InvalidClusterIps => "invalid-cluster-ips",
     InvalidRequest => "invalid-request",
     Layer2Unavailable => "layer2-unavailable",

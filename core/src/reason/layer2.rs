@@ -339,6 +339,50 @@ impl Describe for NoAnswer {
     }
 }
 
+/// Some reachability probes keep timing out, while others get a reply.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IntermittentTimeouts {
+    pub address: IpAddr,
+    pub port: u16,
+    /// The node that announces the IP.
+    pub node: Arc<str>,
+}
+
+/// # Manual: `intermittent-timeouts` (reachability)
+/// Cause: for 90 s without a change of the endpoints, about a third or more of the [reachability
+/// probes](troubleshooting.md#reachability-probes) have timed out, while others got a reply. The announcing node probably reaches only
+/// some of the pods. The warning usually takes two to five minutes to appear, and clears after 16 replies in a row
+///
+/// Fix: connect to each pod's IP from the announcing node. If the pods on other nodes do not reply, allow the pod network's traffic
+/// between the nodes, such as VXLAN on UDP port 8472 or 4789
+impl Describe for IntermittentTimeouts {
+    fn classification(&self) -> Classification {
+        Classification::warning(Code::IntermittentTimeouts, "IntermittentTimeouts")
+    }
+
+    fn message(&self) -> String {
+        let Self {
+            address,
+            port,
+            node,
+        } = self;
+        format!(
+            "some reachability probes to TCP port {port} of {address} keep timing out, so node {node}, which announces the IP, probably reaches only some of the pods"
+        )
+    }
+
+    fn advice(&self) -> String {
+        format!(
+            "check the pod network: connect to each pod's IP from node {}, and allow the CNI plugin's traffic between the nodes, such as VXLAN on UDP port 8472 or 4789",
+            self.node
+        )
+    }
+
+    fn subject(&self) -> String {
+        self.address.to_string()
+    }
+}
+
 /// The IP is outside the subnets of the node that announces it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutsideNetworks {

@@ -243,6 +243,7 @@ impl Announcer {
     ) {
         let key = &all.service;
         let entry = self.services.entry(key.clone()).or_default();
+        entry.endpoints_revision = entry.endpoints_revision.wrapping_add(1);
         entry.port_names = all.port_names;
         let before = entry.backends.take();
         entry.backends = all.ips.map(|ips| Backends::new(now, ips, before.as_ref()));

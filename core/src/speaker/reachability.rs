@@ -5,6 +5,7 @@
 //! if it gets no reply either. With two nodes there is no second speaker, and the first one reports the problem.
 //!
 //! If an address has never replied, the first speaker only warns, because a firewall or a network policy may block the probe.
+//! It also warns if only some of the probes keep timing out, see [`timeouts`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,12 +17,14 @@ use ferrolb_protocols::layer2::client::{Outcome, Test};
 use ferrolb_protocols::memberlist::{Metadata, Networks, Reach};
 use ipnet::IpNet;
 
+use self::timeouts::Timeouts;
 use crate::ip::bits;
 use crate::reason::{self, Problem, Reason};
 use crate::view::ObjectReference;
 
 #[cfg(test)]
 mod tests;
+mod timeouts;
 
 /// The interval between probes of an address. It leaves time for retries within a minute.
 const PROBE_INTERVAL: Duration = Duration::from_secs(50);
@@ -36,14 +39,20 @@ const MAX_DELAY: Duration = Duration::from_secs(1);
 const ATTEMPTS: u32 = 3;
 const FAILED_PROBE_RETRY: Duration = Duration::from_secs(2);
 
+/// Replaces [`ATTEMPTS`] while timeouts and replies alternate. The address is then probed more often, and short series fail by chance.
+const ATTEMPTS_BETWEEN_REPLIES: u32 = 10;
+
 /// The retry interval before an address's first reply. Pods without a readiness probe are ready before they listen.
 const NEW_ADDRESS_RETRY: Duration = Duration::from_secs(15);
 
-/// The interval between probes of an unreachable address, so that its problem ends soon after the repair.
-const UNREACHABLE_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval between probes of an address that has failed lately, so that its problem ends soon after the repair.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// While this many probes are scheduled, further unreachable addresses wait for their round. That limits the load in a large outage.
 const MAX_RECHECKS: usize = 100;
+
+/// The same for addresses that reply again after a timeout. Each failover causes many of those, and switches limit the rate of ARP.
+const MAX_RECHECKS_AFTER_REPLY: usize = 10;
 
 /// When another node has taken over an address, clients and routers need a moment to learn it.
 const DELAY_AFTER_MOVE: Duration = Duration::from_secs(10);
@@ -63,6 +72,8 @@ pub(super) struct Target {
     pub node: Arc<str>,
     /// The TCP port to connect to. `None`: only ARP or NDP probes are sent.
     pub port: Option<u16>,
+    /// Changes with the Service's endpoints.
+    pub endpoints_revision: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,6 +101,7 @@ struct Address {
     failures: u32,
     /// The outcome of the last failed probe.
     why: Outcome,
+    timeouts: Option<Timeouts>,
 }
 
 impl Address {
@@ -122,7 +134,47 @@ impl Address {
     }
 
     fn has_failed(&self) -> bool {
-        self.is_tested_here() && self.failures >= ATTEMPTS
+        let attempts = if self.timeouts.is_some_and(Timeouts::has_replies) {
+            ATTEMPTS_BETWEEN_REPLIES
+        } else {
+            ATTEMPTS
+        };
+        self.is_tested_here() && self.failures >= attempts
+    }
+
+    fn count_timeouts(&mut self, now: Instant, outcome: Outcome) {
+        self.timeouts = match outcome {
+            _ if now < self.settled_at || !matches!(self.role, Role::Alone | Role::First) => None,
+            Outcome::NotTested => None,
+            Outcome::Answered => self
+                .timeouts
+                .and_then(|timeouts| timeouts.after_probe(now, false)),
+            Outcome::NoConnection => self
+                .timeouts
+                .unwrap_or(Timeouts::new(now))
+                .after_probe(now, true),
+            Outcome::NoNeighbour | Outcome::Refused => self.timeouts,
+        };
+    }
+
+    fn problem(&self, ip: IpAddr, prober: &Arc<str>) -> Option<Reason> {
+        if self.has_failed() && !self.needs_second_speaker() {
+            return Some(Reason::new(reason::NoAnswer {
+                address: ip,
+                port: self.target.port,
+                node: self.target.node.clone(),
+                why: self.why,
+                never: (!self.has_answered()).then(|| prober.clone()),
+            }));
+        }
+        if !self.timeouts?.is_confirmed() {
+            return None;
+        }
+        Some(Reason::new(reason::IntermittentTimeouts {
+            address: ip,
+            port: self.target.port?,
+            node: self.target.node.clone(),
+        }))
     }
 }
 
@@ -188,6 +240,7 @@ impl Reachability {
                 last_answer: None,
                 failures: 0,
                 why: Outcome::NotTested,
+                timeouts: None,
             };
             let address = self.addresses.entry(ip).or_insert_with(new);
             let before = &address.target;
@@ -196,8 +249,13 @@ impl Reachability {
             } else if before.node != target.node {
                 address.failures = 0;
                 address.settled_at = now + DELAY_AFTER_MOVE;
-                address.target = target;
+                address.timeouts = None;
+            } else if before.endpoints_revision != target.endpoints_revision
+                && let Some(timeouts) = &mut address.timeouts
+            {
+                timeouts.endpoints_changed(now);
             }
+            address.target = target;
         }
         self.assign(now, speakers);
     }
@@ -238,8 +296,11 @@ impl Reachability {
                     .collect::<Vec<_>>()
             });
             let role = role(testers, &self.node, *ip, &address.target.node);
-            if std::mem::replace(&mut address.role, role) != role && address.last_answer.is_none() {
-                address.failures = 0;
+            if std::mem::replace(&mut address.role, role) != role {
+                address.timeouts = None;
+                if address.last_answer.is_none() {
+                    address.failures = 0;
+                }
             }
             let is_listed = address.role == Role::Second && listed.contains(ip);
             if is_listed && !address.is_listed {
@@ -297,10 +358,14 @@ impl Reachability {
             return;
         };
         address.is_tested = outcome != Outcome::NotTested;
+        address.count_timeouts(now, outcome);
         match outcome {
             Outcome::Answered => {
                 address.last_answer = Some(time);
                 address.failures = 0;
+                if address.timeouts.is_some() {
+                    self.recheck(now, ip, MAX_RECHECKS_AFTER_REPLY);
+                }
             }
             Outcome::NotTested => address.failures = 0,
             _ if now < address.settled_at => {}
@@ -315,12 +380,17 @@ impl Reachability {
                         NEW_ADDRESS_RETRY
                     };
                     self.extra.insert((now + pause, ip));
-                } else if self.extra.len() < MAX_RECHECKS
-                    && self.extra.iter().all(|(_, scheduled)| *scheduled != ip)
-                {
-                    self.extra.insert((now + UNREACHABLE_INTERVAL, ip));
+                } else {
+                    self.recheck(now, ip, MAX_RECHECKS);
                 }
             }
+        }
+    }
+
+    /// Schedules a probe outside the regular round, unless the address has one, or `limit` probes are scheduled.
+    fn recheck(&mut self, now: Instant, ip: IpAddr, limit: usize) {
+        if self.extra.len() < limit && self.extra.iter().all(|(_, scheduled)| *scheduled != ip) {
+            self.extra.insert((now + RECHECK_INTERVAL, ip));
         }
     }
 
@@ -343,18 +413,11 @@ impl Reachability {
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> + '_ {
-        let reported = self
-            .failed()
-            .filter(|(_, address)| !address.needs_second_speaker());
-        reported.map(|(ip, address)| Problem {
-            about: address.target.service.clone(),
-            reason: Reason::new(reason::NoAnswer {
-                address: *ip,
-                port: address.target.port,
-                node: address.target.node.clone(),
-                why: address.why,
-                never: (!address.has_answered()).then(|| self.node.clone()),
-            }),
+        self.addresses.iter().filter_map(|(ip, address)| {
+            Some(Problem {
+                reason: address.problem(*ip, &self.node)?,
+                about: address.target.service.clone(),
+            })
         })
     }
 

@@ -70,6 +70,8 @@ pub(crate) struct Site {
     pub(crate) connection: Outcome,
     /// Whether the router has BFD.
     pub(crate) has_bfd: bool,
+    /// Whether half of the reachability probes go to a pod that the announcing node cannot reach.
+    pub(crate) has_unreachable_pods: bool,
     /// Whether the router asks for all addresses, also outside of its network.
     pub(crate) has_link_route: bool,
     /// Whether the router replies to every ARP request.
@@ -100,6 +102,7 @@ impl Default for Site {
             network: CLIENTS,
             connection: Outcome::Answered,
             has_bfd: true,
+            has_unreachable_pods: false,
             has_link_route: false,
             has_proxy_arp: false,
             has_arp_suppression: false,

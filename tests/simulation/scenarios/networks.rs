@@ -11,6 +11,7 @@ use crate::model::event::Event;
 use crate::model::history::{Cluster, History, in_virtual_time};
 use crate::model::lan::Site;
 use crate::model::node_name;
+use crate::model::nodes::set_ready;
 use crate::model::objects::create_service;
 use crate::model::programs::Manifest;
 
@@ -232,5 +233,34 @@ fn on_link_subnet_causes_no_warning_after_a_restart() {
             let problems = cluster.programs.problems();
             assert_eq!(problems.len(), warnings, "{subnet}: {problems:?}");
         }
+    });
+}
+
+#[test]
+fn probes_that_keep_timing_out_cause_a_warning_except_in_a_rollout() {
+    simulate(Manifest::ConfigMap, async |cluster, api| {
+        let warnings = |cluster: &Cluster| {
+            let problems = cluster.programs.problems();
+            problems
+                .iter()
+                .filter(|problem| problem.contains("intermittent-timeouts"))
+                .count()
+        };
+        cluster.programs.lan.set_site(Site {
+            has_unreachable_pods: true,
+            ..Site::default()
+        });
+        for _ in 0..6 {
+            api.change("pods", "default", "app-0-0", |pod| set_ready(pod, false));
+            cluster.wait(30).await;
+            api.change("pods", "default", "app-0-0", |pod| set_ready(pod, true));
+            cluster.wait(30).await;
+            assert_eq!(warnings(cluster), 0);
+        }
+        cluster.wait(120).await;
+        assert_eq!(warnings(cluster), 2);
+        cluster.programs.lan.set_site(Site::default());
+        cluster.wait(90).await;
+        assert_eq!(cluster.programs.problems(), [].into());
     });
 }

@@ -82,14 +82,17 @@ impl Announcer {
     /// The addresses that this or another node announces by layer 2.
     pub(in crate::speaker) fn layer2_targets(&self) -> impl Iterator<Item = (IpAddr, Target)> + '_ {
         let is_running = self.phase == Phase::Running && self.config.loaded();
-        self.load_balancers()
-            .filter(move |(_, service)| is_running && service.freedom.is_some())
-            .flat_map(move |(key, service)| {
+        self.services
+            .iter()
+            .filter_map(|(key, entry)| Some((key, entry, entry.service.as_deref()?)))
+            .filter(move |(.., service)| is_running && service.freedom.is_some())
+            .flat_map(move |(key, entry, service)| {
                 service.addresses.iter().filter_map(move |ip| {
                     let target = Target {
                         service: service.reference(key),
                         node: service.announcer_of(*ip, &self.winners)?.clone(),
                         port: service.open_port,
+                        endpoints_revision: entry.endpoints_revision,
                     };
                     Some((*ip, target))
                 })

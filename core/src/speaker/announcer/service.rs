@@ -24,6 +24,8 @@ pub(super) struct Entry {
     /// The port names of the endpoints, if known.
     pub(super) port_names: Option<PortNames>,
     pub(super) endpoints: Endpoints,
+    /// Counts the updates of the endpoints.
+    pub(super) endpoints_revision: u32,
     /// `None`: the Service has no EndpointSlices.
     pub(super) backends: Option<Backends>,
 }

@@ -1,6 +1,8 @@
 use super::*;
 use crate::view::ObjectKey;
 
+mod intermittent;
+
 const SERVICES: u8 = 20;
 
 /// Speakers that test the addresses of each other.
@@ -12,6 +14,9 @@ struct Cluster {
     targets: BTreeMap<IpAddr, Target>,
     /// What the addresses do. Otherwise they answer.
     broken: BTreeMap<IpAddr, Outcome>,
+    /// The share of the other probes that time out.
+    timeout_percent: usize,
+    probes: BTreeMap<IpAddr, usize>,
     /// Nodes that get no answer from anybody.
     deaf: BTreeSet<Arc<str>>,
     /// Where clients reach the nodes. Others do not report it.
@@ -45,6 +50,7 @@ impl Cluster {
                 },
                 node: names[usize::from(number / 3) % nodes].clone(),
                 port: Some(80),
+                endpoints_revision: 0,
             };
             (ip(number), target)
         };
@@ -55,6 +61,8 @@ impl Cluster {
             targets: (0..SERVICES).map(target).collect(),
             gossip: Speakers::new(),
             broken: BTreeMap::new(),
+            timeout_percent: 0,
+            probes: BTreeMap::new(),
             deaf: BTreeSet::new(),
             networks: BTreeMap::new(),
             log: Vec::new(),
@@ -86,9 +94,14 @@ impl Cluster {
                 }
                 while let Some(test) = speaker.poll(self.now, &self.gossip) {
                     self.log.push((self.now, node.clone(), test.ip));
+                    let probes = self.probes.entry(test.ip).or_default();
+                    *probes += 1;
+                    // With 50 %, three or four probes in a row time out.
+                    let times_out = *probes * 13 % 100 < self.timeout_percent;
                     let outcome = match self.broken.get(&test.ip) {
                         _ if self.deaf.contains(node) => Outcome::NoNeighbour,
                         Some(outcome) => *outcome,
+                        None if times_out => Outcome::NoConnection,
                         None => Outcome::Answered,
                     };
                     speaker.tested(self.now, self.time, test.ip, outcome);

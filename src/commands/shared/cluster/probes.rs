@@ -30,8 +30,9 @@ const OTHER_POLICIES: [&str; 7] = [
 
 const REPLIES_DROPPED: &str = "that node receives the requests, so its replies are dropped: allow the IP in the port security or IP source guard of the switch or hypervisor, and in the node's firewall";
 
+/// Whether all probes of an IP fail. If some get a reply, the speaker's warning needs no further judgement.
 pub(crate) fn is_failed_probe(finding: &Finding) -> bool {
-    finding.is_any(&FAILED_PROBES)
+    finding.is_any(&FAILED_PROBES) && !finding.is(Code::IntermittentTimeouts)
 }
 
 fn is_failed_connection(finding: &Finding) -> bool {

@@ -125,7 +125,7 @@ impl State {
     }
 
     /// Whether a client on a node can connect to an address.
-    pub(super) fn test(&self, node: usize, ip: IpAddr) -> Outcome {
+    pub(super) fn test(&mut self, node: usize, ip: IpAddr) -> Outcome {
         if !self
             .networks(node)
             .iter()
@@ -134,6 +134,8 @@ impl State {
             Outcome::NotTested
         } else if self.hosts[node].faults.is_cut || self.owners(ip).is_empty() {
             Outcome::NoNeighbour
+        } else if self.site.has_unreachable_pods && self.random.index(2) == 0 {
+            Outcome::NoConnection
         } else {
             self.site.connection
         }
