@@ -23,7 +23,7 @@ pub use self::announcer::{
 use self::announcer::{Announcer, Context, Trigger};
 use self::conflicts::Conflicts;
 use self::conflicts::prober::Prober;
-pub use self::contract::{Announcement, Input, Output, Params};
+pub use self::contract::{Announcement, Input, Output, Params, ProbeReply};
 use self::drain::{Drain, DrainSteps};
 use self::handover::Handover;
 pub use self::lifecycle::{LEAVE_TIMEOUT, LINGER_TIME};

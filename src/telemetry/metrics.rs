@@ -320,7 +320,7 @@ pub struct Speaker {
     node: Arc<str>,
     state: ArcSwap<(speaker::Stats, Vec<speaker::Announcement>, Networks)>,
     /// The probed IPs of other nodes, and when each last replied.
-    answers: ArcSwap<Vec<(IpAddr, u64)>>,
+    answers: ArcSwap<Vec<(IpAddr, Option<speaker::ProbeReply>)>>,
     handover: ArcSwapOption<HandoverState>,
     was_state_read: AtomicBool,
     query_sender: mpsc::Sender<Query>,
@@ -372,10 +372,14 @@ impl Speaker {
                 protocol: announcement.protocol.as_str().to_owned(),
                 is_effective: announcement.is_effective,
             }));
-        let replies = self.answers.load_full();
-        state
-            .probe_replies
-            .extend(replies.iter().map(|(ip, time)| (ip.to_string(), *time)));
+        for (ip, reply) in self.answers.load_full().iter() {
+            let time = reply.map_or(0, |reply| reply.unix_time);
+            state.probe_replies.insert(ip.to_string(), time);
+            if let Some(reply) = reply {
+                let age = tokio::time::Instant::from_std(reply.at).elapsed();
+                state.probe_reply_ages.insert(ip.to_string(), age.as_secs());
+            }
+        }
     }
 
     /// Whether `/state` was requested since the last call.
@@ -387,7 +391,7 @@ impl Speaker {
         self.handover.store(Some(Arc::new(state)));
     }
 
-    pub fn publish_answers(&self, answers: Vec<(IpAddr, u64)>) {
+    pub fn publish_answers(&self, answers: Vec<(IpAddr, Option<speaker::ProbeReply>)>) {
         self.answers.store(Arc::new(answers));
     }
 
@@ -450,10 +454,10 @@ impl Speaker {
                 Gauge metric::SPEAKER_ANNOUNCED => true;
             }
         }
-        for (ip, time) in self.answers.load().iter() {
+        for (ip, reply) in self.answers.load().iter() {
             samples! { out, &[("ip", &*ip.to_string())],
                 /// When an IP that another node announces last replied to this node's reachability probe, as a Unix timestamp; 0 if never.
-                Gauge metric::LAYER2_LAST_ANSWER => *time;
+                Gauge metric::LAYER2_LAST_ANSWER => reply.map_or(0, |reply| reply.unix_time);
             }
         }
     }

@@ -37,6 +37,8 @@ pub struct ComponentState {
     pub requests: BTreeMap<String, u64>,
     /// When the IPs of other nodes last replied to a reachability probe, in seconds since 1970. 0: never.
     pub probe_replies: BTreeMap<String, u64>,
+    /// The seconds since those replies, because the reader's clock may differ from the node's.
+    pub probe_reply_ages: BTreeMap<String, u64>,
     /// The announced IPs that are in no subnet of the node.
     pub outside_subnets: Vec<String>,
     /// Whether the speaker's node is drained. `None`: the component cannot drain a node.

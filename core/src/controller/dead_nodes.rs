@@ -43,6 +43,9 @@ const HOLD_DOWN_RANGE: (u64, u64) = (300, 12 * 3600);
 /// The hold-down halves with every so many seconds without a false alarm. Otherwise a nightly VM snapshot would raise it to the maximum.
 const HOLD_DOWN_HALF_LIFE: u64 = 3600;
 
+/// A hold-down that begins further in the future, in seconds, was stored by a controller with a wrong clock, and could last for years.
+const MAX_CLOCK_SKEW: u64 = 300;
+
 /// The maximum duration of a failover. By then, the kubelet has corrected the status of its pods, or Kubernetes has detected the node
 /// failure too.
 const LONGEST_FAILOVER: Duration = Duration::from_secs(180);
@@ -163,6 +166,8 @@ impl DeadNodes {
         if let Some(hold_downs) = hold_downs {
             self.hold_downs = hold_downs;
         }
+        self.hold_downs
+            .retain(|_, hold_down| hold_down.since <= time + MAX_CLOCK_SKEW);
         // The last attempt to store a change may have failed.
         if let Some(current) = &self.current
             && let Some(own) = current.hold_down

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ferrolb_protocols::layer2::client::{Outcome, Test};
 use ferrolb_protocols::layer2::interfaces::LocalNetwork;
@@ -99,7 +99,7 @@ pub enum Output {
     /// Update the problems and the state of handover in the metrics.
     PublishProblems,
     /// When each probed IP of another node last replied.
-    PublishProbeReplies(Vec<(IpAddr, u64)>),
+    PublishProbeReplies(Vec<(IpAddr, Option<ProbeReply>)>),
     Exit,
 
     // These have a result.
@@ -129,4 +129,12 @@ pub struct Announcement {
     pub protocol: Protocol,
     /// False for BGP while no established session of this node carries the route.
     pub is_effective: bool,
+}
+
+/// When an IP has replied to a reachability probe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ProbeReply {
+    pub at: Instant,
+    /// In seconds, by this node's clock.
+    pub unix_time: u64,
 }

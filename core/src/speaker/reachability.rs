@@ -18,6 +18,7 @@ use ferrolb_protocols::memberlist::{Metadata, Networks, Reach};
 use ipnet::IpNet;
 
 use self::timeouts::Timeouts;
+use super::ProbeReply;
 use crate::ip::bits;
 use crate::reason::{self, Problem, Reason};
 use crate::view::ObjectReference;
@@ -95,8 +96,7 @@ struct Address {
     /// Failures before this time do not count.
     settled_at: Instant,
     is_tested: bool,
-    /// The Unix time of the last reply, in seconds.
-    last_answer: Option<u64>,
+    last_answer: Option<ProbeReply>,
     /// Failed probes in a row.
     failures: u32,
     /// The outcome of the last failed probe.
@@ -361,7 +361,10 @@ impl Reachability {
         address.count_timeouts(now, outcome);
         match outcome {
             Outcome::Answered => {
-                address.last_answer = Some(time);
+                address.last_answer = Some(ProbeReply {
+                    at: now,
+                    unix_time: time,
+                });
                 address.failures = 0;
                 if address.timeouts.is_some() {
                     self.recheck(now, ip, MAX_RECHECKS_AFTER_REPLY);
@@ -421,11 +424,11 @@ impl Reachability {
         })
     }
 
-    /// The probed addresses, each with the Unix time of its last reply in seconds, or 0 if it has never replied.
-    pub(super) fn answers(&self) -> impl Iterator<Item = (IpAddr, u64)> + '_ {
+    /// The probed addresses, each with its last reply.
+    pub(super) fn answers(&self) -> impl Iterator<Item = (IpAddr, Option<ProbeReply>)> + '_ {
         self.addresses.iter().filter_map(|(ip, address)| {
-            let never = (address.is_tested && address.role != Role::None).then_some(0);
-            Some((*ip, address.last_answer.or(never)?))
+            let is_probed = address.is_tested && address.role != Role::None;
+            (is_probed || address.last_answer.is_some()).then_some((*ip, address.last_answer))
         })
     }
 }

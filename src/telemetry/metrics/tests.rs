@@ -169,3 +169,21 @@ fn memberlist_metrics_count_dropped_packets_by_reason() {
     assert!(samples.contains("ferrolb_memberlist_members 0"));
     assert!(samples.contains(r#"ferrolb_memberlist_packets_dropped_total{reason="wrong_key"} 2"#));
 }
+
+#[tokio::test(start_paused = true)]
+async fn state_has_the_age_of_a_probe_reply_at_the_time_of_the_request() {
+    let metrics = Speaker::new("node-1".into());
+    let reply = speaker::ProbeReply {
+        at: tokio::time::Instant::now().into_std(),
+        unix_time: 1,
+    };
+    metrics.publish_answers(vec![
+        ([192, 0, 2, 1].into(), Some(reply)),
+        ([192, 0, 2, 2].into(), None),
+    ]);
+    tokio::time::advance(std::time::Duration::from_secs(7)).await;
+    let mut state = ComponentState::default();
+    metrics.fill(&mut state);
+    assert_eq!(state.probe_reply_ages, [("192.0.2.1".to_owned(), 7)].into());
+    assert_eq!(state.probe_replies.len(), 2);
+}

@@ -121,6 +121,42 @@ fn with_outdated_speaker() -> Cluster {
 }
 
 #[test]
+fn intermittent_timeouts_stay_a_warning_and_give_way_to_an_outage() {
+    let mut cluster = healthy();
+    let timeouts = reason::IntermittentTimeouts {
+        address: [192, 0, 2, 1].into(),
+        port: 80,
+        node: "node-1".into(),
+    };
+    report(&mut cluster, 2, "default/web", timeouts);
+    for command in [&["status"][..], &["explain", "web"]] {
+        let output = cluster.read(command);
+        assert_eq!(codes(&output), ["intermittent-timeouts"]);
+        assert_eq!(output["problems"][0]["severity"], "warning");
+        assert!(first_fix(&output).contains("pod network"));
+    }
+    report(
+        &mut cluster,
+        3,
+        "default/web",
+        failed_probe("192.0.2.1", Outcome::NoConnection),
+    );
+    assert_eq!(codes(&cluster.read(&["status"])), ["no-answer"]);
+}
+
+#[test]
+fn age_of_a_probe_does_not_depend_on_the_clocks_of_the_nodes() {
+    let mut cluster = healthy();
+    for (number, time, age) in [(2, 1_000_000_000, 7), (3, 4_000_000_000_u64, 900)] {
+        state(&mut cluster, number)["probeReplies"] = json!({"192.0.2.1": time});
+        state(&mut cluster, number)["probeReplyAges"] = json!({"192.0.2.1": age});
+    }
+    let explanation = cluster.read(&["explain", "web"]);
+    let answer = details(&explanation, "answer").concat();
+    assert!(answer.contains("node-2 7 s ago"), "{answer}");
+}
+
+#[test]
 fn announcing_node_that_is_not_ready_is_to_be_drained() {
     let mut cluster = healthy();
     assert_eq!(codes(&cluster.read(&["status"])), [""; 0]);

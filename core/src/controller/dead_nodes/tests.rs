@@ -551,6 +551,21 @@ fn hold_down_does_not_grow_with_one_false_alarm_a_night() {
 }
 
 #[test]
+fn hold_down_from_a_clock_that_was_far_ahead_is_ignored() {
+    for (since, marked) in [(10, 0), (5 * 3600, 2)] {
+        let mut cluster = Cluster::new(3);
+        let hold_down = HoldDown {
+            since,
+            seconds: 300,
+            are_pods_back: true,
+        };
+        cluster.hold_downs.insert(name(0).to_string(), hold_down);
+        cluster.report(1..3, &[0]);
+        assert_eq!(cluster.run().len(), marked, "{since} s ahead");
+    }
+}
+
+#[test]
 fn old_reports_do_not_count() {
     let mut cluster = Cluster::new(3);
     cluster.report([1], &[0]);

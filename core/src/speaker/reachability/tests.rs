@@ -256,14 +256,14 @@ fn what_never_answered_is_only_a_warning() {
     cluster.broken.insert(ip(5), Outcome::NoConnection);
     cluster.run(300);
     assert!(cluster.problems().is_empty());
-    let answers: BTreeMap<IpAddr, u64> = cluster
+    let answers: BTreeMap<IpAddr, Option<ProbeReply>> = cluster
         .speakers
         .values()
         .flat_map(Reachability::answers)
         .collect();
     assert_eq!(answers.len(), usize::from(SERVICES));
-    assert_eq!(answers[&ip(5)], 0);
-    assert!(answers[&ip(6)] > 1_000_200);
+    assert_eq!(answers[&ip(5)], None);
+    assert!(answers[&ip(6)].unwrap().unix_time > 1_000_200);
     assert_eq!(cluster.warnings(), [ip(5)]);
     // The speaker that has tested it becomes the second one.
     for node in 0..3 {

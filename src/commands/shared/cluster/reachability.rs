@@ -48,21 +48,26 @@ pub(super) fn has_only_open_port(
 
 /// When an IP last replied to a speaker's reachability probe.
 pub(crate) fn last_answer(components: &Components, service: &Service, ip: &str) -> String {
-    let answers = components
+    let now = crate::process::system::time().as_second().unsigned_abs();
+    let newest = components
         .speakers()
-        .flat_map(|Component { pod, state, .. }| {
-            let answers = state.probe_replies.iter();
-            answers.map(move |(ip, time)| (time, &pod.node, ip))
-        });
-    match answers.filter(|(.., tested)| *tested == ip).max() {
+        .filter_map(|Component { pod, state, .. }| {
+            let time = *state.probe_replies.get(ip)?;
+            // The speakers of 709aff27 and earlier send no age.
+            let by_clock = (time > 0).then(|| now.saturating_sub(time));
+            Some((
+                state.probe_reply_ages.get(ip).copied().or(by_clock),
+                &pod.node,
+            ))
+        })
+        .min_by_key(|(age, _)| age.unwrap_or(u64::MAX));
+    match newest {
         None => format!("no speaker has probed {ip} yet"),
-        Some((0, node, _)) => format!(
+        Some((None, node)) => format!(
             "{ip} has not answered {node} yet (if clients get no reply either, check targetPort and the names of the Service's ports, network policies, and \
              kube-proxy and the firewall of the announcing node)"
         ),
-        Some((time, node, _)) => {
-            let now = crate::process::system::time().as_second().unsigned_abs();
-            let seconds = now.saturating_sub(*time);
+        Some((Some(seconds), node)) => {
             let ago = match seconds {
                 0..120 => format!("{seconds} s"),
                 120..7200 => format!("{} min", seconds / 60),
