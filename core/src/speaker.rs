@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use ferrolb_protocols::layer2;
+use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use ferrolb_protocols::memberlist::Metadata;
 use ferrolb_protocols::random::Random;
 use ipnet::IpNet;
@@ -177,6 +178,7 @@ impl Speaker {
                     self.handover.invalidate();
                 }
             }
+            Input::KubeletProbed(ip, has_replied) => self.nodes.kubelet_probed(ip, has_replied),
             Input::NodeIsGone(name) => {
                 self.nodes.node_is_gone(&name);
                 self.handover.invalidate();
@@ -404,9 +406,8 @@ impl Speaker {
 
     fn check_nodes(&mut self, now: Instant) {
         let nodes = &self.nodes;
-        let checks = self
-            .checks
-            .poll(now, nodes, &(&self.announcer, &self.handover));
+        let interest = (&self.announcer, &self.handover, &self.conflicts.local);
+        let checks = self.checks.poll(now, nodes, &interest);
         self.outputs
             .extend(checks.into_iter().map(Output::CheckNode));
         self.outputs
@@ -443,7 +444,7 @@ impl Speaker {
     }
 }
 
-impl Interest for (&Announcer, &Handover) {
+impl Interest for (&Announcer, &Handover, &LocalNetwork) {
     fn reports_dead_nodes(&self) -> bool {
         self.0
             .config()
@@ -452,6 +453,10 @@ impl Interest for (&Announcer, &Handover) {
 
     fn depends_on_link(&self, ip: IpAddr) -> bool {
         self.1.depends_on_link(ip)
+    }
+
+    fn is_on_link(&self, ip: IpAddr) -> bool {
+        self.2.addresses.keys().any(|own| own.contains(&ip))
     }
 
     fn is_in_pool(&self, ip: IpAddr) -> bool {

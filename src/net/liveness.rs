@@ -72,6 +72,11 @@ pub async fn run(send: LivenessFn, probe: KernelProbe) -> bool {
     }
 }
 
+/// Whether the kubelet's port of a node replies within the two rounds that a full set of probes leaves it.
+pub async fn kubelet_replies(send: LivenessFn, ip: IpAddr) -> bool {
+    timeout(2 * ROUND, send(ip, Probe::Connect)).await.is_ok()
+}
+
 /// Carries out an [`Output::ProbeKernel`](ferrolb_protocols::memberlist::Output::ProbeKernel), and returns the result for memberlist.
 pub async fn probe_silent_member(name: Name, ip: IpAddr, macs: BTreeSet<MacAddr>) -> Input {
     let neighbour = tokio::spawn(async move {
@@ -106,7 +111,7 @@ async fn kernel_replies(probe: LivenessFn, address: IpAddr) -> bool {
     false
 }
 
-/// Whether a node replies on the link of a pool. `None`: this node cannot tell, for example because it has no carrier there.
+/// Whether a node replies on a link of this node. `None`: this node cannot tell, for example because it has no carrier there.
 pub async fn link_replies(link: LinkProbe) -> Option<bool> {
     let ip = link.ip;
     // A ping needs no broadcast and no packet socket.

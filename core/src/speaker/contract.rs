@@ -61,6 +61,8 @@ pub enum Input {
     KernelProbed(KernelProbe, bool),
     /// Whether the node with this IP has replied to a [`LinkProbe`](crate::speaker::nodes::LinkProbe).
     LinkProbed(IpAddr, bool),
+    /// Whether the kubelet's port at this IP has replied.
+    KubeletProbed(IpAddr, bool),
     NodeIsGone(Name),
     ForwardingChecked(bool),
     ReachabilityProbed(IpAddr, Outcome),

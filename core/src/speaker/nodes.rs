@@ -5,7 +5,8 @@
 //! table, and keep no liveness of their own.
 //!
 //! "The speaker is gone" and "the node is gone" are different facts. Memberlist reports the first. The second needs probes of the node's
-//! kernel or a read of its Node, which [`checks`] schedules. All transitions and their thresholds are in [`row`].
+//! kernel or a read of its Node, which [`checks`] schedules. All transitions and their thresholds are in [`row`] and
+//! [`corroboration`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,6 +23,7 @@ pub(crate) use self::signals::{Gossip, Nodes};
 use crate::view::Node;
 
 mod checks;
+mod corroboration;
 mod row;
 mod shared;
 mod signals;
@@ -176,6 +178,12 @@ impl NodeTable {
         let outage = self.tolerated_outage();
         for row in self.rows.values_mut() {
             row.kernel_probed(now, probe, has_replied, detects_fast, outage);
+        }
+    }
+
+    pub(crate) fn kubelet_probed(&mut self, ip: IpAddr, has_replied: bool) {
+        for row in self.rows.values_mut() {
+            row.kubelet_probed(ip, has_replied);
         }
     }
 

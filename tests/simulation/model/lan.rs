@@ -148,6 +148,8 @@ struct Faults {
     /// Whether conntrack sees no translated cluster IP, as with IPVS before kube-proxy has finished its first sync.
     hides_translation: bool,
     closed: Vec<Port>,
+    /// `Some`: its firewall accepts one ping per second, and the next one at this time.
+    next_ping_at: Option<Instant>,
     /// Whether its firewall drops all IP packets between the nodes.
     drops_ip_packets: bool,
     /// Since when the operator has wanted the node drained, whatever its speaker makes of that.
@@ -157,6 +159,19 @@ struct Faults {
 }
 
 impl Faults {
+    /// Whether the firewall lets a probe through. A ping counts towards the rate limit.
+    fn admit(&mut self, port: Port) -> bool {
+        if port == Port::Ping
+            && let Some(next) = &mut self.next_ping_at
+        {
+            if now() < *next {
+                return false;
+            }
+            *next = now() + Duration::from_secs(1);
+        }
+        !self.is_closed(port)
+    }
+
     fn is_closed(&self, port: Port) -> bool {
         self.drops_ip_packets || self.closed.contains(&port)
     }
@@ -441,6 +456,10 @@ impl Lan {
         let faults = &mut self.lock().hosts[node].faults;
         faults.closed = closed.to_vec();
         faults.delay = delay;
+    }
+
+    pub(crate) fn limit_pings(&self, node: usize) {
+        self.lock().hosts[node].faults.next_ping_at = Some(now());
     }
 
     pub(crate) fn drop_ip_packets(&self, node: usize, are_dropped: bool) {

@@ -163,3 +163,60 @@ fn no_pod_is_marked_when_two_nodes_shut_down_together() {
         assert_eq!(interrupted(cluster), [""; 0]);
     });
 }
+
+/// Gives each node a subnet of its own, so that no ARP request reaches another node.
+fn route_between_nodes(cluster: &Cluster) {
+    let lan = &cluster.programs.lan;
+    lan.set_site(Site {
+        network: "10.1.0.0/32".parse().unwrap(),
+        ..lan.site()
+    });
+}
+
+#[test]
+fn exit_of_a_speaker_marks_no_pod_on_hosts_that_limit_pings() {
+    // Whether the nodes are in different subnets, their closed ports, and whether a node that then goes off is detected.
+    for (is_routed, closed, is_detected) in [
+        (false, &[Port::Kubelet][..], true),
+        (true, &[], true),
+        (true, &[Port::Kubelet], false),
+    ] {
+        simulate(Manifest::ConfigMap, 5, async |cluster, _, node| {
+            let case = format!("routed: {is_routed}, closed: {closed:?}");
+            let lan = cluster.programs.lan.clone();
+            lan.set_faults(node, closed, Duration::ZERO);
+            lan.limit_pings(node);
+            if is_routed {
+                route_between_nodes(cluster);
+            }
+            cluster.wait(FIRST_PINGS).await;
+            begin_shutdown(cluster, node).await;
+            cluster.wait(15).await;
+            assert_eq!(interrupted(cluster), [""; 0], "{case}");
+            cluster.programs.power_off(node).await;
+            cluster.wait(8).await;
+            assert_eq!(
+                interrupted(cluster).len(),
+                usize::from(is_detected),
+                "{case}"
+            );
+        });
+    }
+}
+
+#[test]
+fn reboot_behind_a_switch_that_replies_to_arp_is_left_to_kubernetes() {
+    simulate(Manifest::ConfigMap, 3, async |cluster, _, node| {
+        let lan = cluster.programs.lan.clone();
+        lan.set_site(Site {
+            has_arp_suppression: true,
+            ..lan.site()
+        });
+        cluster.wait(FIRST_PINGS).await;
+        begin_shutdown(cluster, node).await;
+        cluster.wait(5).await;
+        cluster.programs.power_off(node).await;
+        cluster.wait(20).await;
+        assert_eq!(interrupted(cluster), [""; 0]);
+    });
+}

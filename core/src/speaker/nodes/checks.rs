@@ -47,7 +47,7 @@ pub struct KernelProbe {
     pub is_full_set: bool,
 }
 
-/// A ping to another node's IP on the link of a pool. Without a reply, an ARP or NDP request follows, which firewalls let through.
+/// A ping to another node's IP on a link of this node. Without a reply, an ARP or NDP request follows, which firewalls let through.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkProbe {
     pub ip: IpAddr,
@@ -58,6 +58,20 @@ pub struct LinkProbe {
 }
 
 impl LinkProbe {
+    fn new(row: &Row, ip: IpAddr, is_overdue: bool) -> Self {
+        // A speaker gossips the MAC addresses on the links of the pools. Its gossip IP may be on another interface.
+        let macs = if row.links().any(|link| link.addr() == ip) {
+            row.macs().clone()
+        } else {
+            BTreeSet::new()
+        };
+        Self {
+            ip,
+            macs,
+            is_overdue,
+        }
+    }
+
     /// Whether one of the MAC addresses that have replied to the ARP or NDP request is the node's.
     pub fn is_answered_by(&self, macs: &BTreeSet<MacAddr>) -> bool {
         macs.iter()
@@ -69,6 +83,8 @@ impl LinkProbe {
 pub enum Check {
     Kernel(KernelProbe),
     Link(LinkProbe),
+    /// A connection to the kubelet's port of a live node, which shows that no firewall drops such connections.
+    Kubelet(IpAddr),
     /// Whether the Node still exists. With the ConfigMap, a speaker watches only its own.
     Node(Name),
 }
@@ -80,6 +96,9 @@ pub(crate) trait Interest {
 
     /// Whether this node passes packets on to an IP of another node, or would do so if that IP replied.
     fn depends_on_link(&self, ip: IpAddr) -> bool;
+
+    /// Whether an IP is in a subnet of this node, so that ARP or NDP can reach it.
+    fn is_on_link(&self, ip: IpAddr) -> bool;
 
     /// Whether a Service can have an IP.
     fn is_in_pool(&self, ip: IpAddr) -> bool;
@@ -124,7 +143,7 @@ impl Checks {
         for check in wanted {
             let (first, interval) = match &check {
                 Check::Kernel(probe) if probe.is_full_set => (Duration::ZERO, REPEAT),
-                Check::Kernel(_) => (
+                Check::Kernel(_) | Check::Kubelet(_) => (
                     self.random.within(FIRST_PING),
                     PING_INTERVAL + self.random.within(PING_INTERVAL),
                 ),
@@ -175,15 +194,21 @@ impl Checks {
             wanted.extend(ips.take(WITNESSES).map(|ip| probe(ip, true)));
         }
         for (name, row) in table.rows() {
-            let links = row.links_to_probe();
-            for (ip, is_overdue) in links.filter(|(ip, _)| interest.depends_on_link(*ip)) {
-                let macs = row.macs().clone();
-                wanted.insert(Check::Link(LinkProbe {
-                    ip,
-                    macs,
-                    is_overdue,
-                }));
+            let is_monitored = self.monitored.contains(name);
+            if is_monitored && row.is_kubelet_unknown() {
+                let routed = row.gossip_ip().filter(|ip| !interest.is_on_link(*ip));
+                wanted.extend(routed.map(Check::Kubelet));
             }
+            let in_doubt = row
+                .ip_in_doubt(now)
+                .filter(|ip| is_monitored && interest.is_on_link(*ip));
+            let links = row
+                .links_to_probe()
+                .filter(|(ip, _)| interest.depends_on_link(*ip) && Some(*ip) != in_doubt)
+                .chain(in_doubt.map(|ip| (ip, true)));
+            wanted.extend(
+                links.map(|(ip, is_overdue)| Check::Link(LinkProbe::new(row, ip, is_overdue))),
+            );
             if row.has_departed() && row.ips().iter().any(|ip| interest.is_in_pool(*ip)) {
                 wanted.extend(row.gossip_ip().map(|ip| probe(ip, true)));
                 if table.shared.objects.get(name).is_none() {

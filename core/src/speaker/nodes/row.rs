@@ -11,6 +11,7 @@ use ferrolb_protocols::memberlist::{FIREWALL_RELOAD, HandoverReport, Held, Host,
 use ipnet::IpNet;
 
 use super::checks::{KernelProbe, REPEAT};
+use super::corroboration::Corroboration;
 
 /// After a speaker has rejoined, the conflicts with its node need this long to end: the speakers elect again, and the last claims expire.
 const REJOINED_FOR: Duration = CONFLICT_TIMEOUT.saturating_add(Duration::from_secs(5));
@@ -99,6 +100,7 @@ pub(crate) struct Row {
     since: Instant,
     joining_until: Option<Instant>,
     kernel: Kernel,
+    corroboration: Corroboration,
     /// Whether the speaker takes part in heartbeats, or did until it departed.
     has_fast_detection: bool,
     gossip_ip: Option<IpAddr>,
@@ -120,6 +122,7 @@ impl Row {
             since: now,
             joining_until: Some(now + JOINING),
             kernel: Kernel::Unknown,
+            corroboration: Corroboration::default(),
             has_fast_detection: false,
             gossip_ip: None,
             ips: BTreeSet::new(),
@@ -143,10 +146,12 @@ impl Row {
                 _ => SpeakerState::Rejoined,
             };
             self.kernel.forget_timeouts();
+            self.corroboration = Corroboration::default();
         }
         self.has_fast_detection = metadata.fast_detection;
         if self.gossip_ip != metadata.gossip_ip {
             (self.gossip_ip, self.kernel) = (metadata.gossip_ip, Kernel::Unknown);
+            self.corroboration = Corroboration::default();
         }
         let node_ips = metadata.node_ips.iter().flatten().copied();
         self.ips = node_ips.chain(metadata.gossip_ip).collect();
@@ -227,13 +232,17 @@ impl Row {
         if self.gossip_ip != Some(probe.ip) {
             return;
         }
+        if has_replied {
+            self.corroboration.forget_timeouts();
+        }
         let is_overdue = match (self.speaker, self.kernel) {
             // Memberlist has waited already.
             (SpeakerState::Failed, _) => true,
             // A node without a speaker may be silent for as long as one with a speaker.
             (SpeakerState::Left, Kernel::IgnoresPings(since, _)) => {
                 let is_fast = detects_fast && self.has_fast_detection;
-                now >= since + if is_fast { FIREWALL_RELOAD } else { outage }
+                let tolerated = if is_fast { FIREWALL_RELOAD } else { outage };
+                now >= since + tolerated && self.corroboration.confirms_silence()
             }
             _ => false,
         };
@@ -248,6 +257,12 @@ impl Row {
         };
     }
 
+    pub(super) fn kubelet_probed(&mut self, ip: IpAddr, has_replied: bool) {
+        if self.gossip_ip == Some(ip) {
+            self.corroboration.kubelet_probed(has_replied);
+        }
+    }
+
     /// Returns whether a link has become silent, which takes the time of `outage`, or has stopped being silent.
     pub(super) fn link_probed(
         &mut self,
@@ -256,6 +271,15 @@ impl Row {
         has_replied: bool,
         outage: Duration,
     ) -> bool {
+        if self.ip_in_doubt(now) == Some(ip) {
+            if has_replied {
+                // This only starts the silence anew. It is no reply of the kernel, because a switch may have sent it.
+                self.kernel = Kernel::IgnoresPings(now, self.kernel.last_reply());
+                self.corroboration.forget_timeouts();
+            } else {
+                self.corroboration.link_timed_out();
+            }
+        }
         let Some((_, link)) = self.links.iter_mut().find(|(net, _)| net.addr() == ip) else {
             return false;
         };
@@ -358,6 +382,19 @@ impl Row {
     /// seconds before the kernel stops. The silence of a kernel that has never replied would mean nothing.
     pub(super) fn may_be_down(&self, now: Instant) -> bool {
         self.has_departed() && self.is_current(now) && self.kernel.last_reply().is_some()
+    }
+
+    /// The gossip IP, if the speaker has just exited and the last pings have had no reply.
+    pub(super) fn ip_in_doubt(&self, now: Instant) -> Option<IpAddr> {
+        let is_in_doubt = self.speaker == SpeakerState::Left
+            && self.may_be_down(now)
+            && !matches!(self.kernel, Kernel::Replied(_));
+        self.gossip_ip.filter(|_| is_in_doubt)
+    }
+
+    /// Whether the node is a member whose kubelet's port has yet to be probed.
+    pub(super) fn is_kubelet_unknown(&self) -> bool {
+        self.is_member() && self.corroboration.is_kubelet_unknown()
     }
 
     /// Whether the speaker has just failed or exited, and the kernel has stopped replying too.

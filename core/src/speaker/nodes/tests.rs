@@ -11,6 +11,7 @@ const EXTERNAL_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(198, 51, 100, 1))
 struct Settings {
     reports_dead_nodes: bool,
     has_pool: bool,
+    is_on_link: bool,
 }
 
 impl Interest for Settings {
@@ -20,6 +21,10 @@ impl Interest for Settings {
 
     fn depends_on_link(&self, _: IpAddr) -> bool {
         false
+    }
+
+    fn is_on_link(&self, _: IpAddr) -> bool {
+        self.is_on_link
     }
 
     fn is_in_pool(&self, ip: IpAddr) -> bool {
@@ -35,12 +40,16 @@ struct Test {
     settings: Settings,
     replies_to_ping: bool,
     has_open_kubelet: bool,
+    /// Also while it does not reply to ping.
+    replies_to_arp: bool,
     has_node: bool,
     /// Whether the speakers on `a` and `b` take part in heartbeats.
     fast_detection: [bool; 2],
     /// Whether a third node, `c`, replies to probes, or `None` if the cluster has only two nodes.
     third_node_replies: Option<bool>,
     started_checks: usize,
+    link_probes: usize,
+    kubelet_probes: usize,
 }
 
 impl Test {
@@ -54,13 +63,17 @@ impl Test {
             settings: Settings {
                 reports_dead_nodes: true,
                 has_pool: false,
+                is_on_link: true,
             },
             replies_to_ping,
             has_open_kubelet: false,
+            replies_to_arp: false,
             has_node: true,
             fast_detection: [true; 2],
             third_node_replies: None,
             started_checks: 0,
+            link_probes: 0,
+            kubelet_probes: 0,
         };
         test.set_state(State::Alive);
         test.pass(30_000);
@@ -114,7 +127,16 @@ impl Test {
                         self.table.kernel_probed(self.now, probe, has_replied);
                     }
                     Check::Node(name) if !self.has_node => self.table.node_is_gone(&name),
-                    Check::Link(_) | Check::Node(_) => {}
+                    Check::Node(_) => {}
+                    Check::Link(probe) => {
+                        self.link_probes += 1;
+                        let has_replied = self.replies_to_ping || self.replies_to_arp;
+                        self.table.link_probed(self.now, probe.ip, has_replied);
+                    }
+                    Check::Kubelet(ip) => {
+                        self.kubelet_probes += 1;
+                        self.table.kubelet_probed(ip, self.has_open_kubelet);
+                    }
                 }
             }
             self.now += Duration::from_millis(100);
@@ -274,4 +296,37 @@ fn node_without_a_speaker_keeps_all_its_ips_until_it_is_silent_or_deleted() {
         assert_eq!(test.is_protected_after(6_000), !is_deleted);
         assert!(!test.is_protected_after(30_000));
     }
+}
+
+#[test]
+fn node_on_the_same_link_is_alive_after_an_exit_while_it_replies_to_arp() {
+    let mut test = Test::new(true);
+    test.set_state(State::Left);
+    test.pass(5_000);
+    assert_eq!((test.link_probes, test.kubelet_probes), (0, 0));
+
+    (test.replies_to_ping, test.replies_to_arp) = (false, true);
+    assert!(!test.is_dead_after(20_000));
+    assert_eq!(test.link_probes, 40, "two per second");
+    test.replies_to_arp = false;
+    assert!(!test.is_dead_after(1_500));
+    assert!(test.is_dead_after(1_000));
+    test.replies_to_arp = true;
+    assert!(!test.is_dead_after(600));
+}
+
+#[test]
+fn node_in_another_subnet_is_dead_after_an_exit_only_if_its_kubelet_replied_at_the_join() {
+    let mut test = Test::new(true);
+    test.settings.is_on_link = false;
+    for (is_open, connections) in [(true, 1), (false, 3), (true, 1)] {
+        (test.replies_to_ping, test.has_open_kubelet) = (true, is_open);
+        test.set_state(State::Alive);
+        test.pass(300_000);
+        assert_eq!(std::mem::take(&mut test.kubelet_probes), connections);
+        test.set_state(State::Left);
+        (test.replies_to_ping, test.has_open_kubelet) = (false, false);
+        assert_eq!(test.is_dead_after(10_000), is_open);
+    }
+    assert_eq!(test.link_probes, 0);
 }

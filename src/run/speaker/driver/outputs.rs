@@ -71,6 +71,10 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
                 let reply = liveness::run(self.probe_node.clone(), probe);
                 self.spawn(reply.map(move |has_replied| Input::KernelProbed(probe, has_replied)));
             }
+            Output::CheckNode(Check::Kubelet(ip)) => {
+                let reply = liveness::kubelet_replies(self.probe_node.clone(), ip);
+                self.spawn(reply.map(move |has_replied| Input::KubeletProbed(ip, has_replied)));
+            }
             Output::CheckNode(Check::Link(probe)) => {
                 if let Some(kernel) = &self.netfilter {
                     let ip = probe.ip;

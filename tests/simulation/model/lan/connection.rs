@@ -117,8 +117,8 @@ impl Connection {
                 let delay = 2 * lan.lock().hosts[other].faults.delay;
                 tokio::time::sleep(delay + Duration::from_millis(1)).await;
                 let answers = {
-                    let state = lan.lock();
-                    let is_open = !state.hosts[other].faults.is_closed(port)
+                    let mut state = lan.lock();
+                    let is_open = state.hosts[other].faults.admit(port)
                         && !state.hosts[node].faults.drops_ip_packets;
                     is_open && state.reaches(node, other)
                 };

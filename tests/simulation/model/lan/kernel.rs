@@ -168,7 +168,7 @@ impl State {
         let mut is_lost = || self.random.index(1000) < 2 * self.loss;
         let are_both_lost = is_lost() && is_lost();
         let replies = [
-            self.is_reachable(other).then_some(ip),
+            (self.is_reachable(other) || self.site.has_arp_suppression).then_some(ip),
             self.site.has_proxy_arp.then_some(ROUTER),
         ];
         let macs = replies.into_iter().flatten().map(mac_of);
