@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use anyhow::Context as _;
@@ -16,16 +16,20 @@ use ferrolb_protocols::memberlist::{
     Status, Warnings, decode_datagram,
 };
 use ferrolb_protocols::random::Random;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, watch};
 
 use super::liveness::probe_silent_member;
-use super::sleep_until;
-use super::sys::use_short_time_slices;
+use super::lock;
+use super::sys::{register_for_reading, use_short_time_slices};
 use streams::Event;
+use timer::Timer;
 
 mod streams;
 #[cfg(test)]
 mod tests;
+mod timer;
 
 /// Datagrams that are read at a time.
 const BATCH: usize = 64;
@@ -73,6 +77,8 @@ pub fn hosts(list: &Memberlist) -> Hosts {
 pub struct Handle {
     address: SocketAddr,
     inputs: mpsc::UnboundedSender<Input>,
+    /// What the thread was sent last. The speaker sets its metadata every second.
+    metadata: Mutex<Option<Metadata>>,
     status: watch::Receiver<Status>,
     hosts: watch::Receiver<Hosts>,
     revivals: watch::Receiver<()>,
@@ -121,6 +127,10 @@ impl Handle {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
+        let timer = {
+            let _context = runtime.enter();
+            Timer::new()?
+        };
         let (events, received) = mpsc::channel(64);
         let run = async move {
             // Until this speaker has a configuration, it leaves all decisions to the other speakers.
@@ -147,7 +157,7 @@ impl Handle {
             tokio::spawn(accept);
             let mut node = Gossiper {
                 list: Memberlist::new(Instant::now(), machine, Random::seeded(rand::random())),
-                socket: tokio::net::UdpSocket::from_std(socket)?,
+                socket: register_for_reading(socket)?,
                 key: config.key,
                 user_messages: config.user_messages,
                 derivations: HashMap::new(),
@@ -161,7 +171,7 @@ impl Handle {
             };
             // Handle the first input before the first status is published: without peers, this node would report that it is isolated.
             node.list.handle(Instant::now(), first);
-            node.run(requested, received).await;
+            node.run(requested, received, timer).await;
             std::io::Result::Ok(())
         };
         std::thread::Builder::new()
@@ -173,6 +183,7 @@ impl Handle {
         Ok(Self {
             address,
             inputs,
+            metadata: Mutex::default(),
             status: known_status,
             hosts: known_hosts,
             revivals: known_revivals,
@@ -197,7 +208,11 @@ impl Handle {
 
     /// Sets what this node reports about itself.
     pub fn set_metadata(&self, metadata: Metadata) {
-        self.send(Input::Metadata(metadata));
+        let mut last = lock(&self.metadata);
+        if last.as_ref() != Some(&metadata) {
+            *last = Some(metadata.clone());
+            self.send(Input::Metadata(metadata));
+        }
     }
 
     pub fn status(&self) -> watch::Receiver<Status> {
@@ -249,7 +264,8 @@ pub(crate) fn nonce() -> Nonce {
 
 struct Gossiper {
     list: Memberlist,
-    socket: tokio::net::UdpSocket,
+    /// Registered only for reading. With Tokio's own socket, each sent datagram would cause an event.
+    socket: AsyncFd<UdpSocket>,
     key: Option<Key>,
     user_messages: Option<mpsc::Sender<Vec<u8>>>,
     /// The members that do not encrypt with the default key, such as MetalLB 0.14 and later.
@@ -269,6 +285,7 @@ impl Gossiper {
         mut self,
         mut inputs: mpsc::UnboundedReceiver<Input>,
         mut events: mpsc::Receiver<Event>,
+        mut timer: Timer,
     ) {
         let mut buffer = vec![0; MAX_DATAGRAM];
         let mut deferred = VecDeque::new();
@@ -284,7 +301,7 @@ impl Gossiper {
                 },
                 Some(event) = events.recv() => event(&mut self),
                 _ = self.socket.readable() => {}
-                () = sleep_until(deadline) => {}
+                () = timer.sleep_until(deadline) => {}
                 () = tokio::task::yield_now(), if !deferred.is_empty() => {}
             }
             // Receive before running the timers, because the reply that a deadline waits for may have arrived.
@@ -306,7 +323,10 @@ impl Gossiper {
     fn receive(&mut self, buffer: &mut [u8], deferred: &mut VecDeque<Input>) {
         for _ in 0..BATCH.min(MAX_DEFERRED - deferred.len()) {
             // An error reports that a sent packet was undeliverable. Pings detect unreachable members.
-            let Ok((length, from)) = self.socket.try_recv_from(buffer) else {
+            let received = self
+                .socket
+                .try_io(Interest::READABLE, |socket| socket.recv_from(buffer));
+            let Ok((length, from)) = received else {
                 break;
             };
             let mut messages = Vec::new();
@@ -386,7 +406,7 @@ impl Gossiper {
             Some(key) => key.encrypt(nonce(), &[], &packet),
             None => packet,
         };
-        if let Err(error) = self.socket.try_send_to(&packet, to)
+        if let Err(error) = self.socket.get_ref().send_to(&packet, to)
             && self.warnings.is_due("memberlistSend", Instant::now())
         {
             tracing::warn!(

@@ -3,12 +3,14 @@
 use std::io;
 use std::mem::zeroed;
 use std::net::IpAddr;
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsRawFd, OwnedFd};
 
 use ferrolb_core::kernel::KernelVersion;
 use nix::sys::socket::{LinkAddr, recvfrom};
 use nix::sys::utsname::uname;
 use socket2::{Domain, SockAddr, SockAddrStorage, SockFilter, Socket, Type};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 /// Large enough that no frame is lost while this process is stalled.
 const RECEIVE_BUFFER: usize = 1 << 20;
@@ -80,6 +82,13 @@ pub(super) fn receive(
         handle(interface, buffer.get(..length).unwrap_or_default());
     }
     true
+}
+
+/// Registers a file with Tokio, for reading only.
+#[expect(unsafe_code, reason = "AsyncFd has no safe constructor")]
+pub(super) fn register_for_reading<F: AsRawFd + Into<OwnedFd>>(file: F) -> io::Result<AsyncFd<F>> {
+    // SAFETY: `file` owns its descriptor, and no caller replaces the file inside the result.
+    Ok(unsafe { AsyncFd::register_with_interest(file, Interest::READABLE) }?)
 }
 
 /// Neither std nor socket2 has a function for these options.
