@@ -34,6 +34,22 @@ const NOT_TO_OTHERS: Check = (BPF_W, PACKET_TYPE, 0..=2);
 /// For IPv6: the next header.
 const IS_ICMPV6: Check = (BPF_B, 20, 58..=58);
 
+/// The EtherType for a socket with [`requests`] or [`neighbours`].
+pub(super) const fn neighbour_ether_type(protocol: Protocol) -> i32 {
+    match protocol {
+        Protocol::Arp => libc::ETH_P_ARP,
+        Protocol::Ndp => libc::ETH_P_IPV6,
+    }
+}
+
+/// The EtherType for a socket with [`echo_requests`] or [`handshakes`].
+pub(super) const fn ip_ether_type(protocol: Protocol) -> i32 {
+    match protocol {
+        Protocol::Arp => libc::ETH_P_IP,
+        Protocol::Ndp => libc::ETH_P_IPV6,
+    }
+}
+
 /// Passes requests and frames that claim an address. With `requests_only`, claims do not pass: while this node hands over its
 /// addresses, other nodes may announce thousands of them.
 pub(super) fn requests(protocol: Protocol, requests_only: bool) -> Vec<SockFilter> {

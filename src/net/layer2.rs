@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use self::announcer::Announcer;
 use self::dropped::Askers;
 use self::echo::Replies;
+use self::listeners::{Listener, Listeners};
 use self::responder::Responder;
 use super::thread::Thread;
 use super::{filter, interfaces, lock, sys};
@@ -34,6 +35,7 @@ mod announcer;
 mod dropped;
 mod echo;
 mod groups;
+mod listeners;
 mod monitor;
 pub mod optional;
 pub mod probe;
@@ -78,10 +80,8 @@ struct Address {
 /// What the threads share.
 #[derive(Debug)]
 struct Shared {
-    /// The ARP socket and the NDP socket. Each serves all interfaces, because a node has hundreds, one for each pod.
-    sockets: [Socket; 2],
-    /// The sockets for ICMP echo requests over IPv4 and IPv6.
-    pings: [Socket; 2],
+    /// See [`Listener::ARP`].
+    arp: Arc<Socket>,
     /// Locked for lookups and updates only, never during a system call.
     state: Mutex<State>,
     problems: watch::Sender<Vec<Problem>>,
@@ -111,6 +111,27 @@ struct State {
     malformed: u64,
 }
 
+impl State {
+    /// The sockets that the announced IPs need.
+    fn listeners(&self) -> BTreeSet<Listener> {
+        let mut wanted = BTreeSet::new();
+        for protocol in [Protocol::Arp, Protocol::Ndp] {
+            let is_of_family = |ip: &IpAddr| Protocol::of(*ip) == protocol;
+            let is_announced = self
+                .addresses
+                .iter()
+                .any(|(ip, address)| is_of_family(ip) && address.interfaces.is_some());
+            if is_announced {
+                wanted.insert(Listener::Requests(protocol));
+            }
+            if !self.ignores_ping && (is_announced || self.routed.iter().any(is_of_family)) {
+                wanted.insert(Listener::Pings(protocol));
+            }
+        }
+        wanted
+    }
+}
+
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
@@ -133,9 +154,9 @@ impl Shared {
         self.state().responders.get(&id).cloned()
     }
 
-    /// Sends a frame. Either packet socket can send frames of any protocol.
+    /// Sends a frame. A packet socket can send frames of any protocol.
     fn send(&self, id: ResponderId, frame: &[u8]) -> io::Result<usize> {
-        sys::send(&self.sockets[0], id.interface, frame)
+        sys::send(&self.arp, id.interface, frame)
     }
 
     /// Sets where an address is announced, and returns where it was before.
@@ -158,7 +179,6 @@ pub struct Layer2 {
     shared: Arc<Shared>,
     inputs: SyncSender<Input>,
     announcer: Option<JoinHandle<()>>,
-    _responder: Thread<()>,
     _monitor: Thread<()>,
 }
 
@@ -180,14 +200,7 @@ impl Layer2 {
 
     fn open(only: Vec<String>, excluded: RegexSet) -> io::Result<Self> {
         let shared = Arc::new(Shared {
-            sockets: [
-                sys::packet_socket(0, libc::ETH_P_ARP, &filter::requests(Protocol::Arp, false))?,
-                sys::packet_socket(0, libc::ETH_P_IPV6, &filter::requests(Protocol::Ndp, false))?,
-            ],
-            pings: [
-                sys::packet_socket(0, libc::ETH_P_IP, &filter::echo_requests(Protocol::Arp))?,
-                sys::packet_socket(0, libc::ETH_P_IPV6, &filter::echo_requests(Protocol::Ndp))?,
-            ],
+            arp: Listener::ARP.open()?,
             state: Mutex::default(),
             problems: watch::Sender::default(),
             networks: watch::Sender::new(EVERYWHERE.into()),
@@ -196,20 +209,24 @@ impl Layer2 {
         });
         let events = monitor::open()?;
         let (inputs, received) = sync_channel(QUEUE);
-        let announcer = Announcer::new(Arc::clone(&shared), only, excluded);
+        let (other, claims) = (Arc::clone(&shared), inputs.clone());
+        let respond = move |sockets| responder::run(&sockets, &other, &claims);
+        let listeners = Listeners::new(
+            Arc::clone(&shared.arp),
+            Thread::spawn("l2-responder", respond)?,
+        );
+        let (other, changes) = (Arc::clone(&shared), inputs.clone());
+        let watch = move |stop| monitor::run(&events, &stop, &other, &changes);
+        let monitor = Thread::spawn("l2-interfaces", watch)?;
+        let announcer = Announcer::new(Arc::clone(&shared), listeners, only, excluded);
         let announcer = thread::Builder::new()
             .name("l2-announcer".to_owned())
             .spawn(move || announcer.run(&received))?;
-        let (other, claims) = (Arc::clone(&shared), inputs.clone());
-        let respond = move |stop| responder::run(&stop, &other, &claims);
-        let (other, changes) = (Arc::clone(&shared), inputs.clone());
-        let watch = move |stop| monitor::run(&events, &stop, &other, &changes);
         Ok(Self {
             shared,
             inputs,
             announcer: Some(announcer),
-            _responder: Thread::spawn("l2-responder", respond)?,
-            _monitor: Thread::spawn("l2-interfaces", watch)?,
+            _monitor: monitor,
         })
     }
 

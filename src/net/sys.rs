@@ -47,6 +47,12 @@ pub(super) fn packet_socket(
     Ok(socket)
 }
 
+/// Drops packet sockets in another thread, because the kernel takes tens of milliseconds to close each.
+pub(super) fn close_in_background(sockets: impl Send + 'static) {
+    // Without a thread, the sockets are closed here.
+    let _ = std::thread::Builder::new().spawn(move || drop(sockets));
+}
+
 /// The address of a packet socket.
 #[expect(unsafe_code, reason = "socket2 has no constructor for sockaddr_ll")]
 fn link_address(interface: u32, protocol: i32) -> io::Result<SockAddr> {

@@ -20,6 +20,7 @@ mod log;
 mod ndp;
 mod ping;
 mod reachability;
+mod sockets;
 mod tester;
 mod vip;
 mod vlan;

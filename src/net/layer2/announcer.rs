@@ -15,18 +15,22 @@ use ipnet::IpNet;
 use regex::RegexSet;
 
 use super::groups::Groups;
-use super::{Input, Interfaces, QUEUE, Shared, filter, sys};
+use super::listeners::{Listener, Listeners};
+use super::{Input, Interfaces, QUEUE, Shared, sys};
 
 mod selection;
 
 /// The delay between a change and the search for problems, because changes come in groups.
 const CHECK_DELAY: Duration = Duration::from_millis(200);
 
+const SOCKET_RETRY: Duration = Duration::from_secs(1);
+
 const IDLE: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
 pub(super) struct Announcer {
     shared: Arc<Shared>,
+    listeners: Listeners,
     interfaces: Vec<Interface>,
     /// Names of the interfaces to use, from the command line and from the configuration; empty: all.
     allowed: [Vec<String>; 2],
@@ -55,7 +59,12 @@ pub(super) struct Announcer {
 }
 
 impl Announcer {
-    pub(super) fn new(shared: Arc<Shared>, only: Vec<String>, excluded: RegexSet) -> Self {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        listeners: Listeners,
+        only: Vec<String>,
+        excluded: RegexSet,
+    ) -> Self {
         Self {
             interfaces: Vec::new(),
             named: only.iter().cloned().collect(),
@@ -73,6 +82,7 @@ impl Announcer {
             conflicts: Some(Conflicts::default()),
             check_at: None,
             shared,
+            listeners,
         }
     }
 
@@ -161,6 +171,7 @@ impl Announcer {
             Command::RefreshEvery(interval) => self.gratuitous.refresh_every(now, interval),
             Command::AnswerPing(is_enabled) => {
                 self.shared.state().ignores_ping = !is_enabled;
+                self.update_listeners(now);
             }
             Command::RestrictPing(ip, subnets) => {
                 let clients = &mut self.shared.state().ping_clients;
@@ -169,7 +180,10 @@ impl Announcer {
                     None => clients.remove(&ip),
                 };
             }
-            Command::Routed(addresses) => self.shared.state().routed = addresses,
+            Command::Routed(addresses) => {
+                self.shared.state().routed = addresses;
+                self.update_listeners(now);
+            }
             Command::Elsewhere(addresses) => {
                 self.elsewhere = addresses;
                 self.check_soon(now);
@@ -177,11 +191,7 @@ impl Announcer {
             Command::Leave => {
                 self.gratuitous = GratuitousScheduler::new(now);
                 self.conflicts = None;
-                for protocol in [Protocol::Arp, Protocol::Ndp] {
-                    // If attaching the filter fails, announcements of other nodes are received and ignored.
-                    let filter = filter::requests(protocol, true);
-                    let _ = self.shared.sockets[protocol as usize].attach_filter(&filter);
-                }
+                self.listeners.ignore_claims();
             }
         }
     }
@@ -190,6 +200,12 @@ impl Announcer {
         if !interfaces.iter().all(|name| self.named.contains(name)) {
             self.named.extend(interfaces.iter().cloned());
             self.update_responders(now);
+        }
+        // The sockets must be open before a gratuitous packet draws clients here. The next check reports a failure, and retries.
+        let protocol = Protocol::of(ip);
+        let _ = self.listeners.open(Listener::Requests(protocol));
+        if !self.shared.state().ignores_ping {
+            let _ = self.listeners.open(Listener::Pings(protocol));
         }
         match self.shared.set_announced(ip, Some(interfaces.clone())) {
             Some(before) if before == interfaces => return,
@@ -207,6 +223,14 @@ impl Announcer {
 
     fn check_soon(&mut self, now: Instant) {
         self.check_at.get_or_insert(now + CHECK_DELAY);
+    }
+
+    fn update_listeners(&mut self, now: Instant) {
+        let wanted = self.shared.state().listeners();
+        if let Err(error) = self.listeners.set(&wanted) {
+            tracing::error!(op = "openPacketSocket", %error, "cannot open a packet socket for NDP or ping, retrying");
+            self.check_at.get_or_insert(now + SOCKET_RETRY);
+        }
     }
 
     fn update_groups(&mut self) {
@@ -278,6 +302,7 @@ impl Announcer {
         }
         if self.check_at.is_some_and(|at| at <= now) {
             self.check_at = None;
+            self.update_listeners(now);
             self.check();
         }
     }

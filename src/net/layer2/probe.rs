@@ -12,8 +12,8 @@ use ferrolb_core::speaker::conflicts::prober::{Replies, Timing};
 use ferrolb_protocols::layer2::packet::{Packet, is_from_vip};
 use ferrolb_protocols::layer2::{MacAddr, Protocol};
 
-use super::tester::source_for;
-use super::{filter, sys, with_clients};
+use super::tester::{neighbour_socket, source_for};
+use super::{sys, with_clients};
 
 const POLL: Duration = Duration::from_millis(10);
 
@@ -51,10 +51,11 @@ pub fn probe(ips: &[IpAddr], timing: Timing) -> io::Result<BTreeMap<IpAddr, Repl
         return Ok(replies);
     }
 
-    let sockets = [
-        sys::packet_socket(0, libc::ETH_P_ARP, &filter::neighbours(Protocol::Arp))?,
-        sys::packet_socket(0, libc::ETH_P_IPV6, &filter::neighbours(Protocol::Ndp))?,
-    ];
+    let protocols: BTreeSet<Protocol> = requests.keys().copied().map(Protocol::of).collect();
+    let sockets = protocols
+        .into_iter()
+        .map(neighbour_socket)
+        .collect::<io::Result<Vec<_>>>()?;
     let mut buffer = [0; 256];
     let started = Instant::now();
     let (mut sent, mut last_reply) = (0, started);
@@ -92,8 +93,8 @@ pub fn probe(ips: &[IpAddr], timing: Timing) -> io::Result<BTreeMap<IpAddr, Repl
             break;
         }
     }
-    // The sockets are closed in the background: the kernel takes tens of milliseconds for each, and a Service is waiting.
-    let _ = thread::Builder::new().spawn(move || drop(sockets));
+    // A Service is waiting.
+    sys::close_in_background(sockets);
     Ok(replies)
 }
 

@@ -4,8 +4,9 @@ use std::os::fd::AsFd as _;
 use std::sync::mpsc::SyncSender;
 
 use ferrolb_protocols::layer2::packet::Packet;
-use ferrolb_protocols::layer2::{MacAddr, Protocol, ResponderId};
+use ferrolb_protocols::layer2::{MacAddr, ResponderId};
 
+use super::listeners::{Listener, Sockets};
 use super::{Input, Shared, echo, sys};
 use crate::net::thread::Commands;
 
@@ -26,25 +27,30 @@ pub(super) struct Responder {
     pub(super) announces: bool,
 }
 
-/// Runs until the thread must exit.
-pub(super) fn run(stop: &Commands<()>, shared: &Shared, claims: &SyncSender<Input>) {
+/// Reads the newest sockets that it was sent, until the thread must exit.
+pub(super) fn run(updates: &Commands<Sockets>, shared: &Shared, claims: &SyncSender<Input>) {
     sys::use_short_time_slices();
     let mut buffer = vec![0; MAX_FRAME];
-    while stop.take().is_some() {
-        let sockets = shared.sockets.iter().chain(&shared.pings);
-        stop.wait(sockets.map(|socket| socket.as_fd()), None);
-        for protocol in [Protocol::Arp, Protocol::Ndp] {
-            let id = |interface| ResponderId {
-                interface,
-                protocol,
-            };
-            let requests = &shared.sockets[protocol as usize];
-            sys::receive(requests, &mut buffer, |interface, frame| {
-                respond(shared, claims, id(interface), frame);
-            });
-            let pings = &shared.pings[protocol as usize];
-            sys::receive(pings, &mut buffer, |interface, frame| {
-                echo::respond(shared, id(interface), frame);
+    let mut sockets = Sockets::new();
+    while let Some(received) = updates.take() {
+        for newer in received {
+            let mut closed = std::mem::replace(&mut sockets, newer);
+            closed.retain(|listener, _| !sockets.contains_key(listener));
+            if !closed.is_empty() {
+                sys::close_in_background(closed);
+            }
+        }
+        updates.wait(sockets.values().map(|socket| socket.as_fd()), None);
+        for (listener, socket) in &sockets {
+            sys::receive(socket, &mut buffer, |interface, frame| {
+                let id = |protocol| ResponderId {
+                    interface,
+                    protocol,
+                };
+                match *listener {
+                    Listener::Requests(protocol) => respond(shared, claims, id(protocol), frame),
+                    Listener::Pings(protocol) => echo::respond(shared, id(protocol), frame),
+                }
             });
         }
     }

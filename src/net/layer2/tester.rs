@@ -1,7 +1,8 @@
 //! Runs reachability probes for the IPs that other nodes announce, the way a client would use them, in the thread `l2-tester`.
 //!
-//! The thread opens its sockets for the first probe, and closes them when it is idle. A single-node cluster needs no probes.
+//! The sockets are open only while a probe waits for its reply, because they slow down every packet that the node receives.
 
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::AsFd as _;
@@ -15,9 +16,6 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::{filter, sys};
 use crate::net::thread::{Commands, Thread};
-
-/// Without a probe for this time, the sockets are closed.
-const IDLE: Duration = Duration::from_secs(120);
 
 /// The maximum age of the list of interfaces.
 const INTERFACES_AGE: Duration = Duration::from_secs(10);
@@ -42,35 +40,39 @@ impl Tester {
 
 fn run(tests: &Commands<Test>, reports: &UnboundedSender<(IpAddr, Outcome)>) {
     let mut client = Client::new(rand::random());
-    let mut sockets = Vec::new();
+    let mut sockets: BTreeMap<Protocol, [Socket; 2]> = BTreeMap::new();
     let mut interfaces = (Vec::new(), None);
     let mut buffer = [0; MAX_FRAME];
     loop {
         let deadline = client.next_deadline();
-        let wait = deadline.map_or(IDLE, |at| at.saturating_duration_since(Instant::now()));
-        let files = sockets.iter().map(|socket: &Socket| socket.as_fd());
-        if !tests.wait(files, Some(wait)) && deadline.is_none() {
-            sockets.clear();
+        if deadline.is_none() {
+            // A thread for each, because a socket would otherwise stay open until the kernel has closed those before it.
+            std::mem::take(&mut sockets)
+                .into_values()
+                .flatten()
+                .for_each(sys::close_in_background);
         }
+        let wait = deadline.map(|at| at.saturating_duration_since(Instant::now()));
+        tests.wait(
+            sockets.values().flatten().map(|socket| socket.as_fd()),
+            wait,
+        );
         let now = Instant::now();
         let Some(new_tests) = tests.take() else {
             return;
         };
         for test in new_tests {
-            if sockets.is_empty() {
-                sockets = open();
-            }
             let (known, read_at) = &mut interfaces;
             if read_at.is_none_or(|at| at + INTERFACES_AGE < now) {
                 *known = super::with_clients().unwrap_or_default();
                 *read_at = Some(now);
             }
-            match source_for(known, test.ip).filter(|_| !sockets.is_empty()) {
+            match source_for(known, test.ip).filter(|_| open(&mut sockets, Protocol::of(test.ip))) {
                 Some(source) => client.start(now, test, source),
                 None => drop(reports.send((test.ip, Outcome::NotTested))),
             }
         }
-        for socket in &sockets {
+        for socket in sockets.values().flatten() {
             let receive = |interface, frame: &[u8]| client.receive(now, interface, frame);
             sys::receive(socket, &mut buffer, receive);
         }
@@ -80,7 +82,9 @@ fn run(tests: &Commands<Test>, reports: &UnboundedSender<(IpAddr, Outcome)>) {
                 // If sending fails, the probe gets no reply.
                 Output::Send { interface, frame } => {
                     let _ = sockets
-                        .first()
+                        .values()
+                        .flatten()
+                        .next()
                         .map(|socket| sys::send(socket, interface, &frame));
                 }
                 Output::Done(ip, outcome) => drop(reports.send((ip, outcome))),
@@ -106,19 +110,26 @@ pub(super) fn source_for(interfaces: &[Interface], ip: IpAddr) -> Option<Source>
     })
 }
 
-/// Opens all sockets, or none.
-fn open() -> Vec<Socket> {
-    let sockets = [
-        (libc::ETH_P_ARP, filter::neighbours(Protocol::Arp)),
-        (libc::ETH_P_IP, filter::handshakes(Protocol::Arp)),
-        (libc::ETH_P_IPV6, filter::neighbours(Protocol::Ndp)),
-        (libc::ETH_P_IPV6, filter::handshakes(Protocol::Ndp)),
-    ];
-    let sockets = sockets.into_iter();
-    let sockets = sockets.map(|(kind, filter)| sys::packet_socket(0, kind, &filter));
-    let sockets: io::Result<Vec<Socket>> = sockets.collect();
-    sockets.unwrap_or_else(|error| {
-        tracing::error!(op = "testAddresses", %error, "cannot test addresses");
-        Vec::new()
-    })
+/// A socket for ARP replies or neighbour advertisements.
+pub(super) fn neighbour_socket(protocol: Protocol) -> io::Result<Socket> {
+    sys::packet_socket(
+        0,
+        filter::neighbour_ether_type(protocol),
+        &filter::neighbours(protocol),
+    )
+}
+
+/// Opens the sockets for one IP family unless they are open. Returns whether that has worked.
+fn open(sockets: &mut BTreeMap<Protocol, [Socket; 2]>, protocol: Protocol) -> bool {
+    let Entry::Vacant(entry) = sockets.entry(protocol) else {
+        return true;
+    };
+    sys::packet_socket(
+        0,
+        filter::ip_ether_type(protocol),
+        &filter::handshakes(protocol),
+    )
+    .and_then(|handshakes| Ok(entry.insert([handshakes, neighbour_socket(protocol)?])))
+    .inspect_err(|error| tracing::error!(op = "testAddresses", %error, "cannot test addresses"))
+    .is_ok()
 }

@@ -142,8 +142,7 @@ impl Announcer {
     fn set_promiscuous(&self, id: ResponderId, name: &str) {
         if Path::new(&format!("/sys/class/net/{name}/phy80211")).exists() {
             // Fails only if the interface is gone.
-            let socket = &self.shared.sockets[id.protocol as usize];
-            let _ = sys::set_promiscuous(socket, id.interface);
+            let _ = sys::set_promiscuous(&self.shared.arp, id.interface);
         }
     }
 
