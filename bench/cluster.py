@@ -1,4 +1,4 @@
-"""A cluster of real speakers beside a real API server, without kubelets, for `speakers` and `timeline`.
+"""A cluster of real speakers beside a real API server, without kubelets, for `speakers`, `packets` and `timeline`.
 
 Each node is a network namespace with a speaker, an echo server, and one DNAT rule in place of kube-proxy.
 """
@@ -162,8 +162,6 @@ class Node:
 
 
 def create_objects(product: Product) -> None:
-    api("POST", "/api/v1/namespaces", {"metadata": {"name": "metallb-system"}})
-    api("POST", f"{NAMESPACE}/serviceaccounts", {"metadata": {"name": "default"}})
     data = {
         "config": "address-pools: [{name: lan, protocol: layer2, addresses: [10.64.0.0/24]}]",
         # The nodes have no pods that the forwarding check after a reboot could reach.
@@ -263,8 +261,8 @@ def favour_control_plane() -> None:
             autogroup.write_text("-15")
 
 
-def start_lab(product: Product) -> None:
-    """Starts the API server, and creates the configuration and the Services. The caller runs inside lab/isolated."""
+def start_api_server() -> None:
+    """Also creates the LAN and the speakers' namespace. The caller runs inside lab/isolated."""
     os.environ.update(LAB_RUN=str(RUN), KUBECONFIG=str(RUN / "kubeconfig"))
     run("lab/up -n 0")
     favour_control_plane()
@@ -272,4 +270,11 @@ def start_lab(product: Product) -> None:
     # The bridge stands for a switch, which tracks no connections.
     run("sysctl -eqw net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-arptables=0")
     LOGS.mkdir(parents=True, exist_ok=True)
+    api("POST", "/api/v1/namespaces", {"metadata": {"name": "metallb-system"}})
+    api("POST", f"{NAMESPACE}/serviceaccounts", {"metadata": {"name": "default"}})
+
+
+def start_lab(product: Product) -> None:
+    """Starts the API server, and creates the configuration and the Services. The caller runs inside lab/isolated."""
+    start_api_server()
     create_objects(product)
