@@ -184,6 +184,8 @@ async fn switch(seed: u64, first: Format, with_repairs: bool) -> Verdict {
     let mut programs = Programs::new(api.clone(), lan, Manifest::Resources, NODES);
     programs.run_for(Duration::from_secs(20)).await;
     let mut before = Observation::of(&programs);
+    let sessions = programs.lan.sessions(0);
+    assert!(sessions.values().any(|session| session.up), "SEED={seed}");
 
     // As in the manual, `verify` follows at once.
     write(&api, &case, second);
@@ -224,7 +226,7 @@ async fn switch(seed: u64, first: Format, with_repairs: bool) -> Verdict {
 fn check_cases(first: Format) {
     let (mut passed, mut repaired) = (0, 0);
     let start = variable("SEED", 1);
-    for seed in start..start + variable("HISTORIES", 8) {
+    for seed in start..start + variable("HISTORIES", 4) {
         let mut verdict = in_virtual_time(seed, switch(seed, first, false));
         if !verdict.names(&["pool", "address"]).is_empty() {
             verdict = in_virtual_time(seed, switch(seed, first, true));

@@ -31,7 +31,7 @@ impl Case {
         let pools: Vec<Value> = (0..POOLS.len())
             .map(|index| generator.pool(index))
             .collect();
-        let peer = json!({"my-asn": 64500, "peer-asn": 64500, "peer-address": ROUTER});
+        let peer = json!({"my-asn": 64500, "peer-asn": 64501, "peer-address": ROUTER});
         let config = json!({"peers": [peer], "address-pools": pools}).to_string();
         let options = Options {
             current_mode: Some(BgpType::Native),
