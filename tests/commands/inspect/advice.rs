@@ -81,6 +81,15 @@ fn reverse_path_filter_explains_only_connections_that_time_out() {
     report(&mut cluster, 1, &service, dropped);
     assert_eq!(cluster.read(&["status"])["healthy"], true);
 
+    // The two interfaces can take turns in replying first.
+    let some_timeouts = reason::IntermittentTimeouts {
+        address,
+        port: 80,
+        node: "node-1".into(),
+    };
+    report(&mut cluster, 2, &service, some_timeouts);
+    assert_eq!(codes(&cluster.read(&["status"]))[0], "requests-dropped");
+
     for (why, expected) in [
         (Outcome::NoConnection, &["requests-dropped"][..]),
         (Outcome::Refused, &["no-answer", "requests-dropped"]),

@@ -14,9 +14,10 @@ use crate::telemetry::state::ProblemReport;
 const NODE_FAULTS: [Code; 3] = [Code::DuplicateNodeIp, Code::NoApiServer, Code::NodeNotReady];
 
 /// Problems that often follow from another one.
-const CONSEQUENCES: [Code; 4] = [
+const CONSEQUENCES: [Code; 5] = [
     Code::AddressConflict,
     Code::AddressOutsidePools,
+    Code::IntermittentTimeouts,
     Code::NeverAnswered,
     Code::NoAnswer,
 ];
