@@ -76,6 +76,8 @@ CALL(ppoll, "2.6.16")
 CALL(read, "1.0")
 CALL(readlinkat, "2.6.16")
 CALL(renameat, "2.6.16")
+CALL(timerfd_create, "2.6.25")
+CALL(timerfd_settime, "2.6.25")
 CALL(write, "1.0")
 CALL(writev, "2.0")
 
