@@ -43,7 +43,7 @@ impl Schedule {
         self.considered_at = now;
     }
 
-    /// A single count that has deleted many entries, or has tickled their clients, is no measure for the next.
+    /// A single count that has deleted many entries, or has tickled their clients, does not predict the duration of the next.
     fn expected_duration(&self) -> Duration {
         self.durations[0].min(self.durations[1])
     }

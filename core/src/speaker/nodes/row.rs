@@ -273,7 +273,7 @@ impl Row {
     ) -> bool {
         if self.ip_in_doubt(now) == Some(ip) {
             if has_replied {
-                // This only starts the silence anew. It is no reply of the kernel, because a switch may have sent it.
+                // The reply only restarts the timeout. It does not prove that the kernel runs, because a switch may have sent it.
                 self.kernel = Kernel::IgnoresPings(now, self.kernel.last_reply());
                 self.corroboration.forget_timeouts();
             } else {
