@@ -33,7 +33,7 @@ has_link_kind() { false; }
 has_frr_10_3() { false; }
 
 # These tiers have no ignored tests.
-lint() { :; }
+quick_lints() { :; }
 fuzz() { :; }
 kubernetes() { :; }
 metallb() { :; }
