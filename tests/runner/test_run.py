@@ -85,5 +85,19 @@ class Selection(unittest.TestCase):
         self.assertEqual(run("--kubernetes 1.24.3", {}).returncode, 2)
 
 
+class Packages(unittest.TestCase):
+    @unittest.skipUnless(Path("/var/lib/apt").is_dir(), "needs Debian")
+    def test_labs_and_the_runner_take_turns_with_apt(self) -> None:
+        mocks = {
+            "bin/dpkg": 'case "$*" in *frr* | *mmdebstrap*) exit 1 ;; esac',
+            "bin/apt-get": 'mkdir "$HOME/lock" || exit 100; sleep 0.3; rmdir "$HOME/lock"',
+            "bin/cargo": cargo("compare::systemd::a acceptance::a acceptance::guide acceptance::replacement acceptance::with_ipvs acceptance::vip"),
+            "lab/host": f"""exec bash -c '. "$0"; install_packages mmdebstrap' '{TESTS.parent}/lab/common.sh'""",
+        }
+        result = run("stacks systemd", mocks)
+        self.assertEqual(result.returncode, 0, result.stdout)
+        self.assertIn("2 passed, 0 failed, 0 skipped", result.stdout)
+
+
 if __name__ == "__main__":
     unittest.main()
