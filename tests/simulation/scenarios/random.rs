@@ -115,7 +115,9 @@ fn environment_name(history: &History, conditions: Conditions) -> String {
 
 /// Prints the totals of each environment, beside those of the same histories with `defaults: metallb`. Before that, it lists the
 /// histories in which FerroLB's clients have more losses or hangs, for [`one`].
-fn compare_with_control(seeds: Range<u64>) {
+///
+/// Returns the totals of all environments: FerroLB's, and the control's.
+fn compare_with_control(seeds: Range<u64>) -> [Totals; 2] {
     let rows = Mutex::new(BTreeMap::<String, [Tally; 2]>::new());
     for_each_seed(seeds, |seed| {
         let (mut history, conditions) = History::random(seed, Kind::AnyAtOnce);
@@ -143,11 +145,15 @@ fn compare_with_control(seeds: Range<u64>) {
         row[0].add(ours);
         row[1].add(control);
     });
+    let mut sums = <[Tally; 2]>::default();
     for (environment, [ours, control]) in rows.into_inner().unwrap() {
         println!("{environment}, {} histories", ours.histories);
         println!("  FerroLB            {}", ours.totals);
         println!("  defaults: metallb  {}", control.totals);
+        sums[0].add(ours);
+        sums[1].add(control);
     }
+    sums.map(|sum| sum.totals)
 }
 
 mod slow {
@@ -169,6 +175,30 @@ mod slow {
     #[ignore = "takes five minutes: run by tests/run simulation"]
     fn totals_beside_those_with_the_defaults_of_metallb() {
         compare_with_control(chosen_seeds(500));
+    }
+
+    #[test]
+    #[ignore = "takes a minute: run by tests/run simulation"]
+    fn ratios_to_the_defaults_of_metallb_stay_below_their_ceilings() {
+        let [ours, control] = compare_with_control(0..QUICK_HISTORIES);
+        // The ceilings are percentages of the control's totals. Each is about a tenth above today's ratio.
+        // The ceiling for hangs is above 100: docs/comparison.md lists the cases in which a client hangs that MetalLB would have reset.
+        let ratios = [
+            ("lost connections", ours.lost, control.lost, 89),
+            ("hangs", ours.hangs, control.hangs, 125),
+            (
+                "seconds unserved",
+                ours.unserved.as_secs(),
+                control.unserved.as_secs(),
+                78,
+            ),
+        ];
+        for (what, ours, control, ceiling) in ratios {
+            assert!(
+                100 * ours <= ceiling * control,
+                "{ours} {what} are more than {ceiling} % of the control's {control}"
+            );
+        }
     }
 }
 
