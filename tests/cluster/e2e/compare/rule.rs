@@ -24,6 +24,17 @@ pub(super) enum Harm {
     Unserved,
 }
 
+impl Harm {
+    fn is_in(self, record: &Record) -> bool {
+        match self {
+            Self::Hang(kind, cause) => record.kind == kind && record.hang == Some(cause),
+            Self::Loss(kind, cause) => record.kind == kind && record.losses.contains(&cause),
+            Self::Pause(kind, length) => record.kind == kind && record.longest_pause >= length,
+            Self::Unserved => false,
+        }
+    }
+}
+
 /// How often the clients of each product have suffered a harm.
 #[derive(Debug)]
 pub(super) struct Excess {
@@ -74,10 +85,9 @@ impl Rule {
         print_table(ours, control);
         let violations = self.violations(ours, control);
         for harm in &violations {
-            if let Harm::Hang(kind, _) | Harm::Loss(kind, _) | Harm::Pause(kind, _) = harm {
-                for incident in ours.by_kind[kind].incidents.iter().rev().take(5) {
-                    println!("  {kind:?}: {incident}");
-                }
+            let victims = ours.records.iter().filter(|record| harm.is_in(record));
+            for record in victims.take(5) {
+                println!("a client with {harm:.1?}: {:#?}", record.incidents);
             }
         }
         assert!(
