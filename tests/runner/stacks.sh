@@ -12,9 +12,9 @@ stacks() {
     case $name in
     # Its two guests need both cores.
     calico-ipvs) calico_ipvs ;;
-    basic | ipvs) beside+=("on_stack $name") ;;
+    basic) beside+=("on_stack $name") ;;
     systemd) beside+=("on_stack $name" real_hosts) ;;
-    # kubeadm runs the control plane in nodes, which have priority over other processes. Another lab's API server would stop responding.
+    # Nodes have priority over other processes. Beside kubeadm's control plane or an emulated node, another lab's API server would stop responding.
     *) alone+=("$name") ;;
     esac
   done
