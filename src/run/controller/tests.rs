@@ -375,7 +375,8 @@ async fn retries_after_short_pauses_or_as_the_api_server_asks() {
 async fn repeats_refused_writes_until_they_succeed() {
     let (fake, changes) = Fake::new(None);
     let driven = driven(&fake, changes);
-    fake.state().errors = vec![WriteError::Refused("Unauthorized".to_owned()); 10];
+    // These backoffs end before the periodic comparison of all statuses, which can add a write.
+    fake.state().errors = vec![WriteError::Refused("Unauthorized".to_owned()); 8];
     fake.start("192.0.2.0/24").await;
     let begun = tokio::time::Instant::now();
     fake.put(service("a")).await;
@@ -387,9 +388,9 @@ async fn repeats_refused_writes_until_they_succeed() {
     tokio::time::timeout(Duration::from_secs(600), assigned)
         .await
         .unwrap();
-    assert_eq!(fake.state().writes.len(), 11);
+    assert_eq!(fake.state().writes.len(), 9);
     // At least 1, 2, 4 up to 30 s.
-    let expected = Duration::from_secs(3 * 60);
+    let expected = Duration::from_secs(2 * 60);
     assert!(begun.elapsed() >= expected, "{:?}", begun.elapsed());
     let events = std::mem::take(&mut fake.state().events);
     let refused = events
@@ -405,7 +406,7 @@ async fn repeats_refused_writes_until_they_succeed() {
     fake.send(Change::ServiceDeleted(ObjectKey::new("default", "b")))
         .await;
     tokio::time::sleep(Duration::from_secs(200)).await;
-    assert_eq!(fake.state().writes.len(), 12);
+    assert_eq!(fake.state().writes.len(), 10);
     driven.end().await;
 }
 
