@@ -349,7 +349,8 @@ impl Lan {
             ));
             if only_udp {
                 host.ip(&format!("route add {to} via {via} dev eth0 table 100"));
-                host.ip(&format!("rule add ipproto udp to {to} lookup 100"));
+                // 17 is UDP. Its name needs /etc/protocols, which a minimal Debian lacks.
+                host.ip(&format!("rule add ipproto 17 to {to} lookup 100"));
             }
         }
     }
