@@ -385,7 +385,8 @@ async fn repeats_refused_writes_until_they_succeed() {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(600), assigned)
+    // The backoffs take at most 242 s. Without their upper limit, they would take at least 255 s.
+    tokio::time::timeout(Duration::from_secs(250), assigned)
         .await
         .unwrap();
     assert_eq!(fake.state().writes.len(), 9);
