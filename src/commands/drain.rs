@@ -12,7 +12,7 @@ pub use self::connections::{reset, wait};
 use self::moves::Moves;
 use crate::commands::shared::cluster::handover::why_no_handover;
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
-use crate::commands::shared::cluster::{ClusterSnapshot, Component, names};
+use crate::commands::shared::cluster::{ClusterSnapshot, Component, Purpose, names};
 use crate::kubernetes::Observer;
 use crate::terminal::progress::Progress;
 
@@ -130,6 +130,10 @@ pub async fn undo(observer: &Observer, node: &str, out: &mut dyn Write) -> anyho
     Ok(true)
 }
 
+async fn read_cluster(observer: &Observer) -> anyhow::Result<ClusterSnapshot> {
+    ClusterSnapshot::read_for(observer, None, Purpose::Drain).await
+}
+
 /// Reads the state of a speaker again, after a pause.
 async fn poll(observer: &Observer, speaker: &Component) -> anyhow::Result<Component> {
     sleep(DRAIN_POLL_INTERVAL).await;
@@ -153,7 +157,7 @@ pub async fn drain(
     will_wait: bool,
     out: &mut dyn Write,
 ) -> anyhow::Result<bool> {
-    let before = ClusterSnapshot::read(observer, None).await?;
+    let before = read_cluster(observer).await?;
     let speaker = drainable_speaker(observer, &before, node).await?;
     observer.set_drain(node, DrainRequest::Drain).await?;
     wait_for_withdrawals(observer, speaker).await?;
@@ -307,7 +311,7 @@ async fn follow_moves(
     loop {
         // While a node is off, a single reading can take longer than the timeout.
         let is_last_reading = Instant::now() >= end;
-        let after = ClusterSnapshot::read(observer, None).await?;
+        let after = read_cluster(observer).await?;
         let moves = Moves::between(before, &after, &speaker.pod.node)?;
         if !moves.has_lost_ip() || is_last_reading {
             return Ok((after, moves));

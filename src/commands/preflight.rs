@@ -13,7 +13,7 @@ use crate::commands::shared::cluster::legacy::Replay;
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
 use crate::commands::shared::cluster::other_load_balancers::possible_competitors;
 use crate::commands::shared::cluster::{
-    Assignments, ClusterSnapshot, Component, Components, Finding, applications, handover,
+    Assignments, ClusterSnapshot, Component, Components, Finding, Purpose, applications, handover,
     installation, names, object, permissions, text_or,
 };
 use crate::kubernetes::{DaemonSet, Observer};
@@ -111,7 +111,7 @@ impl Preflight {
     /// # Errors
     /// The API server does not respond, or rejects a request.
     pub async fn read(observer: &Observer, options: &ClusterOptions) -> anyhow::Result<Self> {
-        let mut cluster = ClusterSnapshot::read_as(observer, None, true).await?;
+        let mut cluster = ClusterSnapshot::read_for(observer, None, Purpose::Preflight).await?;
         cluster.ensure_resource_access(observer).await?;
         let kubernetes = observer.version().await?;
         let daemon_sets = observer.daemon_sets().await?;

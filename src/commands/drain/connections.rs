@@ -6,7 +6,7 @@ use std::time::Duration;
 use ferrolb_core::view::DrainRequest;
 use tokio::time::Instant;
 
-use super::poll;
+use super::{poll, read_cluster};
 use crate::commands::shared::cluster::handover::connections_text;
 use crate::commands::shared::cluster::{ClusterSnapshot, Component};
 use crate::kubernetes::Observer;
@@ -86,7 +86,7 @@ pub async fn wait(
     out: &mut dyn Write,
 ) -> anyhow::Result<bool> {
     let started = Instant::now();
-    let cluster = ClusterSnapshot::read(observer, None).await?;
+    let cluster = read_cluster(observer).await?;
     let speaker = cluster.components.speaker_on(node)?;
     let mut speaker = poll(observer, speaker).await?;
     let mut progress = Progress::start();
@@ -118,7 +118,7 @@ pub async fn wait(
 /// # Errors
 /// The node's speaker does not confirm the reset or cannot send tickle ACKs, or the API server rejects a request.
 pub async fn reset(observer: &Observer, node: &str, out: &mut dyn Write) -> anyhow::Result<bool> {
-    let cluster = ClusterSnapshot::read(observer, None).await?;
+    let cluster = read_cluster(observer).await?;
     let speaker = poll(observer, cluster.components.speaker_on(node)?).await?;
     let handover = speaker.state.handover.as_ref();
     if let Some(why) = handover.and_then(|state| state.why_inactive.as_ref()) {

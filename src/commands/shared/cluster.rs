@@ -66,6 +66,17 @@ pub(crate) const MAX_NODES: usize = 10;
 /// How many speakers are queried about a Service before giving up. One may just be restarting.
 const ATTEMPTS: usize = 3;
 
+/// What a snapshot is read for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Diagnosis,
+    /// Decisions are made as if FerroLB's manifest had replaced the one that is installed.
+    Preflight,
+    /// The snapshot has no controllers, and only the findings about nodes. A controller on the broken node that is being drained would
+    /// delay each reading until its timeout.
+    Drain,
+}
+
 /// What a command has read about a load balancer, and the problems that follow from it.
 pub struct ClusterSnapshot {
     pub(crate) components: Components,
@@ -99,16 +110,16 @@ impl ClusterSnapshot {
     /// # Errors
     /// The API server does not respond, or rejects a request.
     pub async fn read(observer: &Observer, only: Option<&ObjectKey>) -> anyhow::Result<Self> {
-        Self::read_as(observer, only, false).await
+        Self::read_for(observer, only, Purpose::Diagnosis).await
     }
 
-    /// `with_our_manifest`: decides as if FerroLB's manifest had replaced the one that is installed.
-    pub(crate) async fn read_as(
+    pub(crate) async fn read_for(
         observer: &Observer,
         only: Option<&ObjectKey>,
-        with_our_manifest: bool,
+        purpose: Purpose,
     ) -> anyhow::Result<Self> {
-        let pods = observer.pods().await?;
+        let with_our_manifest = purpose == Purpose::Preflight;
+        let mut pods = observer.pods().await?;
         if pods.is_empty() {
             let why = installation::refusal(observer, "").await;
             anyhow::bail!(
@@ -123,6 +134,7 @@ impl ClusterSnapshot {
             with_our_manifest || controller.is_some_and(|pod| pod.flag("config").is_some());
         let has_controller_only_flag = controller.is_some_and(|pod| pod.is_on("controller-only"));
         let config_map = Pod::config_map_of(&pods).to_owned();
+        pods.retain(|pod| pod.is_speaker || purpose != Purpose::Drain);
         let (changes, mut components, daemon_sets, vips, backends) = tokio::join!(
             observer.changes(&config_map, has_config_flag, &classes, only),
             Components::read(observer, pods),
@@ -168,6 +180,9 @@ impl ClusterSnapshot {
             findings,
             parked: Parked::new(),
         };
+        if purpose == Purpose::Drain {
+            return Ok(snapshot);
+        }
         if let Some((key, backends)) = only.zip(backends) {
             snapshot.service = Some(ServiceDetails {
                 key: key.clone(),

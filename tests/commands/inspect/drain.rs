@@ -102,6 +102,23 @@ fn succeeds_if_another_node_has_taken_over() {
     }
 }
 
+/// A controller does not reply if it runs on a node that has stopped forwarding packets.
+#[test]
+fn sends_no_request_to_a_controller() {
+    let mut cluster = announced_by("layer2", &[2]);
+    state(&mut cluster, 1)["handover"] =
+        json!({"resetsConnections": true, "moved": {IP: {"connections": 0}}});
+    cluster.change_after("/pods/controller", cluster.clone());
+    let has_request = &cluster.successor.as_ref().unwrap().is_active;
+    for flag in ["--wait", "--reset"] {
+        let (code, output) = drain(&cluster, &["node-1", flag]);
+        assert_eq!(code, 0, "{output}");
+        assert!(!has_request.load(Ordering::Relaxed), "{flag}");
+    }
+    cluster.run(&["status"]);
+    assert!(has_request.load(Ordering::Relaxed));
+}
+
 #[test]
 fn without_gossip_names_the_cause_and_fails_unless_routers_prefer_another_node() {
     let closed_port: fn(Cluster) -> Cluster = with_closed_port;
