@@ -425,9 +425,8 @@ async fn acknowledgement(stream: &TcpStream) -> io::Result<()> {
         let result =
             unsafe { libc::ioctl(stream.as_raw_fd(), libc::TIOCOUTQ, &raw mut unacknowledged) };
         assert_eq!(result, 0, "TIOCOUTQ: {}", io::Error::last_os_error());
-        if let Some(error) = stream.take_error()? {
-            return Err(error);
-        }
+        // SO_ERROR would also report an ICMP error, which does not end the connection, and which a real writer never sees.
+        stream.try_write(&[])?;
         if unacknowledged == 0 {
             return Ok(());
         }
