@@ -59,6 +59,18 @@ fn use_services(services: &[(usize, &str)]) {
             boot(*node);
         }
     }
+    expire_closed_connections_early(POD_NODE);
+}
+
+/// Makes conntrack forget a closed connection before its client reuses the port. The setting lasts until the node's next boot.
+///
+/// That reuse frees the masquerade port on the announcing node, which can then pick it for the packet of a lost connection. If the pods' node
+/// still had the old entry, it would drop that packet as invalid, so chance would decide which product has a hang.
+fn expire_closed_connections_early(node: usize) {
+    run_on(
+        node,
+        "sysctl -w net.netfilter.nf_conntrack_tcp_timeout_time_wait=1",
+    );
 }
 
 /// Runs a pod of one Service on each node, which FerroLB marks NotReady if it finds the node dead.
