@@ -91,7 +91,7 @@ fn via(address: IpAddr) -> NextHop {
 
 /// Counts in the namespace of the calling thread. No tickle ACKs follow.
 fn count_connections(count: &Count) -> Result<ConnectionCounts, Inactive> {
-    ferrolb::net::handover::count_connections(count, &WorkMeter::default(), &mut Vec::new())
+    ferrolb::net::handover::count_connections(count, &WorkMeter::default(), drop)
 }
 
 fn count_of(ips: &BTreeSet<IpAddr>) -> Count {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ferrolb_core::speaker::handover::{ConnectionCounts, Count, Inactive};
 use netlink_bindings::conntrack::NfCtTcpState;
@@ -85,25 +85,10 @@ impl ClosedTimeouts {
         full.checked_sub(entry.timeout())
             .is_none_or(|age| Duration::from_secs(age.into()) + JIFFY >= time)
     }
-
-    /// A listed entry is milliseconds old, and a new connection from the same port may have replaced it. Reading it again narrows that
-    /// race to the time between two system calls.
-    fn delete_if_closed_before(
-        &self,
-        entry: &conntrack::Entry<'_>,
-        time: Instant,
-        socket: &mut NetlinkSocket,
-    ) -> io::Result<()> {
-        let elapsed = time.elapsed();
-        if entry.is_still(socket, |current| self.may_be_closed_for(current, elapsed))? {
-            entry.delete(socket)?;
-        }
-        Ok(())
-    }
 }
 
 fn judge(entry: &conntrack::Entry<'_>, timeouts: &HandshakeTimeouts) -> Verdict {
-    // A handshake can complete between the listing of its entry and the deletion, and the established connection would then be reset. It
+    // A handshake can complete between the reading of its entry and the deletion, and the established connection would then be reset. It
     // therefore counts as failed only after a second, when the client repeats its SYN (RFC 6298 §2.1). The kernel rounds the time down.
     let is_overdue = |full: u32| entry.timeout() < full.saturating_sub(1);
     match entry.tcp_state() {
@@ -145,35 +130,42 @@ fn for_each_entry(
 
 /// Counts the open TCP connections of external clients, and deletes the entries that would keep connections hanging. Blocks.
 ///
-/// `deleted` gets the open connections among those, whose clients need a tickle ACK even if the count fails later.
+/// `on_ended` gets the open connections among those, whose clients need a tickle ACK even if the count fails later.
 ///
 /// # Errors
 /// The kernel does not list its connections.
 pub fn count_connections(
     count: &Count,
     meter: &WorkMeter,
-    deleted: &mut Vec<Connection>,
+    mut on_ended: impl FnMut(Connection),
 ) -> Result<ConnectionCounts, Inactive> {
     let mut counts = ConnectionCounts::new();
     let mut socket = NetlinkSocket::new();
-    let closed = ClosedTimeouts::read();
+    let (closed, handshakes) = (ClosedTimeouts::read(), HandshakeTimeouts::read());
+    let is_stale =
+        |entry: &conntrack::Entry<'_>| matches!(judge(entry, &handshakes), Verdict::Stale);
     for_each_entry(&count.ips, meter, |entry, verdict| {
         let ip = entry.destination;
         match verdict {
             // A pod that is gone or stuck sends no reset. Its FIN may wait behind unsent data, and a client that only writes does not see it.
             Verdict::Open if count.gives_up(ip, entry.backend()) => {
                 let is_deleted = entry.delete(&mut socket).is_ok();
-                deleted.extend(entry.connection().filter(|_| is_deleted));
+                if is_deleted && let Some(connection) = entry.connection() {
+                    on_ended(connection);
+                }
                 if count.timed_out.contains(&ip) || !is_deleted {
                     *counts.entry(ip).or_default() += 1;
                 }
             }
             Verdict::Open => *counts.entry(ip).or_default() += 1,
             // An entry that cannot be deleted expires by itself.
-            Verdict::Stale => drop(entry.delete(&mut socket)),
+            Verdict::Stale => drop(entry.delete_if_still(&mut socket, is_stale)),
             Verdict::Closed => {
                 if let Some(time) = count.closed_before.get(&ip) {
-                    let _ = closed.delete_if_closed_before(entry, *time, &mut socket);
+                    let elapsed = time.elapsed();
+                    let _ = entry.delete_if_still(&mut socket, |current| {
+                        closed.may_be_closed_for(current, elapsed)
+                    });
                 }
             }
             Verdict::Other => {}

@@ -51,8 +51,23 @@ impl<'a> Entry<'a> {
         })
     }
 
-    /// Reads the entry with these addresses and ports again, and tests it. `socket` is not the one that lists the entries.
-    pub(crate) fn is_still(
+    /// Deletes the entry if it still meets a condition. `socket` is not the one that lists the entries.
+    ///
+    /// A listed entry is milliseconds old: its handshake may have completed, or a new connection from the same port may have replaced it.
+    /// The kernel has no deletion by TCP state, but reading the entry again narrows that race to the time between two system calls.
+    pub(crate) fn delete_if_still(
+        &self,
+        socket: &mut NetlinkSocket,
+        condition: impl FnOnce(&Entry<'_>) -> bool,
+    ) -> io::Result<()> {
+        if self.is_still(socket, condition)? {
+            self.delete(socket)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the entry with these addresses and ports again, and tests it.
+    fn is_still(
         &self,
         socket: &mut NetlinkSocket,
         condition: impl FnOnce(&Entry<'_>) -> bool,

@@ -93,7 +93,7 @@ impl Netfilter for Linux {
         let (sender, tickled) = oneshot::channel();
         let counts = unblock(move || {
             let mut deleted = Vec::new();
-            let counts = handover::count_connections(&count, &meter, &mut deleted);
+            let counts = handover::count_connections(&count, &meter, |ended| deleted.push(ended));
             if !deleted.is_empty() {
                 tickler.send(Job::Deleted(deleted, sender));
             }

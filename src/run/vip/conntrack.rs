@@ -21,13 +21,20 @@ pub(super) enum Entries {
 pub(super) fn forget(socket: &mut NetlinkSocket, vip: IpAddr, which: Entries) -> io::Result<()> {
     let mut result = Ok(());
     for_each_to(&mut NetlinkSocket::new(), vip, |entry| {
-        let is_selected =
-            which == Entries::All || entry.tcp_state() == Some(NfCtTcpState::Close as u8);
-        if is_selected && let Err(error) = entry.delete(socket) {
-            result = Err(error);
+        let deleted = match which {
+            Entries::All => entry.delete(socket),
+            Entries::Reset if is_reset(entry) => entry.delete_if_still(socket, is_reset),
+            Entries::Reset => return,
+        };
+        if deleted.is_err() {
+            result = deleted;
         }
     })?;
     result
+}
+
+fn is_reset(entry: &Entry<'_>) -> bool {
+    entry.tcp_state() == Some(NfCtTcpState::Close as u8)
 }
 
 /// The open TCP connections to the VIP.

@@ -2,6 +2,7 @@
 
 use std::net::Shutdown;
 
+use ferrolb::net::handover;
 use ferrolb::run::speaker::netfilter::{Linux, Netfilter as _};
 
 use super::*;
@@ -152,6 +153,58 @@ fn handshake_that_another_node_has_completed_does_not_capture_the_connection() {
         assert_eq!(ring.count(&[ring.ip(1)]), 0);
         ring.move_to(0);
         exchange(&mut connection);
+    }
+}
+
+/// The kernel lists many entries at once. The count pauses at the first connection that it ends, while the handshakes complete.
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn overdue_handshake_that_completes_during_a_count_keeps_its_entry() {
+    const PORTS: std::ops::Range<u16> = 4000..4010;
+
+    for family in FAMILIES {
+        let ring = Ring::new(family);
+        let node = &ring.nodes[0];
+        let _ended: Vec<_> = PORTS.map(|_| ring.connect(0)).collect();
+        let lost_replies =
+            "chain out { type filter hook postrouting priority 0; tcp flags syn drop; }";
+        nft(node, &format!("table inet fault {{ {lost_replies}; }}"));
+        let server = SocketAddr::new(ring.ip(1), PORT);
+        let begin_handshake = |port| {
+            let client = Socket::new(Domain::for_address(server), Type::STREAM, None).unwrap();
+            client
+                .bind(&SocketAddr::new(ring.ip(9), port).into())
+                .unwrap();
+            client.set_nonblocking(true).unwrap();
+            client.connect(&server.into()).unwrap_err();
+            client
+        };
+        let _clients: Vec<_> = ring.client.enter(|| PORTS.map(begin_handshake).collect());
+        // This makes the entries look a minute old.
+        node.write("net/netfilter/nf_conntrack_tcp_timeout_syn_recv", "120");
+
+        let count = Count {
+            backends: [(ring.ip(100), Arc::default())].into(),
+            ..count_of(&[ring.ip(100), server.ip()].into())
+        };
+        let mut accepted = Vec::new();
+        let complete_handshakes = |_| {
+            if accepted.is_empty() {
+                nft(node, "delete table inet fault");
+                accepted.extend(PORTS.map(|_| ring.servers[0].accept().unwrap()));
+            }
+        };
+        node.enter(|| {
+            handover::count_connections(&count, &WorkMeter::default(), complete_handshakes).unwrap()
+        });
+        assert_eq!(accepted.len(), PORTS.len());
+        for port in PORTS {
+            assert!(
+                has_entry(node, server.ip(), port),
+                "{} {port}",
+                family.table
+            );
+        }
     }
 }
 
