@@ -167,6 +167,13 @@ pub(crate) fn prepare() -> String {
     kubectl(&["annotate", "nodes", "--all", "ferrolb.io/drain-"]);
     kubectl(&["delete", "pods,services", "-l", "app=single"]);
     kubectl(&["delete", "services", "-l", "app=echo"]);
+    // Pods can fail when their Node is deleted and created again. Kubernetes replaces them, but keeps their objects.
+    kubectl(&[
+        "delete",
+        "pods",
+        "-A",
+        "--field-selector=status.phase=Failed",
+    ]);
     install();
     configure("");
     apply_file("manifests/tutorial-2.yaml");
