@@ -56,8 +56,8 @@ fn restarts(node: &str) -> Option<u64> {
 }
 
 /// How often a connection broke while its node failed and returned, and whether the address is there again.
-fn fail_and_return(ownership: &str) -> (usize, bool) {
-    let settings = format!("  ferrolb: 'layer2: {{ownership: {ownership}}}'\n");
+fn fail_and_return(layer2: &str) -> (usize, bool) {
+    let settings = format!("  ferrolb: 'layer2: {{{layer2}}}'\n");
     apply(&(config_map(POOL) + &settings));
     // The speakers tell each other within a second.
     std::thread::sleep(Duration::from_secs(3));
@@ -81,32 +81,37 @@ fn fail_and_return(ownership: &str) -> (usize, bool) {
     });
     let restarts_before = wait_for("all speakers run", SOON, || restarts(&name));
     let breaks = breaks_during(|| {
-        lab_command("node", &["disconnect", &node]);
-        lab_command("node", &["kill", &node]);
+        lab_command("node", &["off", &node]);
         wait_for("another node answers", SOON, || {
             owner(ADDRESS).filter(|owner| *owner != before)
         });
-        lab_command("node", &["connect", &node]);
         lab_command("node", &["start", &node]);
         wait_for("its speaker runs again", 2 * LATER, || {
             (restarts(&name)? > restarts_before).then_some(())
         });
     });
-    println!("{ownership}: the connection broke {breaks} times");
+    println!("{layer2}: the connection broke {breaks} times");
     let after = wait_for("one node answers", LATER, || owner(ADDRESS));
     (breaks, after == before)
 }
 
 #[test]
-#[ignore = "needs the lab: tests/run cluster"]
+#[ignore = "needs the lab: tests/run slow"]
 fn connections_break_once_when_a_node_fails_and_returns() {
     fresh();
-    assert_eq!(fail_and_return("sticky"), (1, false));
-    assert_eq!(fail_and_return("hash"), (2, true));
+    assert_eq!(fail_and_return("ownership: hash"), (1, true));
+    assert_eq!(
+        fail_and_return("ownership: sticky, handover: false"),
+        (1, false)
+    );
+    assert_eq!(
+        fail_and_return("ownership: hash, handover: false"),
+        (2, true)
+    );
 }
 
 #[test]
-#[ignore = "needs the lab: tests/run cluster"]
+#[ignore = "needs the lab: tests/run slow"]
 fn rebalance_moves_addresses_after_a_drain() {
     fresh();
     let settings = "  ferrolb: 'layer2: {ownership: sticky}'\n";
