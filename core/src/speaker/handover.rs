@@ -276,12 +276,8 @@ impl Handover {
             self.successors = Successors::default();
             return true;
         }
-        let successors = Successors::calculate(
-            &self.this_node,
-            &self.own,
-            &self.links,
-            &Rings::new(nodes, now),
-        );
+        let rings = Rings::new(nodes, now);
+        let successors = Successors::calculate(&self.this_node, &self.own, &self.links, &rings);
         let before = std::mem::replace(&mut self.successors, successors);
         let names = &self.successors.names;
         for (ip, name) in names {
@@ -292,6 +288,13 @@ impl Handover {
                 }
             }
         }
+        let is_joining = nodes.is_joining(&self.this_node);
+        let former_nodes = names
+            .keys()
+            .filter(|ip| is_joining && self.own.has_just_taken(now, **ip))
+            .map(|ip| (*ip, rings.former_nodes(*ip)))
+            .collect();
+        self.own.closed.follow_withdrawals(now, former_nodes);
         if before.next_hops != self.successors.next_hops {
             self.own.flapping.record_transaction(now);
         }

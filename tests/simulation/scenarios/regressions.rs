@@ -682,3 +682,19 @@ fn ip_is_left_to_its_device_again_when_it_returns_to_the_speaker_that_has_probed
     };
     assert!(!history.fails_under(conditions));
 }
+
+#[test]
+fn port_that_is_reused_through_a_second_announcer_does_not_hang_after_a_joint_restart() {
+    let history = History {
+        seed: 953_370_440,
+        manifest: Manifest::ConfigMap,
+        nodes: 3,
+        first: Format::ConfigMap,
+        events: vec![(Event::RestartSpeakers(1), 0)],
+    };
+    let conditions = Conditions {
+        kind: Kind::OneAtATime,
+        ..Conditions::default()
+    };
+    assert!(!history.fails_under(conditions));
+}

@@ -6,6 +6,9 @@
 //! The deletion has a risk of its own: if the client reuses the port through this node at that moment, the new connection loses its entry
 //! and is reset. A node therefore deletes these entries in each count while it does not announce the IP. If the IP comes back before they
 //! are all gone, as in a false alarm, the node deletes those from before the return, once, when it knows another holder.
+//!
+//! Speakers that start together announce the same IP for a moment, in which clients alternate between their nodes. For a speaker that has
+//! just started, the return therefore lasts until the others have withdrawn the IP.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,30 +17,48 @@ use std::time::{Duration, Instant};
 /// Linux's default for `nf_conntrack_tcp_timeout_time_wait`, after which the entries are gone anyway.
 const LIFETIME: Duration = Duration::from_secs(120);
 
-/// For each IP, the time until which connections have closed whose ports can be in use through another node.
 #[derive(Debug, Default)]
-pub(super) struct ClosedEntries(BTreeMap<IpAddr, Instant>);
+pub(super) struct ClosedEntries {
+    /// For each IP, the time until which connections have closed whose ports can be in use through another node.
+    until: BTreeMap<IpAddr, Instant>,
+    /// The last argument of [`ClosedEntries::follow_withdrawals`].
+    former_nodes: BTreeMap<IpAddr, usize>,
+}
 
 impl ClosedEntries {
     pub(super) fn record(&mut self, now: Instant, ip: IpAddr) {
-        self.0.insert(ip, now);
+        self.until.insert(ip, now);
+    }
+
+    /// Takes the number of former nodes of each IP that this speaker has just taken at its start.
+    pub(super) fn follow_withdrawals(
+        &mut self,
+        now: Instant,
+        former_nodes: BTreeMap<IpAddr, usize>,
+    ) {
+        for (ip, count) in &former_nodes {
+            if *count > self.former_nodes.get(ip).copied().unwrap_or_default() {
+                self.record(now, *ip);
+            }
+        }
+        self.former_nodes = former_nodes;
     }
 
     pub(super) fn closed_before(&self, ip: IpAddr) -> Option<Instant> {
-        self.0.get(&ip).copied()
+        self.until.get(&ip).copied()
     }
 
     pub(super) fn ips(&self) -> impl Iterator<Item = IpAddr> {
-        self.0.keys().copied()
+        self.until.keys().copied()
     }
 
     /// Takes the [`Count::closed_before`](super::Count::closed_before) of a count that has succeeded.
     pub(super) fn deleted(&mut self, closed_before: &BTreeMap<IpAddr, Instant>) {
-        self.0
+        self.until
             .retain(|ip, time| closed_before.get(ip).is_none_or(|deleted| deleted < time));
     }
 
     pub(super) fn expire(&mut self, now: Instant) {
-        self.0.retain(|_, time| now < *time + LIFETIME);
+        self.until.retain(|_, time| now < *time + LIFETIME);
     }
 }

@@ -94,10 +94,14 @@ impl Holdings {
 
     /// Records that another node announces an IP. If this node has just taken the IP, the gossip of the other node is only late.
     pub(super) fn announced_elsewhere(&mut self, now: Instant, ip: IpAddr) {
-        let since = self.announced.get(&ip);
-        if since.is_some_and(|since| now >= *since + SETTLING) {
+        if self.announces(ip) && !self.has_just_taken(now, ip) {
             self.closed.record(now, ip);
         }
+    }
+
+    pub(super) fn has_just_taken(&self, now: Instant, ip: IpAddr) -> bool {
+        let since = self.announced.get(&ip);
+        since.is_some_and(|since| now < *since + SETTLING)
     }
 
     /// The announced IPs that have handover.

@@ -58,6 +58,13 @@ impl<'a> Rings<'a> {
         })
     }
 
+    /// How many of the [`Rings::holders`] have withdrawn an IP.
+    pub(super) fn former_nodes(&self, ip: IpAddr) -> usize {
+        self.holders(ip)
+            .filter(|(_, row)| !has_flag(row, ip, ANNOUNCED))
+            .count()
+    }
+
     /// The holder that follows this node in the ring of an IP.
     pub(super) fn successor(
         &self,

@@ -76,6 +76,22 @@ fn second_announcer_is_cleaned_up_once() {
 }
 
 #[test]
+fn withdrawal_of_another_node_is_cleaned_up_only_after_a_start() {
+    for is_joining in [true, false] {
+        let mut speaker = Speaker::new(1);
+        speaker.set_members([holder(2, ANNOUNCED)].into());
+        if !is_joining {
+            speaker.nodes.expire(speaker.now + 60 * SECOND, SECOND);
+        }
+        speaker.counts_within(1, 1);
+        speaker.set_members([holder(2, 0)].into());
+        speaker.next_hop();
+        let expected = Vec::from_iter(is_joining.then_some(speaker.now));
+        assert_eq!(speaker.cleanups(1), expected);
+    }
+}
+
+#[test]
 fn returned_ip_is_cleaned_up_only_if_connections_can_have_closed_since_the_last_count() {
     for connections in [0, 1] {
         let mut speaker = Speaker::new(1);
