@@ -10,7 +10,8 @@ use super::rule::{Excess, Harm};
 
 const MANUAL: &str = include_str!("../../../README.md");
 
-/// Chance explains a difference of up to so many standard deviations. Equal products exceed that in about one of 700 comparisons.
+/// Chance explains a difference of up to so many standard deviations. Equal products exceed that in about one of 700 comparisons
+/// of independent trials.
 const CHANCE_DEVIATIONS: f64 = 3.0;
 
 /// Harm that FerroLB's clients may suffer more often than the control's, in the events that name the exception.
