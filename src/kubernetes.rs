@@ -166,6 +166,7 @@ impl Kubernetes {
             host: node.clone(),
         };
         let place = ConfigOrigin {
+            reads_stored: true,
             config_map: ObjectKey::new(&options.namespace, &options.config_map),
             has_flag: options.has_config_flag,
             classes: options.classes.clone(),

@@ -1,7 +1,7 @@
 //! FerroLB's decisions: which address a Service gets, and which node announces it.
 //!
-//! The controller and the speaker receive inputs and return outputs. What only one of them uses is in its module; [`dry_run`] and
-//! [`migrate`] run both, and the other modules import neither. Nothing here does I/O, reads a clock or starts a task.
+//! The controller and the speaker receive inputs and return outputs. What only one of them uses is in its module; [`dry_run`],
+//! [`prediction`] and [`migrate`] run both, and the other modules import neither. Nothing here does I/O, reads a clock or starts a task.
 
 pub mod classes;
 pub mod config;
@@ -13,6 +13,7 @@ pub mod kernel;
 mod log;
 pub mod migrate;
 mod monitors;
+pub mod prediction;
 pub mod reason;
 pub mod rebalance;
 pub mod speaker;

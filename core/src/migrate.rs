@@ -17,6 +17,7 @@ pub mod convert;
 pub mod names;
 pub mod nodes;
 mod old_fields;
+mod pending;
 pub mod repair;
 pub mod reverse;
 mod routes;

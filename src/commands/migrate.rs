@@ -8,25 +8,24 @@ use std::process::ExitCode;
 
 use ferrolb_compat::go::flag::FlagSet;
 
-use self::cluster::ClusterReader;
 pub use self::convert::ConvertArgs;
 use self::inputs::Inputs;
 use self::options::CommonArgs;
-use self::report::Errors;
 pub use self::reverse::ReverseArgs;
 pub use self::verify::VerifyArgs;
+use crate::commands::shared::cluster::reader::ClusterReader;
+use crate::commands::shared::configuration::Errors;
 use crate::kubernetes::Observer;
 use crate::process::go_flags::{parse_flags, switch, text};
 use crate::terminal::plain::Plain;
 
-mod cluster;
 mod convert;
-mod files;
 mod inputs;
 mod options;
 mod output;
 mod report;
 mod reverse;
+mod states;
 mod verify;
 
 #[cfg(test)]
@@ -73,7 +72,9 @@ impl MigrateCommand {
     ) -> u8 {
         let stderr = &mut Plain(stderr);
         let cluster = match observer {
-            Some(observer) => Some(ClusterReader::new(observer, self.common()).await),
+            Some(observer) => {
+                Some(ClusterReader::new(observer, self.common().config_name.as_deref()).await)
+            }
             None => None,
         };
         let mut inputs = Inputs::new(self.common(), cluster.as_ref(), stdin);
@@ -84,9 +85,14 @@ impl MigrateCommand {
         };
         match result.and_then(|text| Ok(output::write(path, &text, &inputs, stdout, stderr)?)) {
             Ok(()) => SUCCESS,
-            Err(errors) => errors.write(stderr),
+            Err(errors) => fail(errors, stderr),
         }
     }
+}
+
+fn fail(errors: Errors, stderr: &mut dyn Write) -> u8 {
+    errors.write(stderr);
+    FAILURE
 }
 
 /// Runs a command and returns the exit code.
@@ -108,7 +114,7 @@ pub fn run(
         .build()
         .map_err(anyhow::Error::from)
         .and_then(|runtime| runtime.block_on(work))
-        .unwrap_or_else(|error| Errors::from(error).write(&mut Plain(stderr)))
+        .unwrap_or_else(|error| fail(error.into(), &mut Plain(stderr)))
 }
 
 /// `configmaptocrs`: `ferrolb migrate convert` with the flags and files of MetalLB's image of that name.

@@ -22,6 +22,7 @@ mod architectures;
 mod first_installation;
 mod instructions;
 mod kernels;
+mod leftovers;
 mod namespace;
 mod newer_fields;
 mod nodes;
@@ -121,6 +122,12 @@ impl Preflight {
             permissions::missing_permissions(observer, components, &assignments.controller).await?,
         );
         problems.extend(possible_competitors(&daemon_sets));
+        problems.extend(
+            cluster
+                .replacement
+                .as_ref()
+                .and_then(|replacement| leftovers::finding(observer, replacement)),
+        );
         let pods = components
             .iter()
             .map(|component| &*component.pod.name)
@@ -196,11 +203,11 @@ impl Preflight {
         let assigned = cluster.assignments.services.values();
         let assigned = assigned.filter(|service| !service.ingress.is_empty());
         let changed: Vec<_> = cluster
-            .assignments
-            .changes
+            .replacement
             .iter()
-            .filter_map(|write| Some((write, cluster.assignments.services.get(&write.key)?)))
-            .filter(|(_, service)| !service.ingress.is_empty())
+            .flat_map(|replacement| replacement.prediction.after.writes())
+            .filter_map(|write| Some((cluster.assignments.services.get(&write.key)?, write)))
+            .filter(|(service, _)| !service.ingress.is_empty())
             .collect();
         let count = assigned.count();
         writeln!(
@@ -210,7 +217,7 @@ impl Preflight {
             self.kubernetes,
             count - changed.len().min(count),
         )?;
-        for (write, service) in &changed {
+        for (service, write) in &changed {
             let addresses: Vec<String> = write.addresses.iter().map(ToString::to_string).collect();
             let new = text_or(addresses.join(" and "), "no address");
             let old = service.ingress.join(" and ");

@@ -247,7 +247,9 @@ impl Reader<'_> {
     async fn publish(self) {
         let mut known = self.known.subscribe();
         // A starting controller or speaker continues with the stored configuration, which was the active one before.
-        if let Some(source) = secrets::read(self.server, self.place).await {
+        if self.place.reads_stored
+            && let Some(source) = secrets::read(self.server, self.place).await
+        {
             let uses_resources = Some(source.resources.is_some());
             self.known
                 .send_modify(|known| known.evidence.uses_resources = uses_resources);
@@ -468,6 +470,8 @@ pub(super) struct ConfigOrigin {
     pub(super) has_flag: bool,
     /// The Services that this load balancer handles.
     pub(super) classes: Classes,
+    /// Whether the stored configuration counts. It is outdated once MetalLB has run.
+    pub(super) reads_stored: bool,
     /// Only the controller watches namespaces and looks for misnamed ConfigMaps.
     pub(super) is_controller: bool,
 }

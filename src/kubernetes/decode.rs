@@ -10,6 +10,7 @@
 //! The caller gets the rest of the object, and learns what was [`Omitted`]. Keeping the previous version of the object instead would make
 //! a restarted speaker disagree with the others.
 
+use ferrolb_core::view;
 use kube::api::{ObjectList, WatchEvent};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Error as _};
@@ -104,6 +105,18 @@ where
     K: k8s_openapi::Resource + DeserializeOwned,
 {
     Ok(ObjectText::from(object).decode(K::KIND)?.object)
+}
+
+/// Like [`from_value`], for a Service that may come from a manifest. Also returns the first omitted field that FerroLB reads.
+pub(crate) fn new_service(object: Value) -> (view::Service, Option<String>) {
+    let Ok(Decoded { object, omitted }) = ObjectText::from(object).decode("Service") else {
+        return (view::Service::default(), Some("the object".to_owned()));
+    };
+    let field = match omitted {
+        Omitted::UsedField(field) => Some(field),
+        Omitted::Nothing | Omitted::UnusedFields => None,
+    };
+    (super::objects::new_service(object), field)
 }
 
 pub(super) fn object<K: DeserializeOwned>(

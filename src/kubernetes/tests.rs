@@ -381,6 +381,7 @@ fn watch_changing_config(
     let (sender, changes) = mpsc::channel(64);
     let nodes = Arc::new(AllNodes::new(true));
     let place = ConfigOrigin {
+        reads_stored: true,
         config_map: ObjectKey::new("lb", "config"),
         has_flag,
         classes: Default::default(),
@@ -668,6 +669,7 @@ async fn finds_a_config_map_with_another_name() {
     let (sender, mut changes) = mpsc::channel(64);
     let nodes = Arc::new(AllNodes::new(true));
     let place = ConfigOrigin {
+        reads_stored: true,
         config_map: ObjectKey::new("lb", "config"),
         has_flag: true,
         classes: Default::default(),

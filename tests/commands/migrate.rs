@@ -1,13 +1,15 @@
 //! `ferrolb migrate` on clusters that a small API server imitates.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use serde_json::{Value, json};
 
+mod repositories;
 mod services;
+mod targets;
 
 const CONFIG_MAP: &str = "/api/v1/namespaces/metallb-system/configmaps/config";
 const NODES: &str = "/api/v1/nodes";
@@ -55,12 +57,25 @@ impl Cluster {
     }
 
     fn serve(&self, mut stream: &TcpStream) -> Option<()> {
-        let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
+        let mut reader = BufReader::new(stream);
         loop {
-            let request = lines.next()?;
-            lines.find(String::is_empty)?;
-            let path = request.split([' ', '?']).nth(1)?;
-            let empty = json!({"items": []});
+            let head: Vec<String> = reader
+                .by_ref()
+                .lines()
+                .map_while(Result::ok)
+                .take_while(|line| !line.is_empty())
+                .collect();
+            let path = head.first()?.split([' ', '?']).nth(1)?;
+            let length = head
+                .iter()
+                .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            let sent = std::io::read_to_string(reader.by_ref().take(length.unwrap_or(0))).ok()?;
+            let empty = if path.ends_with("/subjectaccessreviews") {
+                // MetalLB 0.12's RBAC.
+                json!({"status": {"allowed": sent.contains("configmaps")}})
+            } else {
+                json!({"items": []})
+            };
             let body = self.0.get(path).unwrap_or(&empty);
             let code = body["code"].as_u64().unwrap_or(200);
             let body = body

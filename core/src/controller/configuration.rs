@@ -7,12 +7,20 @@ use crate::config::live::Rejection;
 use crate::config::{Config, Pool};
 use crate::controller::allocator::Allocator;
 use crate::reason::{self, Problem, Reason};
-use crate::view::ObjectKey;
+use crate::view::{ConfigSource, ObjectKey};
 
 impl Controller {
     /// Whether deleted objects of the configuration still count, so that more can change without another edit.
     pub fn has_pending_deletion(&self) -> bool {
         self.config.has_pending_deletion()
+    }
+
+    /// What the active configuration was read from. Unlike [`Controller::active_source`], it can have an invalid BGPPeer.
+    pub(crate) fn source_in_use(&self) -> Option<&ConfigSource> {
+        self.config
+            .source()
+            .filter(|_| self.config.error().is_none())
+            .or(self.config.active_source.as_deref())
     }
 
     /// The pool of the active configuration that has an IP.

@@ -21,7 +21,7 @@ use crate::config::{
     Selector, ServiceAllocation,
 };
 
-const PASSWORD: &str = "password";
+pub(crate) const PASSWORD: &str = "password";
 
 /// Values by their object and their field, such as `pool web` and `addresses`.
 type Effects = BTreeMap<(String, String), String>;
@@ -137,7 +137,7 @@ pub fn check_origin(
 }
 
 /// The effects of a pool that the messages call `name`.
-fn pool_effects(config: &Config, pool: &Pool, name: &str, mode: BgpType) -> Effects {
+pub(crate) fn pool_effects(config: &Config, pool: &Pool, name: &str, mode: BgpType) -> Effects {
     let mut effects = BTreeMap::new();
     let Pool {
         // Compared by `differences`.
@@ -178,7 +178,7 @@ fn pool_effects(config: &Config, pool: &Pool, name: &str, mode: BgpType) -> Effe
     effects
 }
 
-fn peer_effects(config: &Config) -> Effects {
+pub(crate) fn peer_effects(config: &Config) -> Effects {
     let mut effects = BTreeMap::new();
     let peers = config.peers.iter();
     let mut peers: Vec<_> = peers.map(|peer| peer_facts(config, peer)).collect();

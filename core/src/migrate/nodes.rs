@@ -1,12 +1,10 @@
 //! The nodes that announce with the ConfigMap, and stop when custom resources replace it.
 
-use ferrolb_compat::Format;
 use ferrolb_compat::names::LABEL_EXCLUDED_NODE;
 
-use super::switch::Cluster;
 use super::{MigrationProblem, Release};
+use crate::prediction::{Feature, Prediction, State};
 use crate::reason::NodeReason;
-use crate::speaker::Replay;
 use crate::text::list;
 use crate::view::Node;
 
@@ -37,22 +35,26 @@ pub fn check_labels(nodes: &[Node], target: Release) -> Option<MigrationProblem>
     })
 }
 
-/// For `verify`: reports the nodes that may announce `before` the switch, and not `after` it.
-pub(super) fn check_speakers(
-    cluster: &Cluster,
-    before: &Replay,
-    after: &Replay,
-    target: Format,
-) -> Vec<MigrationProblem> {
+/// Reports the nodes that may announce now, and not in the `next` state.
+pub fn check_speakers(next: &State, prediction: &Prediction) -> Vec<MigrationProblem> {
+    let Some(([before, after], target)) =
+        prediction.speakers.as_ref().zip(prediction.after.format())
+    else {
+        return Vec::new();
+    };
     let nodes_with = |verdict: Result<(), NodeReason>| {
-        cluster.nodes.iter().filter(move |node| {
+        next.speaker_nodes.iter().filter(move |node| {
             before.may_announce(node).is_ok() && after.may_announce(node) == verdict
         })
     };
-    let excluded = names(nodes_with(Err(NodeReason::Excluded)));
+    let mut excluded = names(nodes_with(Err(NodeReason::Excluded)));
     let without_network = names(nodes_with(Err(NodeReason::NoNetwork)));
-    let label_counts = target.select_nodes() && !cluster.params.ignore_exclude_label;
-    let kept = names(nodes_with(Ok(())).filter(|node| label_counts && has_exclude_label(node)));
+    let label_counts =
+        target.select_nodes() && !next.program.effective_params().ignore_exclude_label;
+    let mut kept = names(nodes_with(Ok(())).filter(|node| label_counts && has_exclude_label(node)));
+    if !next.program.product.has(Feature::Extensions) {
+        excluded.append(&mut kept);
+    }
 
     let mut problems = Vec::new();
     if !excluded.is_empty() {

@@ -11,7 +11,11 @@ use ferrolb_compat::names::{
 use serde_json::{Value, json};
 
 use crate::controller::interpret;
+use crate::prediction::{Feature, Product};
 use crate::view::{ObjectKey, Service};
+
+/// With the IP, the sharing key for Services that have none.
+pub(super) const NEW_KEY: &str = "ports-of-";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Patch {
@@ -21,16 +25,16 @@ pub struct Patch {
 }
 
 impl Patch {
-    /// `format` decides which sharing key is in effect. `None`: the Service needs no change.
-    fn new(service: &Service, format: Format) -> Option<Self> {
+    /// `None`: the Service needs no change.
+    fn new(service: &Service, sharing_key: String, product: Product) -> Option<Self> {
         let ips = service.ingress.join(",");
         // `spec.loadBalancerIP` holds only one IP, and must not be set beside the annotation.
         let uses_annotation = service.ingress.len() > 1 || service.annotation_ips.is_some();
-        let repaired = Service {
+        let mut repaired = Service {
             annotation_pool: None,
             annotation_ips: uses_annotation.then(|| ips.clone()),
             load_balancer_ip: if uses_annotation { String::new() } else { ips },
-            sharing_key: interpret(service, format).sharing_key.clone(),
+            sharing_key,
             new_annotations: BTreeMap::new(),
             ..service.clone()
         };
@@ -53,22 +57,45 @@ impl Patch {
             let ip = Some(&repaired.load_balancer_ip).filter(|ip| !ip.is_empty());
             body["spec"]["loadBalancerIP"] = json!(ip);
         }
+        // MetalLB wants a request for each family of the cluster IPs.
+        if !product.has(Feature::Extensions)
+            && service.prefers_dual_stack
+            && service.ingress.len() < service.cluster_ips.len()
+        {
+            repaired.prefers_dual_stack = false;
+            repaired.cluster_ips.truncate(1);
+            body["spec"]["ipFamilyPolicy"] = json!("SingleStack");
+        }
         (!body.is_null()).then_some(Self { repaired, body })
     }
 }
 
 /// The patches for each affected Service. They include the Services on the same IP whose sharing key depends on the format: otherwise,
-/// one of those would lose the IP instead.
+/// one of those would lose the IP instead. `format` is the active one, and `product` comes next.
 pub(super) fn plan(
     services: &[Service],
     format: Format,
+    product: Product,
     is_affected: impl Fn(&Service) -> bool,
 ) -> BTreeMap<ObjectKey, Vec<Patch>> {
+    let common_keys = match product.has(Feature::Extensions) {
+        true => BTreeMap::new(),
+        false => common_keys(services, format),
+    };
+    let key_of = |service: &Service| {
+        service
+            .ingress
+            .iter()
+            .find_map(|ip| common_keys.get(ip).cloned())
+            .unwrap_or_else(|| interpret(service, format).sharing_key.clone())
+    };
     let (affected, others): (Vec<&Service>, Vec<&Service>) =
         services.iter().partition(|service| is_affected(service));
     let mut with_other_key: BTreeMap<&String, Vec<&Service>> = BTreeMap::new();
     for service in others {
-        if interpret(service, Format::Resources).sharing_key != service.sharing_key {
+        if interpret(service, Format::Resources).sharing_key != service.sharing_key
+            || key_of(service) != service.sharing_key
+        {
             for ip in &service.ingress {
                 with_other_key.entry(ip).or_default().push(service);
             }
@@ -80,7 +107,7 @@ pub(super) fn plan(
         let (mut pending, mut patches) = (vec![service], Vec::new());
         while let Some(next) = pending.pop() {
             if planned.insert(&next.key) {
-                patches.extend(Patch::new(next, format));
+                patches.extend(Patch::new(next, key_of(next), product));
                 let sharing = next
                     .ingress
                     .iter()
@@ -91,6 +118,24 @@ pub(super) fn plan(
         plans.insert(service.key.clone(), patches);
     }
     plans
+}
+
+/// A sharing key for each shared IP. With FerroLB's setting `share: ports`, its Services may have none in common.
+fn common_keys(services: &[Service], format: Format) -> BTreeMap<&String, String> {
+    let mut keys: BTreeMap<&String, Vec<String>> = BTreeMap::new();
+    for service in services {
+        for ip in &service.ingress {
+            let key = interpret(service, format).sharing_key.clone();
+            keys.entry(ip).or_default().push(key);
+        }
+    }
+    keys.into_iter()
+        .filter(|(_, keys)| keys.len() > 1)
+        .map(|(ip, keys)| {
+            let existing = keys.into_iter().find(|key| !key.is_empty());
+            (ip, existing.unwrap_or_else(|| format!("{NEW_KEY}{ip}")))
+        })
+        .collect()
 }
 
 /// All Services after these patches.

@@ -1,17 +1,14 @@
 //! Describes the Services that a [switch](super::switch) affects.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
-
 use ferrolb_compat::Format;
 
-use super::repair::Patch;
-use super::switch::Cluster;
+use super::pending::PENDING;
+use super::repair::{NEW_KEY, Patch};
 use super::{MigrationProblem, format_name};
 use crate::controller::Controller;
 use crate::dry_run::{DryRun, ips_in_status};
+use crate::prediction::{Product, Program, ServiceChange};
 use crate::reason::MANUAL;
-use crate::speaker::{Announcements, Forecast};
 use crate::text::{excerpt, list, suffix};
 use crate::view::Service;
 
@@ -22,7 +19,7 @@ const NOT_ANNOUNCED: &str = "service-not-announced";
 const NOT_CHECKED: &str = "services-not-checked";
 
 /// The codes of the errors about Services, which `ferrolb migrate verify --allow` accepts.
-pub const CODES: [&str; 5] = [POOL, ADDRESS, CLASS, NOT_ANNOUNCED, NOT_CHECKED];
+pub const CODES: [&str; 6] = [POOL, ADDRESS, CLASS, NOT_ANNOUNCED, NOT_CHECKED, PENDING];
 
 const RUN_PATCHES: &str = "run this before the switch, and make the same change in the Service's source, such as its manifest or Helm values:";
 
@@ -39,8 +36,8 @@ pub(super) struct IpLoss<'a> {
 }
 
 impl IpLoss<'_> {
-    pub(super) fn describe(self, after: &DryRun, format: Format) -> MigrationProblem {
-        let (service, target) = (self.service, format_name(format));
+    pub(super) fn describe(self, after: &DryRun, format: Format, target: &str) -> MigrationProblem {
+        let (service, configuration) = (self.service, format_name(format));
         let change = match (self.has_status, &after.ips(service)[..]) {
             (true, []) => format!("lose {}", list(&service.ingress)),
             (true, new) => format!("get {} instead of {}", list(new), list(&service.ingress)),
@@ -48,14 +45,18 @@ impl IpLoss<'_> {
             (false, _) => "get another IP".to_owned(),
         };
         let (code, cause) = cause(service, &after.controller);
+        let has_new_key = |patch: &Patch| patch.repaired.sharing_key.starts_with(NEW_KEY);
         let advice = match &self.repair {
             None => format!(
-                "change {target} so that one pool offers the Service its current IPs, and an IP for each of its ipFamilies"
+                "change {configuration} so that one pool offers the Service its current IPs, and an IP for each of its ipFamilies"
             ),
             Some(_) if !self.has_status => REQUEST_IP.to_owned(),
             Some(patches) if patches.is_empty() => {
                 "repair the other Services that share its IP".to_owned()
             }
+            Some(patches) if patches.iter().any(has_new_key) => format!(
+                "MetalLB shares an IP only by a sharing key, and the Services are interrupted until each has the key. Without a pause, {RUN_PATCHES}"
+            ),
             Some(_) => RUN_PATCHES.to_owned(),
         };
         let message = format!(
@@ -124,30 +125,36 @@ pub(super) fn newer_annotation(service: &Service, patches: Vec<Patch>) -> Migrat
     }
 }
 
-/// The error for a Service that keeps its IPs, if layer 2 or a BGP peer would no longer have one of them.
+/// The error for a Service that keeps its IPs, if layer 2 or a BGP peer would no longer have one of them. The attributes of routes are
+/// compared once for each pool, by [`super::compare`].
 pub(super) fn lost_announcement(
     service: &Service,
-    cluster: &Cluster,
-    after: &Controller,
-    [old, new]: &[Forecast; 2],
+    change: &ServiceChange,
+    program: &Program,
+    format: Format,
+    target: &str,
 ) -> Option<MigrationProblem> {
-    let (ip, lost) = ips_in_status(service).into_iter().find_map(|ip| {
-        let key = (service.key.clone(), ip);
-        Some((ip, what_is_lost(old.get(&key)?, new.get(&key))?))
-    })?;
-    let format = after.config()?.format;
-    let (key, target) = (&service.key, format_name(format));
+    let (ip, lost) = change
+        .announcements
+        .iter()
+        .find_map(|change| Some((change.ip, change.what_is_lost()?)))?;
+    let key = &service.key;
     let other_class = service
         .load_balancer_class
         .as_ref()
-        .filter(|_| format.match_class() && !cluster.params.classes.contains(service));
+        .filter(|_| format.match_class() && !program.effective_params().classes.contains(service));
     let (code, message, advice) = match other_class {
-        Some(class) => (
-            CLASS,
-            format!("Service {key} would no longer be announced with {target}: it has loadBalancerClass {class:?}, which the speakers ignore only with the ConfigMap"),
-            format!("the class is immutable. Either start FerroLB's controller and speakers with --lb-class={class} --watch-services-without-class, or create the Service again without the class and with a request for {}, which interrupts it. If another load balancer serves the Service, accept the change. See {MANUAL}/migration.md#services-that-would-change", list(&service.ingress)),
-        ),
-        None if cluster.nodes.is_empty() && selects_nodes(after, ip) => return None,
+        Some(class) => {
+            let alternative = match program.product {
+                Product::FerroLb => format!("Either start FerroLB's controller and speakers with --lb-class={class} --watch-services-without-class, or"),
+                _ => "MetalLB serves either one class or the Services without one, so".to_owned(),
+            };
+            (
+                CLASS,
+                format!("Service {key} would no longer be announced with {target}: it has loadBalancerClass {class:?}, which the speakers ignore only with the ConfigMap"),
+                format!("the class is immutable. {alternative} create the Service again without the class and with a request for {}, which interrupts it. If another load balancer serves the Service, accept the change. See {MANUAL}/migration.md#services-that-would-change", list(&service.ingress)),
+            )
+        }
         None => (
             NOT_ANNOUNCED,
             format!("Service {key} would no longer have {ip} announced {lost} with {target}"),
@@ -158,37 +165,6 @@ pub(super) fn lost_announcement(
         advice: Some(advice),
         ..MigrationProblem::error(code, message)
     })
-}
-
-/// Such as `by layer 2`. The attributes of routes are compared once for each pool, by [`super::compare`].
-fn what_is_lost(old: &Announcements, new: Option<&Announcements>) -> Option<String> {
-    if old.by_layer2 && !new.is_some_and(|new| new.by_layer2) {
-        return Some("by layer 2".to_owned());
-    }
-    let kept: BTreeSet<_> = new
-        .iter()
-        .flat_map(|new| new.routes.iter())
-        .map(|route| &route.peer)
-        .collect();
-    let lost = old
-        .routes
-        .iter()
-        .find(|route| !kept.contains(&route.peer))?;
-    Some(format!("to the BGP peer {}", lost.peer))
-}
-
-/// Whether the announcement of an IP depends on the labels of nodes, which files do not have.
-fn selects_nodes(controller: &Controller, ip: IpAddr) -> bool {
-    let Some((config, pool)) = controller.config().zip(controller.pool_with(ip)) else {
-        return false;
-    };
-    let layer2 = config
-        .l2_advertisements_of(pool)
-        .map(|advertisement| &advertisement.node_selectors);
-    let bgp = config
-        .bgp_advertisements_of(pool)
-        .map(|advertisement| &advertisement.node_selectors);
-    layer2.chain(bgp).any(|selectors| !selectors.is_empty())
 }
 
 /// The warning if the Services, or some of them, are unknown.

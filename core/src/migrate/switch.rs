@@ -1,203 +1,189 @@
-//! Predicts what a change of the configuration's format does to Services and nodes, by [dry runs](crate::dry_run).
+//! Describes the [prediction](crate::prediction) for a change of the format or of the program, with repairs for the Services.
 
-use std::net::IpAddr;
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use ferrolb_compat::Format;
 
-use super::repair::{self, Patch};
 use super::services::{self, IpLoss};
-use super::{MigrationProblem, NOT_EQUIVALENT, format_name, nodes};
-use crate::classes::Classes;
-use crate::config::sources::SETTLE_TIME;
-use crate::controller::Controller;
-use crate::dry_run::{DryRun, ips_in_status, with_status};
-use crate::speaker::Params;
-use crate::view::{Change, ConfigSource, Node, Service};
-
-/// What is known of a cluster, apart from its configuration.
-#[derive(Debug, Clone, Default)]
-pub struct Cluster {
-    /// The flags of the speakers. The controller has the same classes.
-    pub params: Params,
-    /// The nodes with a Ready speaker. Empty if they are not known.
-    pub nodes: Vec<Node>,
-    /// Only needed if a pool selects namespaces by their labels.
-    pub namespaces: Vec<Change>,
-    /// The Services of type LoadBalancer.
-    pub services: Vec<Service>,
-    /// Whether the running controller has rejected its newest configuration. IPs that the newest one lacks then still work.
-    pub has_earlier_config: bool,
-}
+use super::{MigrationProblem, NOT_EQUIVALENT, format_name, nodes, pending, repair};
+use crate::dry_run::ips_in_status;
+use crate::prediction::{Feature, Prediction, Product, Program, State, Unchecked, predict};
+use crate::view::{ConfigSource, ObjectKey, Service};
 
 #[derive(Debug, Default)]
 pub struct Findings {
     pub services: Vec<MigrationProblem>,
     pub nodes: Vec<MigrationProblem>,
-    /// The warnings for MetalLB before 0.14.9.
+    /// The warnings for MetalLB before 0.14.9, unless a later release is known to come next.
     pub newer_annotations: Vec<MigrationProblem>,
+    pub unchecked: Vec<Unchecked>,
 }
 
-/// A change from the `active` configuration to the `target`.
+/// Both states have the same Services, and a configuration in only one format.
 #[derive(Debug, Clone, Copy)]
 pub struct Switch<'a> {
     pub now: Instant,
-    pub cluster: &'a Cluster,
-    /// `None`: a new controller starts with the target.
-    pub active: Option<&'a ConfigSource>,
-    pub target: &'a ConfigSource,
-}
-
-impl Cluster {
-    /// MetalLB 0.12 knows neither `loadBalancerClass` nor `PreferDualStack`.
-    pub fn with_fields_of_0_12(mut self) -> Self {
-        self.params.classes = Classes::default();
-        for service in &mut self.services {
-            service.load_balancer_class = None;
-            service.prefers_dual_stack = false;
-        }
-        self
-    }
+    pub before: &'a State,
+    pub after: &'a State,
 }
 
 impl Switch<'_> {
     pub fn check(self) -> Findings {
-        let Cluster {
-            params,
-            nodes,
-            services,
-            ..
-        } = self.cluster;
-        let mut findings = Findings::default();
-        let before = self.active.map(|active| self.start(active, services));
-        let current: Vec<Service> = services
-            .iter()
-            .map(|service| with_status(service, &self.current_ips(before.as_ref(), service)))
-            .collect();
-        let after = self.run(&current);
-        if let Some((_, error)) = after.controller.refused() {
-            let target = format_name(self.target.format());
+        let prediction = predict(self.now, self.before, self.after);
+        let mut findings = Findings {
+            unchecked: prediction.unchecked.clone(),
+            ..Findings::default()
+        };
+        if let Some((_, error)) = prediction.after.controller.refused() {
+            // A running controller rejects a ConfigMap that lacks an IP in use. A new one shows whose IP that is.
+            if !self.after.is_replacement {
+                let after = &State {
+                    is_replacement: true,
+                    ..self.after.clone()
+                };
+                return Switch { after, ..self }.check();
+            }
+            let target = format_name(self.target_format());
             let message = format!("the controller would reject {target}: {error}");
-            let problem = MigrationProblem::error(NOT_EQUIVALENT, message);
-            findings.services.push(problem);
+            findings
+                .services
+                .push(MigrationProblem::error(NOT_EQUIVALENT, message));
             return findings;
         }
-        findings.services = self.lost_ips(&current, &after);
-        let Some(before) = before else {
-            return findings;
-        };
-        findings.services.extend(
-            services
-                .iter()
-                .zip(&current)
-                .filter(|(service, current)| !keeps_ips(service, &ips_in_status(current)))
-                .map(|(service, _)| services::fault_with_both(service, &before.controller)),
-        );
-        findings.newer_annotations = self.newer_annotations(&current, &after);
-
-        let [old, new] = [&before, &after].map(|run| run.speakers(params, nodes, &current));
-        findings.nodes = nodes::check_speakers(self.cluster, &old, &new, self.target.format());
-        let forecasts = [old.forecast(), new.forecast()];
-        findings.services.extend(
-            current
-                .iter()
-                .filter(|service| keeps_ips(service, &after.ips(service)))
-                .filter_map(|service| {
-                    services::lost_announcement(
-                        service,
-                        self.cluster,
-                        &after.controller,
-                        &forecasts,
-                    )
-                }),
-        );
+        findings.services = self.lost_ips(&prediction);
+        findings.services.extend(self.other_faults(&prediction));
+        findings.services.extend(pending::check(self.after));
+        findings.nodes = nodes::check_speakers(self.after, &prediction);
+        findings.newer_annotations = self.newer_annotations(&prediction);
         findings
     }
 
-    /// A controller that has started with this configuration.
-    fn start(self, source: &ConfigSource, services: &[Service]) -> DryRun {
-        let controller = Controller::new(self.cluster.params.classes.clone());
-        let mut run = DryRun::new(self.now, controller);
-        run.apply(
-            std::iter::once(Change::Config(source.clone().into()))
-                .chain(self.cluster.namespaces.iter().cloned())
-                .chain(self.cluster.nodes.iter().cloned().map(Change::Node))
-                .chain(services.iter().cloned().map(Box::new).map(Change::Service)),
-        );
-        run.wait(SETTLE_TIME);
-        run
+    fn target_format(self) -> Format {
+        self.after
+            .newest_config()
+            .map_or(Format::ConfigMap, ConfigSource::format)
     }
 
-    /// The controller after the switch.
-    fn run(self, services: &[Service]) -> DryRun {
-        if let Some(active) = self.active.filter(|_| !self.cluster.has_earlier_config) {
-            let mut run = self.start(active, services);
-            run.switch_to(self.target);
-            // A running controller rejects a ConfigMap that lacks an IP in use. A new one shows whose IP that is.
-            if run.controller.refused().is_none() {
-                return run;
-            }
-        }
-        self.start(self.target, services)
+    /// Without an active configuration, the controller that has assigned the IPs may have read either format.
+    fn active_format(self) -> Format {
+        self.before
+            .newest_config()
+            .map_or(Format::Resources, ConfigSource::format)
     }
 
-    /// The IPs that a Service has with the active configuration. A Service from a manifest has no status, and gets them here.
-    fn current_ips(self, before: Option<&DryRun>, service: &Service) -> Vec<IpAddr> {
-        let shown = ips_in_status(service);
-        match before.filter(|_| !self.cluster.has_earlier_config) {
-            Some(before) if shown.is_empty() => before.ips(service),
-            Some(before) if !keeps_ips(service, &before.ips(service)) => Vec::new(),
-            _ => shown,
+    /// What comes next, as a part of a sentence.
+    fn target_name(self) -> String {
+        match self.after.program.product {
+            Product::FerroLb => format_name(self.target_format()).to_owned(),
+            product => product.to_string(),
         }
     }
 
-    /// The Services that lose an IP. A second dry run decides whether a repair is offered.
-    fn lost_ips(self, current: &[Service], after: &DryRun) -> Vec<MigrationProblem> {
-        let loses_ip = |service: &Service| !keeps_ips(service, &after.ips(service));
-        if !current.iter().any(loses_ip) {
+    /// The Services that would lose an IP when a product starts with this configuration.
+    fn losers_among(
+        self,
+        services: Vec<Service>,
+        source: &ConfigSource,
+        product: Product,
+    ) -> BTreeSet<ObjectKey> {
+        let before = State {
+            services,
+            program: Program {
+                product,
+                ..self.after.program.clone()
+            },
+            other_objects: self.after.other_objects.clone(),
+            ..State::default()
+        };
+        losers(&predict(
+            self.now,
+            &before,
+            &before.clone().with_config(source),
+        ))
+    }
+
+    /// The Services that lose an IP. A second prediction decides whether a repair is offered.
+    fn lost_ips(self, prediction: &Prediction) -> Vec<MigrationProblem> {
+        let (current, lost) = (&prediction.current, losers(prediction));
+        let Some(target) = self.after.newest_config().filter(|_| !lost.is_empty()) else {
             return Vec::new();
-        }
-        // Without an active configuration, the controller that has assigned the IPs may have read either format.
-        let format = self.active.map_or(Format::Resources, ConfigSource::format);
-        let mut repairs = repair::plan(current, format, loses_ip);
-        let repaired = self.run(&repair::apply(current, repairs.values().flatten()));
+        };
+        let loses_ip = |service: &Service| lost.contains(&service.key);
+        let product = self.after.program.product;
+        let mut repairs = repair::plan(current, self.active_format(), product, loses_ip);
+        let still_lost = self.losers_among(
+            repair::apply(current, repairs.values().flatten()),
+            target,
+            product,
+        );
         current
             .iter()
-            .zip(&self.cluster.services)
+            .zip(&self.before.services)
             .filter(|(service, _)| loses_ip(service))
             .map(|(service, original)| {
-                let patches: Option<Vec<Patch>> = repairs.remove(&service.key);
                 let loss = IpLoss {
-                    service,
+                    service: &self.after.program.read_service(service),
                     has_status: !original.ingress.is_empty(),
-                    repair: patches.filter(|_| keeps_ips(service, &repaired.ips(service))),
+                    repair: repairs
+                        .remove(&service.key)
+                        .filter(|_| !still_lost.contains(&service.key)),
                 };
-                loss.describe(after, self.target.format())
+                loss.describe(&prediction.after, target.format(), &self.target_name())
             })
             .collect()
     }
 
+    /// The statuses that the active configuration does not allow either, and the announcements that end.
+    fn other_faults(self, prediction: &Prediction) -> Vec<MigrationProblem> {
+        let mut problems = Vec::new();
+        for (service, current) in self.before.services.iter().zip(&prediction.current) {
+            if current.ingress.is_empty() && !ips_in_status(service).is_empty() {
+                problems.push(services::fault_with_both(
+                    service,
+                    &prediction.before.controller,
+                ));
+            }
+            if let Some(change) = prediction.change_of(&service.key)
+                && !change.may_lose_ip
+            {
+                problems.extend(services::lost_announcement(
+                    current,
+                    change,
+                    &self.after.program,
+                    self.target_format(),
+                    &self.target_name(),
+                ));
+            }
+        }
+        problems
+    }
+
     /// The Services that keep their IPs with custom resources only because of annotations with the prefix `metallb.io/`.
-    fn newer_annotations(self, current: &[Service], after: &DryRun) -> Vec<MigrationProblem> {
-        let has_any = |service: &Service| !service.new_annotations.is_empty();
-        let resources = [Some(self.target), self.active]
+    fn newer_annotations(self, prediction: &Prediction) -> Vec<MigrationProblem> {
+        let (current, product) = (&prediction.current, self.after.program.product);
+        let is_relevant = (product == Product::FerroLb || !product.has(Feature::NewAnnotations))
+            && current
+                .iter()
+                .any(|service| !service.new_annotations.is_empty());
+        let resources = [self.after, self.before]
             .into_iter()
-            .flatten()
+            .filter_map(State::newest_config)
             .find(|source| source.format() == Format::Resources);
-        let Some(resources) = resources.filter(|_| current.iter().any(has_any)) else {
+        let Some(resources) = resources.filter(|_| is_relevant) else {
             return Vec::new();
         };
-        let mut without = current.to_vec();
+        let mut without = current.clone();
         for service in &mut without {
             service.new_annotations.clear();
         }
-        let older = self.start(resources, &without);
-        let depends = |service: &Service| {
-            keeps_ips(service, &after.ips(service)) && !keeps_ips(service, &older.ips(service))
-        };
-        let format = self.active.unwrap_or(resources).format();
-        let mut repairs = repair::plan(current, format, depends);
-        self.cluster
+        let [without, with] = [without, current.clone()]
+            .map(|services| self.losers_among(services, resources, Product::FerroLb));
+        let dependent = &without - &with;
+        let mut repairs = repair::plan(current, self.active_format(), product, |service| {
+            dependent.contains(&service.key)
+        });
+        self.before
             .services
             .iter()
             .filter_map(|service| {
@@ -208,7 +194,11 @@ impl Switch<'_> {
     }
 }
 
-/// Whether `ips` has all IPs of a Service's status. Gaining an IP does no harm.
-fn keeps_ips(service: &Service, ips: &[IpAddr]) -> bool {
-    ips_in_status(service).iter().all(|ip| ips.contains(ip))
+fn losers(prediction: &Prediction) -> BTreeSet<ObjectKey> {
+    prediction
+        .changes
+        .iter()
+        .filter(|change| change.may_lose_ip)
+        .map(|change| change.key.clone())
+        .collect()
 }

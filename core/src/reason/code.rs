@@ -56,6 +56,7 @@ codes! {
     InvalidClusterIps => "invalid-cluster-ips",
     InvalidRequest => "invalid-request",
     Layer2Unavailable => "layer2-unavailable",
+    LeftoverConfig => "leftover-config",
     LeftoverWebhook => "leftover-webhook",
     NetworkAddress => "network-address",
     NetworkPolicy => "network-policy",

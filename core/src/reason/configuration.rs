@@ -126,7 +126,7 @@ pub struct ConfigIgnored {
 /// Cause: there are both custom resources and a ConfigMap with the key `config`, and the object with the Event is in the format that
 /// is not in use
 ///
-/// Fix: remove the key, or delete the custom resources
+/// Fix: compare them with `ferrolb migrate verify`, and save both. Then remove the key, or delete the custom resources
 impl Describe for ConfigIgnored {
     fn classification(&self) -> Classification {
         let event = if self.by_config_map {
@@ -148,11 +148,13 @@ impl Describe for ConfigIgnored {
 
     fn advice(&self) -> String {
         let step = if self.by_config_map {
-            "to use the custom resources, run `ferrolb migrate verify` and remove the key `config` of the ConfigMap; otherwise delete them"
+            "to use the custom resources, remove the key `config` of the ConfigMap; otherwise delete them"
         } else {
-            "remove its key `config`, or to use it, run `ferrolb migrate verify` and delete the custom resources"
+            "to use the ConfigMap, delete the custom resources; otherwise remove its key `config`"
         };
-        format!("{step}. If you have just done so, wait 45 s until the deletion takes effect")
+        format!(
+            "run `ferrolb migrate verify`, which names the differences and the IPs that would change, and save both formats. Then, {step}. A deletion takes effect after 45 s"
+        )
     }
 }
 

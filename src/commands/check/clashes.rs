@@ -13,7 +13,7 @@ use ferrolb_core::text::MAX_NAMES;
 use ferrolb_core::view::{ObjectKey, Service};
 
 use super::manifest::Manifest;
-use super::{Report, ValidConfig, indirect, objects, services};
+use super::{Report, ValidConfig, objects, services};
 use crate::commands::shared::files::repository::Group;
 
 /// The problems that other Services can cause.
@@ -29,7 +29,7 @@ pub(super) fn find<'i>(
     // The IP that a patched Service requests is not known.
     let unpatched = groups.iter().flat_map(|group| {
         let objects = group.input.objects();
-        objects.filter(move |(_, object)| !indirect::is_patched(group, *object))
+        objects.filter(move |(_, object)| !group.may_patch(*object))
     });
     for (file, object) in unpatched {
         match object.text(&["kind"]) {
@@ -54,7 +54,9 @@ pub(super) fn find<'i>(
         })
         .collect();
     let views = services::views(&manifests);
-    let controller = services::decide(&views, &config.source, &namespaces);
+    let controller = services::decide(&views, &config.source, &namespaces)
+        .after
+        .controller;
     let note = |Problem { about, reason }| {
         let (index, service) = views
             .get(&about.key)

@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use ferrolb_compat::shorten;
-use ferrolb_compat::yaml::NodeRef;
 use ferrolb_core::config::Pool;
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::reason::Code;
@@ -15,16 +14,10 @@ use crate::commands::shared::files::{IpRequest, NOT_CHECKED};
 /// Long enough for an IPv4 and an IPv6 address.
 const MAX_QUOTED: usize = 60;
 
-/// Whether the object is a Service whose IP a patch of the group may change.
-pub(super) fn is_patched(group: &Group, object: NodeRef<'_>) -> bool {
-    let mut patches = group.service_patches.iter();
-    patches.any(|patch| patch.may_change(object))
-}
-
 /// Warns of the patches, and turns the errors about the IPs of their Services into warnings: the base may have a placeholder.
 pub(super) fn report_patches<'i>(group: &'i Group, report: &mut Report<'i>) {
     let objects = group.input.objects();
-    for (file, object) in objects.filter(|(_, object)| is_patched(group, *object)) {
+    for (file, object) in objects.filter(|(_, object)| group.may_patch(*object)) {
         let path = format!("Service {}", object.text(&["metadata", "name"]));
         for problem in &mut report.problems {
             let diagnostic = &mut problem.diagnostic;

@@ -1,17 +1,17 @@
 //! Checks what Services request, with the decisions of the controller.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use ferrolb_compat::names::{
     ANNOTATION_ADDRESS_POOL, ANNOTATION_ALLOCATED_FROM_POOL, ANNOTATION_ALLOW_SHARED_IP,
     ANNOTATION_LOAD_BALANCER_IPS, ANNOTATION_PREFIX,
 };
 use ferrolb_compat::yaml::NodeRef;
-use ferrolb_core::controller::Controller;
-use ferrolb_core::dry_run::DryRun;
+use ferrolb_core::prediction::{Prediction, State, predict};
 use ferrolb_core::reason::{self, Code, ConfigLocation, Problem, Reason, closest_annotations};
+use ferrolb_core::text::{list, suffix};
 use ferrolb_core::view::{
     Change, ConfigSource, FOREIGN_ANNOTATIONS, ObjectKey, Service, is_for_us,
 };
@@ -19,8 +19,7 @@ use serde_json::json;
 
 use super::ValidConfig;
 use super::manifest::{Found, Manifest};
-use crate::commands::shared::files::to_value;
-use crate::kubernetes::objects;
+use crate::commands::shared::files::ServiceManifest;
 
 /// The known annotations.
 const ANNOTATIONS: [&str; 4] = [
@@ -29,9 +28,6 @@ const ANNOTATIONS: [&str; 4] = [
     ANNOTATION_ALLOW_SHARED_IP,
     ANNOTATION_ALLOCATED_FROM_POOL,
 ];
-
-/// The fields of `spec` that give a Service two families.
-const FAMILIES: [&str; 3] = ["ipFamilyPolicy", "ipFamilies", "clusterIPs"];
 
 /// The prefix that MetalLB 0.12 does not know.
 const NEW_PREFIX: &str = "metallb.io";
@@ -61,47 +57,39 @@ fn any_address() -> ConfigSource {
 type Views = BTreeMap<ObjectKey, (usize, Service)>;
 
 pub(super) fn views(services: &[Manifest<'_>]) -> Views {
-    let views = services
+    services
         .iter()
-        .map(|place| serde_json::from_value(to_value(place.object)));
-    let views: Vec<Option<Service>> = views
-        .map(|parsed| Some(objects::new_service(parsed.ok()?)))
-        .collect();
-    let views = views.into_iter().enumerate().filter_map(|(index, view)| {
-        let mut view = view?;
-        // Assume that the class is ours, because the controller's flags are not in the files.
-        view.load_balancer_class = None;
-        if view.prefers_dual_stack {
-            // The cluster may have both IP families.
-            view.cluster_ips = vec!["0.0.0.0".to_owned(), "::".to_owned()];
-        } else if FAMILIES
-            .iter()
-            .all(|field| services[index].object.get(&["spec", field]).is_none())
-        {
-            // Without these fields, the Service is single-stack, whatever IPs it requests.
-            view.cluster_ips.truncate(1);
-        }
-        Some((view.key.clone(), (index, view)))
-    });
-    views.collect()
+        .map(|place| ServiceManifest::read(place.object, ""))
+        .enumerate()
+        // The schema's check reports a wrong type.
+        .filter(|(_, manifest)| manifest.error.is_none())
+        .map(|(index, manifest)| (manifest.service.key.clone(), (index, view(manifest))))
+        .collect()
 }
 
-/// Runs the controller of a new cluster that has these Services.
-pub(super) fn decide(views: &Views, source: &ConfigSource, namespaces: &[Change]) -> Controller {
-    let mut services: Vec<&(usize, Service)> = views.values().collect();
-    // kubectl creates the Services in this order.
-    services.sort_by_key(|(index, _)| *index);
-    let services = services
-        .into_iter()
-        .map(|(_, view)| Change::Service(Box::new(view.clone())));
-    let mut run = DryRun::new(Instant::now(), Controller::default());
-    run.apply(
-        std::iter::once(Change::Config(source.clone().into()))
-            .chain(namespaces.iter().cloned())
-            .chain(services),
-    );
-    run.wait(Duration::ZERO);
-    run.controller
+fn view(manifest: ServiceManifest<'_>) -> Service {
+    let (names_families, is_exported) =
+        (manifest.names_families(), manifest.has_field("clusterIPs"));
+    let mut service = manifest.service;
+    // Assume that the class is ours, because the controller's flags are not in the files.
+    service.load_balancer_class = None;
+    if service.prefers_dual_stack && !is_exported {
+        // The cluster may have both IP families.
+        service.cluster_ips = vec!["0.0.0.0".to_owned(), "::".to_owned()];
+    } else if !names_families {
+        service.cluster_ips.truncate(1);
+    }
+    service
+}
+
+/// Predicts what a controller does that starts with these Services and this configuration.
+pub(super) fn decide(views: &Views, source: &ConfigSource, namespaces: &[Change]) -> Prediction {
+    let before = State {
+        services: views.values().map(|(_, service)| service.clone()).collect(),
+        other_objects: namespaces.to_vec(),
+        ..State::default()
+    };
+    predict(Instant::now(), &before, &before.clone().with_config(source))
 }
 
 /// Finds the problems that the Services would have in a new cluster with each of these configurations.
@@ -116,15 +104,15 @@ pub(super) fn check(
     let file_with_pools = configs
         .first()
         .and_then(|config| config.file_with_pools.as_deref());
-    let mut problems = configs
+    let predictions: Vec<Prediction> = configs
         .iter()
         .map(|config| &config.source)
         .chain(&fallback)
-        .map(|source| {
-            decide(&views, source, namespaces)
-                .problems()
-                .collect::<Vec<Problem>>()
-        });
+        .map(|source| decide(&views, source, namespaces))
+        .collect();
+    let mut problems = predictions
+        .iter()
+        .map(|prediction| Vec::from_iter(prediction.after.controller.problems()));
     let mut common = problems.next().unwrap_or_default();
     for other in problems {
         common.retain(|one| {
@@ -142,13 +130,67 @@ pub(super) fn check(
                 .get::<reason::NoAdvertisement>()
                 .is_some_and(|missing| !missing.selects_pool);
         let is_known = !is_elsewhere && (has_config || reason.is::<reason::InvalidRequest>());
-        let (index, _) = views.get(&about.key).filter(|_| is_known)?;
-        Some((
-            *index,
-            services.get(*index)?.of_reason(reason, file_with_pools),
-        ))
+        let (index, service) = views.get(&about.key).filter(|_| is_known)?;
+        let (mut severity, problem) = services.get(*index)?.of_reason(reason, file_with_pools);
+        if has_config && configs.iter().all(|config| may_lack_pool(config, service)) {
+            severity = "warning";
+        }
+        Some((*index, (severity, problem)))
     });
-    found.collect()
+    let mut found: Vec<_> = found.collect();
+    if has_config && configs.iter().all(|config| !config.parsed.pools.is_empty()) {
+        let reported = found.iter().map(|(index, _)| *index).collect();
+        found.extend(lost_ips(services, &views, &predictions, &reported));
+    }
+    found
+}
+
+/// Whether an exported Service has an IP outside these custom resources. The cluster can have more pools than the files.
+fn may_lack_pool(config: &ValidConfig, service: &Service) -> bool {
+    let mut ips = service.ingress.iter().filter_map(|ip| ip.parse().ok());
+    config.parsed.format.reassign_addresses()
+        && ips.any(|ip| !config.parsed.pools.iter().any(|pool| pool.contains(ip)))
+}
+
+/// The warnings about exported Services that none of the configurations leaves their IPs. `reported` has those with another problem,
+/// which already explains why a Service is left without an IP.
+fn lost_ips(
+    services: &[Manifest<'_>],
+    views: &Views,
+    predictions: &[Prediction],
+    reported: &BTreeSet<usize>,
+) -> Vec<(usize, Found)> {
+    let warning = |(index, service): &(usize, Service)| {
+        let (manifest, first) = (&services[*index], predictions.first()?);
+        let change = first.change_of(&service.key)?;
+        let is_lost = predictions.iter().all(|prediction| {
+            prediction
+                .change_of(&service.key)
+                .is_some_and(|change| change.may_lose_ip)
+        });
+        let is_explained = reported.contains(index) && first.after.ips(service).is_empty();
+        // Another load balancer may have assigned the IP.
+        let has_class = manifest
+            .object
+            .get(&["spec", "loadBalancerClass"])
+            .is_some();
+        if !is_lost || is_explained || has_class {
+            return None;
+        }
+        let message = format!(
+            "cannot keep {} with this configuration{}",
+            list(&change.old_ips),
+            suffix(&change.reason)
+        );
+        let status = manifest
+            .object
+            .get(&["status", "loadBalancer", "ingress"])?;
+        let problem = manifest
+            .problem(Code::AddressChanging.as_str(), status, message)
+            .help("keep the IP in a pool that the Service may use");
+        Some((*index, ("warning", problem)))
+    };
+    views.values().filter_map(warning).collect()
 }
 
 impl Manifest<'_> {

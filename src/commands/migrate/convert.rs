@@ -1,5 +1,6 @@
 //! `ferrolb migrate convert`.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,12 +9,14 @@ use ferrolb_compat::Format;
 use ferrolb_core::config::BgpType;
 use ferrolb_core::migrate::convert::{CODES, Options, convert};
 use ferrolb_core::migrate::{Release, address_pools, nodes, to_yaml};
+use ferrolb_core::prediction::Product;
 use ferrolb_core::view::ConfigSource;
 
 use super::inputs::Inputs;
 use super::options::{CommandLine, CommonArgs};
-use super::report::{Errors, Report};
-use super::verify::predict;
+use super::report::Report;
+use super::states::{not_checked, predict};
+use crate::commands::shared::configuration::Errors;
 
 /// Convert a ConfigMap to custom resources
 ///
@@ -86,10 +89,13 @@ impl ConvertArgs {
         report.add(conversion.problems);
 
         let state = inputs.state(&[&source.config]).await?;
-        report.warn(state.unread_services);
-        report.warn(state.unread_nodes);
-        report.warn(nodes::check_labels(&state.all_nodes, options.target));
-        if !report.has_errors() && !state.cluster.services.is_empty() {
+        report.warn(nodes::check_labels(&state.all_nodes(), options.target));
+        report.warn(
+            BTreeSet::from_iter(&state.unchecked)
+                .into_iter()
+                .map(not_checked),
+        );
+        if !report.has_errors() && !state.services.is_empty() {
             let secrets = objects.iter().filter(|object| object["kind"] == "Secret");
             let resources = conversion.resources.iter().chain(secrets).cloned();
             let target = ConfigSource {
@@ -97,14 +103,15 @@ impl ConvertArgs {
                 resources: Some(Arc::new(resources.collect())),
                 ..source.view.clone()
             };
-            let findings = predict(&state.cluster, Some(&source.view), &target);
+            let product = self.target.map_or(Product::FerroLb, Product::MetalLb);
+            let findings = predict(state, Some(&source.view), &target, product);
             report.warn(findings.services);
             if !options.target.has_new_annotations() {
                 report.warn(findings.newer_annotations);
             }
         }
         report.finish(self.command_line(), stderr)?;
-        let namespace = source.target(&self.common, stderr);
+        let namespace = self.common.namespace_for(&source, stderr);
         Ok(to_yaml(&conversion.resources, namespace))
     }
 }

@@ -1,76 +1,19 @@
 //! Takes configurations, Services and nodes from the files that the user has named, or else from the cluster.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use anyhow::Context as _;
 use ferrolb_compat::names::DEFAULT_CONFIG_MAP;
 use ferrolb_core::config::{BgpType, Config};
-use ferrolb_core::migrate::switch::Cluster;
-use ferrolb_core::migrate::{MigrationProblem, nodes, services};
-use ferrolb_core::text::list;
-use ferrolb_core::view::{ConfigSource, Node, ObjectKey, Service};
-use serde_json::Value;
+use ferrolb_core::prediction::{State, Subject, Unchecked};
 
-use super::cluster::ClusterReader;
-use super::files;
 use super::options::CommonArgs;
-use super::report::{Errors, nothing_to_convert};
-use crate::kubernetes::{DEFAULT_NAMESPACE, decode, objects};
-
-/// A configuration, and the namespace that it is for.
-pub(super) struct NamespacedConfig {
-    pub(super) config: Config,
-    /// The namespace, or empty if it is unknown.
-    pub(super) namespace: String,
-    /// The configuration as controller and speaker read it.
-    pub(super) view: ConfigSource,
-}
-
-impl NamespacedConfig {
-    /// Whether two configurations are copies of each other. Helm values, for example, do not name their namespace.
-    pub(super) fn is_same(&self, other: &Self) -> bool {
-        let namespaces = [&self.namespace, &other.namespace];
-        self.config == other.config
-            && (self.namespace == other.namespace || namespaces.iter().any(|name| name.is_empty()))
-    }
-
-    /// The components tolerate an invalid BGPPeer, but nothing can be said about its settings.
-    pub(super) fn with_valid_peers(self) -> Result<Self, Errors> {
-        match &self.config.invalid_peers[..] {
-            [] => Ok(self),
-            peers => Err(Errors(
-                peers.iter().map(|peer| peer.error.to_string()).collect(),
-            )),
-        }
-    }
-
-    /// The namespace for the result.
-    pub(super) fn target<'a>(&'a self, args: &'a CommonArgs, stderr: &mut dyn Write) -> &'a str {
-        match (&args.namespace, &*self.namespace) {
-            (Some(namespace), _) => namespace,
-            (None, "") => {
-                let _ = writeln!(
-                    stderr,
-                    "warning: assuming the namespace {DEFAULT_NAMESPACE}: if the load balancer runs in another one, name it with --namespace [namespace-assumed]"
-                );
-                DEFAULT_NAMESPACE
-            }
-            (None, namespace) => namespace,
-        }
-    }
-}
-
-/// The objects for a dry run, and what is missing from them.
-#[derive(Default)]
-pub(super) struct State {
-    pub(super) cluster: Cluster,
-    /// Also those without a speaker.
-    pub(super) all_nodes: Vec<Node>,
-    pub(super) unread_nodes: Option<MigrationProblem>,
-    pub(super) unread_services: Vec<MigrationProblem>,
-}
+use crate::commands::shared::cluster::reader::{ClusterReader, Wanted};
+use crate::commands::shared::configuration::{Errors, NamespacedConfig, nothing_to_convert};
+use crate::commands::shared::files::repository::{self, Group};
+use crate::commands::shared::files::{PIPE_TO_CHECK, Services, choice};
 
 /// Keeps a copy of standard input, by which the file behind it can be recognized.
 struct Recorded<'a> {
@@ -92,8 +35,10 @@ pub(super) struct Inputs<'a> {
     stdin: Recorded<'a>,
     /// The files and folders that have been read.
     paths: Vec<PathBuf>,
-    /// The Services beside the configurations in those files.
-    services: Vec<Value>,
+    /// The files of the configurations, which can also have Services.
+    groups: Vec<Group>,
+    /// Whether the last state has the Services of a cluster, or at least one of type LoadBalancer.
+    knows_services: bool,
 }
 
 impl<'a> Inputs<'a> {
@@ -109,8 +54,9 @@ impl<'a> Inputs<'a> {
                 reader: stdin,
                 bytes: Vec::new(),
             },
-            paths: args.services.iter().cloned().collect(),
-            services: Vec::new(),
+            paths: Vec::new(),
+            groups: Vec::new(),
+            knows_services: false,
         }
     }
 
@@ -152,14 +98,26 @@ impl<'a> Inputs<'a> {
         is_resources: bool,
         stderr: &mut dyn Write,
     ) -> Result<NamespacedConfig, Errors> {
+        let mut warnings = Vec::new();
+        let result = choice::choose(path, is_resources, &mut self.stdin, &mut warnings);
+        // The commands in the advice must lead back here. `verify` takes the same inputs as these two.
+        let command = if is_resources { "reverse" } else { "convert" };
+        let pipe = format!("| ferrolb migrate {command} -");
+        let adapt = |message: &String| message.replace(PIPE_TO_CHECK, &pipe);
+        for warning in &warnings {
+            let _ = writeln!(stderr, "{}", adapt(warning));
+        }
+        let (chosen, groups) =
+            result.map_err(|Errors(errors)| Errors(errors.iter().map(adapt).collect()))?;
+        self.record(path, &groups);
+        self.groups.extend(groups);
+        Ok(chosen)
+    }
+
+    /// A kustomization or a symbolic link can lead to files outside of `path`.
+    fn record(&mut self, path: &Path, groups: &[Group]) {
         self.paths.push(path.to_owned());
-        files::read(
-            path,
-            is_resources,
-            &mut self.stdin,
-            &mut self.services,
-            stderr,
-        )
+        self.paths.extend(groups.iter().flat_map(Group::paths));
     }
 
     fn connection(&self) -> Result<&'a ClusterReader, Errors> {
@@ -225,64 +183,59 @@ impl<'a> Inputs<'a> {
 
     /// Reads all other objects that matter with these configurations. Call this after reading them.
     pub(super) async fn state(&mut self, configs: &[&Config]) -> Result<State, Errors> {
-        let mut state = State::default();
-        let mut objects = std::mem::take(&mut self.services);
+        let mut state = match self.cluster {
+            Some(cluster) => {
+                let wanted = Wanted {
+                    services: self.args.services.is_none(),
+                    namespaces: configs.iter().any(|config| config.needs_namespaces()),
+                };
+                cluster.state(wanted).await
+            }
+            None => State::default(),
+        };
+        let mut groups = std::mem::take(&mut self.groups);
         if let Some(path) = &self.args.services {
-            objects = files::read_input(path, &mut self.stdin)?
-                .values("Service")
-                .map_err(Errors)?;
-        } else if let Some(cluster) = self.cluster {
-            match cluster.list("/api/v1/services").await {
-                Ok(listed) => objects.extend(listed),
-                Err(error) => state
-                    .unread_services
-                    .push(services::not_checked(&format!("{error:#}"))),
+            groups = repository::read(path, &mut self.stdin)
+                .with_context(|| format!("cannot read {}", path.display()))?;
+            self.record(path, &groups);
+            for group in &groups {
+                group.input.ensure_yaml().map_err(Errors)?;
             }
         }
-        if let Some(cluster) = self.cluster {
-            match cluster.nodes().await {
-                Ok(nodes) => state.all_nodes = nodes,
-                Err(error) => state.unread_nodes = Some(nodes::unreadable(&format!("{error:#}"))),
-            }
-            state.cluster = cluster.installation(&state.all_nodes);
-            if configs.iter().any(|config| config.needs_namespaces()) {
-                match cluster.namespaces().await {
-                    Ok(namespaces) => state.cluster.namespaces = namespaces,
-                    Err(error) => state
-                        .unread_services
-                        .push(services::not_checked(&format!("{error:#}"))),
-                }
-            }
+        let Services {
+            mut found,
+            unchecked,
+        } = Services::read(&groups, "default");
+        state.unchecked.extend(unchecked);
+        // The cluster knows more about a Service than its manifest.
+        state.services.retain(|service| service.is_load_balancer);
+        for service in &state.services {
+            found.remove(&service.key);
         }
-        let (load_balancers, invalid) = load_balancers(objects);
-        state.cluster.services = load_balancers;
-        if !invalid.is_empty() {
-            let why = format!("cannot decode {}", list(&invalid));
-            state.unread_services.push(services::not_checked(&why));
+        // An export of a cluster has at least the Service of the API server.
+        self.knows_services = self.cluster.is_some() && self.args.services.is_none()
+            || found.values().any(|found| {
+                let service = &found.manifest.service;
+                service.is_load_balancer || !service.uid.is_empty()
+            });
+        state.services.extend(
+            found
+                .into_values()
+                .map(|found| found.manifest.service)
+                .filter(|service| service.is_load_balancer),
+        );
+        Ok(state)
+    }
+
+    /// Like [`Inputs::state`], for a verdict on all Services, which files without any cannot give.
+    pub(super) async fn complete_state(&mut self, configs: &[&Config]) -> Result<State, Errors> {
+        let mut state = self.state(configs).await?;
+        if !self.knows_services {
+            let why = "the files have none of type LoadBalancer";
+            state
+                .unchecked
+                .push(Unchecked::new(Subject::SomeServices, why));
         }
         Ok(state)
     }
-}
-
-/// The Services of type LoadBalancer, and the names of those that cannot be decoded. Of several with one name, the last one counts.
-fn load_balancers(objects: Vec<Value>) -> (Vec<Service>, Vec<ObjectKey>) {
-    let (mut services, mut invalid) = (BTreeMap::new(), Vec::new());
-    for object in objects {
-        if object["spec"]["type"] != "LoadBalancer" {
-            continue;
-        }
-        let field = |name: &str| object["metadata"][name].as_str();
-        let key = ObjectKey::new(
-            field("namespace").unwrap_or("default"),
-            field("name").unwrap_or_default(),
-        );
-        match decode::from_value(object) {
-            Ok(service) => {
-                let service = objects::new_service(service);
-                services.insert(key.clone(), Service { key, ..service });
-            }
-            Err(_) => invalid.push(key),
-        }
-    }
-    (services.into_values().collect(), invalid)
 }

@@ -1,10 +1,12 @@
 //! The options that all subcommands have, and the command line that repeats a subcommand.
 
 use std::fmt::Display;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use kube::config::Kubeconfig;
 
+use crate::commands::shared::configuration::NamespacedConfig;
 use crate::kubernetes::{DEFAULT_NAMESPACE, Observer, shell_word};
 
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -37,6 +39,25 @@ impl CommonArgs {
             DEFAULT_NAMESPACE.clone_into(&mut observer.namespace);
         }
         Ok(observer)
+    }
+
+    /// The namespace for the result.
+    pub(super) fn namespace_for<'a>(
+        &'a self,
+        source: &'a NamespacedConfig,
+        stderr: &mut dyn Write,
+    ) -> &'a str {
+        match (&self.namespace, &*source.namespace) {
+            (Some(namespace), _) => namespace,
+            (None, "") => {
+                let _ = writeln!(
+                    stderr,
+                    "warning: assuming the namespace {DEFAULT_NAMESPACE}: if the load balancer runs in another one, name it with --namespace [namespace-assumed]"
+                );
+                DEFAULT_NAMESPACE
+            }
+            (None, namespace) => namespace,
+        }
     }
 
     /// For messages. `None` inside a pod.

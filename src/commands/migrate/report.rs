@@ -7,33 +7,9 @@ use std::io::Write;
 
 use ferrolb_core::migrate::MigrationProblem;
 
-use super::FAILURE;
 use super::options::CommandLine;
-use crate::commands::shared::files::NO_CONFIG;
+use crate::commands::shared::configuration::Errors;
 use crate::kubernetes::shell_word;
-
-/// Why a command has failed, as far as that has not been written yet.
-pub(super) struct Errors(pub(super) Vec<String>);
-
-impl Errors {
-    /// Returns the exit code.
-    pub(super) fn write(self, stderr: &mut dyn Write) -> u8 {
-        for error in self.0 {
-            let _ = writeln!(stderr, "error: {error}");
-        }
-        FAILURE
-    }
-}
-
-impl From<anyhow::Error> for Errors {
-    fn from(error: anyhow::Error) -> Self {
-        Self(vec![format!("{error:#}")])
-    }
-}
-
-pub(super) fn nothing_to_convert(reason: &str) -> Errors {
-    Errors(vec![format!("nothing to convert: {reason} [{NO_CONFIG}]")])
-}
 
 pub(super) struct Report<'a> {
     /// kubectl with the flags for the cluster.

@@ -6,13 +6,15 @@ use std::path::PathBuf;
 use ferrolb_compat::yaml::emit;
 use ferrolb_core::migrate::NOT_EQUIVALENT;
 use ferrolb_core::migrate::reverse::{check_peers, reverse};
+use ferrolb_core::prediction::{Product, Subject};
 use ferrolb_core::view::ConfigSource;
 use serde_json::json;
 
 use super::inputs::Inputs;
 use super::options::{CommandLine, CommonArgs};
-use super::report::{Errors, Report, nothing_to_convert};
-use super::verify::predict;
+use super::report::Report;
+use super::states::{not_checked, predict};
+use crate::commands::shared::configuration::{Errors, nothing_to_convert};
 
 const CODES: [&str; 1] = [NOT_EQUIVALENT];
 
@@ -61,20 +63,25 @@ impl ReverseArgs {
         report.add_errors(NOT_EQUIVALENT, reversed.differences);
 
         let state = inputs.state(&[config]).await?;
-        report.warn(state.unread_services);
         let target = ConfigSource {
             config: Some(reversed.text.as_str().into()),
             resources: None,
             ..source.view.clone()
         };
-        report.warn(predict(&state.cluster, Some(&source.view), &target).services);
+        let mut findings = predict(state, Some(&source.view), &target, Product::FerroLb);
+        // The ConfigMap excludes no node.
+        findings
+            .unchecked
+            .retain(|unchecked| unchecked.subject != Subject::Nodes);
+        report.warn(findings.unchecked.iter().map(not_checked));
+        report.warn(findings.services);
         report.finish(self.command_line(), stderr)?;
         Ok(emit::to_string(&json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
             "metadata": {
                 "name": inputs.config_name(),
-                "namespace": source.target(&self.common, stderr),
+                "namespace": self.common.namespace_for(&source, stderr),
             },
             "data": {"config": reversed.text},
         })))

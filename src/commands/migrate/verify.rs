@@ -2,29 +2,32 @@
 
 use std::io::Write;
 use std::path::PathBuf;
-use std::time::Instant;
 
 use clap::builder::PossibleValuesParser;
 use ferrolb_compat::Format;
 use ferrolb_core::config::parse;
 use ferrolb_core::migrate::reverse::check_peers;
-use ferrolb_core::migrate::switch::{Cluster, Findings, Switch};
+use ferrolb_core::migrate::switch::Findings;
 use ferrolb_core::migrate::{
-    MigrationProblem, NOT_EQUIVALENT, compare, format_name, names, nodes, services,
+    MigrationProblem, NOT_EQUIVALENT, Release, compare, format_name, names, nodes, services,
 };
+use ferrolb_core::prediction::{Access, Product, Subject};
 use ferrolb_core::reason::MANUAL;
-use ferrolb_core::text::counted;
-use ferrolb_core::view::ConfigSource;
+use ferrolb_core::text::{counted, list};
 
-use super::inputs::{Inputs, NamespacedConfig};
+use super::inputs::Inputs;
 use super::options::{CommandLine, CommonArgs};
-use super::report::{Errors, Report};
+use super::report::Report;
+use super::states::{NO_PERMISSION, not_checked, predict};
+use crate::commands::shared::configuration::{Errors, NamespacedConfig};
 use crate::commands::shared::files::NO_CONFIG;
 
-/// Check that a change between a ConfigMap and custom resources is safe
+const OTHER_NAMESPACE: &str = "other-namespace";
+
+/// Check that a change between a ConfigMap and custom resources, or to MetalLB, is safe
 ///
-/// Both must have the same settings. From the active format to the other one, each Service must keep its IPs and stay announced, and the
-/// same nodes must announce. If both come from files, the ConfigMap counts as active.
+/// Both formats must have the same settings. From the active format to the other one, each Service must keep its IPs and stay announced,
+/// and the same nodes must announce. If both come from files, the ConfigMap counts as active.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct VerifyArgs {
     /// The ConfigMap, as for convert [default: from the cluster]
@@ -33,9 +36,15 @@ pub struct VerifyArgs {
     /// The custom resources, and the Secrets of BGP peers if they have some [default: from the cluster]
     #[arg(long, value_name = "FILE")]
     pub(super) resources: Option<PathBuf>,
+    /// The MetalLB release that will read the custom resources, for example 0.14 or 0.14.9 [default: FerroLB reads them]
+    #[arg(long, value_name = "RELEASE")]
+    target: Option<Release>,
     /// Check only that MetalLB 0.12 accepts the ConfigMap, and would leave the cluster's Services their IPs
-    #[arg(long, conflicts_with = "resources")]
+    #[arg(long, conflicts_with_all = ["resources", "target"])]
     rollback: bool,
+    /// Also fail if Services were not checked, or if the running controller cannot read the other format
+    #[arg(long)]
+    strict: bool,
     /// Accept the errors with this code
     #[arg(long, value_name = "CODE", value_parser = PossibleValuesParser::new(codes()))]
     allow: Vec<String>,
@@ -45,39 +54,22 @@ pub struct VerifyArgs {
 
 fn codes() -> Vec<&'static str> {
     [
-        &[NOT_EQUIVALENT, NO_CONFIG][..],
+        &[NOT_EQUIVALENT, NO_CONFIG, NO_PERMISSION, OTHER_NAMESPACE][..],
         &services::CODES,
         &nodes::CODES,
     ]
     .concat()
 }
 
-/// What happens when `target` replaces the active configuration.
-pub(super) fn predict(
-    cluster: &Cluster,
-    active: Option<&ConfigSource>,
-    target: &ConfigSource,
-) -> Findings {
-    if cluster.services.is_empty() && cluster.nodes.is_empty() {
-        return Findings::default();
-    }
-    let switch = Switch {
-        now: Instant::now(),
-        cluster,
-        active,
-        target,
-    };
-    switch.check()
-}
-
 impl VerifyArgs {
     fn command_line(&self) -> CommandLine {
-        let line = CommandLine::new("verify", self.input.as_deref(), &self.common);
-        if self.rollback {
-            line.word("--rollback")
-        } else {
-            line.path("--resources", self.resources.as_deref())
-        }
+        let line = CommandLine::new("verify", self.input.as_deref(), &self.common)
+            .path("--resources", self.resources.as_deref())
+            .option("--target", self.target);
+        [("--rollback", self.rollback), ("--strict", self.strict)]
+            .into_iter()
+            .filter(|(_, is_set)| *is_set)
+            .fold(line, |line, (flag, _)| line.word(flag))
     }
 
     pub(super) async fn run(
@@ -86,52 +78,104 @@ impl VerifyArgs {
         stderr: &mut dyn Write,
     ) -> Result<String, Errors> {
         let codes = codes();
-        let mut report = Report::new(inputs.kubectl(), &codes, &self.allow);
-        let config_map = inputs.config_map(self.input.as_deref(), stderr).await;
-        let verdict = match config_map {
-            Ok(config_map) if self.rollback => {
-                check_rollback(inputs, config_map, &mut report).await?
-            }
-            Ok(config_map) => {
-                self.check_switch(inputs, &config_map, &mut report, stderr)
-                    .await?
-            }
-            Err(errors) if self.rollback => {
-                errors.write(stderr);
-                report.add([without_pools("there is no valid ConfigMap")]);
-                String::new()
-            }
-            Err(errors) => return Err(errors),
+        let mut check = Verification {
+            args: self,
+            report: Report::new(inputs.kubectl(), &codes, &self.allow),
+            inputs,
+            stderr,
+            unchecked: 0,
         };
-        report.finish(self.command_line(), stderr)?;
+        let verdict = if self.rollback {
+            check.rollback().await?
+        } else {
+            check.switch().await?
+        };
+        check.report.finish(self.command_line(), check.stderr)?;
         // The formats count as equivalent whichever nodes announce.
-        match report
+        let accepted = check
+            .report
             .accepted()
-            .filter(|code| !nodes::CODES.contains(code))
-            .count()
-        {
-            0 => Ok(verdict),
-            count => Ok(format!("accepted: {}\n", counted(count, "difference"))),
-        }
+            .filter(|code| !nodes::CODES.contains(code));
+        let verdict = match accepted.count() {
+            0 => verdict,
+            count => format!("accepted: {}", counted(count, "difference")),
+        };
+        Ok(match check.unchecked {
+            0 => format!("{verdict}\n"),
+            count => format!("{verdict}; {} not checked\n", counted(count, "input")),
+        })
+    }
+}
+
+/// One run of the command. Each kind of check returns the verdict that applies if there is no error.
+struct Verification<'a, 'i> {
+    args: &'a VerifyArgs,
+    inputs: &'a mut Inputs<'i>,
+    report: Report<'a>,
+    stderr: &'a mut dyn Write,
+    unchecked: usize,
+}
+
+impl Verification<'_, '_> {
+    async fn config_map(&mut self) -> Result<NamespacedConfig, Errors> {
+        self.inputs
+            .config_map(self.args.input.as_deref(), self.stderr)
+            .await
     }
 
-    /// Returns the verdict that applies if there is no error.
-    async fn check_switch(
-        &self,
-        inputs: &mut Inputs<'_>,
-        config_map: &NamespacedConfig,
-        report: &mut Report<'_>,
-        stderr: &mut dyn Write,
-    ) -> Result<String, Errors> {
-        let resources = inputs.resources(self.resources.as_deref(), stderr).await;
-        let mut resources = match resources.and_then(NamespacedConfig::with_valid_peers) {
+    async fn resources(&mut self) -> Result<NamespacedConfig, Errors> {
+        let path = self.args.resources.as_deref();
+        self.inputs
+            .resources(path, self.stderr)
+            .await?
+            .with_valid_peers()
+    }
+
+    /// `nodes_matter`: whether the change can stop a node from announcing. The ConfigMap excludes no node.
+    fn add(&mut self, findings: Findings, nodes_matter: bool) {
+        for unchecked in &findings.unchecked {
+            let is_error = match unchecked.subject {
+                Subject::Nodes if !nodes_matter => continue,
+                Subject::Nodes => true,
+                Subject::Access => false,
+                // A rollback compares nothing else, so a verdict without the Services would be worthless.
+                Subject::AllServices => self.args.strict || self.args.rollback,
+                Subject::SomeServices | Subject::Configuration => self.args.strict,
+            };
+            self.unchecked += 1;
+            self.report.add([MigrationProblem {
+                is_error,
+                ..not_checked(unchecked)
+            }]);
+        }
+        self.report.add(findings.nodes);
+        self.report.add(findings.services);
+        self.report.add(findings.newer_annotations);
+    }
+
+    async fn switch(&mut self) -> Result<String, Errors> {
+        let (args, cluster) = (self.args, self.inputs.cluster);
+        let (active_format, access) = match cluster {
+            Some(cluster) => cluster.active_format().await,
+            None => (None, Access::Both),
+        };
+        if let Some((release, cluster)) = args.target.zip(cluster)
+            && args.input.is_none()
+            && (active_format == Some(Format::Resources) || cluster.lacks_config_map().await?)
+        {
+            return self.leave_with_resources(release).await;
+        }
+        let config_map = self.config_map().await?;
+        let mut resources = match self.resources().await {
             Ok(resources) => resources,
             // Broken custom resources can be the very reason to go back to the ConfigMap.
-            Err(Errors(errors)) if self.resources.is_none() => {
-                report.add_errors(NOT_EQUIVALENT, errors);
-                let state = inputs.state(&[]).await?;
-                report.add(state.unread_services);
-                report.add(predict(&state.cluster, None, &config_map.view).services);
+            Err(Errors(errors)) if args.resources.is_none() && args.target.is_none() => {
+                self.report.add_errors(NOT_EQUIVALENT, errors);
+                let state = self.inputs.complete_state(&[]).await?;
+                self.add(
+                    predict(state, None, &config_map.view, Product::FerroLb),
+                    false,
+                );
                 return Ok(String::new());
             }
             Err(errors) => return Err(errors),
@@ -143,101 +187,180 @@ impl VerifyArgs {
                 .settings
                 .clone_from(&config_map.view.settings);
         }
-        let (old, new) = (names::rename(&config_map.config).0, &resources.config);
-        report.add(check_peers(new, &old.settings));
-        report.add_errors(
-            NOT_EQUIVALENT,
-            compare::differences(&old, new, inputs.bgp_type(&old)),
-        );
-        if self.resources.is_none() {
-            report.add(compare::check_origin(
-                new,
-                &inputs.kubectl(),
-                &resources.namespace,
-            ));
-        }
+        self.compare_namespaces(&config_map, &resources).await;
+        self.compare_settings(&config_map, &resources);
 
-        let state = inputs.state(&[&old, new]).await?;
+        let new = &resources.config;
+        let mut state = self
+            .inputs
+            .complete_state(&[&config_map.config, new])
+            .await?;
         let (mut active, mut target) = (&config_map.view, &resources.view);
-        match inputs.cluster {
-            Some(cluster) if cluster.active_format().await == Some(Format::Resources) => {
-                (active, target) = (target, active);
-            }
-            Some(_) => report.add(state.unread_nodes),
-            None => report.add([nodes::not_compared()]),
+        if active_format == Some(Format::Resources) && args.target.is_none() {
+            (active, target) = (target, active);
         }
-        let count = state.cluster.services.len();
-        if count > 0 {
+        match access {
+            // The Services are checked for the time after the missing step.
+            Access::Only(format) if format != target.format() && args.target.is_none() => {
+                self.report.add([unreadable_format(format, args.strict)]);
+            }
+            Access::Unknown => state.program.access = access,
+            _ => {}
+        }
+        if cluster.is_none() {
+            self.report.add([nodes::not_compared()]);
+        }
+        if !state.services.is_empty() {
             let _ = writeln!(
-                stderr,
+                self.stderr,
                 "note: checking {} for the change from {} to {}",
-                counted(count, "Service"),
+                counted(state.services.len(), "Service"),
                 format_name(active.format()),
                 format_name(target.format())
             );
-        } else if inputs.cluster.is_none() || self.common.services.is_some() {
-            let why = "the files have none of type LoadBalancer (name them with --services)";
-            report.add([services::not_checked(why)]);
         }
-        report.add(state.unread_services);
         // Without a pool, custom resources are no configuration to change to or from.
-        if !new.pools.is_empty() {
-            let findings = predict(&state.cluster, Some(active), target);
-            report.add(
-                [
-                    findings.nodes,
-                    findings.services,
-                    findings.newer_annotations,
-                ]
-                .concat(),
-            );
+        if new.pools.is_empty() {
+            state.services.clear();
+            state.speaker_nodes.clear();
         }
-        let (pools, peers) = (
+        let product = args.target.map_or(Product::FerroLb, Product::MetalLb);
+        let findings = predict(state, Some(active), target, product);
+        self.add(findings, target.format().select_nodes());
+        Ok(format!(
+            "equivalent: {} and {}",
             counted(new.pools.len(), "pool"),
             counted(new.peers.len(), "BGP peer"),
+        ))
+    }
+
+    fn compare_settings(&mut self, config_map: &NamespacedConfig, resources: &NamespacedConfig) {
+        let (old, new) = (names::rename(&config_map.config).0, &resources.config);
+        let mut of_peers = check_peers(new, &old.settings);
+        // For a known release, the prediction shows whether a peer loses routes.
+        of_peers.retain(|problem| self.args.target.is_none() || problem.code != "address-family");
+        self.report.add(of_peers);
+        let differences = compare::differences(&old, new, self.inputs.bgp_type(&old));
+        self.report.add_errors(NOT_EQUIVALENT, differences);
+        // MetalLB ignores the label that keeps the ORIGIN.
+        if self.args.resources.is_none() && self.args.target.is_none() {
+            let kubectl = self.inputs.kubectl();
+            self.report
+                .add(compare::check_origin(new, &kubectl, &resources.namespace));
+        }
+    }
+
+    async fn compare_namespaces(
+        &mut self,
+        config_map: &NamespacedConfig,
+        resources: &NamespacedConfig,
+    ) {
+        let ours = self
+            .args
+            .common
+            .namespace
+            .as_ref()
+            .unwrap_or(&config_map.namespace);
+        let mut others = vec![resources.namespace.clone()];
+        if let Some(cluster) = self.inputs.cluster
+            && self.args.resources.is_none()
+            && resources.config.pools.is_empty()
+        {
+            others = cluster.other_namespaces_with_pools().await;
+        }
+        others.retain(|other| !other.is_empty() && other != ours);
+        if !ours.is_empty() && !others.is_empty() {
+            let message = format!(
+                "the ConfigMap is for the namespace {ours}, but the custom resources are in {}, and a load balancer reads only its own namespace",
+                list(&others)
+            );
+            self.report.add([MigrationProblem {
+                advice: Some(
+                    "name the load balancer's namespace with -n, for both convert and verify"
+                        .to_owned(),
+                ),
+                ..MigrationProblem::error(OTHER_NAMESPACE, message)
+            }]);
+        }
+    }
+
+    /// MetalLB takes over custom resources that are already active.
+    async fn leave_with_resources(&mut self, release: Release) -> Result<String, Errors> {
+        let (resources, product) = (self.resources().await?, Product::MetalLb(release));
+        if resources.config.pools.is_empty() {
+            let message = format!(
+                "{product} would start without address pools, because there is no IPAddressPool"
+            );
+            self.report
+                .add([MigrationProblem::error(NO_CONFIG, message)]);
+            return Ok(String::new());
+        }
+        let _ = writeln!(
+            self.stderr,
+            "note: the custom resources were validated with FerroLB's rules, and MetalLB's are stricter: {MANUAL}/leave.md#what-changes"
         );
-        Ok(format!("equivalent: {pools} and {peers}\n"))
+        let state = self.inputs.complete_state(&[&resources.config]).await?;
+        let view = &resources.view;
+        self.add(predict(state, Some(view), view, product), true);
+        Ok(self.ready_for(product, &resources))
+    }
+
+    async fn rollback(&mut self) -> Result<String, Errors> {
+        let config_map = match self.config_map().await {
+            Ok(config_map) => config_map,
+            Err(errors) => {
+                errors.write(self.stderr);
+                self.report
+                    .add([without_pools("there is no valid ConfigMap")]);
+                return Ok(String::new());
+            }
+        };
+        let Some(text) = &config_map.view.config else {
+            self.report
+                .add([without_pools("the file has no ConfigMap")]);
+            return Ok(String::new());
+        };
+        let validation = parse::validate(text, None, self.inputs.running_bgp_type());
+        self.report.add(validation.errors.iter().map(|error| {
+            MigrationProblem::error(
+                NO_CONFIG,
+                format!("MetalLB 0.12 would reject the ConfigMap: {error}"),
+            )
+        }));
+        let state = self.inputs.complete_state(&[]).await?;
+        self.add(
+            predict(state, None, &config_map.view, Product::MetalLb012),
+            false,
+        );
+        Ok(self.ready_for(Product::MetalLb012, &config_map))
+    }
+
+    fn ready_for(&self, product: Product, source: &NamespacedConfig) -> String {
+        let pools = counted(source.config.pools.len(), "pool");
+        match self.unchecked {
+            0 => format!("ready for {product}: {pools}, with the IPs of all Services"),
+            _ => format!("ready for {product}: {pools}"),
+        }
     }
 }
 
-/// Returns the verdict that applies if there is no error.
-async fn check_rollback(
-    inputs: &mut Inputs<'_>,
-    config_map: NamespacedConfig,
-    report: &mut Report<'_>,
-) -> Result<String, Errors> {
-    let Some(text) = &config_map.view.config else {
-        report.add([without_pools("the file has no ConfigMap")]);
-        return Ok(String::new());
-    };
-    let validation = parse::validate(text, None, inputs.running_bgp_type());
-    report.add(validation.errors.iter().map(|error| {
-        MigrationProblem::error(
-            NO_CONFIG,
-            format!("MetalLB 0.12 would reject the ConfigMap: {error}"),
-        )
-    }));
-    let state = inputs.state(&[]).await?;
-    // Nothing else is compared, so a verdict without the Services would be worthless.
-    report.add(
-        state
-            .unread_services
-            .into_iter()
-            .map(|problem| MigrationProblem {
-                is_error: true,
-                ..problem
-            }),
+/// The running controller reads only the format `readable`, which the change would remove.
+fn unreadable_format(readable: Format, is_error: bool) -> MigrationProblem {
+    let message = format!(
+        "with its release and RBAC, the running controller reads only {}. Without that configuration, all Services go down when the pods restart",
+        format_name(readable)
     );
-    let without_settings = ConfigSource {
-        settings: None,
-        ..config_map.view
+    let next = match readable {
+        Format::ConfigMap => "--target",
+        Format::Resources => "--rollback",
     };
-    let cluster = state.cluster.with_fields_of_0_12();
-    report.add(predict(&cluster, None, &without_settings).services);
-    Ok(format!(
-        "ready for MetalLB 0.12: {}, with the IPs of all Services\n",
-        counted(config_map.config.pools.len(), "pool")
-    ))
+    MigrationProblem {
+        is_error,
+        advice: Some(format!(
+            "first apply FerroLB's manifests/metallb-native.yaml or upgrade to its chart, which have the RBAC for both formats. If MetalLB comes next, verify with {next}"
+        )),
+        ..MigrationProblem::error(NO_PERMISSION, message)
+    }
 }
 
 fn without_pools(cause: &str) -> MigrationProblem {

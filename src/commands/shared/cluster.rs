@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use ferrolb_core::controller::Controller;
-use ferrolb_core::view::{ObjectKey, ObjectReference};
+use ferrolb_core::view::{Change, ObjectKey, ObjectReference};
 use futures::future::OptionFuture;
 use futures::{StreamExt as _, stream};
 
@@ -23,7 +23,7 @@ mod component;
 mod components;
 mod degraded;
 mod finding;
-pub(crate) mod formats;
+mod formats;
 pub(crate) mod handover;
 pub(crate) mod installation;
 mod ip_changes;
@@ -38,6 +38,8 @@ pub(crate) mod permissions;
 pub(crate) mod probes;
 mod problems;
 pub(crate) mod reachability;
+pub(crate) mod reader;
+pub(crate) mod replacement;
 pub(crate) mod report;
 mod resource_access;
 mod routed_ips;
@@ -54,6 +56,7 @@ pub(crate) use finding::Finding;
 use legacy::Replay;
 use nodes::Nodes;
 use parked::Parked;
+use replacement::Replacement;
 use report::Report;
 use vip::Vips;
 
@@ -83,6 +86,8 @@ pub struct ClusterSnapshot {
     pub(crate) assignments: Assignments,
     /// The local replay of the speakers' decisions, or `None` if the speakers serve their own.
     pub(crate) replay: Option<Replay>,
+    /// Only for [`Purpose::Preflight`].
+    pub(crate) replacement: Option<Replacement>,
     pub(crate) nodes: Nodes,
     /// `None` if this account may not list them.
     daemon_sets: Option<Vec<DaemonSet>>,
@@ -142,15 +147,26 @@ impl ClusterSnapshot {
             Vips::read(observer),
             OptionFuture::from(only.map(|key| Backends::read(observer, key)))
         );
-        let (changes, daemon_sets) = (changes?, daemon_sets.ok());
+        let (mut changes, daemon_sets) = (changes?, daemon_sets.ok());
         let nodes = Nodes::new(&changes);
         let findings = nodes::examine(observer, &nodes, &mut components);
         let only_format = formats::only_readable(observer, &components, &changes).await;
+        if with_our_manifest && (only_format.is_some() || formats::runs_metallb(&components)) {
+            changes.retain(|change| !matches!(change, Change::Config(_)));
+            changes.splice(
+                ..0,
+                observer
+                    .configuration_after_metallb(&config_map, &classes)
+                    .await?,
+            );
+        }
         let changes = formats::with_format_in_use(
             &components,
             only_format.filter(|_| !with_our_manifest),
             changes,
         );
+        let replacement = with_our_manifest
+            .then(|| Replacement::predict(&components, &classes, only_format, &changes));
         let mut replay = (with_our_manifest || !components.speakers_serve_decisions())
             .then(|| Replay::new(&components, classes.clone(), &changes));
         let has_speakers = components.speakers().next().is_some();
@@ -173,6 +189,7 @@ impl ClusterSnapshot {
             components,
             assignments,
             replay,
+            replacement,
             nodes,
             daemon_sets,
             vips,

@@ -17,6 +17,7 @@ use serde_json::Value;
 
 mod causes;
 mod chart;
+pub(crate) mod choice;
 mod config_map;
 mod contents;
 mod disk;
@@ -27,6 +28,7 @@ mod kinds;
 mod kubespray;
 pub mod repository;
 mod requests;
+mod services;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -39,6 +41,7 @@ pub(crate) use disk::manifests;
 use disk::{SIZE_LIMIT, read_text};
 pub use file::File;
 pub use requests::IpRequest;
+pub use services::{FoundService, ServiceManifest, Services};
 pub use source::{Checked, Source};
 pub use unchecked::{NOT_CHECKED, PIPE_TO_CHECK};
 
@@ -128,21 +131,19 @@ impl Input {
             .flat_map(|file| file.notes.iter().map(|note| (&*file.name, note.clone())))
     }
 
-    /// All objects of a kind, and the objects that have no kind.
-    ///
     /// # Errors
-    /// A file is not valid YAML.
-    pub fn values(&self, kind: &str) -> Result<Vec<Value>, Vec<String>> {
+    /// A file that matters is not valid YAML.
+    pub fn ensure_yaml(&self) -> Result<(), Vec<String>> {
         let foreign = self
             .files()
+            .filter(|_| !self.is_folder)
             .filter_map(|file| Some((&*file.name, file.foreign.clone()?)));
         let errors = self.messages(self.syntax_errors().chain(foreign));
-        if !errors.is_empty() {
-            return Err(errors);
+        if errors.is_empty() {
+            Ok(())
+        } else {
+            Err(errors)
         }
-        let objects = self.objects();
-        let objects = objects.filter(|(_, object)| [kind, ""].contains(&object.text(&["kind"])));
-        Ok(objects.map(|(_, object)| to_value(object)).collect())
     }
 
     /// The warnings about keys that occur twice in an object other than the configuration.

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use ferrolb_core::view::{self, ObjectKey};
 use serde::{Deserialize, Deserializer};
 
-use crate::commands::shared::files::{File, Input};
+use crate::commands::shared::files::{File, Input, ServiceManifest};
 use crate::kubernetes::objects;
 
 /// The objects that controller and speaker need.
@@ -87,6 +87,9 @@ impl Objects {
     }
 
     fn read_file(&mut self, file: &File) -> anyhow::Result<()> {
+        for object in file.services() {
+            self.add_service(ServiceManifest::read(object, "default"))?;
+        }
         let text = &file.text;
         // The second pass reads each document directly as its type, so that an error has a line number.
         let headers = serde_yaml::Deserializer::from_str(text);
@@ -113,21 +116,34 @@ impl Objects {
         Ok(())
     }
 
-    /// Adds one object; kinds that FerroLB does not use are ignored.
+    fn add_service(&mut self, manifest: ServiceManifest<'_>) -> anyhow::Result<()> {
+        let (key, service) = (manifest.service.key.clone(), manifest.service);
+        check_names("Service", key.namespace(), key.name())?;
+        if let Some(error) = manifest.error {
+            bail!("{error}");
+        }
+        ensure!(
+            service.ports.iter().all(|port| port.port != 0),
+            "Service {key} has a port without a number"
+        );
+        ensure!(
+            self.services.insert(key.clone(), service).is_none(),
+            "Service {key} is defined twice"
+        );
+        Ok(())
+    }
+
+    /// Adds Endpoints or a Node, and ignores other kinds.
     fn add<'de, D>(&mut self, header: Header, document: D) -> anyhow::Result<()>
     where
         D: Deserializer<'de, Error = serde_yaml::Error>,
     {
         let kind = header.kind.as_str();
-        if !["Service", "Endpoints", "Node"].contains(&kind) {
+        if !["Endpoints", "Node"].contains(&kind) {
             return Ok(());
         }
         let Metadata { name, namespace } = &header.metadata;
-        let valid = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.".contains(c);
-        ensure!(
-            !name.is_empty() && name.chars().chain(namespace.chars()).all(valid),
-            "invalid metadata of a {kind}: name {name:?}, namespace {namespace:?}"
-        );
+        check_names(kind, namespace, name)?;
         let namespace = if namespace.is_empty() {
             "default"
         } else {
@@ -135,15 +151,6 @@ impl Objects {
         };
         let key = ObjectKey::new(namespace, name);
         let is_new = match kind {
-            "Service" => {
-                let mut service = objects::new_service(Deserialize::deserialize(document)?);
-                service.key = key.clone();
-                ensure!(
-                    service.ports.iter().all(|port| port.port != 0),
-                    "Service {key} has a port without a number"
-                );
-                self.services.insert(key.clone(), service).is_none()
-            }
             "Endpoints" => {
                 let found = objects::Endpoints::deserialize(document)?;
                 let endpoints = view::Endpoints {
@@ -162,6 +169,15 @@ impl Objects {
         ensure!(is_new, "{kind} {key} is defined twice");
         Ok(())
     }
+}
+
+fn check_names(kind: &str, namespace: &str, name: &str) -> anyhow::Result<()> {
+    let valid = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.".contains(c);
+    ensure!(
+        !name.is_empty() && name.chars().chain(namespace.chars()).all(valid),
+        "invalid metadata of a {kind}: name {name:?}, namespace {namespace:?}"
+    );
+    Ok(())
 }
 
 /// Finds the configuration, its errors, and what has no effect.

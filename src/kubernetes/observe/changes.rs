@@ -96,12 +96,34 @@ impl Observer {
         has_flag: bool,
         classes: &Classes,
     ) -> anyhow::Result<Vec<Change>> {
+        self.read_configuration(self.origin(config_map, has_flag, classes))
+            .await
+    }
+
+    /// What a FerroLB with its own manifests reads when it replaces MetalLB.
+    pub(crate) async fn configuration_after_metallb(
+        &self,
+        config_map: &str,
+        classes: &Classes,
+    ) -> anyhow::Result<Vec<Change>> {
         let place = ConfigOrigin {
+            reads_stored: false,
+            ..self.origin(config_map, true, classes)
+        };
+        self.read_configuration(place).await
+    }
+
+    fn origin(&self, config_map: &str, has_flag: bool, classes: &Classes) -> ConfigOrigin {
+        ConfigOrigin {
             config_map: ObjectKey::new(&self.namespace, config_map),
             has_flag,
             classes: classes.clone(),
             is_controller: true,
-        };
+            reads_stored: true,
+        }
+    }
+
+    async fn read_configuration(&self, place: ConfigOrigin) -> anyhow::Result<Vec<Change>> {
         let (sender, mut receiver) = mpsc::channel(CHANGES);
         let tasks = Tasks {
             server: self.server.clone(),

@@ -53,6 +53,7 @@ fn store(may_update: bool) -> Store {
 
 fn place() -> ConfigOrigin {
     ConfigOrigin {
+        reads_stored: true,
         config_map: ObjectKey::new("lb", "config"),
         has_flag: true,
         classes: Default::default(),

@@ -4,16 +4,16 @@ use base64::Engine as _;
 
 use super::*;
 
-fn resource(kind: &str, name: &str, spec: &Value) -> Value {
+pub(super) fn resource(kind: &str, name: &str, spec: &Value) -> Value {
     json!({"apiVersion": "metallb.io/v1beta1", "kind": kind, "metadata": {"namespace": NAMESPACE, "name": name}, "spec": spec})
 }
 
-fn pool(name: &str, range: &str) -> Value {
+pub(super) fn pool(name: &str, range: &str) -> Value {
     resource("IPAddressPool", name, &json!({"addresses": [range]}))
 }
 
 /// The Service `web` has 192.0.2.1. The controller has stored the pools `lan` and `spare` as its active configuration.
-fn with_pools(pools: &[Value]) -> Cluster {
+pub(super) fn with_pools(pools: &[Value]) -> Cluster {
     let mut cluster = Cluster::new(NAMESPACE);
     cluster.api_groups.push("metallb.io");
     cluster.remove(&config_map(NAMESPACE, "config", ""));
@@ -48,11 +48,11 @@ fn store(cluster: &mut Cluster, mut stored: Value) {
     }));
 }
 
-fn lan() -> Value {
+pub(super) fn lan() -> Value {
     pool("lan", "192.0.2.1-192.0.2.9")
 }
 
-fn spare() -> Value {
+pub(super) fn spare() -> Value {
     pool("spare", "192.0.2.20-192.0.2.29")
 }
 

@@ -2,9 +2,9 @@
 
 use super::*;
 
-const SERVICES: &str = "/api/v1/services";
+pub(super) const SERVICES: &str = "/api/v1/services";
 
-fn service(name: &str, ip: &str, annotations: &Value, mut spec: Value) -> Value {
+pub(super) fn service(name: &str, ip: &str, annotations: &Value, mut spec: Value) -> Value {
     spec["type"] = json!("LoadBalancer");
     json!({
         "metadata": {"namespace": "shop", "name": name, "annotations": annotations},
@@ -13,12 +13,12 @@ fn service(name: &str, ip: &str, annotations: &Value, mut spec: Value) -> Value 
     })
 }
 
-fn with_services(services: &[Value]) -> Cluster {
+pub(super) fn with_services(services: &[Value]) -> Cluster {
     Cluster::new(&["worker"], &[]).with(SERVICES, json!({"items": services}))
 }
 
 /// Runs the command that a refusal ends with.
-fn accept(cluster: &Cluster, stderr: &str) -> (i32, String, String) {
+pub(super) fn accept(cluster: &Cluster, stderr: &str) -> (i32, String, String) {
     let command = stderr
         .lines()
         .last()

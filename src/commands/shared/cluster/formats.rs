@@ -9,6 +9,7 @@ use ferrolb_compat::Format;
 use ferrolb_core::controller::Controller;
 use ferrolb_core::dry_run::DryRun;
 use ferrolb_core::migrate::format_name;
+use ferrolb_core::prediction::Access;
 use ferrolb_core::reason::{Code, MANUAL};
 use ferrolb_core::view::{Change, ConfigSnapshot};
 
@@ -33,28 +34,32 @@ fn newest(changes: &[Change]) -> Option<&ConfigSnapshot> {
     })
 }
 
-/// The only format that the running controller can read. `None`: it reads both, or that is not known.
-pub(super) async fn only_readable(
-    observer: &Observer,
-    components: &Components,
-    changes: &[Change],
-) -> Option<Format> {
-    let controller = components
+fn running_controller(components: &Components) -> Option<&Component> {
+    components
         .controllers()
-        .max_by_key(|controller| controller.pod.is_ready)?;
+        .max_by_key(|controller| controller.pod.is_ready)
+}
+
+pub(super) fn runs_metallb(components: &Components) -> bool {
+    running_controller(components)
+        .is_some_and(|controller| controller.is_metallb() || of_metallb(controller).is_some())
+}
+
+/// The formats that the running controller can read. Without a controller, nothing limits the next one.
+pub(super) async fn access(observer: &Observer, components: &Components) -> Access {
+    let Some(controller) = running_controller(components) else {
+        return Access::Both;
+    };
     if let Some(format) = of_metallb(controller) {
-        return Some(format);
+        return Access::Only(format);
     }
     // A controller that reports an ignored format has read both.
     if components
         .problems()
         .any(|problem| problem.is(Code::ConfigIgnored))
     {
-        return None;
+        return Access::Both;
     }
-    // With a single format, a missing permission is reported as such.
-    newest(changes)
-        .filter(|newest| newest.source.config.is_some() && newest.source.has_resources())?;
     let may_list = |resource| {
         observer.is_permitted(
             &controller.pod.account,
@@ -67,9 +72,26 @@ pub(super) async fn only_readable(
         may_list("configmaps"),
         may_list("ipaddresspools.metallb.io")
     ) {
-        (Ok(true), Ok(false)) => Some(Format::ConfigMap),
-        (Ok(false), Ok(true)) => Some(Format::Resources),
-        _ => None,
+        (Ok(true), Ok(true)) => Access::Both,
+        (Ok(true), Ok(false)) => Access::Only(Format::ConfigMap),
+        (Ok(false), Ok(true)) => Access::Only(Format::Resources),
+        _ => Access::Unknown,
+    }
+}
+
+/// The only format that the running controller can read. `None`: it reads both, or that is not known.
+pub(super) async fn only_readable(
+    observer: &Observer,
+    components: &Components,
+    changes: &[Change],
+) -> Option<Format> {
+    let has_both = newest(changes)
+        .is_some_and(|newest| newest.source.config.is_some() && newest.source.has_resources());
+    if has_both {
+        access(observer, components).await.only()
+    } else {
+        // With a single format, a missing permission is reported as such.
+        of_metallb(running_controller(components)?)
     }
 }
 
@@ -100,25 +122,36 @@ pub(super) fn with_format_in_use(
     changes
 }
 
-/// The format of the active configuration, for commands that do not read the whole cluster.
-pub(crate) async fn active(
+/// The stored configuration and the newest objects, as the running controller has read them.
+pub(super) async fn snapshots(
+    observer: &Observer,
+    components: &Components,
+    config_map: &str,
+) -> anyhow::Result<Vec<ConfigSnapshot>> {
+    let pod = running_controller(components).map(|controller| &controller.pod);
+    let has_flag = pod.is_none_or(|pod| pod.flag("config").is_some());
+    let changes = observer
+        .configuration(config_map, has_flag, &classes::handled_by(pod))
+        .await?;
+    Ok(with_format_in_use(components, None, changes)
+        .into_iter()
+        .filter_map(|change| match change {
+            Change::Config(snapshot) => Some(snapshot),
+            _ => None,
+        })
+        .collect())
+}
+
+/// The active format of a controller that reads both, for commands that do not read the whole cluster.
+pub(super) async fn active(
     observer: &Observer,
     components: &Components,
     config_map: &str,
 ) -> Option<Format> {
-    let controller = components.controllers().next()?;
-    if let Some(format) = of_metallb(controller) {
-        return Some(format);
-    }
-    let classes = classes::handled_by(Some(&controller.pod));
-    let has_flag = controller.pod.flag("config").is_some();
-    let changes = observer
-        .configuration(config_map, has_flag, &classes)
-        .await
-        .ok()?;
-    let only = only_readable(observer, components, &changes).await;
-    let mut run = DryRun::new(Instant::now(), Controller::new(classes));
-    run.apply(with_format_in_use(components, only, changes));
+    running_controller(components)?;
+    let snapshots = snapshots(observer, components, config_map).await.ok()?;
+    let mut run = DryRun::new(Instant::now(), Controller::default());
+    run.apply(snapshots.into_iter().map(Change::Config));
     run.wait(Duration::ZERO);
     Some(run.controller.config()?.format)
 }

@@ -13,7 +13,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ferrolb_compat::yaml::AliasBudget;
+use ferrolb_compat::yaml::{AliasBudget, NodeRef};
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::text::list;
 
@@ -51,6 +51,43 @@ pub struct Group {
     pub is_patched: bool,
     /// The patches that may change which IP a Service gets.
     pub service_patches: Vec<ServicePatch>,
+    /// The namespace that a kustomization gives all objects of a file, by the file's name.
+    pub namespaces: BTreeMap<String, String>,
+    /// The kustomizations, and all files that they refer to.
+    pub(super) kustomized: BTreeSet<PathBuf>,
+    /// Why the rest of the repository was not read.
+    pub(super) unread: Option<String>,
+}
+
+impl From<Input> for Group {
+    fn from(input: Input) -> Self {
+        Self {
+            input,
+            doubt: None,
+            is_patched: false,
+            service_patches: Vec::new(),
+            namespaces: BTreeMap::new(),
+            kustomized: BTreeSet::new(),
+            unread: None,
+        }
+    }
+}
+
+impl Group {
+    /// Whether the object is a Service whose IP a patch may change.
+    pub fn may_patch(&self, object: NodeRef<'_>) -> bool {
+        self.service_patches
+            .iter()
+            .any(|patch| patch.may_change(object))
+    }
+
+    /// The files that were read for this group.
+    pub fn paths(&self) -> impl Iterator<Item = PathBuf> {
+        self.input
+            .files()
+            .map(|file| PathBuf::from(&file.name))
+            .chain(self.kustomized.iter().cloned())
+    }
 }
 
 /// Whether a path stands for other files: a folder, or a kustomization.
@@ -71,12 +108,7 @@ pub fn is_kustomization_of(path: &Path, folder: &Path) -> bool {
 /// A file that may have a configuration cannot be read, or is not text.
 pub fn read(path: &Path, stdin: &mut dyn Read) -> io::Result<Vec<Group>> {
     if !is_repository(path) {
-        return Ok(vec![Group {
-            input: Input::read(path, stdin)?,
-            doubt: None,
-            is_patched: false,
-            service_patches: Vec::new(),
-        }]);
+        return Ok(vec![Input::read(path, stdin)?.into()]);
     }
     let (sets, selected) = read_sets(path, &mut AliasBudget::default())?;
     Ok(into_groups(sets, selected))
@@ -210,7 +242,13 @@ impl Reader<'_> {
             self.read_kustomization(&folder);
             for entry in fs::read_dir(&folder).map_err(named(&folder))? {
                 let entry = entry?;
-                let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
+                let name = entry.file_name();
+                // `ferrolb migrate` keeps a replaced input as `FILE.bak`.
+                let is_hidden = name.as_encoded_bytes().starts_with(b".")
+                    || name
+                        .to_ascii_lowercase()
+                        .as_encoded_bytes()
+                        .ends_with(b".bak");
                 match entry.path().canonicalize() {
                     // A link such as Nix's `result` can lead to the whole file system.
                     Ok(path) if !is_hidden && path.is_dir() && path.starts_with(&self.root) => {
@@ -351,16 +389,21 @@ impl Reader<'_> {
             folder,
             ..FileSet::default()
         };
-        let (mut paths, mut seen) = (vec![set.folder.clone()], BTreeSet::new());
-        while let Some(path) = paths.pop() {
+        let (mut paths, mut seen) = (vec![(set.folder.clone(), None)], BTreeSet::new());
+        while let Some((path, namespace)) = paths.pop() {
             if !seen.insert(path.clone()) {
                 continue;
             }
             if path.is_file() {
+                set.namespaces
+                    .extend(namespace.map(|namespace| (self.display(&path), namespace)));
+                set.kustomized.insert(path.clone());
                 set.files.extend(self.file(&path)?.map(|file| (path, file)));
             } else if let Some(kustomization) = self.read_kustomization(&path).cloned() {
-                paths.push(kustomization.path);
-                paths.extend(kustomization.resources);
+                // An overlay's namespace replaces that of its base.
+                let namespace = namespace.or(kustomization.namespace);
+                let included = std::iter::once(kustomization.path).chain(kustomization.resources);
+                paths.extend(included.map(|path| (path, namespace.clone())));
                 set.is_patched |= kustomization.has_own_patch;
                 for mut patch in kustomization.service_patches {
                     patch.file = self.display(Path::new(&patch.file));
@@ -370,7 +413,7 @@ impl Reader<'_> {
                     set.is_patched |= self
                         .file(&patch)?
                         .is_some_and(|file| formats::has_configuration(&file.text));
-                    set.patches.insert(patch);
+                    set.kustomized.insert(patch);
                 }
             }
         }
@@ -381,7 +424,7 @@ impl Reader<'_> {
     fn others(&self, kustomized: &[FileSet]) -> Vec<FileSet> {
         let used: BTreeSet<&PathBuf> = kustomized
             .iter()
-            .flat_map(|set| set.files.keys().chain(&set.patches))
+            .flat_map(|set| set.files.keys().chain(&set.kustomized))
             .collect();
         let mut sets: BTreeMap<&Path, FileSet> = BTreeMap::new();
         for (path, file) in &self.files {

@@ -126,6 +126,14 @@ impl<'i> Source<'i> {
         (name != STDIN).then_some(name)
     }
 
+    /// The file whose kustomization decides the namespace. The target namespace of a Helm release is not affected by Kustomize.
+    pub(super) fn manifest(&self) -> Option<&'i str> {
+        match self.form {
+            Form::Assembled { .. } if !self.namespace.is_empty() => None,
+            _ => self.file_with_pools(),
+        }
+    }
+
     /// Among several configurations of one format, the one that is closest to what the cluster gets has the lowest rank.
     pub(super) fn rank(&self) -> u8 {
         match self.form {

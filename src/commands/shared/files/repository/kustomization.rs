@@ -14,6 +14,7 @@ use crate::commands::shared::files::{SECTIONS, to_value};
 #[derive(Debug, Clone, Default)]
 pub(super) struct Kustomization {
     pub(super) path: PathBuf,
+    pub(super) namespace: Option<String>,
     /// Files and folders.
     pub(super) resources: Vec<PathBuf>,
     pub(super) patches: Vec<PathBuf>,
@@ -68,6 +69,10 @@ impl Kustomization {
         Self {
             service_patches: service_patches::find(&path, root, &patches, aliases),
             path,
+            // Flux may replace a variable.
+            namespace: Some(root.text(&["namespace"]))
+                .filter(|name| !name.is_empty() && !name.contains('$'))
+                .map(str::to_owned),
             resources: resources
                 .map(|entry| entry.text(&[]))
                 .chain(generated)

@@ -18,8 +18,10 @@ pub(super) struct FileSet {
     /// The canonical path of the folder. All paths that are used as keys here are canonical.
     pub(super) folder: PathBuf,
     pub(super) files: BTreeMap<PathBuf, Arc<File>>,
-    /// Patches are fragments of objects, and cannot be checked by themselves.
-    pub(super) patches: BTreeSet<PathBuf>,
+    /// See [`Group::kustomized`]. Its patches are not in `files`: they are fragments of objects, and cannot be checked by themselves.
+    pub(super) kustomized: BTreeSet<PathBuf>,
+    /// See [`Group::namespaces`].
+    pub(super) namespaces: BTreeMap<String, String>,
     pub(super) is_patched: bool,
     pub(super) service_patches: Vec<ServicePatch>,
     /// Whether the user has named each file, so that none of them is skipped as unrelated.
@@ -83,6 +85,8 @@ fn attach(
         let set = std::mem::take(&mut sets[index]);
         for other in nearest {
             sets[other].files.extend(set.files.clone());
+            sets[other].kustomized.extend(set.kustomized.clone());
+            sets[other].namespaces.extend(set.namespaces.clone());
             sets[other].is_patched |= set.is_patched;
             sets[other]
                 .service_patches
@@ -128,6 +132,9 @@ impl FileSet {
             doubt: self.is_patched.then(unchecked::patches).or(doubt),
             is_patched: self.is_patched,
             service_patches: self.service_patches.clone(),
+            namespaces: self.namespaces.clone(),
+            kustomized: self.kustomized.clone(),
+            unread: None,
         };
         if alternatives.is_empty() {
             return vec![group(&self.name, shared, None)];

@@ -51,7 +51,7 @@ pub(super) fn break_services_and_go_back(journey: &Journey) {
     let former_ips = untidy::NAMES.map(|name| (name, ingress("default", name)));
     journey.run(&blocks(journey, CREATE).concat());
     let switch = blocks(journey, SWITCH);
-    journey.run(&switch[0].replace("ferrolb migrate verify", "true"));
+    journey.run(&switch[0].replace("ferrolb migrate verify --strict", "true"));
     wait_for("the last command names all lost IPs", LATER, || {
         let output = journey.paste(&without_waiting(&switch[1])).err()?;
         (lost_in(&output) == untidy::NAMES).then_some(())

@@ -1,27 +1,27 @@
-//! Reads the configuration of a cluster, and how its load balancer is installed.
+//! Reads the objects of a cluster for a prediction. Unlike a [`ClusterSnapshot`](super::ClusterSnapshot), this needs no running pod,
+//! and no permission beyond the objects that a command asks for.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use ferrolb_compat::Format;
 use ferrolb_compat::names::CONFIG_KEY;
 use ferrolb_core::config::parse;
-use ferrolb_core::migrate::switch::Cluster;
-use ferrolb_core::speaker::Params;
-use ferrolb_core::view::{Change, ConfigSource, Node, ObjectKey, SETTINGS_KEY};
+use ferrolb_core::prediction::Access;
+use ferrolb_core::view::{ConfigSource, ObjectKey, SETTINGS_KEY};
 use serde_json::Value;
 
-use super::inputs::NamespacedConfig;
-use super::options::CommonArgs;
-use super::report::{Errors, nothing_to_convert};
-use crate::commands::shared::cluster::{Components, classes, formats};
-use crate::kubernetes::{Observer, Pod, RESOURCES, decode, http_status, objects};
+pub(crate) use self::state::{Wanted, installation};
+use super::{Components, formats};
+use crate::commands::shared::configuration::{Errors, NamespacedConfig, nothing_to_convert};
+use crate::kubernetes::{Observer, Pod, RESOURCES, http_status};
+
+mod state;
 
 const ADDRESS_POOLS: &str = "addresspools";
 
-pub(super) struct ClusterReader {
-    pub(super) config_name: String,
+pub(crate) struct ClusterReader {
+    pub(crate) config_name: String,
     observer: Observer,
     /// RBAC may permit only the configuration.
     pods: anyhow::Result<Vec<Pod>>,
@@ -29,13 +29,10 @@ pub(super) struct ClusterReader {
 }
 
 impl ClusterReader {
-    pub(super) async fn new(observer: Observer, args: &CommonArgs) -> Self {
+    pub(crate) async fn new(observer: Observer, config_name: Option<&str>) -> Self {
         let pods = observer.pods().await;
         let known = pods.as_deref().unwrap_or_default();
-        let config_name = args
-            .config_name
-            .as_deref()
-            .unwrap_or(Pod::config_map_of(known));
+        let config_name = config_name.unwrap_or(Pod::config_map_of(known));
         let controllers = known.iter().filter(|pod| !pod.is_speaker).cloned();
         Self {
             config_name: config_name.to_owned(),
@@ -45,15 +42,15 @@ impl ClusterReader {
         }
     }
 
-    pub(super) fn namespace(&self) -> &str {
+    pub(crate) fn namespace(&self) -> &str {
         &self.observer.namespace
     }
 
-    pub(super) fn flags(&self) -> &str {
+    pub(crate) fn flags(&self) -> &str {
         &self.observer.flags
     }
 
-    pub(super) fn config_key(&self) -> ObjectKey {
+    pub(crate) fn config_key(&self) -> ObjectKey {
         ObjectKey::new(self.namespace(), &self.config_name)
     }
 
@@ -62,7 +59,7 @@ impl ClusterReader {
         object.with_context(|| format!("cannot read {path}"))
     }
 
-    pub(super) async fn list(&self, path: &str) -> anyhow::Result<Vec<Value>> {
+    async fn list(&self, path: &str) -> anyhow::Result<Vec<Value>> {
         let list = self.observer.list(path).await;
         list.with_context(|| format!("cannot read {path}"))
     }
@@ -86,7 +83,7 @@ impl ClusterReader {
         }))
     }
 
-    pub(super) async fn config_map(&self) -> Result<NamespacedConfig, Errors> {
+    pub(crate) async fn config_map(&self) -> Result<NamespacedConfig, Errors> {
         let help = "if the cluster does not use custom resources yet, name MetalLB's ConfigMap with --namespace and --config-name";
         let missing = |what: &str| {
             nothing_to_convert(&format!("ConfigMap {} {what} ({help})", self.config_key()))
@@ -103,79 +100,51 @@ impl ClusterReader {
         Ok(NamespacedConfig {
             config: config.map_err(anyhow::Error::from)?,
             namespace: self.namespace().to_owned(),
+            manifest: None,
             view,
         })
     }
 
-    /// # Errors
-    /// The nodes cannot be read, or the pods, without which the nodes with a speaker are unknown.
-    pub(super) async fn nodes(&self) -> anyhow::Result<Vec<Node>> {
-        if let Err(error) = &self.pods {
-            anyhow::bail!("{error:#}");
-        }
-        self.list("/api/v1/nodes")
-            .await?
-            .into_iter()
-            .map(|node| Ok(objects::node(decode::from_value(node)?)))
-            .collect()
-    }
-
-    pub(super) async fn namespaces(&self) -> anyhow::Result<Vec<Change>> {
-        let change = |mut object: Value| Change::Namespace {
-            name: object["metadata"]["name"]
-                .as_str()
-                .unwrap_or_default()
-                .into(),
-            labels: serde_json::from_value(object["metadata"]["labels"].take()).unwrap_or_default(),
-        };
-        Ok(self
-            .list("/api/v1/namespaces")
-            .await?
-            .into_iter()
-            .map(change)
-            .collect())
-    }
-
-    pub(super) fn speakers(&self) -> impl Iterator<Item = &Pod> {
+    pub(crate) fn speakers(&self) -> impl Iterator<Item = &Pod> {
         self.pods.iter().flatten().filter(|pod| pod.is_speaker)
     }
 
-    /// What the pods contribute to a dry run.
-    pub(super) fn installation(&self, nodes: &[Node]) -> Cluster {
-        let ready = || self.speakers().filter(|pod| pod.is_ready);
-        let with_speaker: HashSet<&str> = ready().map(|pod| &*pod.node).collect();
-        // A class counts only once the speakers have its flag, too.
-        let any_pod = ready().chain(self.pods.iter().flatten()).next();
-        Cluster {
-            params: Params {
-                classes: classes::handled_by(any_pod),
-                bgp_type: any_pod.map(|pod| pod.bgp_type).unwrap_or_default(),
-                ignore_exclude_label: ready().all(|pod| pod.is_on("ignore-exclude-lb")),
-                ..Params::default()
-            },
-            nodes: nodes
-                .iter()
-                .filter(|node| with_speaker.contains(&*node.name))
-                .cloned()
-                .collect(),
-            has_earlier_config: self
-                .controllers
-                .iter()
-                .any(|controller| controller.state.has_config && controller.state.is_config_stale),
-            ..Cluster::default()
-        }
+    /// The format that the controller uses if there is a controller, and those that it can read.
+    pub(crate) async fn active_format(&self) -> (Option<Format>, Access) {
+        let access = formats::access(&self.observer, &self.controllers).await;
+        let format = match access.only() {
+            None => formats::active(&self.observer, &self.controllers, &self.config_name).await,
+            only => only,
+        };
+        (format, access)
     }
 
-    /// The format that the controller uses, if there is a controller.
-    pub(super) async fn active_format(&self) -> Option<Format> {
-        formats::active(&self.observer, &self.controllers, &self.config_name).await
+    /// Whether the ConfigMap or its key `config` is absent.
+    pub(crate) async fn lacks_config_map(&self) -> anyhow::Result<bool> {
+        Ok(self
+            .config_map_keys()
+            .await?
+            .is_none_or(|keys| keys.config.is_none()))
     }
 
     /// Whether there are AddressPools, and no ConfigMap to convert instead.
-    pub(super) async fn has_only_address_pools(&self) -> anyhow::Result<bool> {
-        let config_map = self.config_map_keys().await?.unwrap_or_default();
-        Ok(config_map.config.is_none()
+    pub(crate) async fn has_only_address_pools(&self) -> anyhow::Result<bool> {
+        Ok(self.lacks_config_map().await?
             && !self.objects_of("v1beta1", ADDRESS_POOLS).await?.is_empty())
+    }
+
+    /// As far as this account may look there.
+    pub(crate) async fn other_namespaces_with_pools(&self) -> Vec<String> {
+        let mut namespaces: Vec<String> = self
+            .observer
+            .elsewhere()
+            .await
+            .iter()
+            .filter(|object| object.kind == "IPAddressPool")
+            .map(|pool| pool.key.namespace().to_owned())
+            .collect();
+        namespaces.dedup();
+        namespaces
     }
 
     /// The custom resources of one kind.
@@ -194,7 +163,7 @@ impl ClusterReader {
     }
 
     /// MetalLB's custom resources and the Secrets that they refer to.
-    pub(super) async fn resources(&self) -> anyhow::Result<NamespacedConfig> {
+    pub(crate) async fn resources(&self) -> anyhow::Result<NamespacedConfig> {
         let namespace = self.namespace();
         let mut resources = Vec::new();
         for (version, kind, plural) in RESOURCES {
@@ -218,6 +187,7 @@ impl ClusterReader {
         Ok(NamespacedConfig {
             config: parse::parse_resources(&resources, None)?,
             namespace: namespace.to_owned(),
+            manifest: None,
             view: ConfigSource {
                 key: self.config_key(),
                 settings: config_map.and_then(|keys| keys.settings),

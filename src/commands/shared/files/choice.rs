@@ -2,7 +2,7 @@
 //! `ferrolb check`.
 
 use std::collections::BTreeSet;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::Path;
 use std::slice;
 
@@ -10,70 +10,29 @@ use anyhow::Context as _;
 use ferrolb_compat::Format;
 use ferrolb_core::migrate::address_pools::is_address_pool;
 use ferrolb_core::text::list;
-use serde_json::Value;
 
-use super::inputs::NamespacedConfig;
-use super::report::{Errors, nothing_to_convert};
-use crate::commands::shared::files::repository::{self, Group};
-use crate::commands::shared::files::{
-    self, Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK, to_value,
-};
+use super::repository::{self, Group};
+use super::{Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK, Source};
+use crate::commands::shared::configuration::{Errors, NamespacedConfig, nothing_to_convert};
 
 const SEVERAL: &str = "several-configurations";
 
-pub(super) fn read_input(path: &Path, stdin: &mut dyn Read) -> anyhow::Result<Input> {
-    Input::read(path, stdin).with_context(|| format!("cannot read {}", path.display()))
-}
-
-fn services_in(input: &Input) -> impl Iterator<Item = Value> {
-    input
-        .objects()
-        .filter(|(_, object)| object.text(&["kind"]) == "Service")
-        .map(|(_, object)| to_value(object))
-}
-
-/// `is_resources` is whether custom resources are expected. Otherwise the result consists of custom resources only if the input has
-/// AddressPools instead of a ConfigMap. The Services of the same files are added to `services`.
-pub(super) fn read(
+/// Returns the configuration, and all files that were read. `is_resources` is whether custom resources are expected. Otherwise the result
+/// consists of custom resources only if the input has AddressPools instead of a ConfigMap.
+pub(crate) fn choose(
     path: &Path,
     is_resources: bool,
     stdin: &mut dyn Read,
-    services: &mut Vec<Value>,
-    stderr: &mut dyn Write,
-) -> Result<NamespacedConfig, Errors> {
-    let mut warnings = Vec::new();
-    let result = choose(path, is_resources, stdin, services, &mut warnings);
-    // The commands in the advice must lead back here. `verify` takes the same inputs as these two.
-    let command = if is_resources { "reverse" } else { "convert" };
-    let pipe = format!("| ferrolb migrate {command} -");
-    let adapt = |message: &String| message.replace(PIPE_TO_CHECK, &pipe);
-    for warning in &warnings {
-        let _ = writeln!(stderr, "{}", adapt(warning));
-    }
-    result.map_err(|Errors(errors)| Errors(errors.iter().map(adapt).collect()))
-}
-
-fn choose(
-    path: &Path,
-    is_resources: bool,
-    stdin: &mut dyn Read,
-    services: &mut Vec<Value>,
     warnings: &mut Vec<String>,
-) -> Result<NamespacedConfig, Errors> {
-    let input = read_input(path, stdin);
+) -> Result<(NamespacedConfig, Vec<Group>), Errors> {
+    let name = path.display().to_string();
+    let input = Input::read(path, stdin).with_context(|| format!("cannot read {name}"));
     if !repository::is_repository(path) {
         let input = input?;
-        services.extend(services_in(&input));
-        return choose_in_input(&input, is_resources, warnings);
+        let chosen = choose_in_input(&input, is_resources, warnings)?;
+        return Ok((chosen, vec![input.into()]));
     }
-    let name = path.display().to_string();
     let groups = repository::read(path, &mut io::empty());
-    services.extend(
-        groups
-            .iter()
-            .flatten()
-            .flat_map(|group| services_in(&group.input)),
-    );
     // A configuration directly in a folder has precedence over those in its subfolders, unless it needs the variables of the repository.
     let has_own = |input: &Input| match input.source(is_resources) {
         Ok(Some(source)) => {
@@ -81,18 +40,59 @@ fn choose(
         }
         _ => false,
     };
-    let Some(input) = input.ok().filter(has_own) else {
-        let groups = groups.with_context(|| format!("cannot read {name}"))?;
-        return choose_in_repository(&name, &groups, is_resources, warnings);
+    let (mut chosen, groups) = match (input.ok().filter(has_own), groups) {
+        (None, groups) => {
+            let groups = groups.with_context(|| format!("cannot read {name}"))?;
+            (
+                choose_in_repository(&name, &groups, is_resources, warnings)?,
+                groups,
+            )
+        }
+        (Some(input), Ok(groups)) => {
+            let chosen = choose_in_input(&input, is_resources, warnings)?;
+            compare_with_repository(path, &chosen, &groups, warnings)?;
+            (chosen, groups)
+        }
+        (Some(input), Err(error)) => {
+            let chosen = choose_in_input(&input, is_resources, warnings)?;
+            let unread =
+                format!("{name}: only the files directly in this folder were read: {error}");
+            warnings.push(format!("warning: {unread} [{NOT_CHECKED}]"));
+            (
+                chosen,
+                vec![Group {
+                    unread: Some(unread),
+                    ..input.into()
+                }],
+            )
+        }
     };
-    let chosen = choose_in_input(&input, is_resources, warnings)?;
-    match groups {
-        Ok(groups) => compare_with_repository(path, &chosen, &groups, warnings)?,
-        Err(error) => warnings.push(format!(
-            "warning: {name}: only the files directly in this folder were read: {error} [{NOT_CHECKED}]"
+    apply_kustomizations(&mut chosen, &groups, warnings);
+    Ok((chosen, groups))
+}
+
+/// Moves the configuration into the namespace that the kustomizations give it, if they agree.
+fn apply_kustomizations(
+    chosen: &mut NamespacedConfig,
+    groups: &[Group],
+    warnings: &mut Vec<String>,
+) {
+    let Some(file) = &chosen.manifest else {
+        return;
+    };
+    let namespaces: BTreeSet<&String> = groups
+        .iter()
+        .filter(|group| group.input.files().any(|other| other.name == *file))
+        .map(|group| group.namespaces.get(file).unwrap_or(&chosen.namespace))
+        .collect();
+    match Vec::from_iter(namespaces)[..] {
+        [] => {}
+        [only] => chosen.namespace = only.clone(),
+        ref several => warnings.push(format!(
+            "warning: {file}: the kustomizations apply this file to different namespaces: {} (name one kustomization, or the namespace with -n) [{SEVERAL}]",
+            list(several)
         )),
     }
-    Ok(chosen)
 }
 
 /// Chooses among the configurations of one file, or of the files directly in a folder.
@@ -180,7 +180,7 @@ fn several(name: &str, names: &BTreeSet<&str>) -> String {
 
 /// The warnings about AddressPools beside the chosen ConfigMap, unless they have its pools, as with MetalLB's operator.
 fn ignored_address_pools(all: &[Contents<'_>], chosen: &NamespacedConfig) -> BTreeSet<String> {
-    let has_other_pools = |source: &&files::Source<'_>| {
+    let has_other_pools = |source: &&Source<'_>| {
         let config = source.check(None).config;
         config.is_none_or(|config| {
             config
@@ -206,9 +206,9 @@ fn ignored_address_pools(all: &[Contents<'_>], chosen: &NamespacedConfig) -> BTr
 /// Whether the files have AddressPools, and no ConfigMap to convert instead.
 fn has_only_address_pools(all: &[Contents<'_>]) -> bool {
     let sources = || all.iter().flat_map(|contents| &contents.sources);
-    sources().all(files::Source::is_resources)
+    sources().all(Source::is_resources)
         && sources()
-            .flat_map(files::Source::resources)
+            .flat_map(Source::resources)
             .any(|resource| is_address_pool(&resource))
 }
 
@@ -246,7 +246,7 @@ fn choose_in_repository(
     let mut own_warnings = Vec::new();
     let chosen = validate(input, first, &mut own_warnings);
     // Copies of a configuration count as one.
-    let is_same = |(input, other): &(&Input, files::Source<'_>)| match (
+    let is_same = |(input, other): &(&Input, Source<'_>)| match (
         &chosen,
         validate(input, other, &mut Vec::new()),
     ) {
@@ -273,7 +273,7 @@ fn choose_in_repository(
 
 fn validate(
     input: &Input,
-    source: &files::Source<'_>,
+    source: &Source<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<NamespacedConfig, Errors> {
     let checked = source.check(None);
@@ -291,6 +291,7 @@ fn validate(
     Ok(NamespacedConfig {
         config,
         namespace,
+        manifest: source.manifest().map(str::to_owned),
         view: source.to_view(),
     })
 }

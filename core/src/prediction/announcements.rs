@@ -1,0 +1,147 @@
+//! Compares how the speakers announce the IPs that Services keep.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::IpAddr;
+
+use ferrolb_protocols::bgp::PeerKey;
+
+use super::State;
+use crate::config::Selector;
+use crate::dry_run::{DryRun, ips_in_status};
+use crate::speaker::{Announcements, Forecast, Replay};
+use crate::view::Service;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AnnouncementChange {
+    pub ip: IpAddr,
+    /// `None`: no node announces the IP. If `old` and `new` are equal, the advertisements select other nodes or interfaces.
+    pub old: Option<Announcements>,
+    pub new: Option<Announcements>,
+}
+
+impl AnnouncementChange {
+    /// Such as `by layer 2`, if layer 2 or a BGP peer no longer has the IP.
+    pub fn what_is_lost(&self) -> Option<String> {
+        only_in(self.old.as_ref()?, self.new.as_ref())
+    }
+
+    fn what_is_gained(&self) -> Option<String> {
+        only_in(self.new.as_ref()?, self.old.as_ref())
+    }
+}
+
+/// A phrase whose subject is the IP.
+impl fmt::Display for AnnouncementChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.what_is_lost(), self.what_is_gained()) {
+            _ if self.new.is_none() => f.write_str("is no longer announced"),
+            (Some(lost), Some(gained)) => write!(f, "is announced {gained} instead of {lost}"),
+            (Some(lost), None) => write!(f, "is no longer announced {lost}"),
+            (None, Some(gained)) => write!(f, "is now announced {gained}"),
+            (None, None) if self.old == self.new => {
+                f.write_str("may be announced from other nodes or interfaces")
+            }
+            (None, None) => f.write_str("gets BGP routes with other attributes or prefix lengths"),
+        }
+    }
+}
+
+fn only_in(one: &Announcements, other: Option<&Announcements>) -> Option<String> {
+    if one.by_layer2 && !other.is_some_and(|other| other.by_layer2) {
+        return Some("by layer 2".to_owned());
+    }
+    let peers: BTreeSet<&PeerKey> = other
+        .iter()
+        .flat_map(|other| other.routes.iter())
+        .map(|route| &route.peer)
+        .collect();
+    let route = one
+        .routes
+        .iter()
+        .find(|route| !peers.contains(&route.peer))?;
+    Some(format!("to the BGP peer {}", route.peer))
+}
+
+/// Where the advertisements of a Service allow its announcement. The elected node itself also depends on endpoints and on the past.
+#[derive(Default, PartialEq)]
+struct Placement<'a> {
+    nodes: BTreeSet<&'a [Selector]>,
+    preferred_nodes: BTreeSet<&'a (u32, Selector)>,
+    interfaces: BTreeSet<&'a [String]>,
+}
+
+impl<'a> Placement<'a> {
+    fn of(run: &'a DryRun, service: &Service, ip: IpAddr) -> Self {
+        let mut placement = Self::default();
+        let Some((config, pool)) = run.controller.config().zip(run.controller.pool_with(ip)) else {
+            return placement;
+        };
+        for layer2 in config.l2_advertisements_of(pool) {
+            if Selector::any(&layer2.service_selectors, &service.labels) {
+                placement.nodes.insert(&layer2.node_selectors);
+                placement.preferred_nodes.extend(&layer2.preferred_nodes);
+                placement.interfaces.insert(&layer2.interfaces);
+            }
+        }
+        for bgp in config.bgp_advertisements_of(pool) {
+            if Selector::any(&bgp.service_selectors, &service.labels) {
+                placement.nodes.insert(&bgp.node_selectors);
+            }
+        }
+        placement
+    }
+
+    fn selects_nodes(&self) -> bool {
+        self.nodes.iter().any(|selectors| !selectors.is_empty())
+    }
+}
+
+pub(super) struct Comparison<'a> {
+    runs: [&'a DryRun; 2],
+    forecasts: [Forecast; 2],
+    /// The speakers afterwards.
+    pub(super) speakers: &'a Replay,
+    knows_nodes: bool,
+}
+
+impl<'a> Comparison<'a> {
+    pub(super) fn new(runs: [&'a DryRun; 2], speakers: &'a [Replay; 2], after: &State) -> Self {
+        Self {
+            runs,
+            forecasts: speakers.each_ref().map(Replay::forecast),
+            speakers: &speakers[1],
+            knows_nodes: !after.speaker_nodes.is_empty(),
+        }
+    }
+
+    /// `versions` is the Service before and after, and `new_ips` are its IPs afterwards.
+    pub(super) fn changes(
+        &self,
+        versions: [&Service; 2],
+        new_ips: &[IpAddr],
+    ) -> Vec<AnnouncementChange> {
+        ips_in_status(versions[0])
+            .into_iter()
+            .filter(|ip| new_ips.contains(ip))
+            .filter_map(|ip| self.change(versions, ip))
+            .collect()
+    }
+
+    fn change(&self, versions: [&Service; 2], ip: IpAddr) -> Option<AnnouncementChange> {
+        let key = (versions[0].key.clone(), ip);
+        let [old, mut new] = self.forecasts.each_ref().map(|all| all.get(&key));
+        let placements = [0, 1].map(|side| Placement::of(self.runs[side], versions[side], ip));
+        // Files have no labels of nodes, so a selector would seem to match none.
+        if !self.knows_nodes && placements[1].selects_nodes() {
+            new = old;
+        }
+        let may_move = placements[0] != placements[1]
+            || versions[0].local_traffic_policy != versions[1].local_traffic_policy;
+        (old != new || old.is_some() && may_move).then(|| AnnouncementChange {
+            ip,
+            old: old.cloned(),
+            new: new.cloned(),
+        })
+    }
+}

@@ -1,0 +1,116 @@
+//! A cluster at one moment: its objects, and the program that reads them.
+
+use std::time::Instant;
+
+use super::Program;
+use crate::config::sources::SETTLE_TIME;
+use crate::controller::Controller;
+use crate::dry_run::DryRun;
+use crate::speaker::Replay;
+use crate::view::{Change, ConfigSnapshot, ConfigSource, Node, Service};
+
+#[derive(Debug, Clone, Default)]
+pub struct State {
+    pub program: Program,
+    /// Whether the program starts in this state. Otherwise the processes of the previous state keep running, and see the edits.
+    pub is_replacement: bool,
+    /// The stored configuration if there is one, and then the objects that the API server has. Empty if they are not known.
+    pub configs: Vec<ConfigSnapshot>,
+    /// Whether the controller has rejected the newest configuration, and uses one that is not in `configs`.
+    pub has_earlier_config: bool,
+    pub services: Vec<Service>,
+    /// The nodes with a Ready speaker. Empty if they are not known.
+    pub speaker_nodes: Vec<Node>,
+    /// What else the controller watches, such as all nodes and the namespaces.
+    pub other_objects: Vec<Change>,
+    /// What the readers of these objects have skipped.
+    pub unchecked: Vec<Unchecked>,
+}
+
+/// Input that could not be read, or that a tool changes before the cluster gets it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Unchecked {
+    pub subject: Subject,
+    /// Names the input and the cause.
+    pub message: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    Configuration,
+    /// The permissions of the controller.
+    Access,
+    /// The cluster's Services cannot be listed.
+    AllServices,
+    SomeServices,
+    Nodes,
+}
+
+impl Unchecked {
+    pub fn new(subject: Subject, message: impl Into<String>) -> Self {
+        Self {
+            subject,
+            message: message.into(),
+        }
+    }
+}
+
+impl State {
+    pub fn with_config(self, source: &ConfigSource) -> Self {
+        Self {
+            configs: vec![source.clone().into()],
+            ..self
+        }
+    }
+
+    /// The configuration objects that the API server has, whether or not the program reads them.
+    pub fn newest_config(&self) -> Option<&ConfigSource> {
+        self.configs.last().map(|snapshot| &snapshot.source)
+    }
+
+    /// Also those without a speaker.
+    pub fn all_nodes(&self) -> Vec<Node> {
+        self.other_objects
+            .iter()
+            .filter_map(|object| match object {
+                Change::Node(node) => Some(node.clone()),
+                _ => None,
+            })
+            .collect()
+    }
+
+    pub(super) fn has_known_config(&self) -> bool {
+        !self.configs.is_empty() && !self.has_earlier_config
+    }
+
+    /// A controller that has started in this state with these Services. Deleted objects of the stored configuration still count.
+    pub(super) fn start(&self, now: Instant, services: &[Service]) -> DryRun {
+        let program = &self.program;
+        let configs = self
+            .configs
+            .iter()
+            .map(|config| program.read_config(config));
+        let services = services.iter().map(|service| program.read_service(service));
+        let mut run = DryRun::new(now, Controller::new(program.effective_params().classes));
+        run.apply(
+            configs
+                .map(Change::Config)
+                .chain(self.other_objects.iter().cloned())
+                .chain(services.map(Box::new).map(Change::Service)),
+        );
+        run.wait(SETTLE_TIME);
+        run
+    }
+
+    pub(super) fn speakers(&self, run: &DryRun) -> Replay {
+        let services = self
+            .services
+            .iter()
+            .map(|service| self.program.read_service(service));
+        run.speakers(
+            &self.program.effective_params(),
+            &self.speaker_nodes,
+            services,
+        )
+    }
+}

@@ -1,0 +1,57 @@
+//! Builds the states before and after a migration, and turns what was not checked into problems.
+
+use std::time::Instant;
+
+use ferrolb_core::migrate::switch::{Findings, Switch};
+use ferrolb_core::migrate::{MigrationProblem, nodes, services};
+use ferrolb_core::prediction::{Access, Product, State, Subject, Unchecked};
+use ferrolb_core::view::ConfigSource;
+
+/// The code for a format that the running controller cannot read.
+pub(super) const NO_PERMISSION: &str = "no-permission";
+
+/// What happens when `product` reads `target` instead of the active configuration. `state` has all other objects.
+pub(super) fn predict(
+    state: State,
+    active: Option<&ConfigSource>,
+    target: &ConfigSource,
+    product: Product,
+) -> Findings {
+    let mut after = state.clone().with_config(target);
+    if product != Product::FerroLb {
+        after.is_replacement = true;
+        after.program.product = product;
+        after.program.access = Access::Only(target.format());
+    }
+    let before = match active {
+        Some(active) => state.with_config(active),
+        None => state,
+    };
+    if before.services.is_empty() && before.speaker_nodes.is_empty() {
+        return Findings {
+            unchecked: before.unchecked,
+            ..Findings::default()
+        };
+    }
+    let switch = Switch {
+        now: Instant::now(),
+        before: &before,
+        after: &after,
+    };
+    switch.check()
+}
+
+pub(super) fn not_checked(unchecked: &Unchecked) -> MigrationProblem {
+    let message = &unchecked.message;
+    match unchecked.subject {
+        Subject::Nodes => nodes::unreadable(message),
+        Subject::Access => MigrationProblem {
+            is_error: false,
+            ..MigrationProblem::error(NO_PERMISSION, message.clone())
+        },
+        Subject::AllServices | Subject::Configuration => services::not_checked(message),
+        Subject::SomeServices => services::not_checked(&format!(
+            "{message} (name the rendered or exported Services with --services)"
+        )),
+    }
+}

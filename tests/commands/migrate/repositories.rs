@@ -1,0 +1,185 @@
+//! What the commands read in a repository, and what they say that they have skipped.
+
+use std::fs;
+use std::process::Command;
+
+use tempfile::TempDir;
+
+const CONFIG: &str = "apiVersion: v1
+kind: ConfigMap
+metadata: {name: config, namespace: metallb-system}
+data:
+  config: 'address-pools: [{name: lan, protocol: layer2, addresses: [192.0.2.10-192.0.2.19]}]'
+";
+
+const SERVICE: &str = "apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {type: LoadBalancer, ports: [{port: 80}], loadBalancerIP: 192.0.2.10}
+";
+
+/// Has `repo/lb/config.yaml`, and its conversion in `resources.yaml`.
+struct Folder(TempDir);
+
+impl Folder {
+    fn new() -> Self {
+        let folder = Self(tempfile::tempdir().unwrap());
+        folder.write("repo/lb/config.yaml", CONFIG);
+        assert_eq!(folder.run("migrate convert repo -o resources.yaml").0, 0);
+        folder
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        let path = self.0.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.0.path().join(name)).unwrap()
+    }
+
+    /// The exit code, and standard error followed by standard output.
+    fn run(&self, arguments: &str) -> (i32, String) {
+        let output = Command::new(env!("CARGO_BIN_EXE_ferrolb"))
+            .args(arguments.split(' '))
+            .current_dir(&self.0)
+            .output()
+            .unwrap();
+        let text = String::from_utf8([output.stderr, output.stdout].concat()).unwrap();
+        (output.status.code().unwrap(), text)
+    }
+}
+
+#[test]
+fn verify_names_and_counts_what_it_skips() {
+    let verify = "migrate verify repo --resources resources.yaml";
+    let other = SERVICE.replace("web", "mail");
+    let patch = "patches: [{patch: '{kind: Service, metadata: {name: web}, spec: {loadBalancerIP: 192.0.2.11}}'}]";
+    for (file, text) in [
+        ("kustomization.yaml", patch.to_owned()),
+        (
+            "values.yaml",
+            "service: {loadBalancerIP: 192.0.2.12}".to_owned(),
+        ),
+        ("variable.yaml", other.replace("192.0.2.10", "'${MAIL_IP}'")),
+        ("type.yaml", other.replace("192.0.2.10", "[192.0.2.11]")),
+        (
+            "template.yaml",
+            format!("{{{{- if .Values.enabled }}}}\n{other}"),
+        ),
+        ("same-name.yaml", SERVICE.replace(".10", ".11")),
+    ] {
+        let folder = Folder::new();
+        folder.write("repo/app/web.yaml", SERVICE);
+        folder.write("repo/copy/web.yaml", SERVICE);
+        let (status, output) = folder.run(&format!("{verify} --strict"));
+        assert!(status == 0 && !output.contains("not checked"), "{output}");
+
+        folder.write(&format!("repo/other/{file}"), &text);
+        let (status, output) = folder.run(verify);
+        let last = output.lines().last().unwrap();
+        assert!(status == 0 && output.contains(file), "{file}: {output}");
+        assert!(
+            last.starts_with("equivalent") && last.ends_with("1 input not checked"),
+            "{output}"
+        );
+        assert_eq!(folder.run(&format!("{verify} --strict")).0, 1);
+        assert_eq!(
+            folder
+                .run(&format!("{verify} --strict --allow services-not-checked"))
+                .0,
+            0
+        );
+    }
+}
+
+#[test]
+fn namespace_of_the_outermost_kustomization_counts() {
+    let folder = Folder::new();
+    folder.write(
+        "repo/lb/kustomization.yaml",
+        "{namespace: base, resources: [config.yaml]}",
+    );
+    folder.write(
+        "repo/live/kustomization.yaml",
+        "{namespace: network, resources: [../lb]}",
+    );
+    for (input, namespace) in [
+        ("repo", "network"),
+        ("repo/live", "network"),
+        ("repo/lb", "base"),
+        ("repo -n named", "named"),
+    ] {
+        folder.run(&format!("migrate convert {input} -o new.yaml"));
+        assert!(
+            folder
+                .read("new.yaml")
+                .contains(&format!("namespace: {namespace}\n")),
+            "{input}"
+        );
+        assert_eq!(
+            folder
+                .run(&format!("migrate verify {input} --resources new.yaml"))
+                .0,
+            0
+        );
+        let (status, output) = folder.run(&format!(
+            "migrate verify {input} --resources resources.yaml"
+        ));
+        assert!(
+            status == 1 && output.contains("[other-namespace]"),
+            "{output}"
+        );
+    }
+}
+
+#[test]
+fn output_keeps_a_copy_of_an_included_file_which_is_not_read_again() {
+    for (input, output) in [
+        ("repo/live", "repo/lb/config.yaml"),
+        ("repo/live", "repo/lb/kustomization.yaml"),
+        ("repo/lb/kustomization.yaml", "repo/lb/config.yaml"),
+    ] {
+        let folder = Folder::new();
+        folder.write("repo/lb/kustomization.yaml", "resources: [config.yaml]");
+        folder.write("repo/live/kustomization.yaml", "resources: [../lb]");
+        let previous = folder.read(output);
+        folder.run(&format!("migrate convert {input} -o {output}"));
+        assert_eq!(folder.read(&format!("{output}.bak")), previous);
+    }
+    let folder = Folder::new();
+    let statuses = [(); 2].map(|()| folder.run("migrate convert repo -o repo/lb/config.yaml").0);
+    assert_eq!(statuses, [0, 1]);
+    assert_eq!(folder.run("check --strict repo").0, 0);
+}
+
+#[test]
+fn check_warns_if_an_exported_service_cannot_keep_its_ip() {
+    let folder = Folder::new();
+    let requesting =
+        format!("{SERVICE}status: {{loadBalancer: {{ingress: [{{ip: 192.0.2.10}}]}}}}");
+    let automatic = requesting.replace(", loadBalancerIP: 192.0.2.10", "");
+    let resources = folder.read("resources.yaml");
+    let shrunk = resources.replace(".10-", ".11-");
+    let reserved = resources.replace(
+        "  addresses:",
+        "  serviceAllocation: {namespaces: [other]}\n  addresses:",
+    );
+    for (config, service, warnings) in [
+        (&resources, &requesting, 0),
+        (&resources, &automatic, 0),
+        (&shrunk, &requesting, 1),
+        (&shrunk, &automatic, 1),
+        (&reserved, &requesting, 1),
+        (&CONFIG.replace(".10-", ".11-"), &automatic, 1),
+    ] {
+        folder.write("all.yaml", &format!("{config}---\n{service}"));
+        let (status, output) = folder.run("check all.yaml");
+        assert_eq!(
+            (status, output.matches("warning: ").count()),
+            (0, warnings),
+            "{output}"
+        );
+    }
+}

@@ -1,0 +1,182 @@
+//! `verify` for the program that comes next.
+
+use super::services::{SERVICES, accept, service, with_services};
+use super::*;
+
+fn plain(name: &str, ip: &str) -> Value {
+    service(name, ip, &json!({}), json!({}))
+}
+
+/// The Services after the printed `kubectl patch` commands.
+fn repaired(services: &[Value], stderr: &str) -> Value {
+    let mut services = services.to_vec();
+    for (_, command) in stderr
+        .lines()
+        .filter_map(|line| line.split_once(" patch service -n shop "))
+    {
+        let (name, patch) = command.split_once(" --type=merge -p ").unwrap();
+        let patch: Value = serde_json::from_str(patch.trim_matches('\'')).unwrap();
+        let service = services
+            .iter_mut()
+            .find(|service| service["metadata"]["name"] == name)
+            .unwrap();
+        for path in ["/metadata/annotations", "/spec"] {
+            for (key, value) in patch
+                .pointer(path)
+                .and_then(Value::as_object)
+                .into_iter()
+                .flatten()
+            {
+                service.pointer_mut(path).unwrap()[key] = value.clone();
+            }
+        }
+        if patch["spec"]["ipFamilyPolicy"] == "SingleStack" {
+            service["spec"]["clusterIPs"].as_array_mut().unwrap().pop();
+        }
+    }
+    json!({"items": services})
+}
+
+#[test]
+fn services_that_need_ferrolb_fail_for_metallb_until_they_are_repaired() {
+    let by_port = |port: u16| {
+        service(
+            &format!("port{port}"),
+            "192.0.2.1",
+            &json!({}),
+            json!({"ports": [{"port": port}]}),
+        )
+    };
+    let spec = json!({"ipFamilyPolicy": "PreferDualStack", "clusterIPs": ["10.96.0.2", "fd00::2"], "loadBalancerIP": "192.0.2.2"});
+    let prefers = service("web", "192.0.2.2", &json!({}), spec);
+    for services in [vec![by_port(22), by_port(80), by_port(443)], vec![prefers]] {
+        let mut cluster = with_services(&services);
+        let settings = "assignment: {pools: [{name: lan, share: ports}]}";
+        cluster.0.get_mut(CONFIG_MAP).unwrap()["data"]["ferrolb"] = settings.into();
+        let migrated = cluster
+            .clone()
+            .with(CONFIG_MAP, json!({"data": {"ferrolb": settings}}));
+        let (status, _, stderr) = cluster.migrate(&["verify"]);
+        assert_eq!((status, messages(&stderr)), (0, 0), "{stderr}");
+        for (cluster, flag) in [
+            (&cluster, "--target=0.13.7"),
+            (&cluster, "--target=0.16"),
+            (&cluster, "--rollback"),
+            (&migrated, "--target=0.16"),
+        ] {
+            let (status, _, stderr) = cluster.migrate(&["verify", flag]);
+            assert!(
+                status == 1 && stderr.contains("[service-address]"),
+                "{flag}: {stderr}"
+            );
+            let cluster = cluster.clone().with(SERVICES, repaired(&services, &stderr));
+            let (status, _, stderr) = cluster.migrate(&["verify", flag]);
+            assert_eq!((status, messages(&stderr)), (0, 0), "{flag}: {stderr}");
+        }
+    }
+}
+
+#[test]
+fn pending_service_stops_only_releases_before_0_14() {
+    let other_class = service("vpn", "", &json!({}), json!({"loadBalancerClass": "a.b/c"}));
+    for (pending, flag, is_stopped) in [
+        (plain("late", ""), "--rollback", true),
+        (plain("late", ""), "--target=0.13", true),
+        (plain("late", ""), "--target=0.14", false),
+        (other_class.clone(), "--rollback", true),
+        (other_class, "--target=0.13", false),
+    ] {
+        let services = [plain("web", "192.0.2.1"), pending];
+        let cluster = with_services(&services);
+        let (status, _, stderr) = cluster.migrate(&["verify", flag]);
+        assert_eq!(
+            (status == 1, stderr.contains("[pending-services]")),
+            (is_stopped, is_stopped),
+            "{flag}: {stderr}"
+        );
+        if is_stopped {
+            assert_eq!(accept(&cluster, &stderr).0, 0);
+            let on_hold = cluster.with(SERVICES, repaired(&services, &stderr));
+            assert_eq!(on_hold.migrate(&["verify", flag]).0, 0);
+        }
+    }
+}
+
+#[test]
+fn target_decides_whether_the_only_node_is_excluded() {
+    for (release, expected) in [("0.13", 0), ("0.16", 1)] {
+        let (status, _, stderr) =
+            Cluster::new(&["main"], &[]).migrate(&["verify", "--target", release]);
+        assert_eq!(status, expected, "{stderr}");
+    }
+}
+
+#[test]
+fn target_decides_whether_a_peer_needs_both_families() {
+    let addresses = json!(["192.0.2.0/28", "2001:db8::/124"]);
+    let config = json!({
+        "peers": [{"my-asn": 1, "peer-asn": 2, "peer-address": "192.0.2.99"}],
+        "address-pools": [{"name": "lan", "protocol": "bgp", "addresses": addresses}],
+    });
+    let one = |spec| json!({"items": [{"metadata": {"name": "lan"}, "spec": spec}]});
+    let cluster = with_services(&[service(
+        "web",
+        "2001:db8::1",
+        &json!({}),
+        json!({"clusterIP": "fd00::1"}),
+    )])
+    .with(CONFIG_MAP, json!({"data": {"config": config.to_string()}}))
+    .with(
+        &format!("{RESOURCES}/ipaddresspools"),
+        one(json!({"addresses": addresses})),
+    )
+    .with(
+        &format!("{RESOURCES}/l2advertisements"),
+        json!({"items": []}),
+    )
+    .with(&format!("{RESOURCES}/bgpadvertisements"), one(json!({})))
+    .with(
+        &format!("{RESOURCES}/bgppeers").replace("v1beta1", "v1beta2"),
+        one(json!({"myASN": 1, "peerASN": 2, "peerAddress": "192.0.2.99"})),
+    );
+    for (release, expected) in [("0.13.7", 0), ("0.16", 1)] {
+        let (status, _, stderr) = cluster.migrate(&["verify", "--target", release]);
+        assert_eq!(status, expected, "{stderr}");
+    }
+}
+
+#[test]
+fn controller_that_may_not_read_the_resources_is_reported() {
+    let controller = json!({"metadata": {"name": "controller"}, "spec": {"containers": [{"name": "controller"}]}});
+    let cluster =
+        with_services(&[plain("web", "192.0.2.1")]).with(PODS, json!({"items": [controller]}));
+    for (flags, expected, is_reported) in [
+        (&[][..], 0, true),
+        (&["--strict"], 1, true),
+        (&["--strict", "--target=0.16"], 0, false),
+    ] {
+        let (status, _, stderr) = cluster.migrate(&[&["verify"], flags].concat());
+        assert_eq!(
+            (status, stderr.contains("[no-permission]")),
+            (expected, is_reported),
+            "{stderr}"
+        );
+    }
+}
+
+#[test]
+fn strict_needs_access_to_the_services_but_no_service() {
+    let (status, stdout, stderr) = with_services(&[]).migrate(&["verify", "--strict"]);
+    assert_eq!((status, messages(&stderr)), (0, 0), "{stderr}");
+    assert!(!stdout.contains("not checked"), "{stdout}");
+
+    let forbidden = with_services(&[]).failing(SERVICES, 403);
+    let (status, _, stderr) = forbidden.migrate(&["verify", "--strict"]);
+    assert_eq!((status, accept(&forbidden, &stderr).0), (1, 0), "{stderr}");
+
+    let (status, stdout, _) = forbidden.migrate(&["verify", "--rollback", "--services=/dev/null"]);
+    assert!(
+        status == 0 && stdout.ends_with("1 pool; 1 input not checked\n"),
+        "{stdout}"
+    );
+}
