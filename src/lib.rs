@@ -16,7 +16,7 @@ pub mod process;
 pub mod run;
 pub mod telemetry;
 mod terminal;
-mod tls;
+pub mod tls;
 
 #[cfg(test)]
 #[path = "../tests/support/log.rs"]

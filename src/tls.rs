@@ -68,3 +68,12 @@ pub(crate) fn certificates(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
         .ok()
         .filter(|certificates| !certificates.is_empty())
 }
+
+/// The cryptography of all TLS connections.
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum key exchange, but kube and memberlist use it, and a second library would enlarge each pod"
+)]
+pub fn provider() -> std::sync::Arc<tokio_rustls::rustls::crypto::CryptoProvider> {
+    tokio_rustls::rustls::crypto::ring::default_provider().into()
+}

@@ -13,7 +13,6 @@ use ferrolb::net::layer2::probe::probe;
 use ferrolb_core::speaker::conflicts::prober::Timing;
 use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::lan::Lan;
@@ -46,7 +45,7 @@ impl ApiServer {
 
 fn serve(number: u8, state: &AtomicU8) {
     let key = rcgen::generate_simple_self_signed(["kubernetes".to_owned()]).unwrap();
-    let tls = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+    let tls = ServerConfig::builder_with_provider(ferrolb::tls::provider());
     let tls = tls
         .with_safe_default_protocol_versions()
         .unwrap()

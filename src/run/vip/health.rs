@@ -196,7 +196,6 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio::task::JoinHandle;
     use tokio_rustls::TlsAcceptor;
-    use tokio_rustls::rustls::crypto::ring::default_provider;
     use tokio_rustls::rustls::server::WebPkiClientVerifier;
     use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
@@ -235,7 +234,7 @@ mod tests {
                 + &pem("PRIVATE KEY", &key.signing_key.serialize_der());
             let mut roots = RootCertStore::empty();
             roots.add(key.cert.der().clone()).unwrap();
-            let provider = Arc::new(default_provider());
+            let provider = crate::tls::provider();
             let clients =
                 WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
             let config = ServerConfig::builder_with_provider(provider)

@@ -60,7 +60,7 @@ impl Proxy {
         // The error does not quote the URL, which may contain a password.
         let target = Matcher::builder()
             .all(url)
-            .build()
+            .build_lossy()
             .intercept(server)
             .filter(|target| !matches!(target.uri().scheme_str(), Some("socks4" | "socks4a")))
             .with_context(|| {

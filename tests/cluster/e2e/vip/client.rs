@@ -6,7 +6,6 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use serde_json::Value;
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -24,7 +23,7 @@ static TLS: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
     roots
         .add(CertificateDer::from_pem_file(certificate).unwrap())
         .unwrap();
-    let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let config = ClientConfig::builder_with_provider(ferrolb::tls::provider())
         .with_safe_default_protocol_versions()
         .unwrap();
     Arc::new(config.with_root_certificates(roots).with_no_client_auth())
