@@ -37,11 +37,12 @@ pub(super) fn finding(observer: &Observer, replacement: &Replacement) -> Option<
             differences.join("; ")
         ),
         format!(
-            "keep {used_name}. Save and remove the leftovers, which the running controller does not read:\n    {}",
-            removal(observer, source, chosen).join(" &&\n      ")
+            "keep {used_name}. Save and remove the leftovers, which the running controller does not read:"
         ),
     );
-    Some(Finding::new(source.config_map(), description))
+    let mut finding = Finding::new(source.config_map(), description);
+    finding.command = Some(removal(observer, source, chosen).join(" && "));
+    Some(finding)
 }
 
 fn differences(Replacement { after, prediction }: &Replacement, used: Format) -> Vec<String> {

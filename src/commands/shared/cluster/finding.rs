@@ -30,6 +30,8 @@ pub(crate) struct Finding {
     pub(crate) severity: Severity,
     pub(crate) text: String,
     pub(crate) fix: String,
+    /// A shell command that `fix` introduces.
+    pub(crate) command: Option<String>,
     /// See [`ProblemReport::subject`].
     pub(crate) subject: String,
     pub(super) facts: Facts,
@@ -53,6 +55,7 @@ impl Finding {
             severity: description.severity,
             text: description.message,
             fix: description.advice,
+            command: None,
             subject: String::new(),
             facts: Facts::default(),
         }
@@ -67,6 +70,7 @@ impl Finding {
             severity: report.severity,
             text: report.message.clone(),
             fix: report.fix.clone(),
+            command: None,
             subject: report.subject.clone(),
             facts: report
                 .facts
@@ -119,6 +123,9 @@ impl Finding {
         )?;
         if !self.fix.is_empty() {
             writeln!(out, "  fix: {}", self.fix)?;
+        }
+        if let Some(command) = &self.command {
+            writeln!(out, "    {command}")?;
         }
         Ok(())
     }
