@@ -22,7 +22,7 @@ mod wait_hint;
 use self::needs_linux::{cp_tool, flags, frr_metrics, standalone, vip};
 use crate::VERSION;
 use crate::commands::shared::cluster::options::ClusterOptions;
-use crate::commands::{check, drain, explain, migrate, preflight, rebalance, status};
+use crate::commands::{check, drain, explain, migrate, plan, preflight, rebalance, status};
 #[cfg(target_os = "linux")]
 use crate::commands::{standalone, vip};
 #[cfg(target_os = "linux")]
@@ -63,6 +63,7 @@ enum Cli {
     /// Show what would change if FerroLB replaced the load balancer of a cluster
     Preflight(ClusterOptions),
     Check(check::Args),
+    Plan(plan::Args),
     Drain(drain::Args),
     /// Convert between MetalLB 0.12's ConfigMap and the custom resources of 0.13 and later
     #[command(subcommand)]
@@ -140,6 +141,7 @@ fn run_ferrolb(args: &[String]) -> ExitCode {
             let code = check::run(&args, stdin, out, stderr);
             code.unwrap_or(check::USAGE).into()
         }
+        Cli::Plan(args) => exit_code(plan::run(&args, stdin, out)),
         Cli::Migrate(args) => migrate::run(&args, stdin, &mut Output, stderr).into(),
         Cli::Status(args) => exit_code(status::run(&args, out, stderr)),
         Cli::Explain(args) => exit_code(explain::run(&args, out, stderr)),

@@ -6,6 +6,7 @@ pub mod check;
 pub mod drain;
 pub mod explain;
 pub mod migrate;
+pub mod plan;
 pub mod preflight;
 pub mod rebalance;
 pub mod shared;

@@ -89,11 +89,6 @@ impl Prediction {
         let index = self.changes.binary_search_by(|change| change.key.cmp(key));
         self.changes.get(index.ok()?)
     }
-
-    /// Whether a Service or the configuration would have a fault that it does not have now.
-    pub fn is_harmful(&self) -> bool {
-        !self.config_faults.is_empty() || self.changes.iter().any(ServiceChange::is_harmful)
-    }
 }
 
 /// The IPs that a Service has to keep. A Service from a manifest has no status, and gets them from the dry run.

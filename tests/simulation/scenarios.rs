@@ -18,6 +18,7 @@ mod migration;
 mod mistakes;
 mod moves;
 mod networks;
+mod plan;
 mod random;
 mod regressions;
 mod restore;

@@ -10,6 +10,8 @@
 #[path = "../support/answer.rs"]
 #[expect(dead_code, reason = "shared with other tests")]
 mod answer;
+#[path = "../support/edits.rs"]
+mod edits;
 #[path = "../support/heap.rs"]
 #[expect(dead_code, reason = "shared with other tests")]
 mod heap;

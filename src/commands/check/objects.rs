@@ -9,8 +9,7 @@ use ferrolb_core::view::Change;
 use super::backends::Workloads;
 use super::manifest::Manifest;
 use super::{Report, ValidConfig, services};
-use crate::commands::shared::files::{Input, to_value};
-use crate::kubernetes::schema;
+use crate::commands::shared::files::Input;
 
 /// Checks all Services and Nodes, and returns the number of Services of type LoadBalancer. `configs` are the valid configurations.
 pub(super) fn check<'i>(
@@ -109,29 +108,9 @@ pub(super) fn check_schemas<'i>(input: &'i Input, report: &mut Report<'i>) {
     let mut known: BTreeSet<_> = errors
         .map(|problem| (problem.file, problem.diagnostic.position.line))
         .collect();
-    for (file, object) in input.objects() {
-        let mut value = to_value(object);
-        // The API server ignores the status of a new object. Generators write an empty one.
-        value.as_object_mut().map(|fields| fields.remove("status"));
-        for violation in schema::admit(&mut value).unwrap_or_default() {
-            // If a step of the path does not exist, keep the position of the enclosing node.
-            let steps = violation.path.iter();
-            let node = steps.fold(object, |node, step| {
-                let item = step.parse().ok().and_then(|index| node.items().nth(index));
-                node.get(&[step.as_str()]).or(item).unwrap_or(node)
-            });
-            let name = object.text(&["metadata", "name"]);
-            let path = format!("{} {name}", object.text(&["kind"]));
-            let problem =
-                Manifest { object, path }.problem(violation.code, node, violation.message);
-            // Kustomize has keys such as `$patch`.
-            let is_patch = violation
-                .path
-                .last()
-                .is_some_and(|key| key.starts_with('$'));
-            if !is_patch && known.insert((&file.name, problem.position.line)) {
-                report.add("error", &file.name, problem);
-            }
+    for (file, error) in input.schema_errors() {
+        if known.insert((file, error.position.line)) {
+            report.add("error", file, error);
         }
     }
 }

@@ -2,7 +2,7 @@
 //! objects of GitOps tools, Kubespray's variables, and custom resources.
 //! This list is closed: for any other form, `unchecked` advises to check the rendered output.
 //!
-//! `ferrolb check`, `migrate` and `standalone` read an [`Input`], or the inputs of a [`repository`], and then ask for its [`Contents`].
+//! `ferrolb check`, `plan`, `migrate` and `standalone` read an [`Input`], or the inputs of a [`repository`], and then ask for its [`Contents`].
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -28,6 +28,7 @@ mod kinds;
 mod kubespray;
 pub mod repository;
 mod requests;
+mod schemas;
 mod services;
 mod source;
 #[cfg(test)]
@@ -42,7 +43,7 @@ use disk::{SIZE_LIMIT, read_text};
 pub use file::File;
 pub use requests::IpRequest;
 pub use services::{FoundService, ServiceManifest, Services};
-pub use source::{Checked, Source};
+pub use source::{Checked, Origin, Source};
 pub use unchecked::{NOT_CHECKED, PIPE_TO_CHECK};
 
 /// The configuration's own fields.

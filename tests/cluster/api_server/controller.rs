@@ -15,6 +15,7 @@ use crate::lab;
 use crate::lab::{FERROLB, kubectl, lab as lab_command, try_run, wait_for};
 
 mod extreme_values;
+mod plan;
 mod restore;
 
 /// A controller or speaker with its service account and flags, as in its pod.

@@ -5,6 +5,8 @@
 mod api;
 mod client;
 mod controller;
+#[path = "../../support/edits.rs"]
+mod edits;
 #[path = "../../support/histories.rs"]
 mod histories;
 #[expect(dead_code, reason = "shared with other tests")]
@@ -12,3 +14,6 @@ mod histories;
 mod lab;
 #[path = "../../support/log.rs"]
 mod log;
+#[expect(dead_code, reason = "shared with other tests")]
+#[path = "../e2e/manual.rs"]
+mod manual;

@@ -13,7 +13,7 @@ pub(crate) enum Format {
     Json,
 }
 
-#[derive(Debug, Clone, clap::Args)]
+#[derive(Debug, Clone, Default, clap::Args)]
 pub struct ClusterOptions {
     /// The namespace of the load balancer [default: where it is found]
     #[arg(short, long, value_name = "NAMESPACE")]
@@ -52,6 +52,18 @@ impl ClusterOptions {
             observer.find_load_balancer().await?;
         }
         Ok(observer)
+    }
+
+    /// Like [`ClusterOptions::find`]. Also returns the namespace of the kubeconfig's context.
+    pub(crate) async fn find_with_context_namespace(&self) -> anyhow::Result<(Observer, String)> {
+        let mut observer =
+            Observer::connect(self.kubeconfig.as_deref(), self.context.as_deref(), None).await?;
+        let of_context = observer.namespace.clone();
+        match &self.namespace {
+            Some(namespace) => observer.namespace.clone_from(namespace),
+            None => drop(observer.find_load_balancer().await?),
+        }
+        Ok((observer, of_context))
     }
 
     /// Finds the load balancer unless its namespace is given. Returns whether the cluster is known to have none.

@@ -11,11 +11,12 @@ use ferrolb_core::prediction::Access;
 use ferrolb_core::view::{ConfigSource, ObjectKey, SETTINGS_KEY};
 use serde_json::Value;
 
-pub(crate) use self::state::{Wanted, installation};
+pub(crate) use self::state::{Wanted, installation, namespace};
 use super::{Components, formats};
 use crate::commands::shared::configuration::{Errors, NamespacedConfig, nothing_to_convert};
 use crate::kubernetes::{Observer, Pod, RESOURCES, http_status};
 
+mod history;
 mod state;
 
 const ADDRESS_POOLS: &str = "addresspools";

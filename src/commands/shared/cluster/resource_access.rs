@@ -52,7 +52,7 @@ impl ClusterSnapshot {
 }
 
 /// The paths of the kinds of custom resources that exist. RBAC also denies requests for those that do not.
-async fn served_resources(observer: &Observer) -> Vec<String> {
+pub(super) async fn served_resources(observer: &Observer) -> Vec<String> {
     let mut paths = Vec::new();
     // The CRD of AddressPools outlives an upgrade to MetalLB 0.14, whose RBAC no longer lets the components read them.
     for (version, _, plural) in RESOURCES

@@ -146,6 +146,8 @@ pub struct Services<'i> {
 pub struct FoundService<'i> {
     pub file: &'i str,
     pub manifest: ServiceManifest<'i>,
+    /// Whether the manifest or a kustomization names the namespace.
+    pub has_namespace: bool,
     /// Whether the cluster would get exactly this Service. Otherwise [`Services::unchecked`] has the cause.
     pub is_exact: bool,
 }
@@ -216,6 +218,8 @@ impl<'i> Services<'i> {
         let found = FoundService {
             file: &file.name,
             manifest,
+            has_namespace: group.namespaces.contains_key(&file.name)
+                || !object.text(&["metadata", "namespace"]).is_empty(),
             is_exact,
         };
         self.found.insert(key, found);

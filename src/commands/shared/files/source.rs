@@ -47,6 +47,16 @@ pub(super) enum Form<'i> {
     AssembledResources(Tree<'i>),
 }
 
+/// What the objects of a configuration are made from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    Manifests,
+    /// The text of the key `config` alone.
+    Text,
+    /// Helm values, or the variables of another tool.
+    Values,
+}
+
 /// FerroLB's settings, if the pools are custom resources.
 #[derive(Debug)]
 pub(super) enum Settings<'i> {
@@ -110,6 +120,19 @@ impl<'i> Source<'i> {
 
     pub fn is_resources(&self) -> bool {
         matches!(self.form, Form::Resources(..) | Form::AssembledResources(_))
+    }
+
+    pub fn origin(&self) -> Origin {
+        match self.form {
+            Form::ConfigMap { .. } | Form::Resources(..) => Origin::Manifests,
+            Form::Text(_) => Origin::Text,
+            Form::Assembled { .. } | Form::AssembledResources(_) => Origin::Values,
+        }
+    }
+
+    /// Whether the configuration is this ConfigMap.
+    pub fn is_object(&self, node: NodeRef<'_>) -> bool {
+        matches!(self.form, Form::ConfigMap { object, .. } if object.id == node.id && std::ptr::eq(object.document, node.document))
     }
 
     /// The name of the first file with a pool, unless that is standard input.

@@ -32,9 +32,9 @@ impl ClusterReader {
         let pods: Vec<&Pod> = self.pods.iter().flatten().collect();
         let mut state = installation(&pods, &self.controllers, nodes.unwrap_or_default());
         if wanted.namespaces {
-            match self.list("/api/v1/namespaces").await {
-                Ok(all) => state.other_objects.extend(all.iter().map(namespace)),
-                Err(error) => skip(Subject::SomeServices, error),
+            match self.namespaces().await {
+                Ok(all) => state.other_objects.extend(all),
+                Err(error) => skip(Subject::Configuration, error),
             }
         }
         if wanted.services {
@@ -54,6 +54,15 @@ impl ClusterReader {
             }
         }
         State { unchecked, ..state }
+    }
+
+    pub(crate) async fn namespaces(&self) -> anyhow::Result<Vec<Change>> {
+        Ok(self
+            .list("/api/v1/namespaces")
+            .await?
+            .iter()
+            .map(namespace)
+            .collect())
     }
 
     /// # Errors

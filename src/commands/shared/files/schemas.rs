@@ -1,0 +1,50 @@
+//! Finds what Kubernetes rejects in the objects of an input.
+
+use ferrolb_compat::yaml::NodeRef;
+use ferrolb_core::config::error::Diagnostic;
+
+use super::{Input, Problem, to_value};
+use crate::kubernetes::schema::{self, Violation};
+
+impl Input {
+    pub fn schema_errors(&self) -> impl Iterator<Item = Problem<'_>> {
+        self.objects().flat_map(|(file, object)| {
+            let mut value = to_value(object);
+            // The API server ignores the status of a new object. Generators write an empty one.
+            value.as_object_mut().map(|fields| fields.remove("status"));
+            schema::admit(&mut value)
+                .into_iter()
+                .flatten()
+                // Kustomize has keys such as `$patch`.
+                .filter(|violation| {
+                    !violation
+                        .path
+                        .last()
+                        .is_some_and(|key| key.starts_with('$'))
+                })
+                .map(move |violation| (&*file.name, locate(object, violation)))
+        })
+    }
+}
+
+fn locate(object: NodeRef<'_>, violation: Violation) -> Diagnostic {
+    // If a step of the path does not exist, keep the position of the enclosing node.
+    let node = violation.path.iter().fold(object, |node, step| {
+        let item = step.parse().ok().and_then(|index| node.items().nth(index));
+        node.get(&[step.as_str()]).or(item).unwrap_or(node)
+    });
+    let path = format!(
+        "{} {}",
+        object.text(&["kind"]),
+        object.text(&["metadata", "name"])
+    );
+    Diagnostic {
+        field: object.document.path(object.id, node.id).into(),
+        ..Diagnostic::new(
+            violation.code,
+            path,
+            object.document.position(node.id),
+            violation.message,
+        )
+    }
+}

@@ -1,0 +1,56 @@
+//! `preflight` for a second switch, after a rollback has left FerroLB's objects behind.
+
+use super::ip_changes::{lan, pool, resource, with_pools};
+use super::*;
+
+/// `was_assigned_by_ferrolb`: the Service has the annotation that makes a new controller choose the custom resources.
+fn after_rollback(pools: &[Value], was_assigned_by_ferrolb: bool) -> Cluster {
+    let mut cluster = with_pools(pools);
+    cluster.add(&config_map(NAMESPACE, "config", CONFIG));
+    let mut controller = pod(NAMESPACE, "controller");
+    controller["spec"]["containers"][0]["image"] = json!("metallb/controller:v0.12.1");
+    cluster.add(&controller);
+    let metrics = "metallb_k8s_client_config_loaded_bool 1\n".to_owned();
+    cluster.metrics.insert("controller".to_owned(), metrics);
+    let mut service = cluster.serve("default/web", Some("192.0.2.1"));
+    if was_assigned_by_ferrolb {
+        service["metadata"]["annotations"] =
+            json!({"metallb.io/ip-allocated-from-pool": pools[0]["metadata"]["name"]});
+        cluster.add(&service);
+    }
+    cluster
+}
+
+#[test]
+fn blocks_only_if_other_resources_would_become_active() {
+    for (range, is_chosen, is_blocked) in [
+        ("192.0.2.1-192.0.2.5", true, true),
+        ("192.0.2.1-192.0.2.5", false, false),
+        ("192.0.2.1-192.0.2.9", true, false),
+    ] {
+        let output = after_rollback(&[pool("default", range)], is_chosen).run(&["preflight"]);
+        assert_eq!(output.status.code(), Some(is_blocked.into()));
+        let removes = |line: &str| line.starts_with("    kubectl") && line.contains(" --all && ");
+        assert_eq!(text(&output.stdout).lines().any(removes), is_blocked);
+        assert_eq!(
+            text(&output.stdout).contains("error[leftover-config]"),
+            is_blocked
+        );
+    }
+}
+
+#[test]
+fn stored_configuration_is_outdated_while_metallb_runs() {
+    let mut cluster = after_rollback(&[lan()], false);
+    cluster.routes.clear();
+    cluster.add(&config_map(
+        NAMESPACE,
+        "config",
+        &CONFIG.replace(".9]", ".15]"),
+    ));
+    cluster.serve("default/later", Some("192.0.2.15"));
+    assert_eq!(cluster.run(&["preflight"]).status.code(), Some(0));
+    cluster.remove(&lan());
+    cluster.remove(&resource("L2Advertisement", "all", &json!({})));
+    assert_eq!(cluster.run(&["preflight"]).status.code(), Some(0));
+}
