@@ -125,8 +125,12 @@ fn common_keys(services: &[Service], format: Format) -> BTreeMap<&String, String
     let mut keys: BTreeMap<&String, Vec<String>> = BTreeMap::new();
     for service in services {
         for ip in &service.ingress {
-            let key = interpret(service, format).sharing_key.clone();
-            keys.entry(ip).or_default().push(key);
+            // Without a running controller, the active format is only assumed.
+            let key = [format, Format::Resources]
+                .into_iter()
+                .map(|format| interpret(service, format).sharing_key.clone())
+                .find(|key| !key.is_empty());
+            keys.entry(ip).or_default().push(key.unwrap_or_default());
         }
     }
     keys.into_iter()

@@ -150,7 +150,10 @@ impl Verification<'_, '_> {
         }
         self.report.add(findings.nodes);
         self.report.add(findings.services);
-        self.report.add(findings.newer_annotations);
+        // For a known release, those Services are among the errors.
+        if self.args.target.is_none() {
+            self.report.add(findings.newer_annotations);
+        }
     }
 
     async fn switch(&mut self) -> Result<String, Errors> {
