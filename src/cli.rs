@@ -21,7 +21,6 @@ mod wait_hint;
 #[cfg(not(target_os = "linux"))]
 use self::needs_linux::{cp_tool, flags, frr_metrics, standalone, vip};
 use crate::VERSION;
-use crate::commands::shared::cluster::options::ClusterOptions;
 use crate::commands::{check, drain, explain, migrate, plan, preflight, rebalance, status};
 #[cfg(target_os = "linux")]
 use crate::commands::{standalone, vip};
@@ -61,7 +60,7 @@ enum Cli {
     Status(status::Args),
     Explain(explain::Args),
     /// Show what would change if FerroLB replaced the load balancer of a cluster
-    Preflight(ClusterOptions),
+    Preflight(preflight::Args),
     Check(check::Args),
     Plan(plan::Args),
     Drain(drain::Args),

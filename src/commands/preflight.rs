@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
+use std::path::PathBuf;
 
 use anyhow::Context as _;
 use ferrolb_core::config::Config;
@@ -19,6 +20,7 @@ use crate::commands::shared::cluster::{
 use crate::kubernetes::{DaemonSet, Observer};
 
 mod architectures;
+mod classes;
 mod first_installation;
 mod instructions;
 mod kernels;
@@ -27,8 +29,12 @@ mod namespace;
 mod newer_fields;
 mod nodes;
 mod owner;
+mod release;
+mod values;
 
 pub use first_installation::FirstInstallation;
+use owner::Installed;
+use values::ValuesFile;
 
 /// Scripts look for these words, so no other line may contain them.
 const READY: &str = "Ready to use FerroLB";
@@ -47,17 +53,31 @@ const TO_MARK_PODS: [(&str, &str, &str); 3] = [
     ),
 ];
 
+#[derive(Debug, Clone, clap::Args)]
+pub struct Args {
+    /// The Helm values with which you will upgrade [default: those of the release]
+    #[arg(long, value_name = "FILE")]
+    values: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: ClusterOptions,
+}
+
 /// # Errors
-/// There is no connection, or the output cannot be written.
-pub fn run(options: &ClusterOptions, out: &mut dyn Write) -> anyhow::Result<bool> {
+/// The values cannot be read, there is no connection, or the output cannot be written.
+pub fn run(args: &Args, out: &mut dyn Write) -> anyhow::Result<bool> {
+    let options = &args.cluster;
+    let values = args.values.as_deref().map(ValuesFile::read).transpose()?;
     block_on(async {
         let mut observer = options.connect().await?;
         if options.finds_nothing(&mut observer).await? {
+            anyhow::ensure!(values.is_none(), values::NO_RELEASE);
             return Ok(FirstInstallation::read(&observer, options)
                 .await?
                 .write(out)?);
         }
-        Ok(Preflight::read(&observer, options).await?.write(out)?)
+        Ok(Preflight::read(&observer, options, values.as_ref())
+            .await?
+            .write(out)?)
     })
     .context("cannot tell whether the cluster is ready")
 }
@@ -111,7 +131,11 @@ pub struct Preflight {
 impl Preflight {
     /// # Errors
     /// The API server does not respond, or rejects a request.
-    pub async fn read(observer: &Observer, options: &ClusterOptions) -> anyhow::Result<Self> {
+    async fn read(
+        observer: &Observer,
+        options: &ClusterOptions,
+        values: Option<&ValuesFile>,
+    ) -> anyhow::Result<Self> {
         let mut cluster = ClusterSnapshot::read_for(observer, None, Purpose::Preflight).await?;
         cluster.ensure_resource_access(observer).await?;
         let kubernetes = observer.version().await?;
@@ -134,6 +158,17 @@ impl Preflight {
             .collect();
         problems.extend(namespace::other_applications(observer, &pods).await?);
         problems.extend(newer_fields::findings(observer).await);
+        let installed = Installed::read(observer, components).await?;
+        problems.extend(
+            installed
+                .release
+                .as_ref()
+                .and_then(|release| release.failure(&observer.namespace)),
+        );
+        problems.extend(values::finding(observer, &cluster, &installed, values).await?);
+        if !installed.is_later_metallb {
+            problems.extend(classes::no_longer_handled(&cluster));
+        }
         let (mut outlook, of_nodes) = if assignments.controller.is_controller_only()
             && components.speakers().next().is_none()
         {
@@ -161,6 +196,7 @@ impl Preflight {
         let needs_dead_nodes = problems
             .iter()
             .any(|finding| finding.is(Code::SlowFailover));
+        installed.adapt_advice(&mut problems, &observer.namespace);
         cluster.findings.extend(problems);
         let faulty_services = applications::tolerate_faults(&mut cluster.findings);
         if faulty_services > 0 {
@@ -182,10 +218,11 @@ impl Preflight {
             observer,
             options,
             &cluster,
+            &installed,
+            values,
             &kubernetes,
             needs_dead_nodes,
-        )
-        .await;
+        );
         Ok(Self {
             cluster,
             kubernetes,
@@ -254,7 +291,7 @@ async fn speaker_outlook(
         Some(_) if !is_at_least(kubernetes, ADMISSION_POLICIES_SINCE) => writeln!(
             outlook,
             "dead nodes      their pods get connections for 40 s or more, as with MetalLB. From Kubernetes 1.{ADMISSION_POLICIES_SINCE} on, \
-             manifests/dead-nodes.yaml prevents that; for earlier releases, see {MANUAL}/security.md#permission-to-mark-pods"
+             FerroLB can prevent that; for earlier releases, see {MANUAL}/security.md#permission-to-mark-pods"
         )?,
         finding => problems.extend(finding),
     }
@@ -278,7 +315,7 @@ fn is_at_least(version: &str, wanted_minor: u32) -> bool {
 /// Cause: `ferrolb preflight` found that the controller has no permission to mark the pods of a dead node NotReady or to update their
 /// EndpointSlices, as is the case with MetalLB's RBAC. Before Kubernetes 1.30, this is a note instead of a warning
 ///
-/// Fix: apply `manifests/dead-nodes.yaml` ([dead nodes](dead-nodes.md))
+/// Fix: apply `manifests/dead-nodes.yaml` ([dead nodes](dead-nodes.md)). FerroLB's chart includes it
 async fn slow_failover(
     observer: &Observer,
     components: &Components,

@@ -23,6 +23,7 @@ mod controller_only;
 mod distributions;
 mod drain;
 mod explain;
+mod helm;
 mod instructions;
 mod ip_changes;
 mod k3s;

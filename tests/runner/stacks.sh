@@ -75,16 +75,19 @@ acceptance() {
   test_modules "$STACK: acceptance tests" e2e --test-threads=1 --nocapture acceptance "${without[@]}"
 }
 
-# docs/replace-metallb.md, across the upgrade that removes PodSecurityPolicies.
+# Prints its folder. Most releases of MetalLB's chart were installed with Helm 3.
+build_helm_3() { HELM_VERSION=3.19.0 build_helm; }
+
+# docs/replace-*.md, across the upgrade that removes PodSecurityPolicies.
 guide() {
   if ! can_use_namespaces || ! install arping frr; then
     skip "guide" "needs root, network namespaces, arping and frr"
     return
   fi
-  local -x KUBERNETES=1.24.3 UPGRADE_TO=1.25.3 PATH=$PATH
+  local -x KUBERNETES=1.24.3 UPGRADE_TO=1.25.3 PATH=$PATH HELM_3
   KUBERNETES=$UPGRADE_TO step "Kubernetes $UPGRADE_TO" lab/build && prepare_lab || return
-  step "Helm" build_helm && step "flannel" lab/cni/flannel build || return
-  PATH=$(build_helm):$PATH
+  step "Helm" build_helm && step "Helm 3" build_helm_3 && step "flannel" lab/cni/flannel build || return
+  PATH=$(build_helm):$PATH HELM_3=$(build_helm_3)
   local methods
   read -ra methods <<<"${GUIDE:-manifests helm}"
   together "${methods[@]/#/follow_guide }"

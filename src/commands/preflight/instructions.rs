@@ -1,28 +1,36 @@
 //! The commands that install FerroLB on this cluster, which `ferrolb preflight` prints before its verdict.
 //!
-//! They are those of `docs/replace-metallb.md`. Wherever they could do harm, such as installing a second load balancer, the output names
-//! the page to follow instead.
+//! They are those of `docs/replace-with-manifests.md` and `docs/replace-with-helm.md`. Wherever they could do harm, such as installing a
+//! second load balancer, the output names the page to follow instead.
 
 use ferrolb_compat::Format;
 use ferrolb_core::reason::MANUAL;
 use serde_json::Value;
 
-use super::owner::{Owner, Release};
+use super::owner::{Installed, Owner};
+use super::release::Revision;
+use super::values::ValuesFile;
 use super::{ADMISSION_POLICIES_SINCE, is_at_least};
 use crate::BUILD_VERSION;
 use crate::commands::shared::cluster::backends::labels;
 use crate::commands::shared::cluster::options::ClusterOptions;
-use crate::commands::shared::cluster::{ClusterSnapshot, Component, older_election};
+use crate::commands::shared::cluster::{ClusterSnapshot, older_election};
 use crate::kubernetes::{DEFAULT_NAMESPACE, Observer, shell_word};
 
 /// This minor version of Kubernetes has removed PodSecurityPolicies.
 const WITHOUT_POD_SECURITY_POLICIES: u32 = 25;
 
-/// The first minor release of MetalLB 0 that is configured by custom resources.
-const WITH_CUSTOM_RESOURCES: u32 = 13;
-
 const LATER_GUIDE: &str = "replace-later-metallb.md";
 const GUIDE: &str = "replace-metallb.md";
+pub(super) const OTHER_NAMESPACE: &str = "replace-metallb.md#in-another-namespace";
+
+/// Helm 4 applies a release server-side if it has installed it, or if the history is deleted. It then stops halfway at a field that was
+/// edited by hand. Helm 3 rejects the flag that prevents this.
+const CHOOSE_APPLY_METHOD: &str =
+    "client_side=$(helm version --short | sed -n 's/^v4.*/--server-side=false/p')";
+
+/// The file in which the guide saves the Helm values.
+const VALUES: &str = "values.yaml";
 
 /// The file in which the guide saves the announced IPs.
 const BASELINE: &str = "announced.txt";
@@ -82,47 +90,80 @@ impl<'a> Script<'a> {
         self.kubectl(&format!("rollout status {namespace} {workload}"));
     }
 
-    fn status(&mut self, options: &str) {
+    fn ferrolb(&mut self, arguments: &str) {
         let namespace = match self.options.namespace {
             Some(_) => format!(" {}", self.namespace()),
             None => String::new(),
         };
         self.command(&format!(
-            "ferrolb{}{namespace} status {options}",
+            "ferrolb{}{namespace} {arguments}",
             self.observer.flags
         ));
     }
 
-    fn upgrade_release(&mut self, release: &Release, kubernetes: &str, waits: bool) {
-        let (namespace, name) = (self.namespace(), shell_word(&release.name));
-        let chart = format!("ferrolb-{BUILD_VERSION}.tgz -f values.yaml");
-        self.say("Save the values of the Helm release:");
-        // The shell empties the target of a redirection even if Helm fails, and values.yaml may be the only copy by then.
-        self.helm(&format!(
-            "get values {namespace} {name} -o yaml >values.new"
+    /// An existing file stays, because it may have corrections, or be the only copy after the release's history was deleted.
+    fn save_values(&mut self, release: &str) {
+        let (flags, namespace) = (self.options.helm_flags(), self.namespace());
+        let get = format!(
+            "helm{flags} get values {namespace} {} -o yaml",
+            shell_word(release)
+        );
+        self.command(&format!(
+            "(umask 077 && test -s {VALUES} || {get} >{VALUES})"
         ));
-        self.command("mv values.new values.yaml");
-        if release.sets_images {
-            self.say("Remove controller.image and speaker.image from values.yaml.");
+    }
+
+    fn save_config_maps(&mut self) {
+        let namespace = self.namespace();
+        self.kubectl(&format!(
+            r#"get configmaps {namespace} -o yaml >"$(mktemp configmaps.XXXXXX)""#
+        ));
+    }
+
+    fn upgrade_release(
+        &mut self,
+        release: &str,
+        revision: &Revision,
+        checked: Option<&ValuesFile>,
+        kubernetes: &str,
+        waits: bool,
+    ) {
+        let (namespace, name) = (self.namespace(), shell_word(release));
+        let file = shell_word(checked.map_or(VALUES, |file| &file.name));
+        let chart = format!("ferrolb-{BUILD_VERSION}.tgz -f {file}");
+        let values = checked.map_or(&revision.values, |file| &file.values);
+        if ["controller", "speaker"]
+            .iter()
+            .any(|component| values[component]["image"].is_object())
+        {
+            self.say(&format!(
+                "Remove controller.image and speaker.image from {file}."
+            ));
         }
-        let is_stuck = release.has_pod_security_policies
+        self.say(&format!(
+            "Helm can overwrite changes that were made with kubectl, such as a toleration, so add those to {file}."
+        ));
+        let is_stuck = revision.has_pod_security_policies
             && is_at_least(kubernetes, WITHOUT_POD_SECURITY_POLICIES);
         if is_stuck {
             self.say("Helm cannot upgrade a release with PodSecurityPolicies here, so the next commands delete its history.");
         }
-        self.say(
-            "When values.yaml has your values, install the chart that `release/build files` makes:",
-        );
-        self.command("test -s values.yaml");
+        self.say("Then install the chart that `release/build files` makes:");
+        match checked {
+            Some(_) => self.command(&format!("test -s {file}")),
+            // An existing file can have other values than the release.
+            None => self.ferrolb(&format!("preflight --values {file}")),
+        }
+        self.command(CHOOSE_APPLY_METHOD);
         if is_stuck {
             self.helm(&format!("template {namespace} {name} {chart} >/dev/null"));
-            let selector = shell_word(&format!("owner=helm,name={}", release.name));
+            let selector = shell_word(&format!("owner=helm,name={release}"));
             self.kubectl(&format!("delete secret {namespace} -l {selector}"));
         }
         let install = if is_stuck { " --install" } else { "" };
         let wait = if waits { " --wait" } else { "" };
         self.helm(&format!(
-            "upgrade{install} {namespace} {name} {chart}{wait}"
+            "upgrade{install} {namespace} {name} {chart} $client_side{wait}"
         ));
     }
 
@@ -160,38 +201,49 @@ pub(super) fn for_first_installation(
 }
 
 /// `needs_dead_nodes`: whether `preflight` advises applying `dead-nodes.yaml`.
-pub(super) async fn for_replacement(
+pub(super) fn for_replacement(
     observer: &Observer,
     options: &ClusterOptions,
     cluster: &ClusterSnapshot,
+    installed: &Installed,
+    values: Option<&ValuesFile>,
     kubernetes: &str,
     needs_dead_nodes: bool,
 ) -> Vec<String> {
     let (components, config) = (&cluster.components, cluster.assignments.config());
-    let is_later_metallb = components
-        .iter()
-        .filter_map(Component::metallb_release)
-        .any(|minor| minor >= WITH_CUSTOM_RESOURCES);
-    let page = if is_later_metallb { LATER_GUIDE } else { GUIDE };
-    let follow_guide = |why: &str| {
+    let (speakers, is_later_metallb) = (&installed.speakers, installed.is_later_metallb);
+    let owner = installed.owner();
+    let follow = |page: &str, why: &str| {
         vec![format!(
             "No commands are shown, because {why}. Follow {MANUAL}/{page}"
         )]
     };
-    let Some(speakers) = speaker_daemon_set(observer, cluster).await else {
-        return follow_guide("there is no DaemonSet of speakers");
-    };
-    let owner = Owner::read(observer, &speakers).await;
-    if let Some(why) = obstacle(observer, cluster, &speakers, &owner, is_later_metallb) {
-        return follow_guide(why);
+    let has_usual_names =
+        observer.namespace == DEFAULT_NAMESPACE && components.workload("speaker") == "speaker";
+    if matches!(owner, Owner::Kubectl) && !has_usual_names {
+        return follow(
+            OTHER_NAMESPACE,
+            "FerroLB's manifests have another namespace or other names, and would install a second load balancer",
+        );
+    }
+    if let Some(why) = obstacle(speakers, &owner, is_later_metallb) {
+        return follow(if is_later_metallb { LATER_GUIDE } else { GUIDE }, why);
     }
 
     let is_at_once = older_election::is_in_use(components, config);
     let mut script = Script::new(observer, options);
-    script.say("To switch to this build of FerroLB, go to its folder dist/, and save which IPs are announced:");
-    script.status(&format!("--ignore-applications --save-baseline {BASELINE}"));
-    if let Owner::Helm(release) = &owner {
-        script.upgrade_release(release, kubernetes, !is_at_once);
+    script.say(
+        "To switch to this build of FerroLB, go to its folder dist/, and save the current state:",
+    );
+    script.ferrolb(&format!(
+        "status --ignore-applications --save-baseline {BASELINE}"
+    ));
+    if let Owner::Helm(release, revision) = owner {
+        script.save_config_maps();
+        if values.is_none() {
+            script.save_values(release);
+        }
+        script.upgrade_release(release, revision, values, kubernetes, !is_at_once);
     } else {
         script.say("If you have changed the installed manifest, make the same changes in manifests/. Then run:");
         let needs_crds =
@@ -201,7 +253,7 @@ pub(super) async fn for_replacement(
         } else {
             script.apply("metallb.yaml");
         }
-        if uses_frr(&speakers) {
+        if uses_frr(speakers) {
             script.apply("metallb-frr.yaml");
         }
         if needs_dead_nodes {
@@ -209,38 +261,20 @@ pub(super) async fn for_replacement(
         }
     }
     if is_at_once {
-        script.delete_pods(&speakers);
+        script.delete_pods(speakers);
     }
     if is_at_once || matches!(owner, Owner::Kubectl) {
         script.wait_for_rollout(&format!("deployment/{}", components.workload("controller")));
         script.wait_for_rollout(&format!("daemonset/{}", components.workload("speaker")));
     }
-    script.status(&format!(
-        "--wait --ignore-applications --baseline {BASELINE}"
+    script.ferrolb(&format!(
+        "status --wait --ignore-applications --baseline {BASELINE}"
     ));
     script.lines
 }
 
-/// Uses the verb `list`, which the commands need anyway.
-async fn speaker_daemon_set(observer: &Observer, cluster: &ClusterSnapshot) -> Option<Value> {
-    let path = format!(
-        "/apis/apps/v1/namespaces/{}/daemonsets?fieldSelector=metadata.name%3D{}",
-        observer.namespace,
-        cluster.components.workload("speaker")
-    );
-    observer.list(&path).await.ok()?.pop()
-}
-
 /// Why the replacement needs more than the usual commands.
-fn obstacle<'a>(
-    observer: &Observer,
-    cluster: &ClusterSnapshot,
-    speakers: &Value,
-    owner: &'a Owner,
-    is_later_metallb: bool,
-) -> Option<&'a str> {
-    let has_usual_names = observer.namespace == DEFAULT_NAMESPACE
-        && cluster.components.workload("speaker") == "speaker";
+fn obstacle<'a>(speakers: &Value, owner: &'a Owner<'_>, is_later_metallb: bool) -> Option<&'a str> {
     let has_container =
         |name: &str| containers(speakers).any(|container| container["name"] == name);
     let is_applied_on_server = speakers["metadata"]["managedFields"]
@@ -248,19 +282,19 @@ fn obstacle<'a>(
         .is_some_and(|entries| entries.iter().any(|entry| entry["operation"] == "Apply"));
     match owner {
         Owner::Other(why) => Some(why),
-        Owner::Helm(_) if has_container("metallb-speaker") => {
+        Owner::Helm(..) if has_container("metallb-speaker") => {
             Some("Bitnami's chart has other values than FerroLB's")
         }
-        Owner::Helm(_) if is_later_metallb => {
+        Owner::Helm(..) if is_later_metallb => {
             Some("the charts of MetalLB 0.13 and later need further steps")
         }
-        Owner::Kubectl if !has_usual_names => Some(
-            "FerroLB's manifests have another namespace or other names, and would install a second load balancer",
-        ),
+        Owner::Helm(_, revision) if revision.is_pending() => {
+            Some("another Helm command has not ended")
+        }
         Owner::Kubectl if is_later_metallb && (uses_frr(speakers) || is_applied_on_server) => {
             Some("FRR, frr-k8s and server-side apply need further steps")
         }
-        Owner::Helm(_) | Owner::Kubectl => None,
+        Owner::Helm(..) | Owner::Kubectl => None,
     }
 }
 

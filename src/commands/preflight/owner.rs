@@ -1,13 +1,13 @@
 //! Finds out what has installed the load balancer, because only that tool may replace it.
 
-use std::io::Read as _;
-
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use flate2::read::GzDecoder;
+use ferrolb_compat::names::DEFAULT_CONFIG_MAP;
+use ferrolb_core::reason::{Code, MANUAL};
 use serde_json::Value;
 
-use crate::kubernetes::Observer;
+use super::instructions::OTHER_NAMESPACE;
+use super::release::{self, Release, Revision};
+use crate::commands::shared::cluster::{Component, Components, Finding};
+use crate::kubernetes::{DEFAULT_NAMESPACE, Observer};
 
 /// Labels and annotations with which a tool marks the objects that it would restore, and the name of that tool.
 const MARKS: [(&str, &str); 5] = [
@@ -18,94 +18,142 @@ const MARKS: [(&str, &str); 5] = [
     ("objectset.rio.cattle.io/owner-name", "k3s or Rancher"),
 ];
 
-/// Helm's releases fit into a Secret of 1 MiB, which holds about ten times as much before compression.
-const MAX_RELEASE_SIZE: u64 = 64 << 20;
+/// The charts set this label to the name of the release. Argo CD 2 and `helm template` leave no other mark.
+const INSTANCE: &str = "app.kubernetes.io/instance";
 
-pub(super) enum Owner {
+/// The first minor release of MetalLB 0 that is configured by custom resources.
+const WITH_CUSTOM_RESOURCES: u32 = 13;
+
+pub(super) enum Owner<'a> {
     Kubectl,
-    Helm(Release),
+    /// With the name of the release.
+    Helm(&'a str, &'a Revision),
     /// Why FerroLB's manifests or chart cannot simply be applied.
     Other(String),
 }
 
-pub(super) struct Release {
-    pub(super) name: String,
-    /// Helm cannot upgrade such a release on Kubernetes 1.25 and later.
-    pub(super) has_pod_security_policies: bool,
-    /// Whether the user's values name images, which would replace those of FerroLB's chart.
-    pub(super) sets_images: bool,
+/// The objects that show how the load balancer was installed. An object that does not exist is `null`.
+pub(super) struct Installed {
+    /// The DaemonSet.
+    pub(super) speakers: Value,
+    pub(super) config_map_name: String,
+    pub(super) config_map: Value,
+    pub(super) release: Option<Release>,
+    /// Whether MetalLB 0.13 or later runs.
+    pub(super) is_later_metallb: bool,
 }
 
-impl Owner {
-    /// `speakers` is the DaemonSet.
-    pub(super) async fn read(observer: &Observer, speakers: &Value) -> Self {
-        let metadata = &speakers["metadata"];
-        let mark = |key: &str| {
-            ["labels", "annotations"]
-                .into_iter()
-                .find_map(|map| metadata[map][key].as_str())
+impl Installed {
+    pub(super) async fn read(observer: &Observer, components: &Components) -> anyhow::Result<Self> {
+        let name = components.workload("speaker");
+        let speakers = find(observer, "apis/apps/v1", "daemonsets", &name).await?;
+        let config_map_name = components
+            .controllers()
+            .chain(components.speakers())
+            .next()
+            .map_or(DEFAULT_CONFIG_MAP, |component| component.pod.config_map());
+        let config_map = config_map(observer, config_map_name).await?;
+        let marked = if speakers.is_null() {
+            &config_map
+        } else {
+            &speakers
         };
-        if let Some((_, tool)) = MARKS.iter().find(|(key, _)| mark(key).is_some()) {
-            return Self::Other(format!("{tool} manages the load balancer"));
+        let release = match release::name_in(marked) {
+            Some(name) => Some(Release::read(observer, name).await),
+            None => None,
+        };
+        Ok(Self {
+            speakers,
+            config_map_name: config_map_name.to_owned(),
+            config_map,
+            release,
+            is_later_metallb: components
+                .iter()
+                .filter_map(Component::metallb_release)
+                .any(|minor| minor >= WITH_CUSTOM_RESOURCES),
+        })
+    }
+
+    fn mark(&self, key: &str) -> Option<&str> {
+        ["labels", "annotations"]
+            .into_iter()
+            .find_map(|map| self.speakers["metadata"][map][key].as_str())
+    }
+
+    /// The name with which Helm or another tool has rendered the chart.
+    pub(super) fn release_name(&self) -> Option<&str> {
+        match &self.release {
+            Some(release) => Some(&release.name),
+            None => self.mark("helm.sh/chart").and(self.mark(INSTANCE)),
         }
-        if let Some(kind) = metadata["ownerReferences"][0]["kind"].as_str() {
-            return Self::Other(format!(
+    }
+
+    pub(super) fn owner(&self) -> Owner<'_> {
+        if self.speakers.is_null() {
+            return Owner::Other("there is no DaemonSet of speakers".to_owned());
+        }
+        if let Some((_, tool)) = MARKS.iter().find(|(key, _)| self.mark(key).is_some()) {
+            return Owner::Other(format!("{tool} manages the load balancer"));
+        }
+        if let Some(kind) = self.speakers["metadata"]["ownerReferences"][0]["kind"].as_str() {
+            return Owner::Other(format!(
                 "an operator manages the load balancer, through an object of kind {kind}"
             ));
         }
-        match mark("meta.helm.sh/release-name") {
-            Some(name) => Self::of_release(observer, name).await,
-            // Argo CD 2 leaves only this label, and so does `helm template`.
-            None if mark("app.kubernetes.io/instance").is_some() => Self::Other(
+        match &self.release {
+            Some(Release { name, revision }) => match revision {
+                Ok(revision) => Owner::Helm(name, revision),
+                Err(why) => Owner::Other(why.to_string()),
+            },
+            None if self.mark(INSTANCE).is_some() => Owner::Other(
                 "a tool such as Argo CD has applied the load balancer, without a Helm release"
                     .to_owned(),
             ),
-            None => Self::Kubectl,
+            None => Owner::Kubectl,
         }
     }
 
-    async fn of_release(observer: &Observer, name: &str) -> Self {
-        let Some(release) = deployed_release(observer, name).await else {
-            return Self::Other(format!(
-                "the Secret of the Helm release {name} cannot be read"
-            ));
-        };
-        // An upgrade to FerroLB's chart would delete the other applications of an umbrella chart.
-        let chart = release["chart"]["metadata"]["name"]
-            .as_str()
-            .unwrap_or_default();
-        if !["metallb", "ferrolb"].contains(&chart) {
-            return Self::Other(format!(
-                "the load balancer is part of the Helm chart {chart}"
-            ));
+    /// The manifests bind their roles to the ServiceAccounts `controller` and `speaker` of the default namespace, and help no others.
+    pub(super) fn adapt_advice(&self, findings: &mut [Finding], namespace: &str) {
+        let about_rbac = findings
+            .iter_mut()
+            .filter(|finding| finding.is_any(&[Code::SlowFailover, Code::NoPermission]));
+        for finding in about_rbac {
+            if self.release_name().is_some() {
+                let value = if finding.is(Code::SlowFailover) {
+                    "deadNodes.enabled"
+                } else {
+                    "rbac.create"
+                };
+                finding.fix = format!(
+                    "upgrade to FerroLB's chart, which adds the permission unless the value {value} is false"
+                );
+            } else if namespace != DEFAULT_NAMESPACE {
+                finding.fix = format!(
+                    "{}, after changing its namespace: {MANUAL}/{OTHER_NAMESPACE}",
+                    finding.fix
+                );
+            }
         }
-        let manifest = release["manifest"].as_str().unwrap_or_default();
-        Self::Helm(Release {
-            name: name.to_owned(),
-            has_pod_security_policies: manifest.contains("kind: PodSecurityPolicy"),
-            sets_images: ["controller", "speaker"]
-                .iter()
-                .any(|component| release["config"][component]["image"].is_object()),
-        })
     }
 }
 
-/// Helm 3 and 4 store a release as JSON, compressed with gzip and encoded with base64. The API adds its own base64.
-async fn deployed_release(observer: &Observer, name: &str) -> Option<Value> {
-    let path = format!(
-        "/api/v1/namespaces/{}/secrets?labelSelector=owner%3Dhelm%2Cstatus%3Ddeployed",
-        observer.namespace
-    );
-    let secrets = observer.list(&path).await.ok()?;
-    let secret = secrets
-        .iter()
-        .find(|secret| secret["metadata"]["labels"]["name"] == name)?;
-    let encoded = STANDARD.decode(secret["data"]["release"].as_str()?).ok()?;
-    let compressed = STANDARD.decode(encoded).ok()?;
-    let mut json = Vec::new();
-    GzDecoder::new(&*compressed)
-        .take(MAX_RELEASE_SIZE)
-        .read_to_end(&mut json)
-        .ok()?;
-    serde_json::from_slice(&json).ok()
+/// A ConfigMap in the load balancer's namespace, or `null`.
+pub(super) async fn config_map(observer: &Observer, name: &str) -> anyhow::Result<Value> {
+    find(observer, "api/v1", "configmaps", name).await
+}
+
+/// Uses the verb `list`, which the commands need anyway.
+async fn find(observer: &Observer, api: &str, plural: &str, name: &str) -> anyhow::Result<Value> {
+    // The name can come from a file, and no object has one that would need escaping.
+    if !name
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
+    {
+        return Ok(Value::Null);
+    }
+    let namespace = &observer.namespace;
+    let path =
+        format!("/{api}/namespaces/{namespace}/{plural}?fieldSelector=metadata.name%3D{name}");
+    Ok(observer.list(&path).await?.pop().unwrap_or_default())
 }

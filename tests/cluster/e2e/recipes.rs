@@ -2,4 +2,5 @@
 
 mod ansible;
 mod argocd;
+mod replacement;
 mod upgrade;

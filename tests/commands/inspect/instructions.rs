@@ -1,15 +1,13 @@
 //! The verdict of `preflight`, and the commands that it prints for a cluster.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-
+use super::helm::with_release;
 use super::*;
 
 const READY: &str = "Ready to use FerroLB";
 const STATUS: &str = "ferrolb status --wait --ignore-applications --baseline announced.txt";
 
 /// MetalLB with this tag, installed from its manifest.
-fn metallb(tag: &str) -> Cluster {
+pub(super) fn metallb(tag: &str) -> Cluster {
     let mut cluster = Cluster::new(NAMESPACE);
     for name in ["controller", "speaker"] {
         let mut pod = pod(NAMESPACE, name);
@@ -23,28 +21,15 @@ fn metallb(tag: &str) -> Cluster {
     cluster
 }
 
-fn speakers(cluster: &mut Cluster) -> &mut Value {
+pub(super) fn speakers(cluster: &mut Cluster) -> &mut Value {
     let mut objects = cluster.objects.iter_mut();
     objects
         .find(|object| object["kind"] == "DaemonSet")
         .unwrap()
 }
 
-fn with_release(chart: &str, manifest: &str) -> Cluster {
-    let mut cluster = metallb("v0.12.1");
-    speakers(&mut cluster)["metadata"]["annotations"] = json!({"meta.helm.sh/release-name": "lb"});
-    let release = json!({"chart": {"metadata": {"name": chart}}, "manifest": manifest});
-    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    gzip.write_all(release.to_string().as_bytes()).unwrap();
-    cluster.add(&json!({
-        "kind": "Secret", "metadata": {"namespace": NAMESPACE, "name": "sh.helm.release.v1.lb.v1", "labels": {"name": "lb"}},
-        "data": {"release": STANDARD.encode(STANDARD.encode(gzip.finish().unwrap()))},
-    }));
-    cluster
-}
-
 /// The commands that `preflight` prints for a cluster that is ready.
-fn commands(cluster: &Cluster, options: &[&str]) -> Vec<String> {
+pub(super) fn commands(cluster: &Cluster, options: &[&str]) -> Vec<String> {
     let output = cluster.run(&[&["preflight"], options].concat());
     assert_eq!(output.status.code(), Some(0));
     let output = text(&output.stdout);
@@ -170,8 +155,8 @@ fn commands_select_the_cluster_that_was_checked() {
         assert!(!commands.is_empty());
         for command in commands {
             let flag = match command.split(' ').next() {
-                Some("mv" | "test") => continue,
-                Some("helm") => " --kube-context=test ",
+                Some("client_side=$(helm") => continue,
+                Some("helm" | "(umask") => " --kube-context=test ",
                 _ => " --context=test ",
             };
             assert!(command.contains(flag), "{command}");
@@ -241,4 +226,38 @@ fn rollout_from_the_older_election_is_named_as_the_cause() {
     service["status"]["loadBalancer"]["ingress"] = json!([{"ip": "192.0.2.1"}]);
     cluster.add(&service);
     assert_eq!(codes(&cluster.read(&["status"])), ["older-election"]);
+}
+
+#[test]
+fn other_namespace_is_sent_to_its_recipe() {
+    let mut cluster = Cluster::new("lb");
+    cluster.not_permitted = "patch pods/status";
+    let output = cluster.run(&["preflight"]);
+    // In the fix of `slow-failover`, and in place of the commands.
+    assert_eq!(
+        text(&output.stdout)
+            .matches("replace-metallb.md#in-another-namespace")
+            .count(),
+        2
+    );
+}
+
+#[test]
+fn class_that_only_metallb_ignores_is_a_warning() {
+    for (mut cluster, ip, is_warned) in [
+        (metallb("v0.12.1"), "192.0.2.1", true),
+        (metallb("v0.12.1"), "198.51.100.1", false),
+        (metallb("v0.13.7"), "192.0.2.1", false),
+        (Cluster::new(NAMESPACE), "192.0.2.1", false),
+    ] {
+        let mut service = cluster.serve("default/web", Some(ip));
+        service["spec"]["loadBalancerClass"] = json!("example.com/lb");
+        cluster.add(&service);
+        let output = cluster.run(&["preflight"]);
+        assert_eq!(output.status.code(), Some(0));
+        assert_eq!(
+            text(&output.stdout).contains("warning[class-not-handled] Service default/web"),
+            is_warned
+        );
+    }
 }

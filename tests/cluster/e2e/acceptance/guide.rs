@@ -1,15 +1,17 @@
-//! Runs the commands of `docs/replace-metallb.md`, from MetalLB 0.12 on Kubernetes 1.24 to custom resources on 1.25, with open connections
+//! Runs the commands of `docs/replace-*.md`, from MetalLB 0.12 on Kubernetes 1.24 to custom resources on 1.25, with open connections
 //! and with applications that are parked or broken. Then it begins again with MetalLB on 1.25, and goes back from a failed migration.
 //!
-//! The guide's first table says which connections must survive each step.
+//! Helm 3 installs MetalLB's chart, and Helm 4 runs the guide.
 
 #![expect(clippy::print_stdout, reason = "the commands' output is of interest")]
 
 pub(crate) mod applications;
 mod backup;
+mod edits;
 mod metallb;
 mod migration;
 mod page;
+mod second_switch;
 mod untidy;
 
 use std::path::Path;
@@ -17,23 +19,28 @@ use std::path::Path;
 use tempfile::TempDir;
 
 use self::metallb::{StoredRelease, install_metallb, install_metallb_0_9, uninstall};
-use self::page::{CHECK_EXIT_CODE, GUIDE, Method, blocks_of, commands_of, promises_of};
+use self::page::{CHECK_EXIT_CODE, Method, SPECIAL_CASES, UPGRADE, blocks_of};
 use super::long_lived::Load;
 use super::{echo, ips_announced_by, long_lived};
-use crate::lab::FERROLB;
 use crate::manual::{run_commands, shell};
 use crate::routers::{NODES, Router};
 use crate::{
     LATER, addresses, apply, ingress, kubectl, lab, lab_command, service, stack, wait_for,
 };
 
+const CHECK: &str = "1. Check";
+const SWITCH: &str = "2. Switch";
 const BACK: &str = "Going back";
-const ON_1_25: Option<&str> = Some("On Kubernetes 1.25");
-
-/// The alternative to a direct switch, which has no number.
-const ONLY_IMAGES: &str = "Alternative";
 
 const BGP_IP: &str = "198.51.100.1";
+
+/// The open connections that survive a step, according to the manual.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keeps {
+    Nothing,
+    Layer2,
+    All,
+}
 
 /// After an upgrade, kube-controller-manager is Ready before it leads again, and an evicted pod stays an endpoint until then.
 fn wait_for_controller_manager() {
@@ -125,8 +132,17 @@ impl Journey {
             .expect("the commands fail")
     }
 
+    /// The commands below a heading of the guide for this kind of installation.
+    fn commands(&self, heading: &str) -> String {
+        self.commands_on(self.method.guide(), heading)
+    }
+
+    fn commands_on(&self, page: &str, heading: &str) -> String {
+        blocks_of(page, heading, self.method).concat()
+    }
+
     fn blocks_for_going_back(&self) -> Vec<String> {
-        let mut blocks = blocks_of(GUIDE, BACK, self.method);
+        let mut blocks = blocks_of(self.method.guide(), BACK, self.method);
         if stack::minor_version() >= 25 {
             blocks[0] = blocks[0].replace("helm upgrade", "helm upgrade --set psp.create=false");
         }
@@ -136,7 +152,7 @@ impl Journey {
     /// Returns to MetalLB's images and RBAC, and stays there if the commands are repeated.
     fn go_back_to_metallb(&self) {
         let commands = self.blocks_for_going_back().concat();
-        self.during(BACK, "to MetalLB", || self.run(&commands));
+        self.during(Keeps::Nothing, "to MetalLB", || self.run(&commands));
         assert_eq!(self.assert_changes_nothing(&commands), None);
         let configuration = self.configuration();
         for workload in ["/metallb/controller:v0.12.1 1", "/metallb/speaker:v0.12.1"] {
@@ -155,9 +171,9 @@ impl Journey {
         untidy::wait_until_served();
     }
 
-    /// Checks that no IP changes, that all Services accept connections afterwards, and that the open ones survive where `step` promises it.
-    fn during(&self, step: &str, case: &str, action: impl FnOnce()) {
-        println!("== step {step}: {case}");
+    /// Checks that no IP changes, that all Services accept connections afterwards, and that the open ones survive as promised.
+    fn during(&self, keeps: Keeps, case: &str, action: impl FnOnce()) {
+        println!("== {case}");
         let ips: Vec<&str> = self.layer2_ips.iter().map(String::as_str).collect();
         let mut bgp = None;
         let layer2 = long_lived::during_with(Load::Light, &ips, |_| {
@@ -167,36 +183,33 @@ impl Journey {
         });
         self.assert_served();
         let outcomes = [("layer 2", layer2), ("BGP", bgp.unwrap())];
-        for ((protocol, outcome), is_promised) in outcomes.into_iter().zip(promises_of(step)) {
+        let promises = [keeps != Keeps::Nothing, keeps == Keeps::All];
+        for ((protocol, outcome), is_promised) in outcomes.into_iter().zip(promises) {
             match outcome.all_survive() {
                 Ok(()) => println!("{protocol}: all open connections have survived"),
-                Err(loss) if is_promised => panic!("step {step}, {case}: {protocol}: {loss}"),
+                Err(loss) if is_promised => panic!("{case}: {protocol}: {loss}"),
                 Err(loss) => println!("{protocol}: {loss}"),
             }
         }
     }
 
-    fn take(&self, step: &str, heading: Option<&str>) {
-        let commands = commands_of(step, heading, self.method);
-        self.during(step, heading.unwrap_or("forward"), || self.run(&commands));
+    fn take(&self, keeps: Keeps, case: &str, commands: &str) {
+        self.during(keeps, case, || self.run(commands));
     }
 
-    /// Steps 1 and 2. `preflight` must print the commands of step 2, and those below this heading of step 3.
-    fn check_and_prepare(&self, heading: Option<&str>) {
-        self.take("1", None);
-        let output = lab::run(FERROLB, &["preflight"]);
-        let printed: Vec<&str> = output
-            .lines()
+    /// Step 1, whose `preflight` must end with the commands of `switch`. Returns the output.
+    fn check(&self, switch: &str) -> String {
+        let check = self.commands(CHECK);
+        let mut output = String::new();
+        self.during(Keeps::All, CHECK, || output = self.paste(&check).unwrap());
+        let printed: String = output
+            .split_inclusive('\n')
             .filter_map(|line| line.strip_prefix("    "))
+            .chain([CHECK_EXIT_CODE])
             .collect();
-        let expected =
-            commands_of("2", None, self.method) + &commands_of("3", heading, self.method);
-        let expected: Vec<&str> = expected
-            .lines()
-            .filter(|line| !line.starts_with('#') && *line != CHECK_EXIT_CODE.trim_end())
-            .collect();
-        assert_eq!(printed, expected, "{output}");
-        self.take("2", None);
+        let saves = printed.strip_suffix(switch).expect(&output).trim_end();
+        assert!(!saves.is_empty() && check.starts_with(saves), "{output}");
+        output
     }
 
     /// Drains the node that is hardest to drain. The guide promises no open connection there.
@@ -204,8 +217,8 @@ impl Journey {
         wait_for_controller_manager();
         let node = applications::node_of_single_pod();
         for heading in ["Drain each node", "Undo the drain"] {
-            println!("== step 4: {heading}");
-            let commands = commands_of("4", Some(heading), self.method);
+            println!("== {heading}");
+            let commands = self.commands_on(UPGRADE, heading);
             self.run(&format!("node={node}\n{commands}"));
             self.assert_served();
         }
@@ -218,24 +231,34 @@ impl Journey {
         if let Some(release) = release {
             release.restore();
         }
+        edits::add_pool(self, edits::FIRST_POOL);
+        echo::wait_until_reachable(edits::FIRST_POOL.1);
         untidy::create();
         self.assert_served();
-        self.check_and_prepare(ON_1_25);
-        let steps = commands_of("2", None, self.method) + &commands_of("3", ON_1_25, self.method);
+        let switch = self.commands(match self.method {
+            Method::Manifests => SWITCH,
+            Method::Helm => "On Kubernetes 1.25",
+        });
+        // These values belong to the former release.
+        self.run("rm -f values.yaml");
+        edits::update_values(self);
+        self.check(&switch);
+        let steps = self.commands(CHECK) + &switch;
         if self.method == Method::Helm {
             self.assert_stops(&steps.replace(".tgz", "-not-built.tgz"));
             self.run("helm get values -n metallb-system metallb");
-            // This attempt deletes the release's history, so that step 2 fails from now on.
+            // This attempt deletes the release's history, so that only the file has the values.
             let interrupted = steps.replace("helm upgrade", "false");
             self.assert_stops(&interrupted);
             self.assert_stops(&interrupted);
         }
-        self.take("3", ON_1_25);
+        self.take(Keeps::Nothing, "switch on 1.25", &switch);
         assert_eq!(self.assert_changes_nothing(&steps), None);
         echo::wait_for_handover(true);
         backup::uninstall_and_restore(self);
         migration::break_services_and_go_back(self);
         self.go_back_to_metallb();
+        second_switch::remove_leftovers(self);
     }
 
     /// Later upgrades must not bring the ConfigMap back, wherever they take the values from.
@@ -282,11 +305,10 @@ fn replaces_all_speakers_of_metallb_0_9_at_once() {
         .expect("METALLB_0_9: a folder with controller, speaker and metallb.yaml of MetalLB 0.9");
     let _router = Router::start();
     let journey = Journey::start(Method::Manifests, |_| install_metallb_0_9(&folder));
-    let heading = Some("From MetalLB 0.10");
-    journey.check_and_prepare(heading);
-    let preflight = lab::run(FERROLB, &["preflight"]);
+    let switch = journey.commands_on(SPECIAL_CASES, "From MetalLB 0.10");
+    let preflight = journey.check(&switch);
     assert!(preflight.contains("warning[older-election]"), "{preflight}");
-    journey.take("3", heading);
+    journey.take(Keeps::Nothing, SWITCH, &switch);
     applications::assert_only_broken_one_is_reported();
 }
 
@@ -295,34 +317,65 @@ fn follow_guide(method: Method) {
     assert_eq!(stack::minor_version(), 24);
     lab_command("kubeadm", &["images", &later]);
     let router = Router::start();
-    let journey = Journey::start(method, |folder| install_metallb(method, folder));
+    let mut journey = Journey::start(method, |folder| install_metallb(method, folder));
     let release = (method == Method::Helm).then(StoredRelease::read);
 
-    journey.check_and_prepare(None);
+    edits::add_pool(&journey, edits::FIRST_POOL);
+    edits::use_first_pool(&mut journey);
+    edits::update_values(&journey);
+
+    let switch = journey.commands(SWITCH);
+    let preflight = journey.check(&switch);
+    assert_eq!(
+        preflight.contains("warning[class-not-handled]"),
+        metallb::is_real()
+    );
+    let only_images = journey.commands_on(SPECIAL_CASES, "Alternative");
+    let steps = [("only the images", only_images), (SWITCH, switch)];
     // Each of these steps can start from MetalLB.
-    for step in [ONLY_IMAGES, "3"] {
-        journey.take(step, None);
+    for (case, commands) in &steps {
+        journey.take(Keeps::Nothing, case, commands);
         journey.go_back_to_metallb();
+        second_switch::remove_leftovers(&journey);
     }
-    journey.take(ONLY_IMAGES, None);
-    journey.take("3", None);
+    for (case, commands) in &steps {
+        journey.take(Keeps::Nothing, case, commands);
+    }
     echo::wait_for_handover(true);
 
-    journey.take("4", Some("Before"));
-    journey.during("4", "kubeadm upgrade", || {
+    journey.take(
+        Keeps::Layer2,
+        "before the upgrade",
+        &journey.commands_on(UPGRADE, "Before"),
+    );
+    journey.during(Keeps::Layer2, "kubeadm upgrade", || {
         lab_command("kubeadm", &["upgrade", &later]);
     });
     journey.drain_and_undo();
-    journey.take("4", Some("After"));
+    journey.take(
+        Keeps::Layer2,
+        "after the upgrade",
+        &journey.commands(SWITCH),
+    );
 
     router.wait_for_next_hops(BGP_IP, LATER, &NODES);
     let (sessions, origins) = (router.sessions_opened(), router.origins(BGP_IP));
-    journey.during("5", "repairs", || migration::repair_services(&journey));
-    journey.during("5", "forward", || migration::switch(&journey));
-    journey.during("5", "back", || migration::go_back(&journey));
-    journey.during("5", "forward again", || migration::switch(&journey));
+    journey.during(Keeps::All, "migration: repairs", || {
+        migration::repair_services(&journey)
+    });
+    journey.during(Keeps::All, "migration: forward", || {
+        migration::switch(&journey)
+    });
+    journey.during(Keeps::All, "migration: back", || {
+        migration::go_back(&journey)
+    });
+    journey.during(Keeps::All, "migration: forward again", || {
+        migration::switch(&journey)
+    });
     if method == Method::Helm {
-        journey.during("5", "later upgrades", || journey.upgrade_release_again());
+        journey.during(Keeps::All, "migration: later upgrades", || {
+            journey.upgrade_release_again()
+        });
     }
     assert_eq!(router.sessions_opened(), sessions);
     // Whether a change of ORIGIN resets the connections depends on the order in which the speakers make it.
@@ -331,6 +384,8 @@ fn follow_guide(method: Method) {
 
     applications::assert_only_broken_one_is_reported();
     backup::uninstall_and_restore(&journey);
+    second_switch::after_rollback_and_edit(&journey);
+    router.wait_for_next_hops(BGP_IP, LATER, &NODES);
 
     journey.begin_again_on_1_25(release.as_ref());
 }

@@ -7,22 +7,16 @@ use std::path::Path;
 
 use super::{configure, ip_announced_by, set_strict_arp, status_problems, wait_until_served};
 use crate::lab::FERROLB;
-use crate::manual::{Section, run_commands};
+use crate::manual::{Section, run_commands, with_manifest};
 use crate::metallb::load_programs;
 use crate::{
     LATER, addresses, apply, apply_file, ingress, kubectl, lab, owner, problems, service, stack,
     wait_for, wait_for_rollout,
 };
 
-/// The README's commands that contain this text, with the manifest that their comment names for this Kubernetes.
+/// The README's commands that contain this text.
 fn commands(text: &str) -> String {
-    let commands = Section::of("README.md", "Replace MetalLB 0.12").commands(text);
-    match commands.split_once("# Kubernetes 1.24 or older: ") {
-        Some((_, comment)) if stack::minor_version() < 25 => {
-            commands.replace("metallb-native.yaml", comment.lines().next().unwrap())
-        }
-        _ => commands,
-    }
+    with_manifest(&Section::of("README.md", "Replace MetalLB 0.12").commands(text))
 }
 
 /// Makes the part of a build's folder `dist` that the commands use.
@@ -112,7 +106,7 @@ fn readme_replaces_metallb_and_goes_back() {
     }
     set_strict_arp(true);
 
-    run_commands(folder.path(), &commands("metallb-native.yaml"));
+    run_commands(folder.path(), &commands("--save-baseline"));
     assert_eq!(addresses(), before);
     assert_reported_truly("FerroLB", &services);
 

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::BGP_IP;
 use super::page::Method;
+use crate::manual::helm_3_folder;
 use crate::metallb::load_programs;
 use crate::routers::ROUTER;
 use crate::{apply, apply_file, config_map, get, kubectl, lab, old_chart, stack, wait_for_rollout};
@@ -124,7 +125,7 @@ fn install_chart(registry: &str, config: &Value, folder: &Path) {
         ],
     );
     lab::run(
-        "helm",
+        &format!("{}/helm", helm_3_folder()),
         &[
             "install",
             "metallb",
@@ -132,8 +133,6 @@ fn install_chart(registry: &str, config: &Value, folder: &Path) {
             "--namespace=metallb-system",
             "--create-namespace",
             "--wait",
-            // Releases of this chart date from Helm 3.
-            "--server-side=false",
             &format!("--set-json=configInline={config}"),
             &format!("--set=psp.create={}", has_pod_security_policies()),
         ],
@@ -171,6 +170,24 @@ fn install_manifest(registry: &str, config: &Value, folder: &Path) {
     apply(&manifest);
     apply(&config_map(&serde_yaml::to_string(config).unwrap()));
     wait_for_rollout();
+}
+
+/// Prepares the saved manifest for Kubernetes 1.25, as the guide says.
+pub(super) fn remove_pod_security_policies(folder: &Path) {
+    let path = folder.join("metallb-0.12.yaml");
+    let mut manifest: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    manifest["items"]
+        .as_array_mut()
+        .unwrap()
+        .retain(|object| object["kind"] != "PodSecurityPolicy");
+    std::fs::write(path, manifest.to_string()).unwrap();
+}
+
+/// Whether MetalLB's own programs run, instead of FerroLB's under their names.
+pub(super) fn is_real() -> bool {
+    ["METALLB", "METALLB_0_9"]
+        .iter()
+        .any(|name| std::env::var_os(name).is_some())
 }
 
 /// Installs the programs and the `metallb.yaml` in a folder, as MetalLB 0.9 documents it.

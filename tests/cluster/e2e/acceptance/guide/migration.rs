@@ -36,6 +36,11 @@ pub(super) fn switch(journey: &Journey) {
     journey.assert_changes_nothing(&commands);
 }
 
+/// Leaves the custom resources in place.
+pub(super) fn restore_config_map(journey: &Journey) {
+    journey.run(&blocks(journey, RESTORE).concat());
+}
+
 pub(super) fn go_back(journey: &Journey) {
     let commands = [RESTORE, DELETE]
         .map(|heading| blocks(journey, heading))
@@ -60,7 +65,7 @@ pub(super) fn break_services_and_go_back(journey: &Journey) {
     // MetalLB would start without pools.
     journey.assert_stops(&journey.blocks_for_going_back()[0]);
 
-    journey.run(&blocks(journey, RESTORE).concat());
+    restore_config_map(journey);
     // Services without an IP must not block the return to MetalLB.
     let rollback = journey.blocks_for_going_back().remove(0);
     journey.run(rollback.split_once("&&").unwrap().0);

@@ -41,7 +41,7 @@ pub(super) fn create() {
         apply(&service.to_string());
     }
     // MetalLB 0.12 ignores the class. FerroLB, which stands in for it without METALLB, does not.
-    if std::env::var_os("METALLB").is_none() {
+    if !super::metallb::is_real() {
         let status =
             json!({"status": {"loadBalancer": {"ingress": [{"ip": IP_WITH_CLASS}]}}}).to_string();
         kubectl(&[

@@ -1,0 +1,131 @@
+//! Reads the Helm release of the load balancer from the Secrets in which Helm stores its revisions.
+
+use std::io::Read as _;
+
+use anyhow::Context as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ferrolb_core::reason::{Code, Description};
+use flate2::read::GzDecoder;
+use serde_json::Value;
+
+use crate::commands::shared::cluster::{Finding, object};
+use crate::kubernetes::Observer;
+
+/// Helm's releases fit into a Secret of 1 MiB, which holds about ten times as much before compression.
+const MAX_RELEASE_SIZE: u64 = 64 << 20;
+
+const DEPLOYED: &str = "deployed";
+
+pub(super) struct Release {
+    pub(super) name: String,
+    /// The newest revision, or why it is unknown.
+    pub(super) revision: anyhow::Result<Revision>,
+}
+
+pub(super) struct Revision {
+    secret: String,
+    /// Such as `deployed`, `failed` or `pending-upgrade`.
+    status: String,
+    /// What `helm get values` prints.
+    pub(super) values: Value,
+    /// Helm cannot upgrade such a release on Kubernetes 1.25 and later.
+    pub(super) has_pod_security_policies: bool,
+}
+
+/// The name of the release that an object belongs to.
+pub(super) fn name_in(object: &Value) -> Option<&str> {
+    object["metadata"]["annotations"]["meta.helm.sh/release-name"].as_str()
+}
+
+impl Release {
+    pub(super) async fn read(observer: &Observer, name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            revision: Revision::read_newest(observer, name).await,
+        }
+    }
+
+    /// # Manual: `release-failed` (installation)
+    /// Cause: `ferrolb preflight` found that the last Helm command for the load balancer's release has failed, or has not ended
+    ///
+    /// Fix: after a failure, correct the cause that `helm history` shows, and upgrade again. If Helm was killed, first delete the Secret
+    /// of the pending revision
+    pub(super) fn failure(&self, namespace: &str) -> Option<Finding> {
+        let (name, revision) = (&self.name, self.revision.as_ref().ok()?);
+        let description = match &*revision.status {
+            "failed" => Description::warning(
+                Code::ReleaseFailed,
+                format!("the Helm release {name} has failed, so it may be only partly applied"),
+                "correct the cause that `helm history` shows, and upgrade again. The guide's commands avoid the field conflicts of Helm 4",
+            ),
+            status if revision.is_pending() => Description::warning(
+                Code::ReleaseFailed,
+                format!("the Helm release {name} is {status}, so Helm rejects an upgrade"),
+                "wait until the other Helm command ends. If it was killed, save the output of `helm get values`, and delete this Secret",
+            ),
+            _ => return None,
+        };
+        let secret = object("Secret", namespace, &revision.secret);
+        Some(Finding::new(secret, description))
+    }
+}
+
+impl Revision {
+    async fn read_newest(observer: &Observer, name: &str) -> anyhow::Result<Self> {
+        let unreadable = || format!("the Secret of the Helm release {name} cannot be read");
+        let path = format!(
+            "/api/v1/namespaces/{}/secrets?labelSelector=owner%3Dhelm%2Cstatus%21%3Dsuperseded",
+            observer.namespace
+        );
+        let mut secrets = observer.list(&path).await.with_context(unreadable)?;
+        secrets.retain(|secret| label(secret, "name") == name);
+        secrets.sort_by_key(|secret| label(secret, "version").parse::<u64>().ok());
+        let newest = secrets
+            .last()
+            .with_context(|| format!("no Secret has the Helm release {name}"))?;
+        let release = decode(newest).with_context(unreadable)?;
+        // An umbrella chart has other values, and an upgrade to FerroLB's chart would delete its other applications.
+        let chart = text(&release["chart"]["metadata"]["name"]);
+        anyhow::ensure!(
+            ["metallb", "ferrolb"].contains(&chart),
+            "the load balancer is part of the Helm chart {chart}"
+        );
+        // Helm upgrades from the deployed revision, and from a failed one only if there is no other.
+        let deployed = secrets
+            .iter()
+            .rfind(|secret| label(secret, "status") == DEPLOYED)
+            .and_then(decode);
+        let manifest = text(&deployed.as_ref().unwrap_or(&release)["manifest"]);
+        Ok(Self {
+            secret: text(&newest["metadata"]["name"]).to_owned(),
+            status: label(newest, "status").to_owned(),
+            values: release["config"].clone(),
+            has_pod_security_policies: manifest.contains("kind: PodSecurityPolicy"),
+        })
+    }
+
+    pub(super) fn is_pending(&self) -> bool {
+        self.status.starts_with("pending")
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn label<'a>(secret: &'a Value, key: &str) -> &'a str {
+    text(&secret["metadata"]["labels"][key])
+}
+
+/// Helm 3 and 4 store a release as JSON, compressed with gzip and encoded with base64. The API adds its own base64.
+fn decode(secret: &Value) -> Option<Value> {
+    let encoded = STANDARD.decode(secret["data"]["release"].as_str()?).ok()?;
+    let compressed = STANDARD.decode(encoded).ok()?;
+    let mut json = Vec::new();
+    GzDecoder::new(&*compressed)
+        .take(MAX_RELEASE_SIZE)
+        .read_to_end(&mut json)
+        .ok()?;
+    serde_json::from_slice(&json).ok()
+}

@@ -1,0 +1,215 @@
+//! Whether an upgrade with Helm keeps the configuration.
+//!
+//! The rest of `preflight` judges the live ConfigMap, but Helm writes that again from the values, and so undoes every edit by hand.
+
+use std::io;
+use std::path::Path;
+
+use anyhow::Context as _;
+use ferrolb_compat::Format;
+use ferrolb_compat::names::CONFIG_KEY;
+use ferrolb_compat::yaml::{Document, emit};
+use ferrolb_core::config::parse::parse_with_settings;
+use ferrolb_core::reason::{Code, Description};
+use ferrolb_core::view::SETTINGS_KEY;
+use serde_json::Value;
+
+use super::owner::{self, Installed};
+use super::release;
+use crate::commands::shared::cluster::{ClusterSnapshot, Finding, object};
+use crate::commands::shared::files::{Input, to_value};
+use crate::kubernetes::{Observer, shell_word};
+
+mod differences;
+
+pub(super) const NO_RELEASE: &str = "--values is for a load balancer that was installed from a Helm chart, and none was found. Leave the option out";
+
+/// The file of `--values`.
+pub(super) struct ValuesFile {
+    pub(super) name: String,
+    pub(super) values: Value,
+}
+
+impl ValuesFile {
+    pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
+        let name = path.display().to_string();
+        let values =
+            read_values(path).with_context(|| format!("cannot read Helm values from {name}"))?;
+        Ok(Self { name, values })
+    }
+}
+
+fn read_values(path: &Path) -> anyhow::Result<Value> {
+    // The printed commands read the file again, which rules out a pipe.
+    anyhow::ensure!(path.metadata()?.is_file(), "it is not a regular file");
+    let input = Input::read(path, &mut io::empty())?;
+    let text: String = input.files().map(|file| &*file.text).collect();
+    let mut documents = Document::parse_all(&text).map_err(|error| anyhow::anyhow!("{error}"))?;
+    // `helm get values` prints `null` for a release without values.
+    documents.retain(|document| !root_value(document).is_null());
+    let values = documents.pop().as_ref().map(root_value);
+    anyhow::ensure!(
+        documents.is_empty() && values.as_ref().is_none_or(Value::is_object),
+        "it must have a single YAML mapping, as `helm get values -o yaml` prints"
+    );
+    Ok(values.unwrap_or_default())
+}
+
+fn root_value(document: &Document) -> Value {
+    document.root().map(to_value).unwrap_or_default()
+}
+
+/// Compares the live ConfigMap with `file`, or else with the values of the release.
+pub(super) async fn finding(
+    observer: &Observer,
+    cluster: &ClusterSnapshot,
+    installed: &Installed,
+    file: Option<&ValuesFile>,
+) -> anyhow::Result<Option<Finding>> {
+    let Some(release) = installed.release_name() else {
+        anyhow::ensure!(file.is_none(), NO_RELEASE);
+        return Ok(None);
+    };
+    if uses_custom_resources(cluster, installed) {
+        return Ok(None);
+    }
+    let values = match (file, &installed.release) {
+        (Some(file), _) => Ok(&file.values),
+        (None, Some(stored)) => stored
+            .revision
+            .as_ref()
+            .map(|revision| &revision.values)
+            .map_err(ToString::to_string),
+        (None, None) => Err("the chart was applied without a Helm release".to_owned()),
+    };
+    let description = match values {
+        Ok(values) => {
+            let next = Texts::after_upgrade(observer, release, values).await?;
+            change(&Texts::of(&installed.config_map), &next)
+                .map(|change| values_differ(&change, file))
+        }
+        Err(why) => Some(not_checked(&why)),
+    };
+    let about = object("ConfigMap", &observer.namespace, &installed.config_map_name);
+    Ok(description.map(|description| Finding::new(about, description)))
+}
+
+fn uses_custom_resources(cluster: &ClusterSnapshot, installed: &Installed) -> bool {
+    let has_resources = cluster
+        .assignments
+        .config()
+        .is_some_and(|config| config.format == Format::Resources);
+    // Beside MetalLB 0.12, custom resources are only leftovers.
+    let runs_older_metallb = cluster
+        .components
+        .iter()
+        .any(|component| component.metallb_release().is_some());
+    installed.is_later_metallb || has_resources && !runs_older_metallb
+}
+
+/// The keys of the load balancer's ConfigMap.
+#[derive(Default)]
+struct Texts {
+    config: Option<String>,
+    settings: Option<String>,
+}
+
+impl Texts {
+    fn of(config_map: &Value) -> Self {
+        let [config, settings] = [CONFIG_KEY, SETTINGS_KEY]
+            .map(|key| config_map["data"][key].as_str().map(str::to_owned));
+        Self { config, settings }
+    }
+
+    /// Follows `charts/ferrolb/templates/config.yaml`.
+    async fn after_upgrade(
+        observer: &Observer,
+        release: &str,
+        values: &Value,
+    ) -> anyhow::Result<Self> {
+        let [config, settings] = ["configInline", "settings"].map(|key| match &values[key] {
+            Value::Object(fields) if !fields.is_empty() => Some(emit::to_string(&values[key])),
+            // Bitnami's chart has the configuration as a text.
+            other => non_empty(other).map(str::to_owned),
+        });
+        if config.is_some() {
+            return Ok(Self { config, settings });
+        }
+        let existing = owner::config_map(observer, &config_map_name(release, values)).await?;
+        // Helm deletes an object that its release no longer contains.
+        let is_deleted = release::name_in(&existing) == Some(release)
+            && existing["metadata"]["annotations"]["helm.sh/resource-policy"] != "keep";
+        Ok(if is_deleted {
+            Self::default()
+        } else {
+            Self::of(&existing)
+        })
+    }
+}
+
+/// Follows the chart's template `ferrolb.configMapName`.
+fn config_map_name(release: &str, values: &Value) -> String {
+    let chart = non_empty(&values["nameOverride"]).unwrap_or("metallb");
+    match non_empty(&values["existingConfigMap"]).or(non_empty(&values["fullnameOverride"])) {
+        Some(name) => name.to_owned(),
+        None if release.contains(chart) => release.to_owned(),
+        None => format!("{release}-{chart}"),
+    }
+}
+
+fn non_empty(value: &Value) -> Option<&str> {
+    value.as_str().filter(|text| !text.is_empty())
+}
+
+/// What the upgrade would do to the configuration, as the end of a sentence.
+fn change(live: &Texts, next: &Texts) -> Option<String> {
+    // A missing or invalid configuration has a finding of its own.
+    let live_text = live.config.as_deref()?;
+    let live_config = parse_with_settings(live_text, live.settings.as_deref()).ok()?;
+    let Some(next_text) = &next.config else {
+        return Some("leave no configuration, because the values have neither configInline nor an existingConfigMap that stays".to_owned());
+    };
+    // Helm keeps a key that was added by hand.
+    let settings = next.settings.as_deref().or(live.settings.as_deref());
+    match parse_with_settings(next_text, settings) {
+        Ok(next_config) if next_config == live_config => None,
+        Ok(_) => Some(format!(
+            "change the configuration: {}",
+            differences::describe((live_text, live.settings.as_deref()), (next_text, settings))
+        )),
+        Err(error) => Some(format!("install an invalid configuration: {error}")),
+    }
+}
+
+/// # Manual: `values-differ` (installation)
+/// Cause: `ferrolb preflight` found that the Helm values have another configuration than the ConfigMap, usually after `kubectl edit`.
+/// The upgrade would overwrite the ConfigMap, which can take IPs and BGP sessions away
+///
+/// Fix: copy the ConfigMap's configuration to `configInline` in a file with your values, and run `ferrolb preflight --values FILE`
+fn values_differ(change: &str, file: Option<&ValuesFile>) -> Description {
+    let (source, advice) = match file {
+        Some(ValuesFile { name, .. }) => (
+            name.as_str(),
+            format!("copy the ConfigMap's configuration to configInline in {}, which keeps all IPs", shell_word(name)),
+        ),
+        None => (
+            "the values of the release",
+            "save the output of `helm get values -o yaml` as values.yaml, copy the ConfigMap's configuration to its configInline, \
+             and run preflight with --values values.yaml".to_owned(),
+        ),
+    };
+    let message = format!("a Helm upgrade with {source} would {change}");
+    Description::error(Code::ValuesDiffer, message, advice)
+}
+
+/// # Manual: `values-not-checked` (installation)
+/// Cause: `ferrolb preflight` cannot read the load balancer's Helm values, so it does not know whether an upgrade keeps the configuration
+///
+/// Fix: run `ferrolb preflight --values FILE` with the values for FerroLB's chart
+fn not_checked(why: &str) -> Description {
+    Description::warning(
+        Code::ValuesNotChecked,
+        format!("was not compared with the Helm values, which can overwrite it, because {why}"),
+        "run preflight with --values FILE, where FILE has your values for FerroLB's chart",
+    )
+}

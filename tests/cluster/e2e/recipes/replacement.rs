@@ -1,0 +1,167 @@
+//! The blocks of `docs/replace-*.md` whose outcome depends only on Helm and the API server. `acceptance::guide` runs them with nodes.
+
+#![expect(clippy::print_stdout, reason = "the commands' output is of interest")]
+
+use tempfile::TempDir;
+
+use crate::manual::{Section, helm_3_folder, run_commands};
+use crate::{kubectl, lab, old_chart};
+
+const GUIDE: &str = "docs/replace-with-helm.md";
+
+const INSTALL: &str = r#"helm install -n metallb-system --create-namespace metallb metallb/metallb --set psp.create=false \
+    --set-json 'configInline={"address-pools": [{"name": "lan", "protocol": "layer2", "addresses": ["192.0.2.0/28"]}]}'"#;
+
+/// Each of these is a conflict for server-side apply.
+const EDITS: &str = r#"
+    kubectl get -n metallb-system configmap/metallb -o yaml | sed 's#0/2[78]#0/26#' | kubectl replace -f -
+    kubectl set image -n metallb-system daemonset/metallb-speaker speaker=mirror.example.com/speaker:edited
+    kubectl patch -n metallb-system daemonset/metallb-speaker --type=json \
+        -p '[{"op": "add", "path": "/spec/template/spec/tolerations/-", "value": {"key": "edge", "operator": "Exists"}}]'"#;
+
+#[derive(Debug, Clone, Copy)]
+enum Helm {
+    V3,
+    V4,
+}
+
+/// The operator's working folder, with both charts.
+struct Folder(TempDir);
+
+impl Folder {
+    fn new() -> Self {
+        let folder = Self(tempfile::tempdir().unwrap());
+        old_chart::write(&folder.0.path().join("metallb/metallb"), "quay.io/metallb/");
+        let chart = lab::root().join("charts/ferrolb");
+        folder.run(Helm::V4, &format!("helm package '{}'", chart.display()));
+        folder
+    }
+
+    /// Without nodes, there are no pods that `ferrolb` could read, or that Helm could wait for.
+    fn run(&self, helm: Helm, commands: &str) {
+        let path = match helm {
+            Helm::V3 => format!("PATH='{}':$PATH", helm_3_folder()),
+            Helm::V4 => String::new(),
+        };
+        let (version, commands) = (ferrolb::VERSION, commands.replace(" --wait", ""));
+        run_commands(
+            self.0.path(),
+            &format!("ferrolb() {{ :; }}\nVERSION={version} {path}\n{commands}"),
+        );
+    }
+}
+
+fn block(page: &str, heading: &str) -> String {
+    Section::of(page, heading).blocks("sh").remove(0)
+}
+
+/// Controller, speakers and RBAC are those of `product`.
+fn assert_installed(product: &str, pool: &str) {
+    let show = |kinds, output| kubectl(&["get", "-n", "metallb-system", kinds, "-o", output]);
+    let images = show("deployments,daemonsets", "jsonpath={..image}");
+    assert_eq!(
+        images.matches(&format!("/{product}/")).count(),
+        2,
+        "{images}"
+    );
+    let names = show("clusterroles,roles,validatingadmissionpolicies", "name");
+    assert_eq!(
+        names.contains("dead-nodes"),
+        product == "ferrolb",
+        "{names}"
+    );
+    let config = show("configmap/metallb", "jsonpath={.data.config}");
+    assert!(config.contains(pool), "{config}");
+}
+
+/// Edits by hand before the switch, and again before the way back, which must end with `final_pool`.
+fn switch_and_go_back(save: &str, switch: &str, back: &str, final_pool: &str) {
+    for installer in [Helm::V3, Helm::V4] {
+        for helm in [Helm::V4, Helm::V3] {
+            println!("== Helm {installer:?} installs, and Helm {helm:?} switches");
+            let folder = Folder::new();
+            folder.run(installer, INSTALL);
+            // Saving again must keep the corrected values.
+            for commands in [EDITS, save, "sed -i s#0/28#0/27# values.yaml", save, switch] {
+                folder.run(helm, commands);
+            }
+            assert_installed("ferrolb", "192.0.2.0/27");
+            folder.run(helm, EDITS);
+            folder.run(helm, back);
+            assert_installed("metallb", final_pool);
+            folder.run(helm, "helm uninstall -n metallb-system metallb");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs the lab, Helm 3 and Helm 4: tests/run recipes replacement"]
+fn each_helm_switches_an_edited_release_and_goes_back() {
+    let back = block(GUIDE, "Going back");
+    for heading in ["2. Switch", "On Kubernetes 1.25"] {
+        switch_and_go_back(
+            &block(GUIDE, "1. Check"),
+            &block(GUIDE, heading),
+            &back,
+            "192.0.2.0/27",
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs the lab, Helm 3 and Helm 4: tests/run recipes replacement"]
+fn each_helm_rolls_back_as_the_guide_for_later_releases_says() {
+    let section = Section::of("docs/replace-later-metallb.md", "With Helm");
+    switch_and_go_back(
+        &section.commands("helm get values"),
+        &section
+            .commands("helm upgrade")
+            .replace(" -f severities.yaml", ""),
+        &format!("revision=1\n{}", section.commands("helm rollback")),
+        "192.0.2.0/28",
+    );
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run recipes replacement"]
+fn other_namespace_gets_the_permissions_with_their_admission_policies() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = |commands: &str| run_commands(folder.path(), commands);
+    let recipe = block("docs/replace-metallb.md", "In another namespace");
+    run(&format!(
+        "cp -r '{}' .",
+        lab::root().join("manifests").display()
+    ));
+    // With this name, a careless repetition would add the suffix again.
+    let namespace = "metallb-system-2";
+    run(&format!("namespace={namespace}\n{recipe}{recipe}"));
+    kubectl(&["create", "namespace", namespace]);
+    let files = "-f manifests/metallb-native.yaml -f manifests/dead-nodes.yaml";
+    run(&format!("kubectl apply {files}"));
+
+    kubectl(&[
+        "get",
+        "-n",
+        namespace,
+        "deployment/controller",
+        "daemonset/speaker",
+    ]);
+    let accounts = format!("system:serviceaccount:{namespace}:");
+    run(&format!(
+        "kubectl auth can-i patch pods --subresource=status -A --as {accounts}controller"
+    ));
+    let policies = kubectl(&[
+        "get",
+        "validatingadmissionpolicies",
+        "-o",
+        "jsonpath={..expression}",
+    ]);
+    assert_eq!(policies.matches(&accounts).count(), 3, "{policies}");
+    assert!(!policies.contains(":metallb-system:"), "{policies}");
+
+    run(&format!("kubectl delete --wait=false {files}"));
+    assert_eq!(
+        lab::get(&["namespace", namespace])["status"]["phase"],
+        "Active"
+    );
+}
