@@ -66,9 +66,12 @@ pub(super) fn break_services_and_go_back(journey: &Journey) {
     journey.assert_stops(&journey.blocks_for_going_back()[0]);
 
     restore_config_map(journey);
-    // Services without an IP must not block the return to MetalLB.
+    // Services without an IP endanger the others when MetalLB starts, but the printed override must let the operator return.
     let rollback = journey.blocks_for_going_back().remove(0);
-    journey.run(rollback.split_once("&&").unwrap().0);
+    let refusal = journey.assert_stops(&rollback);
+    assert!(refusal.contains("--allow pending-services"), "{refusal}");
+    let (verify, _) = rollback.split_once("&&").unwrap();
+    journey.run(&format!("{verify} --allow pending-services"));
     let output = journey.paste(&without_waiting(&blocks(journey, DELETE).concat()));
     assert!(lost_in(&output.unwrap_err()).contains(&"new-prefix"));
 
