@@ -13,6 +13,7 @@ use crate::terminal::plain::write_json;
 mod baseline;
 mod ignored_nodes;
 mod output;
+mod products;
 mod wait;
 
 use baseline::Baseline;
@@ -33,7 +34,7 @@ pub struct Args {
     /// Only warn if these nodes are off, and do not wait for them
     #[arg(long, value_name = "NODE,...", value_delimiter = ',')]
     ignore_nodes: Vec<String>,
-    /// Save which IPs are announced for which Services, unless FILE exists
+    /// Save which IPs are announced for which Services. An existing baseline keeps its entries, and gets the Services that it lacks
     #[arg(long, value_name = "FILE")]
     save_baseline: Option<PathBuf>,
     /// Report each IP in this saved file that is no longer announced for its Service, even with --ignore-applications
@@ -66,15 +67,18 @@ impl Status {
         }
         ignored_nodes::tolerate(&mut cluster, &args.ignore_nodes);
         if let Some(baseline) = &args.baseline {
-            cluster.findings.extend(baseline.losses(&cluster));
-            cluster.findings.sort_by_key(Finding::weight);
+            cluster.findings.extend(baseline.findings(&cluster));
         }
+        cluster
+            .findings
+            .extend(products::finding(&cluster.components, &observer.namespace));
+        cluster.findings.sort_by_key(Finding::weight);
         Ok(Self::LoadBalancer(Box::new(cluster)))
     }
 
     fn save_baseline(&self, args: &Args, stderr: &mut dyn Write) -> anyhow::Result<()> {
         match (self, &args.save_baseline) {
-            (Self::LoadBalancer(cluster), Some(path)) => Baseline::of(cluster).save(path, stderr),
+            (Self::LoadBalancer(cluster), Some(path)) => baseline::save(cluster, path, stderr),
             _ => Ok(()),
         }
     }

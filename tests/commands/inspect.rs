@@ -33,6 +33,7 @@ mod nodes;
 mod permissions;
 mod plan;
 mod preflight;
+mod products;
 mod stalled;
 mod tenants;
 #[cfg(target_os = "linux")]

@@ -38,8 +38,8 @@ mod unchecked;
 
 pub use causes::Causes;
 pub use contents::{Contents, NO_CONFIG};
-pub(crate) use disk::manifests;
-use disk::{SIZE_LIMIT, read_text};
+use disk::read_text;
+pub(crate) use disk::{SIZE_LIMIT, manifests};
 pub use file::File;
 pub use requests::IpRequest;
 pub use services::{FoundService, ServiceManifest, Services};

@@ -11,88 +11,44 @@ use anyhow::Context as _;
 use ferrolb_core::reason::{Code, Description, MANUAL};
 use ferrolb_core::text::counted;
 use ferrolb_core::view::{ObjectKey, Service};
-use tempfile::NamedTempFile;
 
 use crate::commands::shared::cluster::{ClusterSnapshot, Finding, object};
+use crate::terminal::plain::Plain;
 
-/// The file has one line for each entry, such as `shop/web 192.0.2.10`.
+mod file;
+
+type Entries = BTreeSet<(ObjectKey, IpAddr)>;
+
 #[derive(Debug, Clone)]
-pub(super) struct Baseline(BTreeSet<(ObjectKey, IpAddr)>);
+pub(super) struct Baseline {
+    path: String,
+    entries: Entries,
+}
 
 impl Baseline {
-    /// The IPs that are announced now. Where the speakers cannot tell, the IPs of all Services that should work count as announced.
-    pub(super) fn of(cluster: &ClusterSnapshot) -> Self {
-        let (components, assignments) = (&cluster.components, &cluster.assignments);
-        let is_known =
-            components.knows_announcers() && !assignments.controller.is_controller_only();
-        let announced: BTreeSet<(ObjectKey, IpAddr)> = components
-            .all_announcers()
-            .filter_map(|(key, ip, _)| Some((key, ip.parse().ok()?)))
-            .collect();
-        let without_endpoint: BTreeSet<&ObjectKey> = cluster
-            .findings
-            .iter()
-            .filter(|finding| finding.is(Code::NoEndpoint))
-            .map(|finding| &finding.about.key)
-            .chain(cluster.parked.keys())
-            .collect();
-        let should_work = |(key, ip): &(ObjectKey, IpAddr)| {
-            !without_endpoint.contains(key) && assignments.is_in_pool(*ip)
-        };
-        // With the ConfigMap, the speakers also announce Services of other classes.
-        let entries = (assignments.services.values())
-            .chain(assignments.others.values())
-            .flat_map(|service| ips_of(service).map(|ip| (service.key.clone(), ip)))
-            .filter(|entry| announced.contains(entry) || !is_known && should_work(entry));
-        Self(entries.collect())
-    }
-
     /// Reads a file. clap calls this function, and adds the file's name to an error.
     pub(super) fn read(path: &str) -> Result<Self, String> {
-        let text = std::fs::read_to_string(path).map_err(|error| {
+        let entries = file::read(path.as_ref()).map_err(|error| {
             format!(
                 "{error}: name the file that --save-baseline has written, or leave this option out"
             )
         })?;
-        text.lines()
-            .zip(1..)
-            .filter(|(line, _)| !line.trim().is_empty())
-            .map(|(line, number)| {
-                parse_entry(line).ok_or_else(|| {
-                    format!("line {number} does not have the form NAMESPACE/SERVICE IP")
-                })
-            })
-            .collect::<Result<_, _>>()
-            .map(Self)
+        Ok(Self {
+            path: path.to_owned(),
+            entries,
+        })
     }
 
-    /// Keeps an existing file, because a repeated command would otherwise forget the IPs that have been lost in between.
-    pub(super) fn save(&self, path: &Path, stderr: &mut dyn Write) -> anyhow::Result<()> {
-        let name = path.display();
-        match self.create_file(path) {
-            Ok(()) => writeln!(stderr, "saved {} in {name}", counted(self.0.len(), "IP"))?,
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => writeln!(
-                stderr,
-                "kept the existing file {name}: delete it to save a new baseline"
-            )?,
-            Err(error) => return Err(error).with_context(|| format!("cannot write {name}")),
+    /// A finding for each IP that is no longer announced for its Service, or the warning that there is nothing to compare.
+    pub(super) fn findings(&self, cluster: &ClusterSnapshot) -> Vec<Finding> {
+        if self.entries.is_empty() {
+            return vec![Finding::new(
+                object("File", "", &self.path),
+                describe_empty(),
+            )];
         }
-        Ok(())
-    }
-
-    fn create_file(&self, path: &Path) -> std::io::Result<()> {
-        let mut file = NamedTempFile::new_in(path.parent().ok_or(ErrorKind::InvalidInput)?)?;
-        for (key, ip) in &self.0 {
-            writeln!(file, "{key} {ip}")?;
-        }
-        file.persist_noclobber(path)?;
-        Ok(())
-    }
-
-    /// A finding for each IP that is no longer announced for its Service.
-    pub(super) fn losses(&self, cluster: &ClusterSnapshot) -> Vec<Finding> {
-        self.0
-            .difference(&Self::of(cluster).0)
+        self.entries
+            .difference(&announced(cluster))
             .map(|(key, ip)| {
                 let about = object("Service", key.namespace(), key.name());
                 Finding::new(about, describe_loss(cluster, key, *ip))
@@ -101,14 +57,100 @@ impl Baseline {
     }
 }
 
-fn parse_entry(line: &str) -> Option<(ObjectKey, IpAddr)> {
-    let (service, ip) = line.trim().split_once(' ')?;
-    let (namespace, name) = service.split_once('/')?;
-    Some((ObjectKey::new(namespace, name), ip.trim().parse().ok()?))
+pub(super) fn save(
+    cluster: &ClusterSnapshot,
+    path: &Path,
+    stderr: &mut dyn Write,
+) -> anyhow::Result<()> {
+    let (name, current) = (path.display(), announced(cluster));
+    let stderr = &mut Plain(stderr);
+    match file::create(path, &current) {
+        Ok(()) => writeln!(stderr, "saved {} in {name}", counted(current.len(), "IP"))?,
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            complete(cluster, current, path, stderr)?
+        }
+        Err(error) => return Err(error).with_context(|| format!("cannot write {name}")),
+    }
+    Ok(())
+}
+
+/// Adds the Services that a file lacks. Its entries stay, because a repeated command would otherwise forget the IPs that have been lost
+/// in between.
+fn complete(
+    cluster: &ClusterSnapshot,
+    mut current: Entries,
+    path: &Path,
+    stderr: &mut dyn Write,
+) -> anyhow::Result<()> {
+    let name = path.display();
+    let not_saved = || {
+        format!(
+            "{name} is not a baseline, and was left unchanged (name another file for --save-baseline)"
+        )
+    };
+    // Opening a FIFO would block.
+    anyhow::ensure!(path.is_file(), not_saved());
+    let saved = file::read(path).with_context(not_saved)?;
+    for (key, ip) in saved.difference(&current) {
+        let loss = describe_loss(cluster, key, *ip);
+        writeln!(
+            stderr,
+            "warning: Service {key} already differs from {name}: {}",
+            loss.message
+        )?;
+        writeln!(stderr, "  fix: {}", loss.advice)?;
+    }
+    let services: BTreeSet<&ObjectKey> = saved.iter().map(|(key, _)| key).collect();
+    current.retain(|(key, _)| !services.contains(key));
+    if !current.is_empty() {
+        file::append(path, &current).with_context(|| format!("cannot write {name}"))?;
+    }
+    let kept = counted(saved.len(), "IP");
+    writeln!(stderr, "kept {kept} in {name}, and added {}", current.len())?;
+    Ok(())
+}
+
+/// The IPs that are announced now. Where the speakers cannot tell, the IPs of all Services that should work count as announced.
+fn announced(cluster: &ClusterSnapshot) -> Entries {
+    let (components, assignments) = (&cluster.components, &cluster.assignments);
+    let is_known = components.knows_announcers() && !assignments.controller.is_controller_only();
+    let announced: Entries = components
+        .all_announcers()
+        .filter_map(|(key, ip, _)| Some((key, ip.parse().ok()?)))
+        .collect();
+    let without_endpoint: BTreeSet<&ObjectKey> = cluster
+        .findings
+        .iter()
+        .filter(|finding| finding.is(Code::NoEndpoint))
+        .map(|finding| &finding.about.key)
+        .chain(cluster.parked.keys())
+        .collect();
+    let should_work = |(key, ip): &(ObjectKey, IpAddr)| {
+        !without_endpoint.contains(key) && assignments.is_in_pool(*ip)
+    };
+    // With the ConfigMap, the speakers also announce Services of other classes.
+    (assignments.services.values())
+        .chain(assignments.others.values())
+        .flat_map(|service| ips_of(service).map(|ip| (service.key.clone(), ip)))
+        .filter(|entry| announced.contains(entry) || !is_known && should_work(entry))
+        .collect()
 }
 
 fn ips_of(service: &Service) -> impl Iterator<Item = IpAddr> {
     service.ingress.iter().filter_map(|ip| ip.parse().ok())
+}
+
+/// # Manual: `empty-baseline` (announcement)
+/// Cause: the file of `ferrolb status --baseline` has no entry, so no IP was compared. That is expected if no Service was announced when
+/// it was saved
+///
+/// Fix: check the IPs in `ferrolb status -o wide`, and run `ferrolb status --save-baseline FILE` before the next change
+fn describe_empty() -> Description {
+    Description::warning(
+        Code::EmptyBaseline,
+        "the baseline is empty, so no IP was compared",
+        "check the IPs in `ferrolb status -o wide`, and use --save-baseline before the next change",
+    )
 }
 
 /// # Manual: `no-longer-announced` (announcement)

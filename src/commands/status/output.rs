@@ -9,6 +9,7 @@ use ferrolb_core::text::counted;
 use ferrolb_core::view::ObjectKey;
 use serde_json::{Value, json};
 
+use super::products::Mixture;
 use super::wait::still_starting;
 use crate::commands::explain::{BGP_CONFLICTS, EXTERNAL_ROUTING};
 use crate::commands::shared::cluster::report::{grouped, write_verdict};
@@ -187,12 +188,15 @@ pub fn write_status(
         }
         speakers => format!("speakers {}", share(speakers)),
     };
-    writeln!(
-        out,
-        "{}, controller {}, {speakers}",
-        all.program,
-        share(all.controllers)
-    )?;
+    let controllers = format!("controller {}", share(all.controllers));
+    match Mixture::find(components) {
+        Some(mixture) => writeln!(
+            out,
+            "{controllers} ({}), {speakers} ({})",
+            mixture.controllers, mixture.speakers
+        )?,
+        None => writeln!(out, "{}, {controllers}, {speakers}", all.program)?,
+    }
     writeln!(out, "configuration   {}", all.configuration)?;
     if defaults(assignments) == Defaults::Metallb {
         writeln!(

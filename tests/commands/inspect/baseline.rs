@@ -77,3 +77,72 @@ fn missing_or_malformed_file_is_rejected() {
     let output = cluster.run(&["status", "--baseline", "missing.txt"]);
     assert_eq!(output.status.code(), Some(2));
 }
+
+#[test]
+fn existing_baseline_gets_new_services_and_keeps_its_entries() {
+    let mut cluster = serving(Some("192.0.2.2"));
+    cluster.serve("shop/web", Some("192.0.2.1"));
+    let renumbered = "shop/staging 192.0.2.7\n";
+    for (before, staging) in [
+        ("", SAVED),
+        (SAVED, SAVED),
+        (SAVED.trim_end(), SAVED),
+        (renumbered, renumbered),
+    ] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, before).unwrap();
+        for _ in 0..2 {
+            let output = cluster.run(&["status", "--save-baseline", file.path().to_str().unwrap()]);
+            assert_eq!(output.status.code(), Some(0));
+            assert_eq!(
+                text(&output.stderr).contains("shop/staging"),
+                before == renumbered
+            );
+            assert_eq!(
+                std::fs::read_to_string(&file).unwrap(),
+                format!("{staging}shop/web 192.0.2.1\n")
+            );
+        }
+    }
+}
+
+#[test]
+fn saving_into_another_kind_of_file_fails_and_leaves_it_alone() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("config.yaml");
+    std::fs::write(&path, CONFIG).unwrap();
+    for target in [&path, folder.path()] {
+        let output = serving(Some("192.0.2.2")).run(&[
+            "status",
+            "--save-baseline",
+            target.to_str().unwrap(),
+        ]);
+        assert_eq!(output.status.code(), Some(2));
+    }
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), CONFIG);
+}
+
+#[test]
+fn empty_baseline_is_a_warning() {
+    for (baseline, expected) in [("\n", &["empty-baseline"][..]), (SAVED, &[])] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, baseline).unwrap();
+        let status = serving(Some("192.0.2.2")).read(&[
+            "status",
+            "--baseline",
+            file.path().to_str().unwrap(),
+        ]);
+        assert_eq!(codes(&status), expected);
+        assert_eq!(status["healthy"], true);
+    }
+}
+
+#[test]
+fn baseline_has_the_size_limit_of_other_inputs() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len(65 << 20).unwrap();
+    let output =
+        Cluster::new(NAMESPACE).run(&["status", "--baseline", file.path().to_str().unwrap()]);
+    assert_eq!(output.status.code(), Some(2));
+    assert!(text(&output.stderr).contains("64 MiB"));
+}

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 /// Maximum total size of the files. 10,000 Services need a tenth of it.
-pub(super) const SIZE_LIMIT: u64 = 64 << 20;
+pub(crate) const SIZE_LIMIT: u64 = 64 << 20;
 
 /// Larger files are data or binaries, unless they are YAML or JSON.
 pub(super) const MAX_OTHER_FILE: u64 = 1 << 20;
