@@ -72,6 +72,13 @@ impl MigrationProblem {
             ..Self::warning(code, message)
         }
     }
+
+    fn with_fix(self, advice: impl Into<String>) -> Self {
+        Self {
+            advice: Some(advice.into()),
+            ..self
+        }
+    }
 }
 
 impl fmt::Display for MigrationProblem {

@@ -13,7 +13,7 @@ use ipnet::IpNet;
 use serde_json::json;
 
 use super::old_fields::old_fields;
-use super::write::{address_entries, community_text};
+use super::write::{address_entries, community_text, without_repeated_values};
 use super::{MigrationProblem, routes};
 use crate::config::pool_index::PoolIndex;
 use crate::config::{
@@ -21,6 +21,11 @@ use crate::config::{
     Selector, ServiceAllocation,
 };
 
+mod pool_order;
+
+pub use self::pool_order::check_pool_order;
+
+const SERVICE_ALLOCATION: &str = "serviceAllocation";
 pub(crate) const PASSWORD: &str = "password";
 
 /// Values by their object and their field, such as `pool web` and `addresses`.
@@ -161,7 +166,16 @@ pub(crate) fn pool_effects(config: &Config, pool: &Pool, name: &str, mode: BgpTy
     add("avoid-buggy-ips", avoid_buggy_ips);
     let is_layer2 = config.l2_advertisements_of(pool).next().is_some();
     add("layer 2", &is_layer2);
-    for (field, values) in unknown_to_0_12(config, pool) {
+    let mut newer_fields = unknown_to_0_12(config, pool);
+    if pool
+        .allocation
+        .as_ref()
+        .is_some_and(pool_order::is_only_a_priority)
+    {
+        // Reported by `check_pool_order`.
+        newer_fields.remove(SERVICE_ALLOCATION);
+    }
+    for (field, values) in newer_fields {
         add(field, &Vec::from_iter(values).join("; "));
     }
     for ((is_ipv6, length), attributes) in routes::of_pool(config, pool, mode) {
@@ -209,9 +223,9 @@ pub(super) fn unknown_to_0_12(
         .flat_map(newer_layer2_fields);
     let bgp = config
         .bgp_advertisements_of(pool)
-        .flat_map(newer_bgp_fields);
+        .flat_map(|advertisement| newer_bgp_fields(advertisement, &config.peers));
     let allocation = (
-        "serviceAllocation",
+        SERVICE_ALLOCATION,
         pool.allocation.iter().map(allocation_text).collect(),
     );
     let mut fields: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
@@ -250,7 +264,7 @@ fn newer_layer2_fields(advertisement: &L2Advertisement) -> [NewerField; 4] {
     ]
 }
 
-fn newer_bgp_fields(advertisement: &BgpAdvertisement) -> [NewerField; 4] {
+fn newer_bgp_fields(advertisement: &BgpAdvertisement, all_peers: &[Peer]) -> [NewerField; 4] {
     let BgpAdvertisement {
         // The caller has selected the advertisement by its pools.
         pools: _,
@@ -266,13 +280,18 @@ fn newer_bgp_fields(advertisement: &BgpAdvertisement) -> [NewerField; 4] {
         node_selectors,
         service_selectors,
     } = advertisement;
+    let mut peers: BTreeSet<String> = peers.iter().cloned().collect();
+    // A list of all peers has the effect of an empty one.
+    if !all_peers.is_empty() && all_peers.iter().all(|peer| peers.contains(&peer.name)) {
+        peers.clear();
+    }
     let large = large_communities
         .iter()
         .map(|[asn, function, parameter]| format!("large:{asn}:{function}:{parameter}"));
     [
         ("nodeSelectors", selector_texts(node_selectors)),
         ("serviceSelectors", selector_texts(service_selectors)),
-        ("peers", peers.iter().cloned().collect()),
+        ("peers", peers),
         ("large communities", large.collect()),
     ]
 }
@@ -366,6 +385,7 @@ fn selector_texts(selectors: &[Selector]) -> BTreeSet<String> {
 
 /// For example `zone in (a,b), !edge`.
 fn selector_text(selector: &Selector) -> String {
+    let selector = without_repeated_values(selector);
     let requirements: BTreeSet<&Requirement> = selector.requirements.iter().collect();
     if requirements.is_empty() {
         return "all nodes".to_owned();

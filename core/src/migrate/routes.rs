@@ -3,40 +3,56 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ferrolb_compat::Format;
 use ferrolb_protocols::bgp::Attributes;
 
 use super::write::has_family;
 use crate::config::{BgpAdvertisement, BgpType, Config, Pool};
 use crate::speaker::route_attributes;
 
-/// The routes that an advertisement makes for a pool: whether each is for IPv6, and its prefix length.
-fn prefixes(advertisement: &BgpAdvertisement, pool: &Pool) -> Vec<(bool, u8)> {
+/// The attributes of each of a pool's [`prefixes`].
+pub(super) type Routes = BTreeMap<(bool, u8), Arc<Attributes>>;
+
+/// For both families: whether it is IPv6, and its aggregation length.
+pub(super) fn lengths(advertisement: &BgpAdvertisement) -> [(bool, u8); 2] {
     [
         (false, advertisement.aggregation_length),
         (true, advertisement.aggregation_length_v6),
     ]
-    .into_iter()
-    .filter(|(is_ipv6, _)| has_family(pool, *is_ipv6))
-    .collect()
 }
 
-/// The attributes of each of a pool's [`prefixes`].
-pub(super) fn of_pool(
-    config: &Config,
+/// The routes that an advertisement makes for a pool: whether each is for IPv6, and its prefix length.
+fn prefixes(advertisement: &BgpAdvertisement, pool: &Pool) -> Vec<(bool, u8)> {
+    lengths(advertisement)
+        .into_iter()
+        .filter(|(is_ipv6, _)| has_family(pool, *is_ipv6))
+        .collect()
+}
+
+pub(super) fn of_pool(config: &Config, pool: &Pool, mode: BgpType) -> Routes {
+    of_advertisements(
+        config.bgp_advertisements_of(pool),
+        pool,
+        mode,
+        config.format,
+    )
+}
+
+pub(super) fn of_advertisements<'a>(
+    advertisements: impl IntoIterator<Item = &'a BgpAdvertisement>,
     pool: &Pool,
     mode: BgpType,
-) -> BTreeMap<(bool, u8), Arc<Attributes>> {
+    format: Format,
+) -> Routes {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for advertisement in config.bgp_advertisements_of(pool) {
+    for advertisement in advertisements {
         for prefix in prefixes(advertisement, pool) {
             groups.entry(prefix).or_default().push(advertisement);
         }
     }
     groups
         .into_iter()
-        .filter_map(|(prefix, group)| {
-            Some((prefix, route_attributes(&group, mode, config.format)?))
-        })
+        .filter_map(|(prefix, group)| Some((prefix, route_attributes(&group, mode, format)?)))
         .collect()
 }
 

@@ -7,6 +7,9 @@ use crate::config::parse::tests::manifests;
 use crate::config::parse::{parse, parse_resources, parse_with_settings};
 use crate::config::{BgpType, Config};
 
+mod pool_order;
+mod targets;
+
 const PEER: &str = "my-asn: 64512, peer-asn: 64513, peer-address: 192.0.2.1";
 
 fn config(text: &str) -> Config {
@@ -133,7 +136,13 @@ fn refuses_what_the_target_does_not_support() {
         (peers("peer-port: 20179"), "0.16.1", "peer-port"),
         (peers("hold-time: 0s"), "0.14.8", "hold-time"),
         (peers("keepalive-time: 0s"), "0.14.8", "keepalive-time"),
-        (localpref.to_owned(), "0.14.9", "localpref"),
+        (
+            localpref
+                .replace("/24]", "/24, '2001:db8::/120']")
+                .replace("localpref: 1", "localpref: 3"),
+            "0.14.9",
+            "localpref",
+        ),
         (echo, "0.16.1", "echo-mode"),
         (two_ids, "0.16.1", "frr"),
     ] {
@@ -230,7 +239,12 @@ fn new_names_are_valid_and_unique() {
             "unnamed-2"
         ]
     );
-    assert_eq!(conversion.problems.len(), 6);
+    let codes: Vec<&str> = conversion
+        .problems
+        .iter()
+        .map(|problem| problem.code)
+        .collect();
+    assert_eq!(codes, [&["pool-renamed"; 6][..], &["pool-order"]].concat());
 }
 
 #[test]

@@ -11,6 +11,10 @@ use super::Release;
 use crate::config::parse::cidrs;
 use crate::config::{BgpAdvertisement, BgpType, Config, Operator, Peer, Pool, Selector};
 
+// The fields of BGPPeer that not all targets have.
+pub(super) const DUAL_STACK_FIELD: &str = "dualStackAddressFamily";
+pub(super) const GRACEFUL_RESTART_FIELD: &str = "enableGracefulRestart";
+
 /// Only FRR supports `enableGracefulRestart`.
 pub(super) fn has_graceful_restart(mode: BgpType, target: Release) -> bool {
     mode == BgpType::Frr && target >= Release::new(14, 6)
@@ -91,11 +95,11 @@ pub(super) fn write(
             has_ipv4
         };
         if mode == BgpType::Frr && target >= Release::new(15, 0) && has_other_family {
-            spec["dualStackAddressFamily"] = true.into();
+            spec[DUAL_STACK_FIELD] = true.into();
         }
         let restart = config.settings.bgp.of(peer).graceful_restart.is_some();
         if restart && has_graceful_restart(mode, target) {
-            spec["enableGracefulRestart"] = true.into();
+            spec[GRACEFUL_RESTART_FIELD] = true.into();
         }
         spec["name"] = format!("peer{number}").into();
         add("BGPPeer", spec);
@@ -190,7 +194,17 @@ pub(super) fn write_peer(peer: &Peer) -> Value {
     })
 }
 
+/// 0.12 accepts a value twice in a match expression, but newer releases reject that.
+pub(super) fn without_repeated_values(selector: &Selector) -> Selector {
+    let mut selector = selector.clone();
+    for requirement in &mut selector.requirements {
+        requirement.values.dedup();
+    }
+    selector
+}
+
 fn write_selector(selector: &Selector) -> Value {
+    let selector = without_repeated_values(selector);
     let mut labels: BTreeMap<&str, &str> = BTreeMap::new();
     let mut expressions: Vec<Value> = Vec::new();
     for requirement in &selector.requirements {

@@ -1,0 +1,244 @@
+//! Finds the settings that the target release rejects, or interprets differently than 0.12.
+//!
+//! The advice of each error says what to change in the configuration. `other_targets` adds the options that avoid the error.
+
+use std::collections::BTreeSet;
+
+use super::{Options, advertisements, frr_peers};
+use crate::config::parse::DEFAULT_HOLD_TIME;
+use crate::config::{BgpAdvertisement, BgpType, Config, Peer, Pool};
+use crate::migrate::write::has_family;
+use crate::migrate::{MigrationProblem, Release};
+
+/// The highest port that the schema of BGPPeer accepts, in FerroLB and in all releases of MetalLB.
+const MAX_PEER_PORT: u16 = 16384;
+
+/// Earlier releases cannot tell a time of 0 from an absent one.
+const ZERO_TIMES: Release = Release::new(14, 9);
+
+pub(super) struct Checks<'a> {
+    /// The configuration with the differences that the user accepts.
+    pub(super) config: Config,
+    /// What to write instead of the configuration's BGP advertisements.
+    pub(super) advertisements: Vec<BgpAdvertisement>,
+    pub(super) mode: BgpType,
+    pub(super) options: &'a Options,
+    pub(super) problems: Vec<MigrationProblem>,
+}
+
+impl<'a> Checks<'a> {
+    pub(super) fn run(config: &Config, options: &'a Options) -> Self {
+        let mut checks = Self {
+            config: config.clone(),
+            advertisements: Vec::new(),
+            mode: options.mode.unwrap_or_else(|| BgpType::of(config)),
+            options,
+            problems: Vec::new(),
+        };
+        checks.empty_pools();
+        for mut peer in std::mem::take(&mut checks.config.peers) {
+            checks.port(&peer);
+            checks.hold_time(&mut peer);
+            checks.keepalive_time(&mut peer);
+            checks.config.peers.push(peer);
+        }
+        match checks.mode {
+            BgpType::Native => {
+                checks.native_bfd();
+                checks.native_ipv6();
+            }
+            BgpType::Frr => {
+                checks.frr_peers();
+                checks.echo_mode();
+            }
+        }
+        for pool in checks.config.pools.clone() {
+            checks.add_advertisements(&pool);
+        }
+        checks
+    }
+
+    /// See [`Options::current_mode`].
+    pub(super) fn current_mode(&self) -> BgpType {
+        self.options.current_mode.unwrap_or(self.mode)
+    }
+
+    pub(super) fn errors(&self) -> impl Iterator<Item = &MigrationProblem> {
+        self.problems.iter().filter(|problem| problem.is_error)
+    }
+
+    fn error(&mut self, code: &'static str, message: String, advice: &str) {
+        self.problems
+            .push(MigrationProblem::error(code, message).with_fix(advice));
+    }
+
+    /// Reports a difference that stops the conversion unless the user accepts it. Only then the caller changes the configuration,
+    /// so the final comparison still finds all other differences.
+    fn accepts(&mut self, code: &'static str, message: String, advice: &str) -> bool {
+        let accepted = self.options.allow.contains(code);
+        if accepted {
+            self.problems.push(MigrationProblem::warning(code, message));
+        } else {
+            self.error(code, message, advice);
+        }
+        accepted
+    }
+
+    /// Reports what FerroLB reads and the target does not. With `--allow`, it is written unchanged.
+    fn only_for_ferrolb(&mut self, code: &'static str, message: String, advice: &str) {
+        let advice = format!("{advice}; if you stay with FerroLB, --allow {code} is enough");
+        self.accepts(code, message, &advice);
+    }
+
+    /// Removes pools without addresses, which newer releases reject. 0.12 accepts `192.0.2.1-2001:db8::1`, which contains none.
+    fn empty_pools(&mut self) {
+        let config = &mut self.config;
+        let empty: BTreeSet<String> = config
+            .pools
+            .extract_if(.., |pool| pool.addresses.is_empty())
+            .map(|pool| pool.name)
+            .collect();
+        let is_kept = |pools: &[String]| !pools.iter().any(|name| empty.contains(name));
+        config
+            .l2_advertisements
+            .edit(|all| all.retain(|advertisement| is_kept(&advertisement.pools)));
+        config
+            .bgp_advertisements
+            .edit(|all| all.retain(|advertisement| is_kept(&advertisement.pools)));
+        for name in empty {
+            let message = format!("pool {name} has no addresses and is left out");
+            self.problems
+                .push(MigrationProblem::warning("empty-pool", message));
+        }
+    }
+
+    fn port(&mut self, peer: &Peer) {
+        let (address, port) = (peer.peer_address, peer.peer_port);
+        if port > MAX_PEER_PORT {
+            let message = format!(
+                "peer {address}: port {port} is above {MAX_PEER_PORT}, the highest that a BGPPeer can have"
+            );
+            let advice = "let the router listen on a lower port and change peer-port, or keep using the ConfigMap";
+            self.error("peer-port", message, advice);
+        }
+    }
+
+    fn hold_time(&mut self, peer: &mut Peer) {
+        let (address, target) = (peer.peer_address, self.options.target);
+        if peer.hold_time.is_zero() && target < ZERO_TIMES {
+            let message =
+                format!("peer {address}: MetalLB {target} reads a hold time of 0 as 90 s");
+            if self.accepts("hold-time", message, "set a hold-time of at least 3s") {
+                peer.hold_time = DEFAULT_HOLD_TIME;
+                peer.keepalive_time = peer.hold_time / 3;
+            }
+        }
+    }
+
+    fn keepalive_time(&mut self, peer: &mut Peer) {
+        let (address, target) = (peer.peer_address, self.options.target);
+        let third = peer.hold_time / 3;
+        if peer.keepalive_time == third {
+            return;
+        }
+        let message = if self.mode == BgpType::Native {
+            format!(
+                "peer {address}: MetalLB ignores the keepalive time in native mode and uses a third of the hold time"
+            )
+        } else if peer.keepalive_time.is_zero() && target < ZERO_TIMES {
+            format!(
+                "peer {address}: MetalLB {target} reads a keepalive time of 0 as a third of the hold time"
+            )
+        } else {
+            return;
+        };
+        if self.accepts("keepalive-time", message, "remove keepalive-time") {
+            peer.keepalive_time = third;
+        }
+    }
+
+    fn native_bfd(&mut self) {
+        if !self.config.bfd_profiles.is_empty() {
+            let message = "MetalLB does not support BFD in native mode".to_owned();
+            let advice = "remove bfd-profiles, and the bfd-profile of each peer";
+            if self.accepts("bfd", message, advice) {
+                self.config.bfd_profiles.clear();
+                for peer in &mut self.config.peers {
+                    peer.bfd_profile.clear();
+                }
+            }
+        }
+    }
+
+    fn native_ipv6(&mut self) {
+        let target = self.options.target;
+        if self.config.has_bgp_routes(true) {
+            let message = "MetalLB does not advertise IPv6 routes in native mode";
+            let advice = "remove the IPv6 addresses from the BGP pools, which takes them from their Services";
+            self.error("ipv6", message.to_owned(), advice);
+        } else if target < Release::new(14, 9)
+            && !self.config.bgp_advertisements.is_empty()
+            && self.config.pools.iter().any(|pool| has_family(pool, true))
+        {
+            let message = format!(
+                "MetalLB {target} rejects BGPAdvertisements in native mode if any pool has IPv6 addresses"
+            );
+            let advice =
+                "remove the IPv6 addresses from all pools, which takes them from their Services";
+            self.error("ipv6", message, advice);
+        }
+    }
+
+    fn frr_peers(&mut self) {
+        let target = self.options.target;
+        for conflict in frr_peers::conflicts(&self.config.peers, target) {
+            let message = format!(
+                "peer {}: in the FRR mode of MetalLB {target}, {}",
+                conflict.peer, conflict.rule
+            );
+            self.only_for_ferrolb("frr", message, &conflict.advice);
+        }
+    }
+
+    fn echo_mode(&mut self) {
+        let config = &self.config;
+        let used: BTreeSet<&String> = config.peers.iter().map(|peer| &peer.bfd_profile).collect();
+        let has_echo = config
+            .bfd_profiles
+            .iter()
+            .any(|profile| profile.echo_mode && used.contains(&profile.name));
+        let target = self.options.target;
+        if has_echo && target >= Release::new(13, 10) && config.has_bgp_routes(true) {
+            let message =
+                format!("MetalLB {target} rejects BFD echo mode together with IPv6 routes");
+            let advice = "remove echo-mode from bfd-profiles; it has no effect with FerroLB";
+            if self.accepts("echo-mode", message, advice) {
+                for profile in &mut self.config.bfd_profiles {
+                    profile.echo_mode = false;
+                }
+            }
+        }
+    }
+
+    fn add_advertisements(&mut self, pool: &Pool) {
+        let (name, target) = (&pool.name, self.options.target);
+        let chosen = advertisements::choose(&self.config, pool, self.current_mode(), target);
+        let has_default_route = chosen.iter().any(|advertisement| {
+            advertisement.aggregation_length == 0 && has_family(pool, false)
+                || advertisement.aggregation_length_v6 == 0 && has_family(pool, true)
+        });
+        if has_default_route {
+            let message = format!("pool {name}: an aggregation length of 0 cannot be converted");
+            let advice = "set a length of at least 1, or keep using the ConfigMap";
+            self.error("aggregation-length", message, advice);
+        }
+        if advertisements::have_conflict(&chosen, pool, target) {
+            let message = format!(
+                "pool {name}: MetalLB {target} rejects advertisements that have different localpref and the same aggregation length for IPv4 or IPv6"
+            );
+            let advice = "give them the same localpref, or different values of both aggregation-length and aggregation-length-v6";
+            self.only_for_ferrolb("localpref", message, advice);
+        }
+        self.advertisements.extend(chosen);
+    }
+}
