@@ -18,6 +18,7 @@ use self::reader::Reader;
 use self::resolve::{ScalarValue, resolve};
 
 mod aliases;
+pub mod comments;
 pub mod decode;
 mod diagnostic;
 pub mod emit;

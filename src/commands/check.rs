@@ -223,7 +223,11 @@ fn check_configurations(group: &Group, mode: Option<BgpType>) -> CheckedGroup<'_
     for (file, warning) in contents.unknown_helm_values().chain(input.duplicate_keys()) {
         report.add("warning", file, warning);
     }
-    for (file, error) in contents.errors {
+    for (file, error) in contents
+        .errors
+        .into_iter()
+        .chain(input.config_map_versions())
+    {
         report.add("error", file, error);
     }
     let doubt = group.doubt.clone().map(|doubt| (&*input.name, doubt));

@@ -7,8 +7,9 @@ use std::fmt::Write as _;
 
 use super::resolve::{ScalarValue, resolve};
 use super::{Diagnostic, Document, Node, NodeId, NodeRef, NodeValue, Style};
-use crate::raw::{AddressPool, BfdProfile, BgpAdvertisement, L2Advertisement, Peer};
 use crate::{Format, shorten};
+
+mod unknown_field;
 
 /// Further errors are only counted.
 const MAX_ERRORS: usize = 200;
@@ -127,6 +128,7 @@ impl<'d> Decoder<'d> {
         });
         let names: Vec<_> = names.filter(|(name, _)| !name.is_empty()).collect();
         let mut password = None;
+        let mut previous = None;
         self.pairs(pairs, &mut |decoder, (name, is_new), key, value| {
             if name == PASSWORD {
                 password = Some(key);
@@ -140,13 +142,24 @@ impl<'d> Decoder<'d> {
                     && decoder.document.node(value).is_some_and(is_null)
                 {
                     decoder.error(Diagnostic::UNKNOWN_FIELD, password, SPLIT_PASSWORD, None);
+                } else if decoder.errors.len() >= MAX_ERRORS {
+                    // The advice searches the list above, which is too slow for any number of fields.
+                    decoder.omitted += 1;
                 } else {
                     let message = format!("unknown field {:?}", first_word(name));
-                    let help = suggest(name, &names);
+                    let help = unknown_field::advice(name, &names, previous, format);
                     decoder.error(Diagnostic::UNKNOWN_FIELD, key, &message, help.as_deref());
                 }
                 return;
             };
+            let document = decoder.document;
+            previous = Some((
+                name,
+                NodeRef {
+                    document,
+                    id: value,
+                },
+            ));
             if is_new {
                 out.decode_field(field, decoder, value);
             } else {
@@ -442,41 +455,6 @@ pub fn first_word(value: &str) -> String {
     let is_cut = !rest.is_empty() || words.next().is_some();
     shorten(shown, 60) + if is_cut { " ..." } else { "" }
 }
-
-/// What to do about an unknown field. `fields` are the valid ones, each with its name in Rust.
-fn suggest(name: &str, fields: &[(&str, &str)]) -> Option<String> {
-    if name == "cidr" && fields.iter().any(|(field, _)| *field == "addresses") {
-        return Some(
-            "MetalLB 0.5 renamed it to `addresses`, and the protocols `arp` and `ndp` to `layer2`"
-                .to_owned(),
-        );
-    }
-    if let Some(field) = similar(name, &mut fields.iter().map(|(field, _)| *field)) {
-        return Some(format!("did you mean `{field}`?"));
-    }
-    let has_it = |(_, fields): &&(_, &[Names])| {
-        let mut names = fields.iter().flat_map(|[_, names @ ..]| names);
-        !name.is_empty() && names.any(|known| plain(known) == plain(name))
-    };
-    let places: Vec<&str> = PLACES
-        .iter()
-        .filter(has_it)
-        .map(|(place, _)| *place)
-        .collect();
-    (!places.is_empty()).then(|| format!("it belongs in {}", places.join(" or ")))
-}
-
-/// The objects that have fields, with their section of the ConfigMap.
-const PLACES: [(&str, &[Names]); 5] = [
-    ("an IPAddressPool (`address-pools`)", AddressPool::FIELDS),
-    ("an L2Advertisement", L2Advertisement::FIELDS),
-    (
-        "a BGPAdvertisement (`bgp-advertisements`)",
-        BgpAdvertisement::FIELDS,
-    ),
-    ("a BGPPeer (`peers`)", Peer::FIELDS),
-    ("a BFDProfile (`bfd-profiles`)", BfdProfile::FIELDS),
-];
 
 /// Also finds `bfdProfile` and `BGP_Communities`.
 fn plain(name: &str) -> String {

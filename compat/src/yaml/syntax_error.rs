@@ -3,12 +3,13 @@
 use granit_parser::{ErrorKind, ScanError};
 
 use super::reader::{MAX_LEVELS, parser};
-use super::{Diagnostic, Position, invisible};
+use super::{Diagnostic, Position, comments, invisible};
 
 pub(super) fn syntax_error(text: &str, error: &ScanError) -> Diagnostic {
     let position = Position::from(error.marker());
     let message = error.info().replace(char::is_control, " ");
-    if let Some(cause) = invisible_cause(text, position) {
+    if let Some(cause) = invisible_cause(text, position).or_else(|| foreign_comment(text, position))
+    {
         return cause;
     }
     if message.contains("tab")
@@ -37,6 +38,20 @@ pub(super) fn syntax_error(text: &str, error: &ScanError) -> Diagnostic {
             .or_else(|| wrong_indentation(text, position))
             .unwrap_or_else(|| diagnostic(message)),
     }
+}
+
+/// Names a foreign comment in the line of the error, or above it: the parser joins the comment with the line that follows.
+fn foreign_comment(text: &str, error: Position) -> Option<Diagnostic> {
+    let (before, line) = (text.lines().zip(1..))
+        .take(error.line)
+        .skip(error.line.saturating_sub(2))
+        .find_map(|(content, line)| Some((comments::before_foreign(content)?, line)))?;
+    let column = before.chars().count() + 1;
+    let message = "found a comment that is not in YAML's syntax";
+    Some(
+        Diagnostic::new(Diagnostic::SYNTAX, "", Position { line, column }, message)
+            .help(comments::HELP),
+    )
 }
 
 /// Names an invisible character, if the error is gone without such characters.

@@ -4,7 +4,7 @@
 
 use ferrolb_compat::Format;
 use ferrolb_compat::yaml::decode::{Record, decode};
-use ferrolb_compat::yaml::{Document, NodeId, NodeRef};
+use ferrolb_compat::yaml::{Document, NodeId, NodeRef, comments};
 use serde_json::Value;
 
 use super::error::{ConfigError, Diagnostic};
@@ -72,6 +72,7 @@ pub fn validate(text: &str, settings: Option<&str>, limits: Option<BgpType>) -> 
     if let Some(root) = document.as_ref().and_then(Document::root) {
         validation.read_config_map(root, limits);
     }
+    validation.name_foreign_comments(text);
     validation.add_settings(settings);
     validation
 }
@@ -142,6 +143,10 @@ pub(super) fn parse_source(source: &ConfigSource) -> Result<Config, ConfigError>
 
 impl Validation {
     fn read_config_map(&mut self, node: NodeRef<'_>, limits: Option<BgpType>) {
+        if let Some(error) = config_map::whole_manifest(node) {
+            self.errors.push(error);
+            return;
+        }
         let raw = self.decode(node, node.id, Format::ConfigMap);
         self.config = raw.map(|raw| config_map::read(node, &raw, limits, self));
         if self
@@ -153,6 +158,19 @@ impl Validation {
             let warning = Diagnostic::new("no-pools", "", Default::default(), "no address pools");
             self.warnings
                 .push(warning.help("add `address-pools`, or no Service gets an address"));
+        }
+    }
+
+    fn name_foreign_comments(&mut self, text: &str) {
+        if self.errors.is_empty() {
+            return;
+        }
+        let lines: Vec<&str> = text.lines().collect();
+        for error in &mut self.errors {
+            let index = error.position.line.checked_sub(1);
+            if let Some(line) = index.and_then(|index| lines.get(index)) {
+                comments::explain(error, line);
+            }
         }
     }
 

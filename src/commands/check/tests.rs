@@ -53,9 +53,9 @@ fn diagnostics(input: &str) -> Vec<(u64, u64, String)> {
         .collect()
 }
 
-const MANIFEST: &str = "kind: Namespace
-metadata: {name: metallb-system}
+const MANIFEST: &str = "{kind: Namespace, metadata: {name: metallb-system}}
 ---
+apiVersion: v1
 kind: ConfigMap
 metadata: {name: config, namespace: metallb-system}
 data:
@@ -95,7 +95,7 @@ fn reports_positions_in_the_manifest() {
 #[test]
 fn reads_json_from_kubectl() {
     let config = "address-pools:\n- {name: a, protocol: layer3, addresses: [192.0.2.0/24]}\n";
-    let map = json!({"kind": "ConfigMap", "data": {"config": config}});
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"config": config}});
     let list = json!({"kind": "List", "items": [{"kind": "Secret"}, map]}).to_string();
     assert_eq!(diagnostics(&list)[0].2, "unknown-protocol");
     let (_, output) = check(&list, &[]);
@@ -181,7 +181,8 @@ spec: {addresses: [192.0.2.0/24]}
 
 #[test]
 fn warns_of_settings_without_effect() {
-    let map = "kind: ConfigMap
+    let map = "apiVersion: v1
+kind: ConfigMap
 metadata: {name: config}
 data:
   config: |
@@ -229,7 +230,7 @@ spec:
         // Settings of a ConfigMap without `config` apply to custom resources.
         (
             format!(
-                "kind: ConfigMap\ndata: {{ferrolb: 'layer2: {{interfaces: [eth+]}}'}}\n{resources}"
+                "apiVersion: v1\nkind: ConfigMap\ndata: {{ferrolb: 'layer2: {{interfaces: [eth+]}}'}}\n{resources}"
             ),
             &["selects-nothing", "selects-nothing"],
         ),

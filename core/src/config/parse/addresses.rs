@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ferrolb_compat::go::ip::parse_ip;
+use ferrolb_compat::yaml::comments;
 use ferrolb_compat::yaml::decode::{Field, SPLIT_TEXT};
 use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
 
@@ -134,6 +135,10 @@ fn cause(text: &str) -> Cause {
         let variable = text.get(start..end).unwrap_or(text);
         let help = "replace the variable by addresses".to_owned();
         return (format!("{variable} was not replaced"), Some(help));
+    }
+    if comments::before_foreign(text).is_some() {
+        let reason = "the comment is read as a part of the value".to_owned();
+        return (reason, Some(comments::HELP.to_owned()));
     }
     if let Some(c) = text.chars().find(|c| !is_valid(*c)) {
         let help = match c {

@@ -7,7 +7,27 @@ use ferrolb_compat::yaml::NodeRef;
 
 use super::rules::Rules;
 use super::{Scope, Validation, modes, valid};
+use crate::config::error::Diagnostic;
 use crate::config::{BgpType, Config};
+
+/// The one error for a Kubernetes object in place of the configuration, as after `kubectl create configmap --from-file` with a manifest.
+pub(super) fn whole_manifest(root: NodeRef<'_>) -> Option<Diagnostic> {
+    let (key, node) = root
+        .pairs()
+        .find(|(key, _)| ["apiVersion", "kind"].contains(key))?;
+    let help = if root.get(&["data"]).is_some() {
+        "keep only the text below its `config: |`, or apply that manifest itself with `kubectl apply -f`"
+    } else if root.get(&["metadata"]).or(root.get(&["spec"])).is_some() {
+        "replace it by the settings of MetalLB 0.12's format, such as `address-pools`"
+    } else {
+        return None;
+    };
+    let message = format!(
+        "unknown field {key:?}: found a whole Kubernetes manifest in place of the configuration"
+    );
+    let position = root.document.position(node.id);
+    Some(Diagnostic::new(Diagnostic::UNKNOWN_FIELD, key, position, message).help(help))
+}
 
 pub(super) fn read(
     root: NodeRef<'_>,

@@ -441,12 +441,9 @@ fn exchanges_the_ends_of_a_range_only_if_that_is_plausible() {
 #[test]
 fn says_where_a_field_belongs() {
     for (field, place) in [
-        (
-            "node-selectors: []",
-            "an L2Advertisement or a BGPAdvertisement",
-        ),
+        ("node-selectors: []", "an item of `peers`"),
         ("localpref: 1", "`bgp-advertisements`"),
-        ("hold-time: 9s", "a BGPPeer (`peers`)"),
+        ("hold-time: 9s", "an item of `peers`"),
         ("adresses: []", "did you mean `addresses`"),
         ("tolerations: []", ""),
     ] {

@@ -1,10 +1,10 @@
-//! Finds the real cause of an error in its line: an invisible character, or a placeholder that a tool replaces before the cluster gets
-//! the file. Every error of `ferrolb check` and `ferrolb migrate` passes through here.
+//! Finds the real cause of an error in its line: an invisible character, a foreign comment, or a placeholder that a tool replaces before
+//! the cluster gets the file. Every error of `ferrolb check` and `ferrolb migrate` passes through here.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
 
-use ferrolb_compat::yaml::invisible;
+use ferrolb_compat::yaml::{comments, invisible};
 use ferrolb_core::config::error::Diagnostic;
 use regex::Regex;
 
@@ -43,7 +43,7 @@ impl<'i> Causes<'i> {
 
     /// The error or its cause, or `None` if the cause has been returned before. A placeholder is not an error, and has the code
     /// [`NOT_CHECKED`].
-    pub fn explain(&mut self, file: &str, error: Diagnostic) -> Option<Diagnostic> {
+    pub fn explain(&mut self, file: &str, mut error: Diagnostic) -> Option<Diagnostic> {
         let Some(file) = self.files.get(file).filter(|_| error.code != NOT_CHECKED) else {
             return Some(error);
         };
@@ -62,6 +62,7 @@ impl<'i> Causes<'i> {
                     ..unchecked::placeholder(kind, &file.text)
                 });
         }
+        comments::explain(&mut error, line);
         let is_about_structure =
             [Diagnostic::WRONG_TYPE, Diagnostic::UNKNOWN_FIELD].contains(&error.code);
         let character = invisible::in_line(line, number).filter(|_| is_about_structure);

@@ -37,7 +37,7 @@ pub(super) fn has_other_name(file: &File) -> bool {
 }
 
 /// Whether the content, the name or the namespace says that a ConfigMap is MetalLB's.
-fn is_ours(input: &Input, file: &File, object: NodeRef<'_>) -> bool {
+pub(super) fn is_ours(input: &Input, file: &File, object: NodeRef<'_>) -> bool {
     let [name, namespace] = ["name", "namespace"].map(|key| object.text(&["metadata", key]));
     // With wrong indentation, the key `config` or the pools are one level too high.
     let config = object

@@ -4,9 +4,9 @@ use ferrolb_compat::names::CONFIG_KEY;
 use ferrolb_compat::yaml::NodeRef;
 use ferrolb_compat::yaml::decode::similar;
 use ferrolb_core::config::error::Diagnostic;
-use ferrolb_core::view::RESOURCE_KINDS;
+use ferrolb_core::view::{RESOURCE_KINDS, SETTINGS_KEY};
 
-use super::SECTIONS;
+use super::{Input, Problem, SECTIONS, config_map};
 
 /// The kinds of `metallb.io` that are not configuration: the status resources, and the resource of MetalLB's operator.
 const OTHER_KINDS: [&str; 4] = [
@@ -37,8 +37,8 @@ pub(super) fn check_object(object: NodeRef<'_>) -> Option<Diagnostic> {
         return error("duplicate-field", key, node, message, help);
     }
     let Some(kind) = object.get(&["kind"]) else {
-        let help = "add the field, as in `kind: IPAddressPool`";
-        return is_ours_without_kind(object).then(|| missing_field(object, "kind", help));
+        let help = format!("add the field, as in `kind: {}`", probable_kind(object)?);
+        return Some(missing_field(object, "kind", &help));
     };
     let version = object.text(&["apiVersion"]);
     if object.get(&["apiVersion"]).is_some() {
@@ -87,14 +87,52 @@ pub(super) fn check_object(object: NodeRef<'_>) -> Option<Diagnostic> {
     })
 }
 
-/// Whether the other fields show that an object is a custom resource, the ConfigMap or a Service of type LoadBalancer.
-fn is_ours_without_kind(object: NodeRef<'_>) -> bool {
-    match object.text(&["apiVersion"]) {
-        "v1" => {
-            object.text(&["data", CONFIG_KEY]).contains(SECTIONS[0])
-                || object.text(&["spec", "type"]) == "LoadBalancer"
-        }
-        version => version.starts_with("metallb.io/"),
+impl Input {
+    /// The errors in the `apiVersion` of MetalLB's ConfigMap. They matter only for files that kubectl gets, so they are not a part of
+    /// [`Input::contents`].
+    pub fn config_map_versions(&self) -> impl Iterator<Item = Problem<'_>> {
+        self.objects()
+            // Tools such as Ansible add the field to the objects in their own files.
+            .filter(|(file, _)| !file.is_embedded)
+            .filter(|(_, object)| {
+                object.text(&["kind"]) == "ConfigMap" && object.text(&["apiVersion"]) != "v1"
+            })
+            .filter(|(file, object)| {
+                let has = |key| object.get(&["data", key]).is_some();
+                has(SETTINGS_KEY) || has(CONFIG_KEY) && config_map::is_ours(self, file, *object)
+            })
+            // A misspelt key has its own error.
+            .filter(|(_, object)| check_object(*object).is_none())
+            .map(|(file, object)| (&*file.name, wrong_version(object)))
+    }
+}
+
+fn wrong_version(config_map: NodeRef<'_>) -> Diagnostic {
+    let help = "write `apiVersion: v1`";
+    let Some(version) = config_map.get(&["apiVersion"]) else {
+        return missing_field(config_map, "apiVersion", help);
+    };
+    let message = format!("ConfigMap is not a kind of {:?}", version.text(&[]));
+    let position = version.document.position(version.id);
+    Diagnostic::new("unknown-kind", "apiVersion", position, message).help(help)
+}
+
+/// The kind of an object whose other fields show that it is a custom resource, the ConfigMap or a Service of type LoadBalancer.
+fn probable_kind(object: NodeRef<'_>) -> Option<&'static str> {
+    let version = object.text(&["apiVersion"]);
+    let is_resource = version.starts_with("metallb.io/");
+    if version != "v1" && !is_resource {
+        return None;
+    }
+    let has = |field| object.get(&["spec", field]).is_some();
+    if object.text(&["data", CONFIG_KEY]).contains(SECTIONS[0]) {
+        Some("ConfigMap")
+    } else if object.text(&["spec", "type"]) == "LoadBalancer" {
+        Some("Service")
+    } else if has("myASN") {
+        is_resource.then_some("BGPPeer")
+    } else {
+        is_resource.then_some("IPAddressPool")
     }
 }
 
