@@ -46,6 +46,14 @@ fn foreign_comment(text: &str, error: Position) -> Option<Diagnostic> {
         .take(error.line)
         .skip(error.line.saturating_sub(2))
         .find_map(|(content, line)| Some((comments::before_foreign(content)?, line)))?;
+    // The marker can also be a valid part of a value, such as a script.
+    let without_comments: Vec<&str> = text
+        .lines()
+        .map(|content| comments::before_foreign(content).unwrap_or(content))
+        .collect();
+    if still_fails(&without_comments.join("\n"), error) {
+        return None;
+    }
     let column = before.chars().count() + 1;
     let message = "found a comment that is not in YAML's syntax";
     Some(
@@ -54,12 +62,18 @@ fn foreign_comment(text: &str, error: Position) -> Option<Diagnostic> {
     )
 }
 
+/// Whether a corrected text has a syntax error in the line of the original one, or above it.
+fn still_fails(corrected: &str, error: Position) -> bool {
+    let mut parser = parser(corrected);
+    std::iter::from_fn(|| parser.next_event())
+        .find_map(Result::err)
+        .is_some_and(|remaining| remaining.marker().line() <= error.line)
+}
+
 /// Names an invisible character, if the error is gone without such characters.
 fn invisible_cause(text: &str, error: Position) -> Option<Diagnostic> {
     let seen = invisible::as_seen(text)?;
-    let mut parser = parser(&seen);
-    let remaining = std::iter::from_fn(|| parser.next_event()).find_map(Result::err);
-    if remaining.is_some_and(|remaining| remaining.marker().line() <= error.line) {
+    if still_fails(&seen, error) {
         return None;
     }
     // The parser reports the end of the text that the character has joined, or the beginning of the value that the character is in.
