@@ -1,0 +1,11 @@
+# check => a YAML comment begins with
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: config, namespace: metallb-system}
+data:
+  config: |
+    address-pools:
+    - name: lan
+      protocol: layer2 ; or bgp
+      addresses:
+      - 192.0.2.10-192.0.2.20

@@ -1,0 +1,12 @@
+# check => has no such field
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: config, namespace: metallb-system}
+data:
+  config: |
+    address-pools:
+    - name: lan
+      protocol: layer2
+      addresses:
+      - 192.0.2.10-192.0.2.20
+      serviceAllocation: {priority: 1}

@@ -1,0 +1,17 @@
+# check => a whole Kubernetes manifest
+# check => keep only the text below
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: config, namespace: metallb-system}
+data:
+  config: |
+    apiVersion: v1
+    kind: ConfigMap
+    metadata: {name: config, namespace: metallb-system}
+    data:
+      config: |
+        address-pools:
+        - name: lan
+          protocol: layer2
+          addresses:
+          - 192.0.2.10-192.0.2.20

@@ -1,0 +1,10 @@
+# check => `kind: ConfigMap`
+apiVersion: v1
+metadata: {name: config, namespace: metallb-system}
+data:
+  config: |
+    address-pools:
+    - name: lan
+      protocol: layer2
+      addresses:
+      - 192.0.2.10-192.0.2.20

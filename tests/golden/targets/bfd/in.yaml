@@ -1,0 +1,13 @@
+# convert => ok
+# convert --bgp-mode native => error bfd; `--bgp-mode frr`
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: config, namespace: metallb-system}
+data:
+  config: |
+    bfd-profiles: [{name: fast, echo-mode: true}]
+    peers: [{peer-address: 192.0.2.1, my-asn: 64500, peer-asn: 64500, bfd-profile: fast}]
+    address-pools:
+    - name: public
+      protocol: bgp
+      addresses: [203.0.113.0/24]

@@ -1,0 +1,14 @@
+# convert => error frr; in.yaml --allow frr
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: config, namespace: metallb-system}
+data:
+  config: |
+    bfd-profiles: [{name: fast}]
+    peers:
+    - {peer-address: 192.0.2.1, my-asn: 64511, peer-asn: 64501, bfd-profile: fast, node-selectors: [{match-labels: {rack: a}}]}
+    - {peer-address: 192.0.2.2, my-asn: 64512, peer-asn: 64501, bfd-profile: fast, node-selectors: [{match-labels: {zone: b}}]}
+    address-pools:
+    - name: public
+      protocol: bgp
+      addresses: [203.0.113.0/24]

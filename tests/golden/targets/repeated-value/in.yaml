@@ -1,0 +1,11 @@
+# convert => ok
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: config, namespace: metallb-system}
+data:
+  config: |
+    peers: [{peer-address: 192.0.2.1, my-asn: 64500, peer-asn: 64500, node-selectors: [{match-expressions: [{key: rack, operator: In, values: [a, b, a]}]}]}]
+    address-pools:
+    - name: public
+      protocol: bgp
+      addresses: [203.0.113.0/24]
