@@ -51,8 +51,8 @@ pub fn differences(config_map: &Config, resources: &Config, mode: BgpType) -> Ve
                 successor.name
             ));
         }
-        left.extend(pool_effects(config_map, pool, name, mode));
-        right.extend(pool_effects(resources, successor, name, mode));
+        left.extend(effects_without_order(config_map, pool, name, mode));
+        right.extend(effects_without_order(resources, successor, name, mode));
     }
     for pool in unpaired.into_values() {
         differences.push(format!("pool {} is only in the resources", pool.name));
@@ -72,6 +72,19 @@ pub fn differences(config_map: &Config, resources: &Config, mode: BgpType) -> Ve
         });
     }
     differences
+}
+
+/// [`pool_effects`] without a mere priority, which [`check_pool_order`] compares.
+fn effects_without_order(config: &Config, pool: &Pool, name: &str, mode: BgpType) -> Effects {
+    let mut effects = pool_effects(config, pool, name, mode);
+    if pool
+        .allocation
+        .as_ref()
+        .is_some_and(pool_order::is_only_a_priority)
+    {
+        effects.retain(|(_, field), _| field != SERVICE_ALLOCATION);
+    }
+    effects
 }
 
 /// The pool of the resources that stands for a pool of the ConfigMap: the one with its name, or else one with a new name and some of its
@@ -166,16 +179,7 @@ pub(crate) fn pool_effects(config: &Config, pool: &Pool, name: &str, mode: BgpTy
     add("avoid-buggy-ips", avoid_buggy_ips);
     let is_layer2 = config.l2_advertisements_of(pool).next().is_some();
     add("layer 2", &is_layer2);
-    let mut newer_fields = unknown_to_0_12(config, pool);
-    if pool
-        .allocation
-        .as_ref()
-        .is_some_and(pool_order::is_only_a_priority)
-    {
-        // Reported by `check_pool_order`.
-        newer_fields.remove(SERVICE_ALLOCATION);
-    }
-    for (field, values) in newer_fields {
+    for (field, values) in unknown_to_0_12(config, pool) {
         add(field, &Vec::from_iter(values).join("; "));
     }
     for ((is_ipv6, length), attributes) in routes::of_pool(config, pool, mode) {
