@@ -34,6 +34,7 @@ mod failure;
 #[cfg(test)]
 #[path = "kubernetes/tests/fake.rs"]
 pub(crate) mod fake;
+mod first_installation;
 mod frr_k8s;
 mod lease;
 pub(crate) mod objects;
@@ -171,6 +172,9 @@ impl Kubernetes {
             has_flag: options.has_config_flag,
             classes: options.classes.clone(),
             is_controller: speaker.is_none(),
+            speaker_pods: speaker
+                .as_ref()
+                .map(|speaker| first_installation::SpeakerPods::of(speaker.options)),
         };
         let server = tasks.server.clone();
         let client = Inner {

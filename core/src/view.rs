@@ -334,6 +334,8 @@ pub struct ConfigSnapshot {
     pub misnamed: Option<ObjectReference>,
     /// Whether more changes follow at once. Addresses of deleted pools must not be assigned until then.
     pub is_changing: bool,
+    /// Whether the speaker has started without a configuration, and has found no older speaker that may still have one.
+    pub is_first_installation: bool,
 }
 
 impl From<ConfigSource> for ConfigSnapshot {

@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::api::Api;
 use super::client::{Server, status_code};
+use super::first_installation::SpeakerPods;
 use super::objects::{self, resource};
 use super::resource_status::{CONFIGURATION, api_resource};
 use super::watch::{self, Watch};
@@ -262,6 +263,11 @@ impl Reader<'_> {
             self.known.send_modify(|known| known.evidence = evidence);
             sent = self.read(&mut known).await;
         }
+        if self.is_first_installation(&sent).await {
+            self.known
+                .send_modify(|known| known.is_first_installation = true);
+            sent = self.read(&mut known).await;
+        }
         self.send(sent.clone()).await;
         let _ = self.changes.send(Change::Synced(Kind::Config)).await;
         loop {
@@ -276,6 +282,20 @@ impl Reader<'_> {
                 sent = self.read(&mut known).await;
                 self.send(sent.clone()).await;
             }
+        }
+    }
+
+    /// A speaker that has any configuration, even a stored one, sends no request for this.
+    async fn is_first_installation(self, first: &ConfigSnapshot) -> bool {
+        let has_config = first.source.config.is_some()
+            || first.source.has_resources()
+            || first.evidence.uses_resources.is_some();
+        match &self.place.speaker_pods {
+            Some(pods) if !has_config => {
+                pods.is_first_installation(self.server, &self.place.stored())
+                    .await
+            }
+            _ => false,
         }
     }
 
@@ -381,6 +401,7 @@ struct ConfigObjects {
     /// The plural names of the kinds that have not been listed since an outage of the API server.
     outdated: HashSet<String>,
     evidence: Evidence,
+    is_first_installation: bool,
 }
 
 impl ConfigObjects {
@@ -457,6 +478,7 @@ impl ConfigObjects {
                 prefers_resources: !place.has_flag,
                 ..self.evidence.clone()
             },
+            is_first_installation: self.is_first_installation,
             ..ConfigSnapshot::default()
         })
     }
@@ -474,6 +496,8 @@ pub(super) struct ConfigOrigin {
     pub(super) reads_stored: bool,
     /// Only the controller watches namespaces and looks for misnamed ConfigMaps.
     pub(super) is_controller: bool,
+    /// `None` unless this process is a speaker.
+    pub(super) speaker_pods: Option<SpeakerPods>,
 }
 
 impl ConfigOrigin {

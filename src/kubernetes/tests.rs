@@ -386,6 +386,7 @@ fn watch_changing_config(
         has_flag,
         classes: Default::default(),
         is_controller: false,
+        speaker_pods: None,
     };
     let tasks = Tasks { server, sender };
     tasks.spawn(configuration::run(tasks.clone(), place, nodes));
@@ -674,6 +675,7 @@ async fn finds_a_config_map_with_another_name() {
         has_flag: true,
         classes: Default::default(),
         is_controller: true,
+        speaker_pods: None,
     };
     let tasks = Tasks { server, sender };
     tasks.spawn(configuration::run(tasks.clone(), place, nodes));

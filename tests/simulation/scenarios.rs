@@ -20,6 +20,7 @@ mod moves;
 mod networks;
 mod plan;
 mod random;
+mod readiness;
 mod regressions;
 mod restore;
 mod status;

@@ -213,6 +213,11 @@ impl LiveConfig {
         }
     }
 
+    /// Whether no component of this installation has had a configuration yet.
+    pub(crate) fn awaits_first_config(&self) -> bool {
+        self.state() == State::None && self.sources.newest.is_first_installation
+    }
+
     /// Why the newest configuration is not used.
     pub(crate) fn error(&self) -> Option<&str> {
         self.refused.as_ref().map(|(_, error)| &**error)

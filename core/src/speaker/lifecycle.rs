@@ -76,6 +76,7 @@ pub(super) struct Lifecycle {
     pub(super) missing: BTreeSet<Kind>,
     pub(super) has_memberlist: bool,
     pub(super) knows_speakers: bool,
+    is_ready_without_config: bool,
     /// The last [`Change::SpeakerAddresses`](crate::view::Change::SpeakerAddresses).
     pub(super) speaker_addresses: Option<Option<BTreeSet<IpAddr>>>,
     /// Whether memberlist has told the other speakers of the exit.
@@ -91,6 +92,7 @@ impl Lifecycle {
             missing: [Kind::Services, Kind::Endpoints, Kind::Nodes].into(),
             has_memberlist,
             knows_speakers: false,
+            is_ready_without_config: false,
             speaker_addresses: None,
             has_left: !has_memberlist,
         }
@@ -117,6 +119,7 @@ impl Speaker {
             self.start_forwarding_checks();
             self.update_settings(now);
         }
+        self.report_ready_without_config();
         if self.lifecycle.phase == Phase::Checking && !self.is_checking() {
             self.lifecycle.enter(Phase::Joining, None);
             self.update_settings(now);
@@ -126,6 +129,20 @@ impl Speaker {
             self.outputs.push_back(Output::Known(Kind::Speakers));
             self.lifecycle.phase = Phase::Running;
             self.start_announcing(now);
+        }
+    }
+
+    /// Installers wait for the speakers before they add a pool, even if Services show the IPs of a removed load balancer. The speaker
+    /// still joins only when it has a configuration, so that it takes no IP if it has overlooked an older speaker.
+    fn report_ready_without_config(&mut self) {
+        if self.lifecycle.phase == Phase::Reading
+            && self.lifecycle.missing.is_empty()
+            && !self.lifecycle.is_ready_without_config
+            && self.announcer.awaits_first_config()
+        {
+            self.lifecycle.is_ready_without_config = true;
+            self.outputs
+                .extend([Kind::Config, Kind::Speakers].map(Output::Known));
         }
     }
 

@@ -120,6 +120,7 @@ impl Observer {
             classes: classes.clone(),
             is_controller: true,
             reads_stored: true,
+            speaker_pods: None,
         }
     }
 

@@ -58,6 +58,7 @@ fn place() -> ConfigOrigin {
         has_flag: true,
         classes: Default::default(),
         is_controller: false,
+        speaker_pods: None,
     }
 }
 

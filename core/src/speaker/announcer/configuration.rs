@@ -37,12 +37,16 @@ impl Announcer {
         let services = self.load_balancers();
         let mut services = services.filter(|(_, service)| !service.has_other_class);
         match self.config.state() {
-            // Services have addresses, so there must have been a configuration.
+            // Services have addresses, so other speakers may still have a configuration that was deleted.
             State::None if services.any(|(_, service)| !service.addresses.is_empty()) => {
                 State::Refused
             }
             state => state,
         }
+    }
+
+    pub(in crate::speaker) fn awaits_first_config(&self) -> bool {
+        self.config.awaits_first_config()
     }
 
     /// Activates and returns the newest valid configuration, if it may replace the active one. An election of all Services has to follow.
