@@ -336,6 +336,8 @@ pub struct ConfigSnapshot {
     pub is_changing: bool,
     /// Whether the speaker has started without a configuration, and has found no older speaker that may still have one.
     pub is_first_installation: bool,
+    /// Whether deleted objects stop counting at once. In standalone mode, no tool deletes objects to create them again.
+    pub has_final_deletions: bool,
 }
 
 impl From<ConfigSource> for ConfigSnapshot {

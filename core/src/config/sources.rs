@@ -69,6 +69,11 @@ impl Sources {
             return;
         }
         (self.changed_at, self.is_settled) = (None, false);
+        // If nothing is left, the last configuration stays active, as in a cluster.
+        if snapshot.has_final_deletions && (newest.config.is_some() || newest.has_resources()) {
+            self.kept = newest.clone();
+            return;
+        }
         let had_lost_definitions = self.kept.has_lost_definitions;
         // An object that comes back and is deleted again gets the whole delay again.
         let is_same_config_map =

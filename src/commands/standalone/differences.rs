@@ -5,7 +5,6 @@ use std::fmt::Display;
 use std::net::IpAddr;
 
 use ferrolb_compat::Format;
-use ferrolb_core::config::sources::DELETION_DELAY;
 use ferrolb_core::config::{Config, Pool};
 use ferrolb_core::text::list;
 use ipnet::{IpAdd as _, IpNet};
@@ -64,7 +63,6 @@ pub(super) fn of_configs(old: Option<&Config>, new: &Config) -> Vec<String> {
 fn of_pool(old: Option<&Pool>, new: &Pool) -> Option<String> {
     let change = match old {
         Some(old) if old == new => return None,
-        _ if new.is_deleted => format!("will be removed in {} s", DELETION_DELAY.as_secs()),
         None => format!("has {}", ranges(&new.addresses)),
         Some(old) if old.addresses != new.addresses => {
             format!("now has {}", ranges(&new.addresses))

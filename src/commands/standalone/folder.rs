@@ -36,7 +36,12 @@ type Addresses = BTreeMap<String, Vec<String>>;
 type Texts = Result<Vec<(String, String)>, String>;
 
 /// The reasons of the Events that would repeat the demo's response.
-const VERDICT_EVENTS: [&str; 2] = ["ConfigRefused", "ConfigMissing"];
+const VERDICT_EVENTS: [&str; 4] = [
+    "ConfigRefused",
+    "ConfigMissing",
+    "ConfigMapIgnored",
+    "ResourcesIgnored",
+];
 
 /// How long to wait for further changes: editors write a file in several steps, and statuses are written in bursts.
 const SETTLE: Duration = Duration::from_millis(50);
@@ -377,7 +382,10 @@ fn changes(old: &Objects, new: &Objects) -> Vec<Change> {
             Change::EndpointsDeleted,
         ))
         .chain(removed(&old.nodes, &new.nodes, Change::NodeDeleted))
-        .chain([Change::Config(new.config.clone().into())])
+        .chain([Change::Config(view::ConfigSnapshot {
+            has_final_deletions: true,
+            ..new.config.clone().into()
+        })])
         .chain(new.nodes.values().cloned().map(Change::Node))
         .chain(new.endpoints.values().cloned().map(Change::Endpoints))
         .chain(new.services.values().cloned().map(service))

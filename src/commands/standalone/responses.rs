@@ -5,6 +5,7 @@
 
 use ferrolb_core::config::Config;
 use ferrolb_core::controller::Controller;
+use ferrolb_core::reason::Code;
 
 use super::differences;
 use super::manifests::{Findings, Objects};
@@ -66,7 +67,7 @@ impl Responses {
 
         let mut lines = Vec::new();
         if is_new_verdict || edit.changes_config {
-            lines.extend(self.verdict(controller.config(), rejection));
+            lines.extend(self.verdict(controller, rejection));
             self.active = controller.config().cloned();
             self.rejection = rejection.map(str::to_owned);
         }
@@ -77,7 +78,8 @@ impl Responses {
         lines
     }
 
-    fn verdict(&self, config: Option<&Config>, rejection: Option<&str>) -> Vec<String> {
+    fn verdict(&self, controller: &Controller, rejection: Option<&str>) -> Vec<String> {
+        let config = controller.config();
         // These have the lines of the file. The controller's error counts from the start of the ConfigMap's key.
         let errors = self.findings.errors.iter().map(ToString::to_string);
         match (rejection, config) {
@@ -93,7 +95,8 @@ impl Responses {
                 vec![rejected("configuration", result, &causes)]
             }
             (None, Some(config)) => {
-                let changes = differences::of_configs(self.active.as_ref(), config);
+                let mut changes = differences::of_configs(self.active.as_ref(), config);
+                changes.extend(ignored_format(controller).map(str::to_owned));
                 // An invalid BGPPeer does not keep the rest from being loaded.
                 std::iter::once(loaded("configuration", &changes))
                     .chain(errors.map(|error| escape(&format!("  except for {error}"))))
@@ -102,6 +105,19 @@ impl Responses {
             (None, None) => Vec::new(),
         }
     }
+}
+
+/// While the folder has both formats, an edit of the inactive one waits for the removal of the other.
+fn ignored_format(controller: &Controller) -> Option<&'static str> {
+    let text = if controller.uses_config_map() {
+        "the custom resources take effect when the ConfigMap is removed"
+    } else {
+        "the ConfigMap takes effect when the custom resources are removed"
+    };
+    controller
+        .problems()
+        .any(|problem| problem.reason.code() == Code::ConfigIgnored)
+        .then_some(text)
 }
 
 /// The response to files that the controller never gets.

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::{Running, example};
+use super::{FERROLB, Running, example};
 
 struct Demo {
     running: Running,
@@ -22,6 +23,25 @@ impl Demo {
         running.line(&["default/dns: assigned"]);
         running.line(&["default/web: assigned"]);
         Self { running, folder }
+    }
+
+    fn converted_config(&self) -> String {
+        let output = Command::new(FERROLB)
+            .args(["migrate", "convert"])
+            .arg(self.folder.path().join("config.yaml"))
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn assert_ips_kept(&mut self) {
+        // The client reports a lost IP before it reports this Service.
+        let service = "{kind: Service, metadata: {name: last}, spec: {type: LoadBalancer, ports: [{port: 81}]}}";
+        fs::write(self.folder.path().join("last.yaml"), service).unwrap();
+        self.running.line(&["default/last: assigned 192.168.1.241"]);
+        let other_lines = self.running.left.join("\n");
+        assert!(!other_lines.contains("no longer"), "{other_lines}");
     }
 
     /// Replaces a text in a file, and waits for the only response.
@@ -65,6 +85,49 @@ fn each_edit_gets_one_response() {
     demo.edit("web.yaml", ["80", "http"], "manifests rejected");
     demo.running.line(&["web.yaml", "line 8"]);
     demo.edit("web.yaml", ["http", "80"], "manifests loaded");
+}
+
+#[test]
+fn other_format_replaces_the_configuration_at_once() {
+    let mut demo = Demo::start();
+    let config_map = fs::read_to_string(demo.folder.path().join("config.yaml")).unwrap();
+    let resources = demo.converted_config();
+    demo.edit(
+        "config.yaml",
+        [&config_map, &resources],
+        "the custom resources are now active",
+    );
+    demo.edit("config.yaml", ["249", "254"], "pool lan now has");
+    demo.edit("config.yaml", ["254", "2540"], "configuration rejected");
+    demo.edit("config.yaml", ["2540", "249"], "pool lan now has");
+    demo.edit(
+        "config.yaml",
+        [&resources, &config_map],
+        "the ConfigMap is now active",
+    );
+    demo.assert_ips_kept();
+}
+
+#[test]
+fn resources_beside_the_config_map_wait_for_its_removal() {
+    let mut demo = Demo::start();
+    let resources = demo.converted_config();
+    fs::write(demo.folder.path().join("resources.yaml"), &resources).unwrap();
+    demo.running.line(&["when the ConfigMap is removed"]);
+    fs::remove_file(demo.folder.path().join("config.yaml")).unwrap();
+    demo.running.line(&["the custom resources are now active"]);
+    demo.assert_ips_kept();
+
+    demo.running.line(&["Service default/last added"]);
+    let advertisement = resources
+        .split("---")
+        .find(|object| object.contains("L2Advertisement"))
+        .unwrap();
+    demo.edit(
+        "resources.yaml",
+        [advertisement, "\n"],
+        "layer 2 advertisements changed",
+    );
 }
 
 #[test]
