@@ -50,7 +50,7 @@ pub use self::sharing::*;
 pub use self::status::*;
 
 /// Advice links to the manual by URL, because the reader of an Event has no checkout.
-pub const MANUAL: &str = "https://github.com/ferrolb/ferrolb/blob/main/docs";
+pub const MANUAL: &str = concat!(env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs");
 
 /// The API server accepts Event messages of up to 1,024 bytes; ours quote annotations, which may be longer.
 const MAX_MESSAGE: usize = 880;
