@@ -439,7 +439,10 @@ impl Controller {
             let reasons = general
                 .chain(tracked.problems(addresses))
                 .chain(of_shared_ip.take(1).cloned());
-            problems.extend(reasons.map(|reason| {
+            problems.extend(reasons.map(|mut reason| {
+                reason.modify::<reason::ExternalIp>(|external| {
+                    external.is_assigned = self.allocator.is_assigned(external.address);
+                });
                 Problem {
                     about: tracked.service.reference(),
                     reason: reason

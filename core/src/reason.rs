@@ -11,7 +11,7 @@
 //! ``Manual: `CODE` (SECTION)``, a paragraph that begins with `Cause:`, and one that begins with `Fix:`. Its links are relative to `docs/`.
 
 use std::any::Any;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::text::excerpt;
 use crate::view::{KubernetesEvent, ObjectKey, ObjectReference};
 
+pub mod advice;
 mod allocation;
 mod annotations;
 mod announcement;
@@ -53,7 +54,7 @@ pub use self::status::*;
 pub const MANUAL: &str = concat!(env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs");
 
 /// The API server accepts Event messages of up to 1,024 bytes; ours quote annotations, which may be longer.
-const MAX_MESSAGE: usize = 880;
+const MAX_MESSAGE: usize = 1024;
 
 /// MetalLB's Event reasons for a Service without an IP, and for an IP that is not announced.
 const ALLOCATION_FAILED: &str = "AllocationFailed";
@@ -174,7 +175,7 @@ pub trait Describe: Any + fmt::Debug + Send + Sync + DynEq {
     /// What is wrong.
     fn message(&self) -> String;
 
-    /// How to correct it, or empty.
+    /// How to correct it, or empty. The module [`advice`] has the rule for fixes that can change an IP.
     fn advice(&self) -> String;
 
     /// The message of the Event, if MetalLB's differs from [`Describe::message`].
@@ -432,16 +433,17 @@ impl Problem {
             }
             None => reason.to_string(),
         };
-        if text.len() > MAX_MESSAGE {
-            text.truncate(text.floor_char_boundary(MAX_MESSAGE));
+        let ending = match reason.fix().as_str() {
+            "" => format!(" [{}]", reason.code()),
+            fix => format!(" ({fix}) [{}]", reason.code()),
+        };
+        // The advice stays complete, because its end says which IPs can change.
+        let room = MAX_MESSAGE.saturating_sub(ending.len() + "...".len());
+        if text.len() > room {
+            text.truncate(text.floor_char_boundary(room));
             text.push_str("...");
         }
-        let fix = reason.fix();
-        if !fix.is_empty() {
-            let _ = write!(text, " ({fix})");
-        }
-        let _ = write!(text, " [{}]", reason.code());
-        text
+        text + &ending
     }
 
     /// Splits a [`Problem::message`] into its text and its code. An Event has no field for the code, and MetalLB's Events have no code.

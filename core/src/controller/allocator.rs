@@ -317,6 +317,10 @@ impl Allocator {
         Some(&self.services.get(service)?.addresses)
     }
 
+    pub(crate) fn is_assigned(&self, ip: IpAddr) -> bool {
+        self.holders.contains_key(&ip)
+    }
+
     /// The addresses that several Services have, each with these Services.
     pub(crate) fn shared(&self) -> impl Iterator<Item = (IpAddr, &[ObjectKey])> {
         let shared = self.holders.iter().filter(|(_, holders)| holders.len() > 1);

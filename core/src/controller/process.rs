@@ -128,8 +128,13 @@ impl Controller {
         {
             found.extend(warnings::why_not_announced(config, pool, &service.labels));
         }
-        found.extend(warnings::ignored_annotations(service, format, is_misread));
-        found.extend(warnings::warn_of_external_ip(config, service));
+        found.extend(warnings::ignored_annotations(
+            service,
+            format,
+            is_misread,
+            !addresses.is_empty(),
+        ));
+        found.extend(warnings::warn_of_external_ip(config, service, addresses));
         found.extend(warnings::one_family(config, service, pool, addresses));
         found.extend(self.pod_networks.iter().find_map(|(network, node)| {
             let address = *addresses.iter().find(|ip| network.contains(*ip))?;

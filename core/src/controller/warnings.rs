@@ -75,6 +75,7 @@ pub(super) fn ignored_annotations(
     service: &Service,
     format: Format,
     is_misread: bool,
+    has_ip: bool,
 ) -> Option<Reason> {
     let has_old = |name: &str| match name {
         "address-pool" => service.annotation_pool.is_some(),
@@ -98,7 +99,10 @@ pub(super) fn ignored_annotations(
         .take(MAX_NAMES + 1)
         .collect();
     if !ignored.is_empty() {
-        return Some(Reason::new(reason::AnnotationIgnored(ignored)));
+        return Some(Reason::new(reason::AnnotationIgnored {
+            names: ignored,
+            has_ip,
+        }));
     }
     let mut labels = service.labels.keys();
     let label = labels.find(|name| {
@@ -107,7 +111,12 @@ pub(super) fn ignored_annotations(
             .and_then(|name| name.split_once('/'));
         name.is_some_and(|(_, name)| REQUESTS.contains(&name) && !has_old(name))
     });
-    label.map(|name| Reason::new(reason::LabelIgnored(excerpt(name))))
+    label.map(|name| {
+        Reason::new(reason::LabelIgnored {
+            name: excerpt(name),
+            has_ip,
+        })
+    })
 }
 
 /// The warning for a Service that requests an address or pool but is not of type LoadBalancer.
@@ -123,18 +132,28 @@ pub(super) fn request_without_effect(service: &Service, format: Format) -> Optio
     Some(Reason::new(reason::OtherType(name.to_owned())))
 }
 
-/// An address of a pool in `spec.externalIPs`, which no node announces.
-pub(super) fn warn_of_external_ip(config: &Config, service: &Service) -> Option<Reason> {
+/// An address of a pool in `spec.externalIPs` that is none of the Service's `own`. Whether another Service has it can change at any
+/// time, so [`super::Controller::problems`] adds that.
+pub(super) fn warn_of_external_ip(
+    config: &Config,
+    service: &Service,
+    own: &[IpAddr],
+) -> Option<Reason> {
     let mut ips = service.external_ips.iter();
     let is_lost = |ip: &&IpAddr| {
         config.pools.iter().any(|pool| pool.contains(**ip))
+            && !own.contains(ip)
             && !service
                 .ingress
                 .iter()
                 .any(|assigned| assigned.parse() == Ok(**ip))
     };
-    ips.find(is_lost)
-        .map(|ip| Reason::new(reason::ExternalIp(*ip)))
+    ips.find(is_lost).map(|ip| {
+        Reason::new(reason::ExternalIp {
+            address: *ip,
+            is_assigned: false,
+        })
+    })
 }
 
 /// The warning for a Service that prefers dual-stack but has only one family. If no pool has the other family, the network is assumed not
@@ -145,7 +164,7 @@ pub(super) fn one_family(
     pool: &str,
     addresses: &[IpAddr],
 ) -> Option<Reason> {
-    let ([address], [_, _]) = (addresses, &service.cluster_ips[..]) else {
+    let ([address], [primary, _]) = (addresses, &service.cluster_ips[..]) else {
         return None;
     };
     let is_missing = |family: &IpFamily| *family != IpFamily::of(*address);
@@ -160,6 +179,7 @@ pub(super) fn one_family(
             missing,
             pool: pool.to_owned(),
             other: other.clone(),
+            has_primary_family: primary.contains(':') == address.is_ipv6(),
         })
     })
 }

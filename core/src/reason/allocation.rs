@@ -18,9 +18,6 @@ use crate::ip_conflicts::IpOwner;
 use crate::text::{list, reasons_of_each};
 use crate::view::ObjectKey;
 
-const ONE_POOL_FOR_BOTH: &str =
-    "put addresses of both families into one pool, or set ipFamilyPolicy: SingleStack";
-
 /// No pool has a free IP for the Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoFreeAddress {
@@ -34,7 +31,8 @@ pub struct NoFreeAddress {
 /// Cause: no pool has an address for this Service; the Event has the reason for each pool
 ///
 /// Fix: if the pool is full, add addresses. If it has `auto-assign: false`, request it with `metallb.universe.tf/address-pool`. If it
-/// is reserved, correct the labels of the Service or `serviceAllocation`. For dual-stack, put both IP families into one pool
+/// is reserved, correct the labels of the Service or widen `serviceAllocation`. For dual-stack, add unused addresses so that one
+/// pool has both IP families
 impl Describe for NoFreeAddress {
     fn classification(&self) -> Classification {
         let needs_pool = self
@@ -85,7 +83,7 @@ impl Describe for NoFreeAddress {
         } else if let Some(conflict) = conflict {
             conflict.fix()
         } else if reasons().any(|why| *why == PoolReason::NoFamily(IpFamily::Dual)) {
-            ONE_POOL_FOR_BOTH.to_owned()
+            "put unused addresses of both families into one pool, or set ipFamilyPolicy: SingleStack".to_owned()
         } else if reasons().any(|why| matches!(why, PoolReason::NoFamily(_))) {
             "put addresses of the Service's family into a pool".to_owned()
         } else if let Some((pool, _)) = manual_pool {
@@ -278,7 +276,7 @@ impl Describe for AddressNotAllowed {
                 "request another one, or remove avoidBuggyIPs (avoid-buggy-ips) from the pool"
                     .to_owned()
             }
-            (PoolError::OtherPool(_), _) => "put both addresses into one pool".to_owned(),
+            (PoolError::OtherPool(_), _) => "request both addresses from one pool, or, at the risk of changing the IPs of their Services, merge the pools".to_owned(),
             (_, Some(offer)) => format!("request an address of {offer}, or add this one to a pool"),
             (_, None) => "add it to a pool".to_owned(),
         }
@@ -342,7 +340,7 @@ pub struct PoolReserved {
 /// # Manual: `pool-reserved` (assignment)
 /// Cause: `serviceAllocation` reserves the pool for other Services, which the Event describes
 ///
-/// Fix: request another pool, correct the labels of the Service, or change `serviceAllocation`
+/// Fix: request another pool, correct the labels of the Service, or widen `serviceAllocation`
 impl Describe for PoolReserved {
     fn classification(&self) -> Classification {
         Classification::error(Code::PoolReserved, ALLOCATION_FAILED).remedy(Remedy::EditConfig)
@@ -360,13 +358,13 @@ impl Describe for PoolReserved {
     fn advice(&self) -> String {
         match (&self.offer, &self.addresses[..]) {
             (Some(offer), []) => format!(
-                "request pool {}, or change its serviceAllocation",
+                "request pool {}, or widen its serviceAllocation",
                 offer.pool
             ),
             (Some(offer), _) => {
-                format!("request an address of {offer}, or change its serviceAllocation")
+                format!("request an address of {offer}, or widen its serviceAllocation")
             }
-            (None, _) => "change its serviceAllocation, or add a pool".to_owned(),
+            (None, _) => "widen its serviceAllocation, or add a pool".to_owned(),
         }
     }
 
@@ -388,8 +386,8 @@ pub struct InvalidRequest {
 /// # Manual: `invalid-request` (assignment)
 /// Cause: the requested address cannot be parsed, or the Service requests addresses in two places
 ///
-/// Fix: write IP addresses, separated by commas, in one place. The Event `LoadBalancerFailed` means that the Service keeps the
-/// address that it has
+/// Fix: write IP addresses, separated by commas, in one place. With the Event `LoadBalancerFailed`, the Service still has an IP: request
+/// that one to keep it, because any other request changes it
 impl Describe for InvalidRequest {
     fn classification(&self) -> Classification {
         let event = if self.keeps_address {
@@ -405,11 +403,18 @@ impl Describe for InvalidRequest {
     }
 
     fn advice(&self) -> String {
-        match &self.why {
+        let correction = match &self.why {
             RequestError::Both => "remove one of them".to_owned(),
             RequestError::Spec(text) => request_help(text, false),
             RequestError::Annotation(text) => request_help(text, true),
             RequestError::Family(_) => "request one address, or one of each family".to_owned(),
+        };
+        if self.keeps_address {
+            format!(
+                "request only the current IP to keep it; otherwise the IP can change: {correction}"
+            )
+        } else {
+            correction
         }
     }
 
@@ -493,12 +498,15 @@ pub struct OneFamily {
     pub missing: IpFamily,
     pub pool: String,
     pub other: String,
+    /// Whether the Service's IP is of the family of its first cluster IP.
+    pub has_primary_family: bool,
 }
 
 /// # Manual: `one-family` (settings)
 /// Cause: a Service with `PreferDualStack` has one address, because IPv4 and IPv6 addresses are in different pools
 ///
-/// Fix: put both families into one pool, or set `ipFamilyPolicy: SingleStack`
+/// Fix: add unused addresses of the missing family to the Service's pool. `ipFamilyPolicy: SingleStack` keeps only an IP of the Service's
+/// first family, and merging the pools takes the IP from each Service that requests the removed one
 impl Describe for OneFamily {
     fn classification(&self) -> Classification {
         Classification::warning(Code::OneFamily, "LoadBalancerFailed")
@@ -509,6 +517,7 @@ impl Describe for OneFamily {
             missing,
             pool,
             other,
+            ..
         } = self;
         format!(
             "no {missing} address with ipFamilyPolicy PreferDualStack: a Service uses only one pool, and {pool} has none, only {other}"
@@ -516,7 +525,21 @@ impl Describe for OneFamily {
     }
 
     fn advice(&self) -> String {
-        ONE_POOL_FOR_BOTH.to_owned()
+        let Self {
+            missing,
+            pool,
+            other,
+            ..
+        } = self;
+        // SingleStack leaves only the family of the first cluster IP.
+        let single_stack = if self.has_primary_family {
+            ", or set ipFamilyPolicy: SingleStack"
+        } else {
+            ""
+        };
+        format!(
+            "add unused {missing} addresses to pool {pool}{single_stack}; merging {pool} and {other} into one pool can change the IPs of their Services"
+        )
     }
 }
 
@@ -530,7 +553,7 @@ pub struct InvalidClusterIps {
 /// # Manual: `invalid-cluster-ips` (assignment)
 /// Cause: `spec.clusterIPs` does not contain exactly one address per IP family
 ///
-/// Fix: recreate the Service
+/// Fix: recreate the Service, and request its current IP to keep it
 impl Describe for InvalidClusterIps {
     fn classification(&self) -> Classification {
         let event = if self.keeps_address {
@@ -557,7 +580,8 @@ pub struct UnknownNamespace;
 /// # Manual: `unknown-namespace` (assignment)
 /// Cause: a pool has `namespaceSelectors`, and the controller has no RBAC permission to read Namespaces
 ///
-/// Fix: allow the controller to list and watch `namespaces`, as the RBAC rules in FerroLB's manifest do
+/// Fix: allow the controller to list and watch `namespaces`, as the RBAC rules in FerroLB's manifest do. A Service that its pool does not
+/// select then loses its IP
 impl Describe for UnknownNamespace {
     fn classification(&self) -> Classification {
         Classification::error(Code::UnknownNamespace, ALLOCATION_FAILED).event_after(APPLY_TIME)
@@ -568,6 +592,6 @@ impl Describe for UnknownNamespace {
     }
 
     fn advice(&self) -> String {
-        "apply the roles of FerroLB's manifest".to_owned()
+        "apply the roles of FerroLB's manifest, which changes the IP of each Service that its pool does not select".to_owned()
     }
 }

@@ -7,6 +7,7 @@ use ferrolb_compat::go::quote::quote;
 use ferrolb_compat::names::{ANNOTATION_LOAD_BALANCER_IPS, ANNOTATION_PREFIX};
 use ferrolb_compat::yaml::decode::similar;
 
+use super::advice::remove_or;
 use super::{ANNOUNCE_FAILED, Classification, Code, Describe};
 use crate::text::{MAX_NAMES, list};
 use crate::view::{FOREIGN_ANNOTATIONS, REQUESTS};
@@ -16,13 +17,17 @@ use crate::view::{FOREIGN_ANNOTATIONS, REQUESTS};
 /// 0.12's ConfigMap; or is `ip-allocated-from-pool`, which only reports the pool. Or it was set as a label instead of an annotation.
 /// `ferrolb explain` also finds annotations that were put by mistake on the pods, Deployment, Namespace, Ingress or Gateway
 ///
-/// Fix: use the name in the Event
+/// Fix: remove it to keep the current IP. With the name in the Event, the request counts, so the Service can get another IP or become
+/// pending
 const IGNORED: Classification =
     Classification::warning(Code::AnnotationIgnored, "AnnotationIgnored");
 
 /// The names of annotations without an effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AnnotationIgnored(pub Vec<String>);
+pub struct AnnotationIgnored {
+    pub names: Vec<String>,
+    pub has_ip: bool,
+}
 
 impl Describe for AnnotationIgnored {
     fn classification(&self) -> Classification {
@@ -30,19 +35,29 @@ impl Describe for AnnotationIgnored {
     }
 
     fn message(&self) -> String {
-        let names: Vec<String> = self.0.iter().map(|name| quote(name)).collect();
+        let names: Vec<String> = self.names.iter().map(|name| quote(name)).collect();
         format!("ignored annotations: {}", list(&names))
     }
 
     fn advice(&self) -> String {
         let known: BTreeSet<String> = self
-            .0
+            .names
             .iter()
             .take(MAX_NAMES)
             .flat_map(|name| closest_annotations(name))
             .map(|name| format!("{ANNOTATION_PREFIX}{name}"))
             .collect();
-        format!("use {}", Vec::from_iter(known).join(" or "))
+        let correction = format!("use {}", Vec::from_iter(known).join(" or "));
+        advice_for_request(&correction, self.has_ip)
+    }
+}
+
+/// A pending Service has nothing to lose, and may be pending because its request is ignored.
+fn advice_for_request(correction: &str, has_ip: bool) -> String {
+    if has_ip {
+        remove_or(correction)
+    } else {
+        correction.to_owned()
     }
 }
 
@@ -68,7 +83,10 @@ pub fn closest_annotations(name: &str) -> &'static [&'static str] {
 
 /// A label with the name of an annotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LabelIgnored(pub String);
+pub struct LabelIgnored {
+    pub name: String,
+    pub has_ip: bool,
+}
 
 impl Describe for LabelIgnored {
     fn classification(&self) -> Classification {
@@ -76,11 +94,11 @@ impl Describe for LabelIgnored {
     }
 
     fn message(&self) -> String {
-        format!("the label {} has no effect", quote(&self.0))
+        format!("the label {} has no effect", quote(&self.name))
     }
 
     fn advice(&self) -> String {
-        "write it below `annotations`".to_owned()
+        advice_for_request("write it below `annotations`", self.has_ip)
     }
 }
 
@@ -107,25 +125,39 @@ impl Describe for OtherType {
 
 /// An IP of a pool in `spec.externalIPs`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExternalIp(pub IpAddr);
+pub struct ExternalIp {
+    pub address: IpAddr,
+    /// Whether another Service has the IP. The Event does not name that Service, which may be another tenant's.
+    pub is_assigned: bool,
+}
 
 /// # Manual: `external-ip` (settings)
-/// Cause: `spec.externalIPs` has an address of a pool. kube-proxy accepts connections to it, but no node announces it
+/// Cause: `spec.externalIPs` has an address of a pool. kube-proxy accepts connections to it, but a node announces it only
+/// while another Service has it
 ///
-/// Fix: request the address with the annotation in the Event
+/// Fix: remove the address there once no client uses it. If it is free, you can request it instead, which changes the Service's IP
 impl Describe for ExternalIp {
     fn classification(&self) -> Classification {
         Classification::warning(Code::ExternalIp, ANNOUNCE_FAILED)
     }
 
     fn message(&self) -> String {
-        format!("{} in spec.externalIPs is not announced", self.0)
+        let state = if self.is_assigned {
+            "is the load balancer IP of another Service, and works only as long as it is announced for that one"
+        } else {
+            "is not announced"
+        };
+        format!("{} in spec.externalIPs {state}", self.address)
     }
 
     fn advice(&self) -> String {
+        if self.is_assigned {
+            return "move its clients to this Service's own load balancer IP, then remove it there"
+                .to_owned();
+        }
         format!(
-            "remove it there, and set the annotation {ANNOTATION_LOAD_BALANCER_IPS}: {}",
-            self.0
+            "remove it there; to have it announced, also set the annotation {ANNOTATION_LOAD_BALANCER_IPS}: {}, which changes the Service's IP",
+            self.address
         )
     }
 }

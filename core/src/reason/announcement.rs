@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ferrolb_compat::go::quote::quote;
 
+use super::advice::CHANGES_SHARED_IP;
 use super::{
     ANNOUNCE_FAILED, APPLY_TIME, Classification, Code, Describe, ROLLOUT_TIME, Reason, Remedy,
 };
@@ -50,7 +51,7 @@ impl Describe for NoAdvertisement {
 
     fn advice(&self) -> String {
         if self.selects_pool {
-            "make the labels of the Service match the serviceSelectors of an advertisement, or create another advertisement"
+            "make the serviceSelectors of an advertisement match the labels of the Service, or create another advertisement"
         } else {
             "create an L2Advertisement or a BGPAdvertisement for the pool, or add the pool to the ipAddressPools of one"
         }.to_owned()
@@ -68,7 +69,8 @@ pub struct NoEndpoint {
 /// Cause: the pods of the Service are not ready or are terminating, no pod matches its selector, or the Service has no selector: the
 /// Event says which
 ///
-/// Fix: check the pods and the Service's `selector`. If the Service has no endpoints by design, [announce it
+/// Fix: check the pods and the Service's `selector`. With `externalTrafficPolicy: Local`, another selector [can change a shared
+/// IP](services.md#edit-services-that-share-an-ip). If the Service has no endpoints by design, [announce it
 /// without](reference.md#annotations-and-labels)
 impl Describe for NoEndpoint {
     fn classification(&self) -> Classification {
@@ -160,8 +162,9 @@ pub struct NoNode {
 /// # Manual: `no-node` (announcement)
 /// Cause: no node can announce the address; the Event has the reason for each node
 ///
-/// Fix: start a speaker on an eligible node; use `externalTrafficPolicy: Cluster`; correct the advertisement's `nodeSelectors`; or
-/// remove the label `node.kubernetes.io/exclude-from-external-load-balancers`
+/// Fix: start a speaker on an eligible node; correct the advertisement's `nodeSelectors`; remove the label
+/// `node.kubernetes.io/exclude-from-external-load-balancers`; or use `externalTrafficPolicy: Cluster`, which [can change a shared
+/// IP](services.md#edit-services-that-share-an-ip)
 impl Describe for NoNode {
     fn classification(&self) -> Classification {
         Classification::error(Code::NoNode, ANNOUNCE_FAILED).event_after(ROLLOUT_TIME)
@@ -186,11 +189,15 @@ impl Describe for NoNode {
         } else if has(NodeReason::Excluded) {
             REMOVE_EXCLUDE_LABEL
         } else if has(NodeReason::NotSelected) && has(NodeReason::NoEndpoint) {
-            "run a pod on a selected node, use externalTrafficPolicy Cluster instead of Local, or correct the node selectors of the advertisements"
+            &format!(
+                "run a pod on a selected node, correct the node selectors of the advertisements, or use externalTrafficPolicy Cluster instead of Local, {CHANGES_SHARED_IP}"
+            )
         } else if has(NodeReason::NotSelected) {
             "correct the node selectors of the advertisements"
         } else if has(NodeReason::NoEndpoint) {
-            "use externalTrafficPolicy Cluster"
+            &format!(
+                "run a pod on one of these nodes, or use externalTrafficPolicy Cluster, {CHANGES_SHARED_IP}"
+            )
         } else if has(NodeReason::NoNetwork) {
             "repair the CNI plugin on that node"
         } else {

@@ -10,6 +10,7 @@ use ferrolb_protocols::bgp::{Cause, PeerKey, SessionError};
 use ferrolb_protocols::layer2::Protocol;
 use ipnet::IpNet;
 
+use super::advice::CHANGES_SHARED_IP;
 use super::{
     ANNOUNCE_FAILED, APPLY_TIME, Classification, Code, Describe, MANUAL, ROLLOUT_TIME, Reason,
     Remedy,
@@ -181,7 +182,8 @@ pub struct AggregateRoute {
 /// pods advertise that aggregate for other Services, and drop the connections that they attract
 ///
 /// Fix: add a BGP advertisement with `aggregationLength: 32` (`aggregationLengthV6: 128`) to the pool; the community `no-advertise`
-/// keeps these routes in the peer. Or set `externalTrafficPolicy: Cluster`
+/// keeps these routes in the peer. Or set `externalTrafficPolicy: Cluster`, which
+/// [can change a shared IP](services.md#edit-services-that-share-an-ip)
 impl Describe for AggregateRoute {
     fn classification(&self) -> Classification {
         Classification::error(Code::AggregateRoute, ANNOUNCE_FAILED)
@@ -205,7 +207,7 @@ impl Describe for AggregateRoute {
             IpAddr::V6(_) => "aggregationLengthV6 (aggregation-length-v6) 128",
         };
         format!(
-            "add a BGP advertisement with {length} to the pool, or set externalTrafficPolicy: Cluster"
+            "add a BGP advertisement with {length} to the pool, or set externalTrafficPolicy: Cluster, {CHANGES_SHARED_IP}"
         )
     }
 
@@ -229,7 +231,8 @@ pub struct RoutedInNetwork {
 /// Cause: the address is in a subnet of the nodes, but is announced only by BGP. Hosts in that subnet look for it by ARP or NDP
 /// instead of using the router
 ///
-/// Fix: use another subnet for the pool, or add an L2Advertisement
+/// Fix: add an L2Advertisement, or move the pool to another subnet, which [changes the IPs of its
+/// Services](configuration.md#change-or-remove-a-pool)
 impl Describe for RoutedInNetwork {
     fn classification(&self) -> Classification {
         // Tools create one advertisement after the other.
@@ -246,7 +249,7 @@ impl Describe for RoutedInNetwork {
     }
 
     fn advice(&self) -> String {
-        "use another network for the pool, or announce it by layer 2, too".to_owned()
+        "announce the pool by layer 2, or move it to another subnet, which changes the IPs of its Services".to_owned()
     }
 }
 

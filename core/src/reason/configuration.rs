@@ -14,7 +14,8 @@ pub struct NoConfiguration(pub Option<ObjectReference>);
 /// Cause: there is no configuration, or the controller has not seen a valid one since it started
 ///
 /// Fix: correct the object that the Event names. The ConfigMap is called `config`, or with Helm like the release, and needs the key
-/// `config`; a ConfigMap with another name gets an Event. `ferrolb status` finds configurations in other namespaces
+/// `config`; a ConfigMap with another name gets an Event. `ferrolb status` finds configurations in other namespaces. A Service
+/// that already shows an IP keeps it only if a pool contains it
 impl Describe for NoConfiguration {
     fn classification(&self) -> Classification {
         let remedy = match self.0 {
@@ -80,7 +81,7 @@ pub struct ConfigMissing(pub &'static str);
 /// Cause: the configuration was deleted. The last valid configuration stays active. The Event `ConfigMissing` is on the deleted
 /// ConfigMap or IPAddressPool
 ///
-/// Fix: recreate the ConfigMap or the custom resources
+/// Fix: recreate the ConfigMap or the custom resources with the same pools, so that all Services keep their IPs
 impl Describe for ConfigMissing {
     fn classification(&self) -> Classification {
         Classification::error(Code::ConfigMissing, "ConfigMissing").event_after(APPLY_TIME)
@@ -91,7 +92,7 @@ impl Describe for ConfigMissing {
     }
 
     fn advice(&self) -> String {
-        "create it again".to_owned()
+        "create it again with the same pools, so that all Services keep their IPs".to_owned()
     }
 }
 

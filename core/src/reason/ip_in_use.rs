@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ferrolb_protocols::layer2::MacAddr;
 
+use super::advice::EXCLUDE_IP;
 use super::{ALLOCATION_FAILED, ANNOUNCE_FAILED, Classification, Code, Describe, Facts};
 use crate::ip_conflicts::{IpOwner, Reply};
 use crate::text::list;
@@ -15,7 +16,7 @@ const CONFLICT: &str = "AddressConflict";
 /// Cause: a node has the address on one of its interfaces, and another node announces it or is eligible to. Or IPVS hides the IP of a
 /// node or API server from the other nodes. The commands only warn about a [routed IP](troubleshooting.md#a-floating-ip-is-routed-to-a-node)
 ///
-/// Fix: remove the address from that node, or exclude it from the pools
+/// Fix: remove the address from that node, or request another IP for each Service that has this one, then exclude it from the pools
 const ON_HOST: Classification = Classification::error(Code::AddressOnHost, "AddressOnHost");
 
 /// Two devices can take turns.
@@ -24,14 +25,13 @@ const ON_HOST: Classification = Classification::error(Code::AddressOnHost, "Addr
 /// Cause: on a Service: another device uses the address, and the Event has its MAC address. A common cause is a DHCP range that
 /// overlaps the pool. On a Node: speakers have lost contact, and announce the same IPs
 ///
-/// Fix: remove the address from that device, or exclude it from the pool. For a Node, open port 7946 (TCP and UDP) between the nodes
+/// Fix: remove the address from that device, or request another IP for each Service that has this one, then exclude it from the pools. For
+/// a Node, open port 7946 (TCP and UDP) between the nodes
 const LATER_CONFLICT: Classification =
     Classification::error(Code::AddressConflict, CONFLICT).may_flap();
 
 /// Why speakers disagree about which of them announces an IP.
 const CHECK_SPEAKERS: &str = "check that the nodes have different IPs, that their speakers reach the API server, and that port 7946 (TCP and UDP) is open between them";
-
-const REQUEST_ANOTHER_IP: &str = "request another IP for the Service with spec.loadBalancerIP, and exclude this one from the address pools";
 
 /// A probe has found that an external device or `ferrolb vip` has the IP.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,7 +72,8 @@ impl Describe for AddressTaken {
     fn advice(&self) -> String {
         match (self.result, self.owner) {
             (Taken::Replaced, _) => "exclude it from the address pools",
-            (_, Reply::Vip(_) | Reply::Router(_)) => REQUEST_ANOTHER_IP,
+            (Taken::Refused, Reply::Vip(_) | Reply::Router(_)) => "request another IP for the Service",
+            (_, Reply::Vip(_) | Reply::Router(_)) => EXCLUDE_IP,
             // Speakers that have never reached each other take each other for external devices.
 (Taken::Kept, _) => "remove the IP from that host, or request another IP for the Service with spec.loadBalancerIP; if the host is one of the nodes, check that the nodes have different IPs, and that their speakers reach each other",
 _ => "remove the IP from that host, or request another IP for the Service with spec.loadBalancerIP",
@@ -102,7 +103,8 @@ pub struct DefaultGateway {
 /// # Manual: `address-taken` (reachability)
 /// Cause: an external device, `ferrolb vip` or the default gateway has the Service's IP, or had the first free IP of the pool
 ///
-/// Fix: request another IP and exclude this one from the pool, or remove it from the device. See [IP conflicts](ip-conflicts.md)
+/// Fix: remove the IP from the device, or request another IP for each Service that has this one, then exclude it from the pools. See [IP
+/// conflicts](ip-conflicts.md)
 impl Describe for DefaultGateway {
     fn classification(&self) -> Classification {
         Classification::error(Code::AddressTaken, CONFLICT)
@@ -114,7 +116,7 @@ impl Describe for DefaultGateway {
     }
 
     fn advice(&self) -> String {
-        REQUEST_ANOTHER_IP.to_owned()
+        EXCLUDE_IP.to_owned()
     }
 }
 
@@ -138,7 +140,7 @@ impl Describe for HiddenByIpvs {
     }
 
     fn advice(&self) -> String {
-        REQUEST_ANOTHER_IP.to_owned()
+        EXCLUDE_IP.to_owned()
     }
 }
 
@@ -180,7 +182,7 @@ impl Describe for AddressConflict {
             ),
             // A node cannot be identified if its speaker was never a member and its Node lists no IP in this subnet.
             None => format!(
-                "remove the IP from that device, and keep the address pools outside of the DHCP range; if the device is another node, {CHECK_SPEAKERS}"
+                "remove the IP from that device, and keep the DHCP range outside of the address pools; if the device is another node, {CHECK_SPEAKERS}"
             ),
         }
     }
@@ -253,7 +255,7 @@ impl Describe for AddressOnHost {
     }
 
     fn advice(&self) -> String {
-        "remove it there, or exclude it from the address pools".to_owned()
+        format!("remove it there, or {EXCLUDE_IP}")
     }
 
     fn subject(&self) -> String {
@@ -271,7 +273,8 @@ pub struct PodNetwork {
 /// # Manual: `pod-network` (reachability)
 /// Cause: the address is in the `spec.podCIDRs` of a node, so nodes send packets for it to pods
 ///
-/// Fix: use free addresses of the nodes' subnet
+/// Fix: move the pool to free addresses of the nodes' subnet, which [changes the IPs of its
+/// Services](configuration.md#change-or-remove-a-pool)
 impl Describe for PodNetwork {
     fn classification(&self) -> Classification {
         Classification::warning(Code::PodNetwork, ANNOUNCE_FAILED)
@@ -285,6 +288,6 @@ impl Describe for PodNetwork {
     }
 
     fn advice(&self) -> String {
-        "use free addresses of the network of the nodes in the address pools".to_owned()
+        "move the pool to free addresses of the nodes' subnet, which changes the IPs of its Services".to_owned()
     }
 }

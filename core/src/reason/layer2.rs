@@ -8,6 +8,7 @@ use ferrolb_protocols::layer2::client::Outcome;
 use ferrolb_protocols::layer2::{Problem as Detected, Protocol};
 use ipnet::IpNet;
 
+use super::advice::EXCLUDE_IP;
 use super::{
     ANNOUNCE_FAILED, AddressConflict, AddressOnHost, Classification, Code, Describe, Facts,
     ProbeFailure, Reason, Remedy,
@@ -398,9 +399,9 @@ pub struct OutsideNetworks {
 /// Cause: the node that announces the address by layer 2 has no interface in the address's subnet, and has received no ARP or NDP
 /// request for the address. The warning clears with the first request. It is an error if the reachability probes fail, too
 ///
-/// Fix: if the Service is reachable, add its subnet to [`layer2.on-link-subnets`](settings.md#layer2). With
-/// `externalTrafficPolicy: Local` and nodes in several subnets, move a pod to the address's subnet, or request a pool in the subnet of
-/// the pod's node. Otherwise use free addresses of the nodes' subnet, add a route for the pool to that link on the router, or use BGP
+/// Fix: if the Service is reachable, add its subnet to [`layer2.on-link-subnets`](settings.md#layer2). With `externalTrafficPolicy: Local`
+/// and nodes in several subnets, move a pod to the address's subnet. Otherwise add a route for the pool to that link on the router, or use
+/// BGP. Moving the pool to the nodes' subnet [changes the IPs of its Services](configuration.md#change-or-remove-a-pool)
 impl Describe for OutsideNetworks {
     fn classification(&self) -> Classification {
         // A client with an on-link route needs a moment to send its first request.
@@ -424,11 +425,11 @@ impl Describe for OutsideNetworks {
     fn advice(&self) -> String {
         if self.is_bound_to_pods {
             return format!(
-                "move a pod to a node in the IP's subnet, or request a pool in the subnet of node {} with the annotation metallb.universe.tf/address-pool. If both subnets are on one link, add the IP's subnet to layer2.on-link-subnets instead",
+                "move a pod to a node in the IP's subnet, or add that subnet to layer2.on-link-subnets if both are on one link. Otherwise request a pool in the subnet of node {} with the annotation metallb.universe.tf/address-pool, which changes the IP",
                 self.node
             );
         }
-        "if the Service is reachable, add its subnet to layer2.on-link-subnets in the key \"ferrolb\" of the ConfigMap; otherwise use free addresses of the nodes' subnet in the pool, route the pool to this link, or use BGP".to_owned()
+        "if the Service is reachable, add its subnet to layer2.on-link-subnets in the key \"ferrolb\" of the ConfigMap; otherwise route the pool to this link or use BGP, or move the pool to free addresses of the nodes' subnet, which changes the IPs of its Services".to_owned()
     }
 }
 
@@ -443,7 +444,7 @@ pub struct NetworkAddress {
 /// Cause: the address is the first or the last one of the clients' subnet, such as 192.168.1.0 or 192.168.1.255; many hosts do not
 /// connect to it
 ///
-/// Fix: exclude it from the pools
+/// Fix: request another IP for each Service that has this one, then exclude it from the pools
 impl Describe for NetworkAddress {
     fn classification(&self) -> Classification {
         Classification::warning(Code::NetworkAddress, "AddressOnHost")
@@ -462,6 +463,6 @@ impl Describe for NetworkAddress {
     }
 
     fn advice(&self) -> String {
-        "exclude it from the address pools".to_owned()
+        EXCLUDE_IP.to_owned()
     }
 }

@@ -26,8 +26,9 @@ pub struct AddressInUse {
 /// # Manual: `address-in-use` (assignment)
 /// Cause: another Service has the requested address, and the two cannot share it
 ///
-/// Fix: set the same `metallb.universe.tf/allow-shared-ip` on both Services. They must use different ports, and either both have
-/// `externalTrafficPolicy: Cluster`, or both have `Local` and the same selector
+/// Fix: give the pending Service the other's `metallb.universe.tf/allow-shared-ip`, or set it on both if neither has one. They must use
+/// different ports, and either both have `externalTrafficPolicy: Cluster`, or both have `Local` and the same selector. Editing Services
+/// that already share the IP [can change it](services.md#edit-services-that-share-an-ip)
 impl Describe for AddressInUse {
     fn classification(&self) -> Classification {
         Classification::error(Code::AddressInUse, ALLOCATION_FAILED)
@@ -50,7 +51,21 @@ impl Describe for AddressInUse {
         if self.has_same_port {
             "use another address, because both Services have the same port".to_owned()
         } else if self.why == SharingConflict::Backend {
-            "set externalTrafficPolicy Cluster on both, or Local with the same selector".to_owned()
+            let all = if self.holders.len() > 1 {
+                "all"
+            } else {
+                "both"
+            };
+            format!(
+                "give this Service the other's externalTrafficPolicy, and with Local its selector; or request the IP in each Service to keep it, then set externalTrafficPolicy Cluster on {all}"
+            )
+        } else if self.why != SharingConflict::Existing {
+            format!("copy {ANNOTATION_ALLOW_SHARED_IP} from the other Service to this one")
+        } else if self.holders.len() > 1 {
+            // Only `share: ports` lets several Services without a key have one IP. Each of them would lose the IP with a key.
+            format!(
+                "remove {ANNOTATION_ALLOW_SHARED_IP} from this Service, because the others share the IP by their ports"
+            )
         } else {
             format!("set the same {ANNOTATION_ALLOW_SHARED_IP} on both Services")
         }
@@ -127,7 +142,7 @@ pub struct PortInUse {
 /// # Manual: `port-in-use` (assignment)
 /// Cause: another Service uses the same port of the shared address
 ///
-/// Fix: use another port or address
+/// Fix: use another port or address for the pending Service
 impl Describe for PortInUse {
     fn classification(&self) -> Classification {
         Classification::error(Code::PortInUse, ALLOCATION_FAILED)
@@ -142,7 +157,7 @@ impl Describe for PortInUse {
     }
 
     fn advice(&self) -> String {
-        "use another port or address".to_owned()
+        "use another port or address for this Service".to_owned()
     }
 
     fn holders(&self) -> &[ObjectKey] {
@@ -196,7 +211,8 @@ pub struct AdvertisementsDiffer {
 /// Cause: Services that share an IP match L2Advertisements that select or prefer different nodes. One node announces the IP for all
 /// of them, although not every advertisement may select that node
 ///
-/// Fix: label the Services so that the same L2Advertisements select them, or give them separate IPs
+/// Fix: edit the `serviceSelectors` so that the same L2Advertisements select the Services. Editing their labels instead changes an IP whose
+/// pool no longer selects the Service
 impl Describe for AdvertisementsDiffer {
     fn classification(&self) -> Classification {
         Classification::warning(Code::AdvertisementsDiffer, ANNOUNCE_FAILED).event_after(APPLY_TIME)
@@ -211,6 +227,6 @@ impl Describe for AdvertisementsDiffer {
     }
 
     fn advice(&self) -> String {
-        "label these Services so that the same L2Advertisements select them, or give them separate IPs".to_owned()
+        "let the same L2Advertisements select these Services: edit the serviceSelectors, or the labels of the Services, which can change an IP of a reserved pool".to_owned()
     }
 }

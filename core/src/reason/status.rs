@@ -69,7 +69,7 @@ pub struct OtherWriter {
 /// FerroLB waits up to a minute between writes. The problem ends when the status has been stable for 30 s
 ///
 /// Fix: on k3s, [disable ServiceLB](install.md#k3s). Elsewhere, disable the other load balancer, or create the Service with its
-/// `loadBalancerClass`
+/// `loadBalancerClass`. The Service then has only the IP from the remaining load balancer
 impl Describe for OtherWriter {
     fn classification(&self) -> Classification {
         Classification::error(Code::OtherWriter, ALLOCATION_FAILED)
@@ -87,7 +87,7 @@ impl Describe for OtherWriter {
     }
 
     fn advice(&self) -> String {
-        "on k3s, set `disable: [servicelb]` on every server; elsewhere, disable the other load balancer or create the Service with its loadBalancerClass".to_owned()
+        "on k3s, set `disable: [servicelb]` on every server; elsewhere, disable the other load balancer or create the Service with its loadBalancerClass. The Service then has only the IP from the remaining load balancer".to_owned()
     }
 }
 

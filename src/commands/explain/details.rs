@@ -148,9 +148,9 @@ fn add_address(
                 } else if is_local == [false; 2]
                     || is_local == [true; 2] && service.selector == other.selector
                 {
-                    "request that to share it"
+                    "request that to share it, which changes this Service's IP"
                 } else {
-                    "to share it, set externalTrafficPolicy Cluster on both, or Local with the same selector, and request it"
+                    "to share it, use that Service's externalTrafficPolicy, and with Local its selector, and request it, which changes this Service's IP"
                 };
                 let text = format!("{key} has the same sharing key and {addresses}: {fix}");
                 lines.add("sharing", text);

@@ -25,6 +25,7 @@ use ferrolb::commands::{check, explain, status};
 use ferrolb::kubernetes::Observer;
 
 mod aggregates;
+mod fixes;
 mod operations;
 mod outside;
 mod setups;

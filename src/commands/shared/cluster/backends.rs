@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
+use ferrolb_core::reason::advice::CHANGES_SHARED_IP;
 use ferrolb_core::reason::{Code, Description, EndpointReason};
 use ferrolb_core::text::{MAX_NAMES, list, suffix};
 use ferrolb_core::view::Labels;
@@ -130,7 +131,7 @@ pub(crate) fn owner(pod: &Value) -> String {
 /// # Manual: `undeclared-port` (backends)
 /// Cause: the containers declare ports, but not the `targetPort` with its protocol. They may still listen on that port
 ///
-/// Fix: correct `targetPort` or `protocol`
+/// Fix: correct `targetPort` or `protocol`. A Service loses a shared IP if another one has the same port and protocol
 pub(crate) fn problems(
     service: &Value,
     pods: &[Value],
@@ -155,7 +156,7 @@ pub(crate) fn problems(
                 "the targetPort is {target}, but the pods declare only {}",
                 list(&declared)
             ),
-            "correct targetPort or protocol, unless the pods listen there without declaring it",
+            format!("unless the pods listen there without declaring it, correct targetPort, or protocol, {CHANGES_SHARED_IP}"),
         )
     });
     let closed = policies::closed_port(service, &pods, policies, nodes);
@@ -220,8 +221,16 @@ fn one_of_each<'a>(workloads: &BTreeMap<String, Workload<'a>>) -> Vec<&'a Value>
 /// Cause: the selector also matches the pods of a workload with other images, or without the port. Those pods get some of the
 /// connections
 ///
-/// Fix: add a label to the selector
+/// Fix: relabel the other pods, or add a label to the selector. With `externalTrafficPolicy: Local`, another selector [can change a shared
+/// IP](services.md#edit-services-that-share-an-ip)
 fn other_pods(service: &Value, workloads: &BTreeMap<String, Workload<'_>>) -> Option<Description> {
+    let narrow = "add a label to the selector that only the right pods have";
+    // Only with this policy do the Services of a shared IP need the same selector.
+    let advice = if service["spec"]["externalTrafficPolicy"] == "Local" {
+        format!("relabel the other pods, or {narrow}, {CHANGES_SHARED_IP}")
+    } else {
+        narrow.to_owned()
+    };
     items(&service["spec"]["ports"]).find_map(|port| {
         let endpoints = workloads.iter().filter_map(|(name, workload)| {
             let declares = workload.ports.contains(&target(port, workload.pods.first()?)?);
@@ -233,8 +242,7 @@ fn other_pods(service: &Value, workloads: &BTreeMap<String, Workload<'_>>) -> Op
         });
         let others: Vec<String> = others.map(|(_, _, name, _)| name.clone()).collect();
         let message = format!("besides {serving}, the selector fits the pods of {}, which have other images or ports and get some of the connections", list(&others));
-        let advice = "add a label to the selector that only the right pods have";
-        (!others.is_empty()).then(|| Description::warning(Code::OtherPods, message, advice))
+        (!others.is_empty()).then(|| Description::warning(Code::OtherPods, message, &advice))
     })
 }
 

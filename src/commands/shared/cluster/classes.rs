@@ -1,7 +1,8 @@
 //! Services that this load balancer does not handle because of their `loadBalancerClass`. `status` and `explain` share these texts.
 
 use ferrolb_core::classes::Classes;
-use ferrolb_core::reason::{Code, Description, Severity};
+use ferrolb_core::reason::advice::CHANGES_FOREIGN_IPS;
+use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::view::Service;
 
 use super::{Assignments, Components, Finding};
@@ -20,20 +21,27 @@ pub(crate) fn handled_by(controller: Option<&Pod>) -> Classes {
 
 /// Why a Service is not handled, as a phrase whose subject is the Service, and how to change that.
 pub(crate) fn mismatch(ours: &Classes, service: &Service) -> (String, String) {
+    let keep_ip = if service.ingress.is_empty() {
+        ""
+    } else {
+        " and a request for its current IP"
+    };
     let Some(class) = &service.load_balancer_class else {
         return (
             format!("has no loadBalancerClass, and this load balancer handles only {ours}"),
-            "create the Service with that class, or start FerroLB with --watch-services-without-class".to_owned(),
+            format!(
+                "create the Service with that class{keep_ip}, or start FerroLB with --watch-services-without-class, {CHANGES_FOREIGN_IPS}"
+            ),
         );
     };
     let cause =
         format!("has loadBalancerClass {class:?}, and this load balancer handles only {ours}");
     let advice = match &ours.class {
         Some(own) => format!(
-            "create the Service again with loadBalancerClass {own:?}, in the chart or the controller that makes it"
+            "create the Service again with loadBalancerClass {own:?}{keep_ip}, in the chart or the controller that makes it"
         ),
         None => format!(
-            "create the Service again without it, in the chart or the controller that makes it, or start FerroLB with --lb-class={class} --watch-services-without-class"
+            "create the Service again with no class{keep_ip}, in the chart or the controller that makes it, or start FerroLB with --lb-class={class} --watch-services-without-class, {CHANGES_FOREIGN_IPS}"
         ),
     };
     (cause, advice)
@@ -45,7 +53,8 @@ pub(crate) fn mismatch(ours: &Classes, service: &Service) -> (String, String) {
 /// Cause: a Service of another `loadBalancerClass` has an IP of a pool, and FerroLB does not announce it. It is an error if the
 /// Service has no class, FerroLB runs with `--lb-class`, and no other load balancer is found
 ///
-/// Fix: create the Service with the class that FerroLB handles, or change the flags as the message says
+/// Fix: create the Service again with the class that FerroLB handles, and request its IP to keep it. Or add the flags in the message to
+/// your manifest or values: the Services that FerroLB then takes over keep only IPs that are in a pool
 pub(super) fn services_of_other_classes(
     components: &Components,
     assignments: &Assignments,
@@ -64,16 +73,12 @@ pub(super) fn services_of_other_classes(
             let (cause, mut advice) = mismatch(&assignments.classes, service);
             // A class names another load balancer, even if this command does not recognize its pods.
             let may_be_served = has_other_load_balancer || service.load_balancer_class.is_some();
-            let severity = if may_be_served {
-                advice.push_str(". If another load balancer serves the Service, exclude its IP from the pools instead");
-                Severity::Warning
-            } else {
-                Severity::Error
-            };
             let message = format!("has an IP from an address pool, but is not announced, because it {cause}");
-            let description = Description {
-                severity,
-                ..Description::error(Code::OtherClass, message, advice)
+            let description = if may_be_served {
+                advice.push_str(". If another load balancer serves the Service, exclude its IP from the pools instead");
+                Description::warning(Code::OtherClass, message, advice)
+            } else {
+                Description::error(Code::OtherClass, message, advice)
             };
             Finding::new(service.reference(), description)
         })

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ferrolb_core::reason::advice::CHANGES_FOREIGN_IPS;
 use ferrolb_core::reason::{Code, Description, Severity};
 use ferrolb_core::view::{CLEANUP_FINALIZER, ObjectKey, Service};
 use serde_json::json;
@@ -24,7 +25,8 @@ const OPTIONAL: [(&str, &str); 2] = [
 /// Cause: k3s's ServiceLB is enabled, and overwrites the IP of a Service whenever its endpoints change. Or, as a warning: kube-vip
 /// has put the IP of a Service on a node, or `ferrolb preflight` found kube-vip or OpenELB
 ///
-/// Fix: [disable ServiceLB](install.md#k3s). For kube-vip, set `svc_enable=false` and remove the annotation `kube-vip.io/vipHost`
+/// Fix: [disable ServiceLB](install.md#k3s). For kube-vip, set `svc_enable=false` and remove the annotation `kube-vip.io/vipHost`.
+/// A Service keeps the IP from the other load balancer only if a pool contains it
 pub(crate) fn servicelb(
     daemon_sets: &[DaemonSet],
     severity: Severity,
@@ -34,7 +36,9 @@ pub(crate) fn servicelb(
         ..Description::error(
             Code::OtherLoadBalancer,
             "k3s's ServiceLB is enabled, and overwrites the load balancer IP of a Service whenever its endpoints change",
-            "set `disable: [servicelb]` in /etc/rancher/k3s/config.yaml on every server, and restart k3s",
+            format!(
+                "set `disable: [servicelb]` in /etc/rancher/k3s/config.yaml on every server, and restart k3s, {CHANGES_FOREIGN_IPS}"
+            ),
         )
     };
     daemon_sets
@@ -50,7 +54,11 @@ pub(crate) fn possible_competitors(daemon_sets: &[DaemonSet]) -> impl Iterator<I
             daemon_set.is_privileged && daemon_set.reference.key.name().starts_with(prefix)
         })?;
         let message = "another load balancer may write the addresses of Services";
-        let description = Description::warning(Code::OtherLoadBalancer, message, *advice);
+        let description = Description::warning(
+            Code::OtherLoadBalancer,
+            message,
+            format!("{advice}, {CHANGES_FOREIGN_IPS}"),
+        );
         Some(Finding::new(daemon_set.reference.clone(), description))
     })
 }
@@ -92,7 +100,9 @@ fn services_on_kube_vip(services: &BTreeMap<ObjectKey, Service>) -> impl Iterato
     let description = Description::warning(
         Code::OtherLoadBalancer,
         "kube-vip handles this Service, too, and puts its address on a node",
-        "set svc_enable=false in kube-vip, and remove the annotation kube-vip.io/vipHost",
+        format!(
+            "set svc_enable=false in kube-vip, and remove the annotation kube-vip.io/vipHost, {CHANGES_FOREIGN_IPS}"
+        ),
     );
     services
         .values()

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use ferrolb_core::config::parse;
 use ferrolb_core::controller::Controller;
 use ferrolb_core::controller::allocator::IncompatiblePools;
+use ferrolb_core::reason::advice::EXCLUDE_IP;
 use ferrolb_core::reason::causes::remove_symptoms;
 use ferrolb_core::reason::{self, Code, Description, Problem, Reason};
 use ferrolb_core::view::{ObjectKey, ObjectReference, Service};
@@ -174,13 +175,17 @@ async fn remove_parked(
 /// # Manual: `other-namespace` (installation)
 /// Cause: there is a configuration in another namespace, where it has no effect. This is shown only if there is another problem
 ///
-/// Fix: create the configuration in the namespace of the load balancer
+/// Fix: create the configuration in the namespace of the load balancer. Keep the pools that Services use, or their IPs change
 async fn misplaced_configurations(observer: &Observer) -> Vec<Finding> {
     let message = format!(
         "has no effect, because the load balancer reads only the namespace {}",
         observer.namespace
     );
-    let description = Description::warning(Code::OtherNamespace, message, "create it there");
+    let description = Description::warning(
+        Code::OtherNamespace,
+        message,
+        "create it there, and keep the pools that Services use, or their IPs change",
+    );
     observer
         .elsewhere()
         .await
@@ -313,7 +318,7 @@ fn services_with_node_ips(
         let description = Description::error(
             Code::AddressOnHost,
             format!("{ip} is the address of node {node}"),
-            "exclude it from the address pools",
+            EXCLUDE_IP,
         );
         Some(Finding::new(service.reference(), description))
     })

@@ -20,7 +20,12 @@ pub(crate) fn grouped<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Ve
     let mut known = BTreeMap::new();
     for finding in findings {
         let index = *known
-            .entry((finding.code_name(), finding.severity, &finding.text))
+            .entry((
+                finding.code_name(),
+                finding.severity,
+                &finding.text,
+                &finding.fix,
+            ))
             .or_insert(groups.len());
         match groups.get_mut(index) {
             Some((_, objects)) => objects.push(&finding.about),

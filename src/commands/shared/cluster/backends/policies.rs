@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use ferrolb_core::reason::advice::CHANGES_SHARED_IP;
 use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::text::list;
 use ipnet::IpNet;
@@ -98,7 +99,7 @@ pub(super) fn admit_everyone(service: &Value, pods: &[&Value], policies: &[Value
 /// only some subnets, but `externalTrafficPolicy: Cluster` replaces the client's source IP with a node's IP (with an overlay such as
 /// VXLAN, with an IP of the pod network). Policies specific to a CNI plugin, and `except`, are not considered
 ///
-/// Fix: add a rule, or set `externalTrafficPolicy: Local`
+/// Fix: add a rule, or set `externalTrafficPolicy: Local`, which [can change a shared IP](services.md#edit-services-that-share-an-ip)
 pub(super) fn closed_port(
     service: &Value,
     pods: &[&Value],
@@ -112,7 +113,7 @@ pub(super) fn closed_port(
         .collect();
     limits(service, pods, policies).find_map(|limit| {
         let target = limit.target;
-        let admit_nodes = "set externalTrafficPolicy: Local, or admit the subnets of the nodes and the pod network";
+        let admit_nodes = "admit the subnets of the nodes and the pod network, or set externalTrafficPolicy: Local";
         let (admits, advice) = if limit.blocks.is_empty() {
             (
                 format!("no client from outside the cluster to {target} of the pods"),
@@ -128,7 +129,7 @@ pub(super) fn closed_port(
             return None;
         };
         let message = format!("NetworkPolicy {} admits {admits}, if the CNI plugin enforces policies", list(&limit.policies));
-        Some(Description::warning(Code::NetworkPolicy, message, advice))
+        Some(Description::warning(Code::NetworkPolicy, message, format!("{advice}, {CHANGES_SHARED_IP}")))
     })
 }
 

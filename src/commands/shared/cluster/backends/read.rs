@@ -1,5 +1,6 @@
 //! Reads the backends of a Service, as far as the user's RBAC permissions allow.
 
+use ferrolb_core::reason::advice::remove_or;
 use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::view::{ObjectKey, REQUESTS};
 use futures::future::join_all;
@@ -106,6 +107,8 @@ fn misplaced(service: &Value, kind: &str, object: &Value) -> Option<Description>
     Some(Description::warning(
         Code::AnnotationIgnored,
         format!("the annotation {name:?} is on {object}, but not on the Service"),
-        "set it on the Service: in the values of its chart, or in spec.infrastructure.annotations of a Gateway",
+        remove_or(
+            "set it on the Service (in the values of its chart, or in spec.infrastructure.annotations of a Gateway)",
+        ),
     ))
 }
