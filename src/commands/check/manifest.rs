@@ -67,7 +67,12 @@ impl Manifest<'_> {
             let pool = &pools.iter().find(|pool| pool.contains(ip))?.name;
             let message = format!("pool {pool:?} contains {text}, the address of this node");
             let problem = self.problem("contains-host", address, message);
-            Some(("warning", problem.help("exclude it from the pool")))
+            Some((
+                "warning",
+                problem.help(
+                    "exclude it from the pool, which changes the IP of any Service that has it",
+                ),
+            ))
         };
         let addresses = self.object.get(&["status", "addresses"]);
         let addresses = addresses.into_iter().flat_map(NodeRef::items);

@@ -10,6 +10,7 @@ use ferrolb_compat::names::{
 };
 use ferrolb_compat::yaml::NodeRef;
 use ferrolb_core::prediction::{Prediction, State, predict};
+use ferrolb_core::reason::advice::{CHANGES_SHARED_IP, remove_or};
 use ferrolb_core::reason::{self, Code, ConfigLocation, Problem, Reason, closest_annotations};
 use ferrolb_core::text::{list, suffix};
 use ferrolb_core::view::{
@@ -249,7 +250,7 @@ impl Manifest<'_> {
                 let problem = self.problem("annotation-ignored", node, message);
                 problems.push((
                     "warning",
-                    problem.help(format!("use {ANNOTATION_PREFIX}{ours}")),
+                    problem.help(remove_or(&format!("use {ANNOTATION_PREFIX}{ours}"))),
                 ));
             }
             if !is_for_us(key) {
@@ -269,7 +270,10 @@ impl Manifest<'_> {
                 let known = closest_annotations(name).iter();
                 let known: Vec<String> = known.map(|name| format!("`{prefix}/{name}`")).collect();
                 let problem = self.problem("unknown-annotation", node, message);
-                let help = format!("did you mean {}?", known.join(" or "));
+                let help = format!(
+                    "did you mean {}? Removing it keeps the current IP, and renaming it can change the IP",
+                    known.join(" or ")
+                );
                 problems.push(("warning", problem.help(help)));
             } else if ANNOTATION_ALLOCATED_FROM_POOL.ends_with(name) {
                 // On a Service that was exported from a cluster, and so has an IP in its status, this annotation is correct.
@@ -278,7 +282,7 @@ impl Manifest<'_> {
                     let problem = self.problem("annotation-ignored", node, message);
                     problems.push((
                         "warning",
-                        problem.help(format!("use {ANNOTATION_ADDRESS_POOL}")),
+                        problem.help(remove_or(&format!("use {ANNOTATION_ADDRESS_POOL}"))),
                     ));
                 }
             } else if ignores_new && is_new {
@@ -286,12 +290,17 @@ impl Manifest<'_> {
                 if annotations.is_none_or(|all| all.get(&[old.as_str()]).is_none()) {
                     let message = format!("annotation {key:?} has no effect with the ConfigMap");
                     let problem = self.problem("annotation-ignored", node, message);
-                    problems.push(("warning", problem.help(format!("use {old}"))));
+                    problems.push(("warning", problem.help(remove_or(&format!("use {old}")))));
                 }
             } else if ANNOTATION_ALLOW_SHARED_IP.ends_with(name) && value.trim() != value {
                 let message = format!("the sharing key {value:?} begins or ends with a blank");
                 let problem = self.problem("sharing-key", node, message);
-                problems.push(("warning", problem.help("remove it: keys must be equal")));
+                problems.push((
+                    "warning",
+                    problem.help(format!(
+                        "keys must be equal: remove the blank, {CHANGES_SHARED_IP}"
+                    )),
+                ));
             }
         }
         if let Some(node) = self.object.get(&["spec", "loadBalancerClass"]) {
@@ -299,7 +308,7 @@ impl Manifest<'_> {
             let message =
                 format!("FerroLB handles this Service only if it runs with --lb-class={class}");
             let problem = self.problem("other-class", node, message);
-            let help = "add --watch-services-without-class if other Services have no class; otherwise create the Service again without loadBalancerClass";
+            let help = "add --watch-services-without-class if other Services have no class; otherwise create the Service again without loadBalancerClass, and request its IP to keep it";
             problems.push(("warning", problem.help(help)));
         }
         problems

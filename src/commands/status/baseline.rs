@@ -157,8 +157,8 @@ fn describe_empty() -> Description {
 /// Cause: an IP in the file of `ferrolb status --baseline` is no longer announced for its Service. That is only a warning if the Service
 /// is deleted or parked
 ///
-/// Fix: run `ferrolb explain` for the Service, or [request its former IP](migration.md#if-a-service-has-lost-its-ip). If the change is
-/// intended, remove the line from the file
+/// Fix: if the change is intended, remove the line from the file. Otherwise run `ferrolb explain` for the Service, or [request its former
+/// IP](migration.md#if-a-service-has-lost-its-ip). That gives up its current IP, even if the former one is no longer available
 fn describe_loss(cluster: &ClusterSnapshot, key: &ObjectKey, ip: IpAddr) -> Description {
     const IF_INTENDED: &str = "if the change is intended, remove its line from the baseline file";
     let message = |state: &str| format!("{ip} is no longer announced: the Service {state}");
@@ -180,7 +180,7 @@ fn describe_loss(cluster: &ClusterSnapshot, key: &ObjectKey, ip: IpAddr) -> Desc
             ips => format!("now has {}", ips.join(" and ")),
         };
         let advice = format!(
-            "request the former IP ({MANUAL}/migration.md#if-a-service-has-lost-its-ip); {IF_INTENDED}"
+            "{IF_INTENDED}; otherwise request the former IP ({MANUAL}/migration.md#if-a-service-has-lost-its-ip), which gives up any current one. First run `ferrolb explain {ip}`: the Service becomes pending if another one has that IP, or no pool does"
         );
         return Description::error(Code::NoLongerAnnounced, message(&state), advice);
     }

@@ -74,7 +74,9 @@ impl Rules<'_> {
         for (entry, networks) in &entries {
             if let Err(message) = self.networks.add(&entry.value, name, networks) {
                 let error = place.error("cidr-overlap", entry.node, message);
-                self.errors.push(error.help("remove it from one pool"));
+                self.errors.push(error.help(
+                    "remove it from one pool, but keep IPs that are in use in their current pool",
+                ));
             }
         }
         let allocation = raw.service_allocation.value.as_ref();
@@ -142,7 +144,7 @@ impl Rules<'_> {
                 );
                 let warning = place.error(Code::HostBits.as_str(), entry.node, message);
                 self.warnings
-                    .push(warning.help("write a range to use only some of its addresses"));
+                    .push(warning.help(format!("write {network} to keep all IPs, or a range, which changes the IPs of the Services outside it")));
             }
         }
         (entries.len() == raw.addresses.value.len()).then_some(entries)

@@ -70,7 +70,11 @@ impl Rules<'_> {
                     "pool {:?} contains {ip}, the address of a BGP peer",
                     pool.name
                 );
-                warn("contains-host", message, "exclude it from the pool");
+                warn(
+                    "contains-host",
+                    message,
+                    "exclude it from the pool, which changes the IP of any Service that has it",
+                );
             }
         }
         validation.errors.extend(self.errors);
