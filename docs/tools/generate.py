@@ -17,6 +17,9 @@ from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import printed_names
+from printed_names import string_constants
+
 ROOT = Path(__file__).resolve().parents[2]
 
 
@@ -36,10 +39,6 @@ def rust_sources(*patterns: str) -> Iterator[str]:
     for path in sorted({path for pattern in patterns for path in ROOT.glob(pattern)}):
         if not {"tests", "tests.rs", "simulation"} & set(path.relative_to(ROOT).parts):
             yield path.read_text().partition("#[cfg(test)]\nmod tests {")[0]
-
-
-def string_constants(source: str) -> dict[str, str]:
-    return dict(re.findall(r'const (\w+): &str =\s*"([^"]*)"', source))
 
 
 def code_list(names: Iterable[str]) -> str:
@@ -345,13 +344,27 @@ def problem_classes() -> tuple[dict[str, set[str]], dict[str, set[str]]]:
 
 
 def diagnostics_table(entries: list[dict[str, Any]]) -> str:
-    """The codes of errors in a configuration. An entry's codes are patterns, because each field has its own."""
-    source = "\n".join(rust_sources("compat/src/**/*.rs", "core/src/config/**/*.rs", "src/commands/shared/files/**/*.rs", "src/commands/check/**/*.rs"))
-    codes = set(re.findall(r'(?:Diagnostic::new|\berror|\bwarning)\(\s*"([a-z0-9-]+)",', source)) - set(problem_classes()[0])
-    patterns = [pattern for entry in entries for pattern in entry["codes"]]
-    if missing := sorted(code for code in codes if not any(fnmatch(code, pattern) for pattern in patterns)):
-        raise SourceError(f"docs/tools/diagnostics.toml lacks the diagnostics {missing}")
     return table(["code", "cause"], ([code_list(entry["codes"]), entry["cause"]] for entry in entries))
+
+
+def check_codes(tables: dict[str, list[dict[str, Any]]]) -> None:
+    """Fails if a printed code has no entry. An entry's codes can be patterns, because each field of the configuration has its own."""
+    sources = list(rust_sources("compat/src/**/*.rs", "core/src/**/*.rs", "src/**/*.rs"))
+    migration = list(rust_sources("core/src/migrate/**/*.rs", "core/src/prediction/**/*.rs"))
+    variants = re.findall(r'=> "([\w-]+)",', "".join(rust_sources("core/src/reason/code.rs")))
+    printed = printed_names.codes(sources) | printed_names.hyphenated_constants(migration) | set(variants)
+    patterns = [pattern for entries in tables.values() for entry in entries for pattern in entry["codes"]]
+    patterns += [entry.code for entry in manual_entries()]
+    if missing := sorted(code for code in printed if not any(fnmatch(code, pattern) for pattern in patterns)):
+        raise SourceError(f"docs/tools/diagnostics.toml lacks the codes {missing}")
+
+
+def check_events() -> None:
+    """Fails if an Event that belongs to no problem is missing from the reference."""
+    section = (ROOT / "docs/reference.md").read_text().partition("\n## Events\n")[2].partition("\n## ")[0]
+    reasons = printed_names.event_reasons(list(rust_sources("core/src/**/*.rs", "src/**/*.rs")))
+    if missing := sorted(reason for reason in reasons if f"`{reason}`" not in section):
+        raise SourceError(f"the section Events of docs/reference.md lacks {missing}")
 
 
 def problems_page() -> Iterator[str]:
@@ -359,6 +372,9 @@ def problems_page() -> Iterator[str]:
     severities, events = problem_classes()
     if missing := set(severities) - {entry.code for entry in entries}:
         raise SourceError(f"these problems have no entry for the manual, see core/src/reason.rs: {sorted(missing)}")
+    tables = tomllib.loads((ROOT / "docs/tools/diagnostics.toml").read_text())
+    check_codes(tables)
+    check_events()
     yield "# Problems"
     yield (
         "Each problem has a code, which the commands print in brackets. A problem with an Event is also in the log field `code` and in the metric `ferrolb_problem`.\n"
@@ -378,7 +394,10 @@ def problems_page() -> Iterator[str]:
         yield table(["code", "severity", "Event", "cause", "what to do"], rows)
     yield "## The configuration is rejected"
     yield "The Event `ConfigRefused` and [`ferrolb check`](check.md) report these codes, each with the position and the fix."
-    yield diagnostics_table(tomllib.loads((ROOT / "docs/tools/diagnostics.toml").read_text())["diagnostics"])
+    yield diagnostics_table(tables["diagnostics"])
+    yield "## Migration"
+    yield "[`ferrolb migrate`](migration.md) also reports these codes. The target is the release of MetalLB in `--target`."
+    yield diagnostics_table(tables["migration"])
 
 
 def main() -> int:
