@@ -10,7 +10,7 @@ recipes() {
   prepare_lab && step "Helm" build_helm || return
   PATH=$(build_helm):$PATH
   local names
-  read -ra names <<<"${RECIPES:-upgrade ansible argocd replacement}"
+  read -ra names <<<"${RECIPES:-install upgrade ansible argocd replacement}"
   # A build replaces the binary that the other tests run.
   [[ " ${names[*]} " != *" upgrade "* ]] || step "builds of two commits" build_two_commits || return
   together "${names[@]/#/recipe_}"
@@ -28,6 +28,9 @@ build_two_commits() (
     git -c user.name=test -c user.email=test@example.com commit --quiet --allow-empty --no-verify --message next
   done
 )
+
+recipe_install() { in_lab 2 with_old_ip; }
+with_old_ip() { test_modules "first installation with an old IP" e2e --test-threads=1 --nocapture recipes::install; }
 
 recipe_upgrade() { in_lab 3 with_upgrade; }
 with_upgrade() { test_modules "upgrade between two builds" e2e --test-threads=1 --nocapture recipes::upgrade; }

@@ -2,5 +2,6 @@
 
 mod ansible;
 mod argocd;
+mod install;
 mod replacement;
 mod upgrade;
