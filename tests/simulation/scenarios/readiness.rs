@@ -28,6 +28,8 @@ fn install(manifest: Manifest) -> Programs {
     let api = Api::new(false);
     create_nodes(&api, NODES);
     api.set_definitions(manifest != Manifest::Metallb);
+    // MetalLB 0.12's RBAC permits no stored configuration, but the model's accounts do.
+    api.revoke((manifest == Manifest::Metallb).then_some("secrets"));
     for number in SERVICES {
         create_service(&api, number.into());
         api.change(

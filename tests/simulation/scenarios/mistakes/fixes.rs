@@ -220,11 +220,11 @@ async fn follow(
     Ok(())
 }
 
-fn follow_all(format: Format) {
+fn follow_all(format: Format, is_chosen: fn(&Case) -> bool) {
     let Cases { working, cases } =
         serde_yaml::from_str(&std::fs::read_to_string(CASES).unwrap()).unwrap();
     let mut failures = Vec::new();
-    for case in &cases {
+    for case in cases.iter().filter(|case| is_chosen(case)) {
         assert!(
             case.choices
                 .is_sorted_by_key(|choice| !choice.changes.is_empty()),
@@ -249,13 +249,8 @@ fn follow_all(format: Format) {
 }
 
 #[test]
-fn fixes_change_no_ip_silently_with_the_config_map() {
-    follow_all(Format::ConfigMap);
-}
-
-#[test]
-fn fixes_change_no_ip_silently_with_custom_resources() {
-    follow_all(Format::Resources);
+fn service_joins_a_shared_ip_without_changing_it() {
+    follow_all(Format::ConfigMap, |case| case.code == "address-in-use");
 }
 
 #[test]
@@ -283,4 +278,16 @@ fn external_ip_follows_the_service_that_has_it_without_naming_it() {
             }
         }
     });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "takes minutes: run by tests/run simulation"]
+    fn no_fix_changes_an_ip_silently() {
+        for format in [Format::ConfigMap, Format::Resources] {
+            follow_all(format, |_| true);
+        }
+    }
 }
