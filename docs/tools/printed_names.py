@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 TOKEN = re.compile(r"""//.*|"(?:\\[\s\S]|[^"\\])*"|'\\?.'|[()\[\]{},;]""")
-CODE = r"[a-z][a-z0-9-]*"
+CODE = r"[a-z][a-z0-9]*(?:-[a-z0-9]+)*"
 
 
 def string_constants(source: str) -> dict[str, str]:
