@@ -426,6 +426,8 @@ impl Speaker {
         };
         if self.lifecycle.phase != Phase::Reading {
             let gossip = self.metadata(now).filter(|_| self.lifecycle.has_memberlist);
+            self.handover
+                .select_interfaces(&self.conflicts.local.lan_interfaces, config);
             self.handover.configure(now, config, gossip);
         }
         let (settings, nodes) = (&config.settings.layer2, &self.nodes);

@@ -22,6 +22,8 @@ pub struct Interface {
     /// Whether the interface belongs to a bridge or bond, which receives its packets. Members of a VRF receive their own.
     pub is_port: bool,
     pub is_bridge: bool,
+    /// The index of the bridge that this port connects to a LAN. The ports of containers, VMs and overlays have none.
+    pub uplink_of: Option<u32>,
     /// Whether the interface is a port of a bond.
     pub is_bond_port: bool,
     /// The index of the VRF device that the interface belongs to, or that it is.

@@ -16,6 +16,7 @@ mod count;
 mod internal;
 mod meter;
 mod rules;
+mod sets;
 mod table;
 mod tickler;
 

@@ -120,6 +120,9 @@ fn interface(header: &Ifinfomsg, link: &IterableLinkAttrs<'_>) -> Interface {
     let kind = info.as_ref().and_then(|info| info.get_kind().ok());
     let port_kind = info.as_ref().and_then(|info| info.get_slave_kind().ok());
     let is_cable = kind == Some(c"veth") || kind == Some(c"netkit");
+    let is_uplink = port_kind == Some(c"bridge")
+        && !is_cable
+        && kind.is_none_or(|kind| ![c"tun", c"dummy", c"vxlan"].contains(&kind));
     Interface {
         index: header.ifi_index.cast_unsigned(),
         name: name.to_string_lossy().into_owned(),
@@ -138,6 +141,7 @@ fn interface(header: &Ifinfomsg, link: &IterableLinkAttrs<'_>) -> Interface {
             _ => None,
         },
         is_bridge: kind == Some(c"bridge"),
+        uplink_of: link.get_master().ok().filter(|_| is_uplink),
         leads_to_namespace: link.get_link_netnsid().is_ok() && is_cable,
         addresses: Vec::new(),
         has_link_local: false,

@@ -216,7 +216,12 @@ impl Layer2 {
             Thread::spawn("l2-responder", respond)?,
         );
         let (other, changes) = (Arc::clone(&shared), inputs.clone());
-        let watch = move |stop| monitor::run(&events, &stop, &other, &changes);
+        let (names, patterns) = (only.clone(), excluded.clone());
+        let is_selected = move |name: &str| {
+            (names.is_empty() || names.iter().any(|listed| listed == name))
+                && !patterns.is_match(name)
+        };
+        let watch = move |stop| monitor::run(&events, &stop, &other, &changes, is_selected);
         let monitor = Thread::spawn("l2-interfaces", watch)?;
         let announcer = Announcer::new(Arc::clone(&shared), listeners, only, excluded);
         let announcer = thread::Builder::new()

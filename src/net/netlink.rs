@@ -1,7 +1,7 @@
 //! A blocking netlink socket for the requests of `netlink_bindings`.
 //!
 //! The socket crate that belongs to those bindings, netlink-socket2 0.3.5, fails if the kernel rejects `NETLINK_EXT_ACK`, as Linux does
-//! before 4.12. This socket sets no options.
+//! before 4.12. This socket sets no netlink options.
 
 use std::io;
 use std::marker::PhantomData;
@@ -20,6 +20,9 @@ mod tests;
 
 /// The kernel fills the datagrams of a dump up to the size of the reader's buffer, but no further than this.
 const MAX_DATAGRAM: usize = 32 << 10;
+
+/// A request must fit into the send buffer, whose default is larger than this on all architectures.
+const SMALL_SEND_BUFFER: usize = 128 << 10;
 
 /// linux/netlink.h: `NLMSG_ALIGNTO`.
 const ALIGNMENT: usize = 4;
@@ -97,6 +100,10 @@ impl NetlinkSocket {
             Some(connection) if connection.protocol == protocol => connection,
             _ => Connection::open(protocol)?,
         };
+        if datagram.len() > SMALL_SEND_BUFFER {
+            // The kernel limits the value to `wmem_max`, and then doubles it.
+            connection.socket.set_send_buffer_size(datagram.len())?;
+        }
         connection.socket.send(datagram)?;
         Ok(self.connection.insert(connection))
     }

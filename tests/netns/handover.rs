@@ -15,6 +15,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use crate::world::{Namespace, TIMEOUT, eventually};
 
 mod entries;
+mod other_interfaces;
 mod speakers;
 
 const PORT: u16 = 80;
@@ -82,10 +83,30 @@ fn has_entry(node: &Namespace, ip: IpAddr, client_port: u16) -> bool {
     !output.stdout.is_empty()
 }
 
+/// The number of nftables transactions that a node has had.
+fn transactions(node: &Namespace) -> u32 {
+    const NETLINK_NETFILTER: i32 = 12;
+    // A netlink header with the type NFT_MSG_GETGEN and the flag NLM_F_REQUEST, and an empty netfilter header.
+    let request = [
+        &20_u32.to_ne_bytes()[..],
+        &0x0a10_u16.to_ne_bytes(),
+        &1_u16.to_ne_bytes(),
+        &[0; 12],
+    ];
+    let protocol = Some(NETLINK_NETFILTER.into());
+    let mut socket =
+        node.enter(|| Socket::new(libc::AF_NETLINK.into(), Type::RAW, protocol).unwrap());
+    socket.write_all(&request.concat()).unwrap();
+    let mut reply = [0; 256];
+    assert!(socket.read(&mut reply).unwrap() >= 28);
+    u32::from_be_bytes(reply[24..28].try_into().unwrap())
+}
+
 fn via(address: IpAddr) -> NextHop {
     NextHop {
         address,
         is_withdrawn: false,
+        is_default: false,
     }
 }
 
@@ -211,6 +232,7 @@ impl Ring {
                 NextHop {
                     address: self.ip((index + 1) % 3 + 1),
                     is_withdrawn: is_withdrawn[index],
+                    is_default: false,
                 },
             )]));
             node.enter(|| Rules::default().set_next_hops(&next_hops).unwrap());
@@ -568,6 +590,7 @@ fn thousands_of_next_hops_expire_and_survive_a_flush() {
                 NextHop {
                     address: [192, 0, 2, next].into(),
                     is_withdrawn: next % 2 == 1,
+                    is_default: true,
                 },
             )
         };

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_protocols::layer2::Command;
-use ferrolb_protocols::layer2::interfaces::Link;
+use ferrolb_protocols::layer2::interfaces::{LanInterface, Link};
 use ferrolb_protocols::memberlist::{HandoverReport, Name};
 use ipnet::IpNet;
 
@@ -39,6 +39,7 @@ pub use self::kernel::{
 };
 use self::ring::{Rings, announces};
 use self::successors::Successors;
+use crate::config::Config;
 use crate::speaker::nodes::NodeTable;
 use crate::view::ObjectReference;
 
@@ -50,6 +51,7 @@ mod drops;
 mod flapping;
 mod holdings;
 mod inactive;
+mod interfaces;
 mod kernel;
 mod ring;
 mod schedule;
@@ -99,6 +101,8 @@ pub(crate) struct Handover {
     /// Whether this node may stop forwarding at any time, because it shuts down or its Node is deleted.
     is_leaving: bool,
     links: BTreeMap<IpNet, Link>,
+    /// See [`interfaces`].
+    other_interfaces: BTreeSet<u32>,
     own: Holdings,
     counting: Counting,
     successors: Successors,
@@ -123,6 +127,7 @@ impl Handover {
             pools: Vec::new(),
             is_leaving: false,
             links: BTreeMap::new(),
+            other_interfaces: BTreeSet::new(),
             own: Holdings::default(),
             counting: Counting::new(now),
             successors: Successors::default(),
@@ -142,6 +147,15 @@ impl Handover {
     pub(crate) fn set_links(&mut self, links: BTreeMap<IpNet, Link>) {
         self.links = links;
         self.invalidate();
+    }
+
+    pub(crate) fn select_interfaces(&mut self, candidates: &[LanInterface], config: &Config) {
+        let selected = interfaces::select(candidates, config);
+        if selected != self.other_interfaces {
+            self.other_interfaces.clone_from(&selected);
+            self.requests.push(Request::SetOtherInterfaces(selected));
+            self.invalidate();
+        }
     }
 
     /// A leaving node gossips no holdings, so that its clients are reset while it still forwards. It keeps its rules for the other holders.
@@ -277,7 +291,13 @@ impl Handover {
             return true;
         }
         let rings = Rings::new(nodes, now);
-        let successors = Successors::calculate(&self.this_node, &self.own, &self.links, &rings);
+        let successors = Successors::calculate(
+            &self.this_node,
+            &self.own,
+            &self.links,
+            &self.other_interfaces,
+            &rings,
+        );
         let before = std::mem::replace(&mut self.successors, successors);
         let names = &self.successors.names;
         for (ip, name) in names {

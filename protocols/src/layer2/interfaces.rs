@@ -36,6 +36,15 @@ pub struct Link {
     pub has_carrier: bool,
 }
 
+/// An interface that may be on the LAN of a load balancer IP, whether or not it has an address in that IP's subnet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LanInterface {
+    pub index: u32,
+    pub name: String,
+    /// A spare NIC has no subnet, and neither has a macvlan with a /32.
+    pub has_subnet: bool,
+}
+
 /// What conflict detection and connection handover have to know about this node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LocalNetwork {
@@ -43,6 +52,7 @@ pub struct LocalNetwork {
     pub addresses: BTreeMap<IpNet, MacAddr>,
     /// Those of the addresses that will stay on this node, and that other nodes in their subnet can use as a next hop.
     pub links: BTreeMap<IpNet, Link>,
+    pub lan_interfaces: Vec<LanInterface>,
     pub bond_ports: BTreeSet<MacAddr>,
     pub gateways: BTreeSet<IpAddr>,
     /// Whether kube-proxy is in IPVS mode.
@@ -78,6 +88,7 @@ impl LocalNetwork {
         Self {
             addresses: addresses.collect(),
             links: links.collect(),
+            lan_interfaces: lan_interfaces(interfaces, &gateways),
             bond_ports: bond_ports.collect(),
             gateways,
             has_ipvs: interfaces
@@ -85,6 +96,33 @@ impl LocalNetwork {
                 .any(|interface| interface.name == KUBE_IPVS),
         }
     }
+}
+
+/// Leaves out the interfaces of pods and containers, and those in a VRF, whose packets must not reach another one.
+fn lan_interfaces(interfaces: &[Interface], gateways: &BTreeSet<IpAddr>) -> Vec<LanInterface> {
+    let with_uplink: BTreeSet<u32> = interfaces
+        .iter()
+        .filter_map(|port| port.uplink_of)
+        .collect();
+    // This node is the router of such a subnet, as on `docker0`.
+    let has_only_containers = |interface: &Interface| {
+        let subnets = interface.networks();
+        let has_gateway = |subnet: &IpNet| gateways.iter().any(|ip| subnet.contains(ip));
+        (interface.is_bridge || interface.leads_to_namespace)
+            && !with_uplink.contains(&interface.index)
+            && !subnets.is_empty()
+            && !subnets.iter().any(has_gateway)
+    };
+    interfaces
+        .iter()
+        .filter(|interface| interface.serves(Protocol::Arp) && interface.vrf.is_none())
+        .filter(|interface| !interface.is_of_cni_plugin() && !has_only_containers(interface))
+        .map(|interface| LanInterface {
+            index: interface.index,
+            name: interface.name.clone(),
+            has_subnet: !interface.networks().is_empty(),
+        })
+        .collect()
 }
 
 impl Interface {

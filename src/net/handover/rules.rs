@@ -1,25 +1,18 @@
 //! Keeps the next hops in the [table](super::table) up to date.
 
 use std::collections::BTreeSet;
-use std::ffi::CStr;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use ferrolb_core::speaker::handover::{
-    Inactive, Ingress, NextHops, RULE_RENEWAL, RULE_TIMEOUT, Traffic,
-};
-use netlink_bindings::nftables::{Chained, Nfgenmsg};
+use ferrolb_core::speaker::handover::{Inactive, Ingress, NextHops, RULE_RENEWAL, Traffic};
 
-use super::table::{MOVED, NEXT, Table, WITHDRAWN, declare, families};
+use super::sets::{self, CHUNK};
+use super::table::{Table, declare, families};
 use super::why_inactive;
-use crate::net::netfilter::expressions::octets;
-use crate::net::netfilter::{self, transaction};
+use crate::net::netfilter::transaction;
 use crate::net::netlink::NetlinkSocket;
-
-/// The elements of one transaction. A netlink attribute holds 64 KiB, and the socket's buffer 208 KiB.
-const CHUNK: usize = 400;
 
 /// The tables of this node. Dropping the value leaves them in place. All methods block until the kernel has made the change.
 pub struct Rules {
@@ -27,6 +20,9 @@ pub struct Rules {
     socket: NetlinkSocket,
     /// What the kernel has, and when its timeouts began. `None`: unknown, such as the next hops of the previous speaker.
     installed: Option<(Arc<NextHops>, Instant)>,
+    other_interfaces: BTreeSet<u32>,
+    /// Whether the other interfaces have changed since the next hops were last set.
+    has_new_interfaces: bool,
 }
 
 impl Default for Rules {
@@ -41,6 +37,8 @@ impl Rules {
             table: Table::of_class(class),
             socket: NetlinkSocket::new(),
             installed: None,
+            other_interfaces: BTreeSet::new(),
+            has_new_interfaces: false,
         }
     }
 
@@ -66,6 +64,12 @@ impl Rules {
         self.table.remove(&mut self.socket);
     }
 
+    /// Sets the interfaces whose packets take the default next hops. [`Rules::set_next_hops`] gives them to the kernel.
+    pub fn set_other_interfaces(&mut self, indexes: BTreeSet<u32>) {
+        self.other_interfaces = indexes;
+        self.has_new_interfaces = true;
+    }
+
     /// Replaces the next hops. Call this every second: it also renews their timeouts, and installs rules again that have vanished.
     ///
     /// # Errors
@@ -73,10 +77,8 @@ impl Rules {
     pub fn set_next_hops(&mut self, wanted: &Arc<NextHops>) -> Result<(), Inactive> {
         let now = Instant::now();
         // A reload of the firewall can delete the rules. The other speakers would take the missing confirmations for dropped packets.
-        let is_intact = families().all(|like| {
-            let is_needed = wanted.keys().any(|key| key.ip.is_ipv4() == like.is_ipv4());
-            !is_needed || self.table.has_rules(&mut self.socket, like)
-        });
+        let is_intact = families()
+            .all(|like| !has_family(wanted, like) || self.table.has_rules(&mut self.socket, like));
         if let Some((installed, since)) = self.installed.take().filter(|_| is_intact) {
             let is_due = now >= since + RULE_RENEWAL && !wanted.is_empty();
             // The change fails if elements have expired during a stall.
@@ -91,6 +93,7 @@ impl Rules {
     }
 
     fn replace_all(&mut self, wanted: &NextHops) -> io::Result<()> {
+        let name = &self.table.name;
         for like in families() {
             let keys: Vec<&Ingress> = wanted
                 .keys()
@@ -99,28 +102,24 @@ impl Rules {
             let mut chunks = keys.chunks(CHUNK);
             transaction(&mut self.socket, like, |header, batch| {
                 declare(&self.table, header, batch, like);
-                for set in [MOVED, NEXT, WITHDRAWN] {
-                    self.table.flush_set(set, header, batch);
-                }
-                add_elements(
-                    &self.table,
-                    header,
-                    batch,
-                    chunks.next().unwrap_or_default(),
-                    wanted,
-                );
+                sets::replace_other_interfaces(name, header, batch, &self.other_interfaces);
+                sets::flush_next_hops(name, header, batch);
+                let first = chunks.next().unwrap_or_default();
+                sets::add_next_hops(name, header, batch, first, wanted);
             })?;
             for chunk in chunks {
                 transaction(&mut self.socket, like, |header, batch| {
-                    add_elements(&self.table, header, batch, chunk, wanted)
+                    sets::add_next_hops(name, header, batch, chunk, wanted);
                 })?;
             }
         }
+        self.has_new_interfaces = false;
         Ok(())
     }
 
     /// Replaces each changed element without a gap. `renews` replaces all, because adding an existing one would not renew its timeout.
     fn change(&mut self, installed: &NextHops, wanted: &NextHops, renews: bool) -> io::Result<()> {
+        let name = &self.table.name;
         for like in families() {
             let new = wanted.keys().filter(|key| !installed.contains_key(key));
             let keys: Vec<&Ingress> = installed
@@ -129,13 +128,29 @@ impl Rules {
                 .filter(|key| key.ip.is_ipv4() == like.is_ipv4())
                 .filter(|key| renews || installed.get(key) != wanted.get(key))
                 .collect();
-            for chunk in keys.chunks(CHUNK) {
+            let (was_used, is_used) = (has_family(installed, like), has_family(wanted, like));
+            // A table without next hops gets no transaction for a new interface, and catches up with its first next hop.
+            let needs_interfaces = is_used && (self.has_new_interfaces || !was_used);
+            if keys.is_empty() && !needs_interfaces {
+                continue;
+            }
+            let mut chunks = keys.chunks(CHUNK);
+            transaction(&mut self.socket, like, |header, batch| {
+                if needs_interfaces {
+                    sets::replace_other_interfaces(name, header, batch, &self.other_interfaces);
+                }
+                let first = chunks.next().unwrap_or_default();
+                sets::delete_next_hops(name, header, batch, first, installed);
+                sets::add_next_hops(name, header, batch, first, wanted);
+            })?;
+            for chunk in chunks {
                 transaction(&mut self.socket, like, |header, batch| {
-                    delete_elements(&self.table, header, batch, chunk, installed);
-                    add_elements(&self.table, header, batch, chunk, wanted);
+                    sets::delete_next_hops(name, header, batch, chunk, installed);
+                    sets::add_next_hops(name, header, batch, chunk, wanted);
                 })?;
             }
         }
+        self.has_new_interfaces = false;
         Ok(())
     }
 
@@ -145,74 +160,8 @@ impl Rules {
     }
 }
 
-/// The encoded keys that belong into a set, each with its next hop.
-fn elements(set: &CStr, keys: &[&Ingress], next_hops: &NextHops) -> Vec<(Vec<u8>, IpAddr)> {
-    let encode = |key: &Ingress| [&octets(key.ip)[..], &key.interface.to_ne_bytes()].concat();
-    keys.iter()
-        .filter_map(|key| Some((key, next_hops.get(key)?)))
-        .filter(|(_, hop)| set != WITHDRAWN || hop.is_withdrawn)
-        .map(|(key, hop)| (encode(key), hop.address))
-        .collect()
-}
-
-fn delete_elements(
-    table: &Table,
-    header: &Nfgenmsg,
-    batch: &mut Chained<'static>,
-    keys: &[&Ingress],
-    installed: &NextHops,
-) {
-    for set in [MOVED, NEXT, WITHDRAWN] {
-        let deleted = elements(set, keys, installed);
-        if deleted.is_empty() {
-            continue;
-        }
-        let mut request = batch.request().op_delsetelem_do(header);
-        let mut list = request
-            .encode()
-            .push_table(&table.name)
-            .push_set(set)
-            .nested_elements();
-        for (key, _) in &deleted {
-            list = list
-                .nested_elem()
-                .nested_key()
-                .push_value(key)
-                .end_nested()
-                .end_nested();
-        }
-    }
-}
-
-fn add_elements(
-    table: &Table,
-    header: &Nfgenmsg,
-    batch: &mut Chained<'static>,
-    keys: &[&Ingress],
-    wanted: &NextHops,
-) {
-    for set in [MOVED, NEXT, WITHDRAWN] {
-        let added = elements(set, keys, wanted);
-        if added.is_empty() {
-            continue;
-        }
-        let mut request = batch.request().set_create().op_newsetelem_do(header);
-        let mut list = request
-            .encode()
-            .push_table(&table.name)
-            .push_set(set)
-            .nested_elements();
-        for (key, next) in &added {
-            let mut element = list.nested_elem();
-            netfilter::push_element_timeout(&mut element, RULE_TIMEOUT);
-            element = element.nested_key().push_value(key).end_nested();
-            if set == NEXT {
-                element = element
-                    .nested_data()
-                    .push_value(&octets(*next))
-                    .end_nested();
-            }
-            list = element.end_nested();
-        }
-    }
+fn has_family(next_hops: &NextHops, like: IpAddr) -> bool {
+    next_hops
+        .keys()
+        .any(|key| key.ip.is_ipv4() == like.is_ipv4())
 }

@@ -1,15 +1,13 @@
-//! The nftables rules that pass unknown TCP packets on to the next node. IPv6 has the same table.
+//! The nftables rules that pass unknown TCP packets on to the next node. IPv6 has the same table. [`sets`] has the sets and maps.
 //!
 //! ```text
 //! table ip ferrolb-handover {
-//!     set moved { type ipv4_addr . iface_index; flags timeout; }
-//!     set withdrawn { type ipv4_addr . iface_index; flags timeout; }
-//!     map next { type ipv4_addr . iface_index : ipv4_addr; flags timeout; }
-//!     set passed { type ipv4_addr; flags dynamic, timeout; timeout 10s; }
-//!     set received { type ipv4_addr; flags dynamic, timeout; timeout 10s; }
 //!     chain prerouting {
 //!         type filter hook prerouting priority mangle;
-//!         ip daddr . iif != @moved accept
+//!         ip daddr . iif @moved goto check
+//!         ip daddr @default_moved iif @other_interfaces goto default_check
+//!     }
+//!     chain check {
 //!         ip ttl < 22 update @received { ip daddr timeout 10s }
 //!         ct state new tcp flags & (syn | ack) != syn goto pass
 //!         ct state invalid tcp flags & (fin | rst) != 0 goto pass
@@ -22,6 +20,9 @@
 //!     }
 //! }
 //! ```
+//!
+//! The chains `default_check` and `default_pass` are like `check` and `pass`, but look up only the IP, and send the packet through the
+//! interface in `default_device`.
 //!
 //! The first chain runs after conntrack, and before kube-proxy's DNAT. `drop` also discards the conntrack entry that the packet has begun.
 //!
@@ -51,37 +52,32 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 
 use ferrolb_core::speaker::handover::{ENOUGH_PASSES, MAX_PASSES, TRAFFIC_TIMEOUT, Traffic};
-use netlink_bindings::nftables::{Chained, Nfgenmsg, Request, SetFlags};
+use netlink_bindings::nftables::{Chained, Nfgenmsg, Request};
 use netlink_bindings::traits::Pusher as _;
 use ring::digest::{SHA256, digest};
 
+use super::sets::{
+    self, DEFAULT_DEVICE, DEFAULT_MOVED, DEFAULT_NEXT, DEFAULT_WITHDRAWN, MOVED, NEXT,
+    OTHER_INTERFACES, PASSED, RECEIVED, WITHDRAWN,
+};
 use crate::net::netfilter::expressions::{self as nft, ConntrackState, Expressions};
-use crate::net::netfilter::{self, address_type, transaction};
+use crate::net::netfilter::{self, transaction};
 use crate::net::netlink::NetlinkSocket;
 use crate::net::tickle::NUMBER_BIT;
 
 const TABLE_NAME: &str = "ferrolb-handover";
 
-pub(super) const MOVED: &CStr = c"moved";
-pub(super) const WITHDRAWN: &CStr = c"withdrawn";
-pub(super) const NEXT: &CStr = c"next";
-const PASSED: &CStr = c"passed";
-const RECEIVED: &CStr = c"received";
-
 const PREROUTING: &CStr = c"prerouting";
+const CHECK: &CStr = c"check";
 const PASS: &CStr = c"pass";
+const DEFAULT_CHECK: &CStr = c"default_check";
+const DEFAULT_PASS: &CStr = c"default_pass";
 const OUTPUT: &CStr = c"output";
 
 /// The first node lowers the TTL to this value, which is less than what a client's packet has left.
 const FIRST_TTL: u8 = 22;
 /// A packet with this TTL is not passed on. It is enough for the way from a node to any pod.
 const LAST_TTL: u8 = FIRST_TTL - MAX_PASSES;
-
-/// linux/netfilter/nf_tables.h: `NFTA_SET_TIMEOUT`. netlink-bindings 0.3.5 encodes it in the wrong byte order.
-const SET_TIMEOUT: u16 = 11;
-/// The number by which `nft` knows the type iface_index, and the bits of each type in a concatenation.
-const INTERFACE_TYPE: u32 = 20;
-const TYPE_BITS: u32 = 6;
 
 const FIN: u8 = 0x01;
 const SYN: u8 = 0x02;
@@ -152,12 +148,6 @@ impl Table {
     /// The IPs that have a next hop. Handover also works without this knowledge, so a set that cannot be read counts as empty.
     pub(super) fn moved_ips(&self, socket: &mut NetlinkSocket) -> BTreeSet<IpAddr> {
         self.list(socket, MOVED).unwrap_or_default()
-    }
-
-    pub(super) fn flush_set(&self, set: &CStr, header: &Nfgenmsg, batch: &mut Chained<'static>) {
-        // A delete request without elements flushes the set.
-        let mut request = batch.request().op_delsetelem_do(header);
-        request.encode().push_table(&self.name).push_set(set);
     }
 
     /// The IPs of a set in all IP families. A set that is missing, as after a flush of the ruleset, counts as empty.
@@ -246,52 +236,20 @@ pub(super) fn declare(
 ) {
     let name = &table.name;
     add_table(name, header, batch);
-    add_sets(table, header, batch, like);
-    add_chain(name, PASS, None, header, batch);
+    sets::declare(name, header, batch, like);
+    for chain in [CHECK, PASS, DEFAULT_CHECK, DEFAULT_PASS] {
+        add_chain(name, chain, None, header, batch);
+    }
     let hook = (libc::NF_INET_PRE_ROUTING, table.priority);
     add_chain(name, PREROUTING, Some(hook), header, batch);
     delete_rules(name, header, batch);
-    for (chain, rule) in rules(like) {
-        add_rule(name, chain, &rule, header, batch);
-    }
-}
-
-fn add_sets(table: &Table, header: &Nfgenmsg, batch: &mut Chained<'static>, like: IpAddr) {
-    let (ip_type, ip_length) = address_type(like);
-    let expiring = SetFlags::Timeout as u32;
-    for (id, name) in [(1, MOVED), (2, NEXT), (5, WITHDRAWN)] {
-        let mut request = batch.request().set_create().op_newset_do(header);
-        let set = request
-            .encode()
-            .push_table(&table.name)
-            .push_name(name)
-            .push_id(id)
-            .push_key_type(ip_type << TYPE_BITS | INTERFACE_TYPE)
-            .push_key_len(ip_length + 4);
-        if name == NEXT {
-            set.push_flags(expiring | SetFlags::Map as u32)
-                .push_data_type(ip_type)
-                .push_data_len(ip_length);
-        } else {
-            set.push_flags(expiring);
+    for (chain, rules) in chains(like) {
+        for rule in rules {
+            add_rule(name, chain, &rule, header, batch);
         }
     }
-    // These sets only get IPs of `moved`, and need no size. With a size, the kernel would allocate all buckets, and walk them every second.
-    for (id, name) in [(3, PASSED), (4, RECEIVED)] {
-        let mut request = batch.request().set_create().op_newset_do(header);
-        let mut set = request
-            .encode()
-            .push_table(&table.name)
-            .push_name(name)
-            .push_id(id)
-            .push_flags(expiring | SetFlags::Eval as u32)
-            .push_key_type(ip_type)
-            .push_key_len(ip_length);
-        nft::push(
-            set.as_vec_mut(),
-            SET_TIMEOUT,
-            &netfilter::milliseconds(TRAFFIC_TIMEOUT),
-        );
+    for rule in prerouting_rules(like) {
+        add_rule(name, PREROUTING, &rule, header, batch);
     }
 }
 
@@ -340,60 +298,56 @@ fn add_rule(
         .extend(parts.concat());
 }
 
-/// Each rule with its chain.
-fn rules(like: IpAddr) -> Vec<(&'static CStr, Vec<Expressions>)> {
+type Rule = Vec<Expressions>;
+
+fn prerouting_rules(like: IpAddr) -> [Rule; 2] {
+    [
+        vec![
+            nft::destination_and_interface_are_in(MOVED, like),
+            nft::go_to(CHECK),
+        ],
+        vec![
+            nft::destination_is_in(DEFAULT_MOVED, like),
+            nft::interface_is_in(OTHER_INTERFACES),
+            nft::go_to(DEFAULT_CHECK),
+        ],
+    ]
+}
+
+/// The chains that only the packets of moved IPs reach.
+fn chains(like: IpAddr) -> [(&'static CStr, Vec<Rule>); 4] {
+    let pass = pass_rules(
+        nft::destination_and_interface_are_not_in(WITHDRAWN, like),
+        nft::duplicate_by(NEXT, like),
+        like,
+    );
+    let default_pass = pass_rules(
+        nft::destination_is_not_in(DEFAULT_WITHDRAWN, like),
+        nft::duplicate_by_destination(DEFAULT_NEXT, DEFAULT_DEVICE, like),
+        like,
+    );
+    [
+        (CHECK, check_rules(PASS, like)),
+        (PASS, pass),
+        (DEFAULT_CHECK, check_rules(DEFAULT_PASS, like)),
+        (DEFAULT_PASS, default_pass),
+    ]
+}
+
+/// Records passed packets, and sends unknown ones to the chain `pass`.
+fn check_rules(pass: &CStr, like: IpAddr) -> Vec<Rule> {
     // Destination unreachable, which includes "fragmentation needed". IPv6 has a type of its own for that.
     let icmp_errors: &[u8] = if like.is_ipv4() { &[3] } else { &[1, 2] };
-    let pass_if = |state, condition| {
-        (
-            PREROUTING,
-            vec![nft::state_is(state), condition, nft::go_to(PASS)],
-        )
-    };
+    let pass_if = |state, condition| vec![nft::state_is(state), condition, nft::go_to(pass)];
     let mut rules = vec![
-        (
-            PREROUTING,
-            vec![
-                nft::destination_and_interface_are_not_in(MOVED, like),
-                nft::accept_packet(),
-            ],
-        ),
-        (
-            PREROUTING,
-            vec![
-                nft::ttl_is_below(FIRST_TTL, like),
-                nft::record_destination_in(RECEIVED, TRAFFIC_TIMEOUT, like),
-            ],
-        ),
+        vec![
+            nft::ttl_is_below(FIRST_TTL, like),
+            nft::record_destination_in(RECEIVED, TRAFFIC_TIMEOUT, like),
+        ],
         pass_if(ConntrackState::New, nft::tcp_flags_are_not(SYN | ACK, SYN)),
         pass_if(
             ConntrackState::Invalid,
             nft::tcp_flags_are_not(FIN | RST, 0),
-        ),
-        (
-            PASS,
-            vec![
-                nft::ttl_is_above(FIRST_TTL, like),
-                nft::set_ttl(FIRST_TTL, like),
-            ],
-        ),
-        (
-            PASS,
-            vec![
-                nft::ttl_is_below(FIRST_TTL - ENOUGH_PASSES + 1, like),
-                nft::destination_and_interface_are_not_in(WITHDRAWN, like),
-                nft::accept_packet(),
-            ],
-        ),
-        (
-            PASS,
-            vec![
-                nft::ttl_is_above(LAST_TTL, like),
-                nft::record_destination_in(PASSED, TRAFFIC_TIMEOUT, like),
-                nft::counter(),
-                nft::duplicate_by(NEXT, like),
-                nft::drop_packet(),
-            ],
         ),
     ];
     rules.extend(
@@ -402,4 +356,25 @@ fn rules(like: IpAddr) -> Vec<(&'static CStr, Vec<Expressions>)> {
             .map(|number| pass_if(ConntrackState::Invalid, nft::icmp_type_is(*number, like))),
     );
     rules
+}
+
+fn pass_rules(is_announced: Expressions, duplicate: Expressions, like: IpAddr) -> Vec<Rule> {
+    vec![
+        vec![
+            nft::ttl_is_above(FIRST_TTL, like),
+            nft::set_ttl(FIRST_TTL, like),
+        ],
+        vec![
+            nft::ttl_is_below(FIRST_TTL - ENOUGH_PASSES + 1, like),
+            is_announced,
+            nft::accept_packet(),
+        ],
+        vec![
+            nft::ttl_is_above(LAST_TTL, like),
+            nft::record_destination_in(PASSED, TRAFFIC_TIMEOUT, like),
+            nft::counter(),
+            duplicate,
+            nft::drop_packet(),
+        ],
+    ]
 }

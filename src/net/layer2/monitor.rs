@@ -40,18 +40,27 @@ pub(super) fn open() -> io::Result<OwnedFd> {
 }
 
 /// Sends the interfaces, and on which of them the kernel drops requests, at start and after each change, until the thread must exit.
+///
+/// `is_selected` says whether the command line permits announcements on the interface of a name.
 pub(super) fn run(
     events: &OwnedFd,
     stop: &Commands<()>,
     shared: &Shared,
     inputs: &SyncSender<Input>,
+    is_selected: impl Fn(&str) -> bool,
 ) {
     let mut last = None;
     loop {
         let started = Instant::now();
         let interfaces = interfaces::list();
         if let Ok(interfaces) = &interfaces {
-            let local = LocalNetwork::new(interfaces, return_path::default_gateways());
+            let mut local = LocalNetwork::new(interfaces, return_path::default_gateways());
+            // A passed packet reaches the next node on another interface than the client's own packets. A strict reverse path filter
+            // would drop it there, and the client would hang instead of being reset.
+            local.lan_interfaces.retain(|interface| {
+                let is_strict = || return_path::reverse_path_filter(&interface.name) == 1;
+                !interface.has_subnet || is_selected(&interface.name) && !is_strict()
+            });
             shared
                 .local
                 .send_if_modified(|known| std::mem::replace(known, local) != *known);

@@ -45,8 +45,7 @@ pub(crate) fn destination_is(ip: IpAddr) -> Expressions {
 
 /// `ip daddr @SET`, for a set with IPs of the same family as `like`.
 pub(crate) fn destination_is_in(set: &CStr, like: IpAddr) -> Expressions {
-    let lookup = expression(c"lookup", &[set.to_bytes_with_nul(), &REG_1]);
-    [load_destination(like), lookup].concat()
+    [load_destination(like), is_in(set)].concat()
 }
 
 /// `meta l4proto NUMBER`
@@ -105,14 +104,40 @@ pub(crate) fn reject(like: IpAddr) -> Expressions {
     )
 }
 
+/// `ip daddr != @SET`
+pub(crate) fn destination_is_not_in(set: &CStr, like: IpAddr) -> Expressions {
+    [load_destination(like), is_not_in(set)].concat()
+}
+
+/// `iif @SET`
+pub(crate) fn interface_is_in(set: &CStr) -> Expressions {
+    [meta(libc::NFT_META_IIF), is_in(set)].concat()
+}
+
+/// `ip daddr . iif @SET`
+pub(crate) fn destination_and_interface_are_in(set: &CStr, like: IpAddr) -> Expressions {
+    [load_destination_and_interface(like), is_in(set)].concat()
+}
+
 /// `ip daddr . iif != @SET`
 pub(crate) fn destination_and_interface_are_not_in(set: &CStr, like: IpAddr) -> Expressions {
-    let inverted = libc::NFT_LOOKUP_F_INV.to_be_bytes();
-    let lookup = expression(
-        c"lookup",
-        &[set.to_bytes_with_nul(), &REG_1, &[], &[], &inverted],
-    );
-    [load_destination_and_interface(like), lookup].concat()
+    [load_destination_and_interface(like), is_not_in(set)].concat()
+}
+
+/// `dup to ip daddr map @ADDRESSES device ip daddr map @DEVICES`
+pub(crate) fn duplicate_by_destination(
+    addresses: &CStr,
+    devices: &CStr,
+    like: IpAddr,
+) -> Expressions {
+    [
+        load_destination(like),
+        expression(c"lookup", &[devices.to_bytes_with_nul(), &REG_1, &REG_2]),
+        load_destination(like),
+        expression(c"lookup", &[addresses.to_bytes_with_nul(), &REG_1, &REG_1]),
+        expression(c"dup", &[&REG_1, &REG_2]),
+    ]
+    .concat()
 }
 
 /// `dup to ip daddr . iif map @MAP device iif`
@@ -384,6 +409,19 @@ fn bitwise(mask: &[u8], flipped: &[u8]) -> Expressions {
             &data(mask),
             &data(&flipped),
         ],
+    )
+}
+
+/// Looks up what was loaded last.
+fn is_in(set: &CStr) -> Expressions {
+    expression(c"lookup", &[set.to_bytes_with_nul(), &REG_1])
+}
+
+fn is_not_in(set: &CStr) -> Expressions {
+    let inverted = libc::NFT_LOOKUP_F_INV.to_be_bytes();
+    expression(
+        c"lookup",
+        &[set.to_bytes_with_nul(), &REG_1, &[], &[], &inverted],
     )
 }
 

@@ -36,6 +36,9 @@ pub trait Netfilter: Send {
     /// See [`Request::Remove`](ferrolb_core::speaker::handover::Request::Remove).
     fn remove(&mut self);
 
+    /// See [`Rules::set_other_interfaces`].
+    fn set_other_interfaces(&mut self, indexes: BTreeSet<u32>);
+
     /// # Errors
     /// See [`Rules::set_next_hops`] and [`handover::check_loose_tracking`].
     fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive>;
@@ -112,6 +115,10 @@ impl Netfilter for Linux {
 
     fn remove(&mut self) {
         self.rules.remove();
+    }
+
+    fn set_other_interfaces(&mut self, indexes: BTreeSet<u32>) {
+        self.rules.set_other_interfaces(indexes);
     }
 
     fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive> {

@@ -17,6 +17,7 @@ use crate::latency;
 mod endings;
 mod idle;
 mod reused_ports;
+mod second_interface;
 
 const CONFIG: &str =
     "address-pools: [{name: a, protocol: layer2, addresses: [10.0.1.0/28, 'fd10::100/124']}]";

@@ -45,6 +45,8 @@ pub struct NextHop {
     pub address: IpAddr,
     /// Whether this node has stopped announcing the load balancer IP.
     pub is_withdrawn: bool,
+    /// Whether the packets from the [other interfaces](Request::SetOtherInterfaces) take this next hop too. At most one of an IP does.
+    pub is_default: bool,
 }
 
 pub type NextHops = BTreeMap<Ingress, NextHop>;
@@ -90,6 +92,9 @@ pub enum Request {
     Install,
     /// Stop passing packets on, and delete the tables.
     Remove,
+    /// The indexes of the interfaces whose packets take an IP's default next hop, unless the interface has its own for that IP. They take
+    /// effect with the next [`Request::SetNextHops`].
+    SetOtherInterfaces(BTreeSet<u32>),
     /// Replace or renew the next hops before any later layer 2 command is sent.
     SetNextHops(Arc<NextHops>),
     ReadTraffic,

@@ -30,6 +30,7 @@ impl Successors {
         this_node: &Name,
         holdings: &Holdings,
         own_links: &BTreeMap<IpNet, Link>,
+        other_interfaces: &BTreeSet<u32>,
         rings: &Rings<'_>,
     ) -> Self {
         let (mut names, mut next_hops) = (BTreeMap::new(), NextHops::new());
@@ -37,6 +38,7 @@ impl Successors {
         for ip in holdings.ips() {
             let is_withdrawn = !holdings.announces(ip);
             let successor = rings.successor(this_node, ip, !is_withdrawn);
+            let mut default = None;
             for (own, link) in own_links.iter().filter(|(own, _)| own.contains(&ip)) {
                 let silent = rings.holders(ip).filter(|(_, row)| !row.may_forward(ip));
                 links.extend(silent.filter_map(|(_, row)| row.address_in(own)));
@@ -49,11 +51,20 @@ impl Successors {
                         NextHop {
                             address,
                             is_withdrawn,
+                            is_default: false,
                         },
                     );
                     names.insert(ip, name.clone());
                     links.insert(address);
+                    if default.is_none() || link.has_carrier {
+                        default = Some(interface);
+                    }
                 }
+            }
+            if let Some(interface) = default
+                && let Some(hop) = next_hops.get_mut(&Ingress { ip, interface })
+            {
+                hop.is_default = other_interfaces.iter().any(|other| *other != interface);
             }
         }
         Self {

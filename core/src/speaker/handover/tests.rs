@@ -6,6 +6,7 @@ use crate::config::settings::DEFAULT_HANDOVER_TIMEOUT;
 use crate::view::{EndpointIps, ObjectKey};
 
 mod counts;
+mod other_interfaces;
 
 const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 100));
 const SECOND: Duration = Duration::from_secs(1);

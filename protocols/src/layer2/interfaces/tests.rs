@@ -20,6 +20,7 @@ fn eth0() -> Interface {
         vrf: None,
         leads_to_namespace: false,
         is_bridge: false,
+        uplink_of: None,
         addresses: Vec::new(),
         has_link_local: true,
         answers_for_host: true,
@@ -178,5 +179,57 @@ fn finds_unplugged_interfaces() {
     assert_eq!(
         without_carrier(host.iter(), &[(2, networks)].into()).collect::<Vec<_>>(),
         [found]
+    );
+}
+
+#[test]
+fn interfaces_of_pods_containers_and_vrfs_are_on_no_lan() {
+    let plain = |index, name: &str, net: Option<&str>| Interface {
+        index,
+        name: name.to_owned(),
+        addresses: Vec::from_iter(net.map(|net| InterfaceAddress {
+            net: net.parse().unwrap(),
+            is_stable: true,
+        })),
+        ..eth0()
+    };
+    let bridge = |index, name, net| Interface {
+        is_bridge: true,
+        ..plain(index, name, net)
+    };
+    let interfaces = [
+        plain(1, "spare", None),
+        plain(2, "shim", Some("192.0.2.9/32")),
+        plain(3, "storage", Some("10.3.0.2/24")),
+        bridge(4, "with-gateway", Some("10.4.0.2/24")),
+        bridge(5, "with-uplink", Some("10.5.0.2/24")),
+        Interface {
+            is_port: true,
+            uplink_of: Some(5),
+            ..plain(6, "uplink", None)
+        },
+        bridge(7, "docker0", Some("172.17.0.1/16")),
+        Interface {
+            leads_to_namespace: true,
+            ..plain(8, "cali1", None)
+        },
+        Interface {
+            no_arp: true,
+            ..plain(9, "wg0", None)
+        },
+        Interface {
+            vrf: Some(11),
+            ..plain(10, "tenant", None)
+        },
+    ];
+    let local = LocalNetwork::new(&interfaces, ["10.4.0.1".parse().unwrap()].into());
+    let found: Vec<_> = local
+        .lan_interfaces
+        .iter()
+        .map(|interface| (interface.index, interface.has_subnet))
+        .collect();
+    assert_eq!(
+        found,
+        [(1, false), (2, false), (3, true), (4, true), (5, true)]
     );
 }

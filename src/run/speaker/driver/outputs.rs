@@ -152,6 +152,9 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
                 .install()
                 .map_or_else(Reply::Failed, Reply::Installed),
             (Request::Remove, Some(kernel)) => return kernel.remove(),
+            (Request::SetOtherInterfaces(indexes), Some(kernel)) => {
+                return kernel.set_other_interfaces(indexes);
+            }
             (Request::SetNextHops(next_hops), Some(kernel)) => {
                 match kernel.set_next_hops(&next_hops) {
                     Ok(()) => return,

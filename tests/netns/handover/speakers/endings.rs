@@ -72,25 +72,6 @@ mod slow {
     }
 }
 
-/// The number of nftables transactions that a node has had.
-fn transactions(node: &Namespace) -> u32 {
-    const NETLINK_NETFILTER: i32 = 12;
-    // A netlink header with the type NFT_MSG_GETGEN and the flag NLM_F_REQUEST, and an empty netfilter header.
-    let request = [
-        &20_u32.to_ne_bytes()[..],
-        &0x0a10_u16.to_ne_bytes(),
-        &1_u16.to_ne_bytes(),
-        &[0; 12],
-    ];
-    let protocol = Some(NETLINK_NETFILTER.into());
-    let mut socket =
-        node.enter(|| Socket::new(libc::AF_NETLINK.into(), Type::RAW, protocol).unwrap());
-    socket.write_all(&request.concat()).unwrap();
-    let mut reply = [0; 256];
-    assert!(socket.read(&mut reply).unwrap() >= 28);
-    u32::from_be_bytes(reply[24..28].try_into().unwrap())
-}
-
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
 fn ip_that_keeps_moving_causes_no_transactions() {

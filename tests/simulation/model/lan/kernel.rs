@@ -309,6 +309,10 @@ impl Netfilter for Kernel {
         self.set_rules(None);
     }
 
+    fn set_other_interfaces(&mut self, indexes: BTreeSet<u32>) {
+        assert!(indexes.is_empty(), "a simulated node has one interface");
+    }
+
     fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive> {
         self.set_rules(Some((next_hops.clone(), now())));
         Ok(())
