@@ -17,6 +17,7 @@ use crate::world::{Namespace, TIMEOUT, eventually};
 mod entries;
 mod other_interfaces;
 mod speakers;
+mod vpn;
 
 const PORT: u16 = 80;
 
