@@ -137,7 +137,7 @@ impl Announcer {
             self.gratuitous.next_deadline(),
             self.conflicts.as_ref().and_then(Conflicts::next_deadline),
             self.check_at,
-            self.groups.has_work().then(Instant::now),
+            self.groups.next_deadline(Instant::now()),
         ]
         .into_iter()
         .flatten()
@@ -290,14 +290,14 @@ impl Announcer {
                 conflict::Output::Announce(ip) => self.gratuitous.repeat(now, ip),
             }
         }
-        if let Err(error) = self.groups.work()
+        if let Err(error) = self.groups.work(now)
             // The interface is gone.
             && error.raw_os_error() != Some(libc::ENODEV)
         {
             tracing::warn!(
                 op = "joinGroup",
                 %error,
-                "cannot join multicast groups, IPv6 solicitations may not arrive"
+                "cannot join multicast groups, IPv6 solicitations may not arrive, retrying"
             );
         }
         if self.check_at.is_some_and(|at| at <= now) {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::net::Ipv6Addr;
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use ferrolb_protocols::layer2::ndp::solicited_node;
 use socket2::{Domain, Socket, Type};
@@ -14,6 +15,10 @@ const PER_SOCKET: usize = 256;
 
 /// Memberships to change at a time. Each change takes the kernel longer the more groups exist.
 const BATCH: usize = 128;
+
+/// The range of the backoff after a failed join.
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Groups {
@@ -26,6 +31,10 @@ pub(super) struct Groups {
     sockets: Vec<Weak<Socket>>,
     /// Groups to join or leave, depending on the other fields.
     pending: VecDeque<(u32, Ipv6Addr)>,
+    /// The failed joins, which become pending again at `retry_at`.
+    failed: BTreeSet<(u32, Ipv6Addr)>,
+    retry_at: Option<Instant>,
+    backoff: Duration,
 }
 
 impl Groups {
@@ -61,15 +70,23 @@ impl Groups {
         self.interfaces = interfaces;
     }
 
-    pub(super) fn has_work(&self) -> bool {
-        !self.pending.is_empty()
+    /// When to call [`Groups::work`].
+    pub(super) fn next_deadline(&self, now: Instant) -> Option<Instant> {
+        if self.pending.is_empty() {
+            self.retry_at
+        } else {
+            Some(now)
+        }
     }
 
     /// Joins and leaves some groups.
     ///
     /// # Errors
-    /// The last failure. It is not retried.
-    pub(super) fn work(&mut self) -> io::Result<()> {
+    /// The last failure. Each failed join is repeated with a backoff.
+    pub(super) fn work(&mut self, now: Instant) -> io::Result<()> {
+        if self.retry_at.take_if(|at| *at <= now).is_some() {
+            self.pending.extend(std::mem::take(&mut self.failed));
+        }
         let mut result = Ok(());
         for _ in 0..BATCH {
             let Some((interface, group)) = self.pending.pop_front() else {
@@ -79,13 +96,29 @@ impl Groups {
                 self.interfaces.contains(&interface) && self.needed.contains_key(&group);
             let is_joined = self.joined.contains_key(&(interface, group));
             if is_needed && !is_joined {
-                result = self.join(interface, group).and(result);
+                if let Err(error) = self.join(interface, group) {
+                    self.failed.insert((interface, group));
+                    result = Err(error);
+                }
             } else if !is_needed && let Some(socket) = self.joined.remove(&(interface, group)) {
                 // Fails if the interface is gone, and the membership with it.
                 let _ = socket.leave_multicast_v6(&group, interface);
             }
         }
+        self.schedule_retry(now);
         result
+    }
+
+    fn schedule_retry(&mut self, now: Instant) {
+        if !self.pending.is_empty() || self.retry_at.is_some() {
+            return;
+        }
+        if self.failed.is_empty() {
+            self.backoff = Duration::ZERO;
+        } else {
+            self.backoff = (2 * self.backoff).clamp(MIN_BACKOFF, MAX_BACKOFF);
+            self.retry_at = Some(now + self.backoff);
+        }
     }
 
     fn join(&mut self, interface: u32, group: Ipv6Addr) -> io::Result<()> {
@@ -104,5 +137,31 @@ impl Groups {
         socket.join_multicast_v6(&group, interface)?;
         self.joined.insert((interface, group), socket);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_join_is_repeated_with_a_backoff_while_it_is_needed() {
+        const MISSING_INTERFACE: u32 = 0x7fff_ffff;
+        let ip = "2001:db8::10".parse().unwrap();
+        let (mut groups, mut now) = (Groups::default(), Instant::now());
+        groups.set_interfaces([MISSING_INTERFACE].into());
+        for _ in 0..2 {
+            groups.announce(ip);
+            for seconds in [1, 2, 4, 8, 16, 30, 30] {
+                assert!(groups.work(now).is_err());
+                assert!(groups.work(now).is_ok(), "nothing is due yet");
+                let due = now + Duration::from_secs(seconds);
+                assert_eq!(groups.next_deadline(now), Some(due));
+                now = due;
+            }
+            groups.withdraw(ip);
+            assert!(groups.work(now).is_ok());
+            assert_eq!(groups.next_deadline(now), None);
+        }
     }
 }
