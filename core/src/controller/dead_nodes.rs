@@ -139,6 +139,8 @@ pub struct DeadNodes {
     /// Reported nodes whose failure Kubernetes has confirmed. Kubernetes has marked their pods NotReady.
     confirmed: BTreeSet<Arc<str>>,
     hold_downs: HoldDowns,
+    /// The dead node that its hold-down leaves to Kubernetes, which is logged once.
+    held_down: Option<Arc<str>>,
     /// The current Unix time in seconds.
     time: u64,
 }
@@ -204,7 +206,7 @@ impl DeadNodes {
         self.reports.retain(|_, (_, until)| now < *until);
         self.forget_confirmed();
         if self.current.is_none() {
-            let found = self.find();
+            let found = self.apply_hold_down(self.find());
             let failover = |node, hold_down| Failover {
                 node,
                 since: now,
@@ -242,11 +244,34 @@ impl DeadNodes {
         let (Some(node), None) = (open.next(), open.next()) else {
             return None;
         };
-        let is_held_down = self.hold_downs.get(&*node).is_some_and(|hold_down| {
-            !self.is_unfinished(hold_down) && self.time < hold_down.since + hold_down.seconds
-        });
         let decides = self.decides(&node, self.leader.renewed);
-        (!is_held_down && decides && self.is_dead(&node)).then_some(node)
+        (decides && self.is_dead(&node)).then_some(node)
+    }
+
+    /// Returns the dead node, unless its hold-down leaves it to Kubernetes.
+    fn apply_hold_down(&mut self, dead: Option<Arc<str>>) -> Option<Arc<str>> {
+        let logged = self.held_down.take();
+        let node = dead?;
+        let remaining = self
+            .hold_downs
+            .get(&*node)
+            .filter(|hold_down| !self.is_unfinished(hold_down))
+            .map_or(0, |hold_down| {
+                (hold_down.since + hold_down.seconds).saturating_sub(self.time)
+            });
+        if remaining == 0 {
+            return Some(node);
+        }
+        if logged.as_ref() != Some(&node) {
+            tracing::warn!(
+                event = "nodeHeldDown",
+                %node,
+                remaining = format!("{remaining}s"),
+                "the node is reported dead during the hold-down after a false alarm, leaving its pods to Kubernetes"
+            );
+        }
+        self.held_down = Some(node);
+        None
     }
 
     /// All nodes that any speaker finds dead.
@@ -259,6 +284,7 @@ impl DeadNodes {
     fn forget_confirmed(&mut self) {
         let reported = self.reported();
         self.confirmed.retain(|node| reported.contains(node));
+        self.held_down.take_if(|node| !reported.contains(&**node));
     }
 
     fn is_unfinished(&self, hold_down: &HoldDown) -> bool {

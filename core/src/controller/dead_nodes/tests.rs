@@ -516,6 +516,25 @@ fn all_controllers_know_of_false_alarms() {
 }
 
 #[test]
+fn logs_once_for_each_failure_that_the_hold_down_leaves_to_kubernetes() {
+    let log = crate::test_log::Log::default();
+    let mut cluster = Cluster::new(3);
+    cluster.report(1..3, &[0]);
+    assert_eq!(cluster.run().len(), 2);
+    cluster.report(1..3, &[]);
+    cluster.recover(0);
+    assert!(cluster.run().is_empty());
+    assert_eq!(log.take_names(), ["nodeAlive"]);
+    for _ in 0..2 {
+        cluster.report(1..3, &[0]);
+        assert!(cluster.run().is_empty());
+        assert!(cluster.run().is_empty());
+        assert_eq!(log.take_names(), ["nodeHeldDown"]);
+        cluster.report(1..3, &[]);
+    }
+}
+
+#[test]
 fn waits_longer_after_each_false_alarm() {
     let mut cluster = Cluster::new(3);
     for pause in [300, 600, 1200] {
