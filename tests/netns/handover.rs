@@ -628,6 +628,50 @@ fn thousands_of_next_hops_expire_and_survive_a_flush() {
     assert_eq!(nft(&node, "list ruleset"), "");
 }
 
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn packets_meet_rules_only_while_their_family_has_a_next_hop() {
+    let node = Namespace::new("node");
+    let enabled = || {
+        FAMILIES.map(|Family { table, .. }| {
+            let list = format!("list chain {table} ferrolb-handover prerouting");
+            nft(&node, &list).matches("@moved").count()
+        })
+    };
+    let mut rules = Rules::default();
+    node.enter(|| rules.install().unwrap());
+    assert_eq!(enabled(), [0, 0]);
+    let mut set = |ips: &[&str]| {
+        let entry = |ip: &&str| {
+            let ip = ip.parse().unwrap();
+            (Ingress { ip, interface: 1 }, via(ip))
+        };
+        let next_hops = Arc::new(ips.iter().map(entry).collect());
+        node.enter(|| rules.set_next_hops(&next_hops).unwrap());
+    };
+    set(&[]);
+    let steps: [(&[&str], _); 5] = [
+        (&["10.0.0.1"], [1, 0]),
+        (&["10.0.0.2"], [1, 0]),
+        (&[], [0, 0]),
+        (&["fd10::1"], [0, 1]),
+        (&["fd10::1", "fd10::2"], [0, 1]),
+    ];
+    for (ips, expected) in steps {
+        let before = transactions(&node);
+        set(ips);
+        assert_eq!((enabled(), transactions(&node) - before), (expected, 1));
+        node.enter(|| Rules::default().install().unwrap());
+        assert_eq!(enabled(), expected, "a new speaker changes nothing yet");
+    }
+    // As if the firewall had restored a ruleset from before the move.
+    nft(&node, "flush chain ip6 ferrolb-handover prerouting");
+    set(&["fd10::1", "fd10::2"]);
+    assert_eq!(enabled(), [0, 1]);
+    node.enter(|| Rules::default().set_next_hops(&Arc::default()).unwrap());
+    assert_eq!(enabled(), [0, 0]);
+}
+
 /// Older speakers recorded passed connections in a set, and would tickle its stale entries after a rollback.
 #[test]
 #[ignore = "needs root: run `tests/run net`"]

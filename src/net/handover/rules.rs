@@ -42,15 +42,19 @@ impl Rules {
         }
     }
 
-    /// Adds the tables, or replaces their rules. Returns the IPs of the existing next hops, which stay until [`Rules::set_next_hops`].
+    /// Adds the tables, or replaces their rules. Returns the IPs of the existing next hops, which stay in effect until [`Rules::set_next_hops`].
     ///
     /// # Errors
     /// The capability `NET_ADMIN` or a kernel module is missing.
     pub fn install(&mut self) -> Result<BTreeSet<IpAddr>, Inactive> {
         families()
             .try_for_each(|like| {
+                let was_enabled = self.table.is_enabled(&mut self.socket, like);
                 transaction(&mut self.socket, like, |header, batch| {
-                    declare(&self.table, header, batch, like)
+                    declare(&self.table, header, batch, like);
+                    if was_enabled {
+                        self.table.enable(header, batch, like);
+                    }
                 })
             })
             .map_err(why_inactive)?;
@@ -76,10 +80,9 @@ impl Rules {
     /// The kernel rejects the change.
     pub fn set_next_hops(&mut self, wanted: &Arc<NextHops>) -> Result<(), Inactive> {
         let now = Instant::now();
-        // A reload of the firewall can delete the rules. The other speakers would take the missing confirmations for dropped packets.
-        let is_intact = families()
-            .all(|like| !has_family(wanted, like) || self.table.has_rules(&mut self.socket, like));
-        if let Some((installed, since)) = self.installed.take().filter(|_| is_intact) {
+        if let Some((installed, since)) = self.installed.take()
+            && self.is_intact(&installed, wanted)
+        {
             let is_due = now >= since + RULE_RENEWAL && !wanted.is_empty();
             // The change fails if elements have expired during a stall.
             if self.change(&installed, wanted, is_due).is_ok() {
@@ -92,6 +95,17 @@ impl Rules {
         Ok(())
     }
 
+    /// A reload of the firewall can delete the rules, or restore saved ones. The other speakers would take the missing confirmations for
+    /// dropped packets.
+    fn is_intact(&mut self, installed: &NextHops, wanted: &NextHops) -> bool {
+        families()
+            .filter(|like| has_family(wanted, *like))
+            .all(|like| {
+                self.table.has_rules(&mut self.socket, like)
+                    && self.table.is_enabled(&mut self.socket, like) == has_family(installed, like)
+            })
+    }
+
     fn replace_all(&mut self, wanted: &NextHops) -> io::Result<()> {
         let name = &self.table.name;
         for like in families() {
@@ -102,6 +116,9 @@ impl Rules {
             let mut chunks = keys.chunks(CHUNK);
             transaction(&mut self.socket, like, |header, batch| {
                 declare(&self.table, header, batch, like);
+                if !keys.is_empty() {
+                    self.table.enable(header, batch, like);
+                }
                 sets::replace_other_interfaces(name, header, batch, &self.other_interfaces);
                 sets::flush_next_hops(name, header, batch);
                 let first = chunks.next().unwrap_or_default();
@@ -136,6 +153,11 @@ impl Rules {
             }
             let mut chunks = keys.chunks(CHUNK);
             transaction(&mut self.socket, like, |header, batch| {
+                match (was_used, is_used) {
+                    (false, true) => self.table.enable(header, batch, like),
+                    (true, false) => self.table.disable(header, batch),
+                    _ => {}
+                }
                 if needs_interfaces {
                     sets::replace_other_interfaces(name, header, batch, &self.other_interfaces);
                 }

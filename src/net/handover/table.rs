@@ -24,6 +24,9 @@
 //! The chains `default_check` and `default_pass` are like `check` and `pass`, but look up only the IP, and send the packet through the
 //! interface in `default_device`.
 //!
+//! `prerouting` is empty while its IP family has no next hop, because every packet of the node runs through that chain. The other chains
+//! always have their rules, so that a speaker learns at its start whether the kernel accepts them.
+//!
 //! The first chain runs after conntrack, and before kube-proxy's DNAT. `drop` also discards the conntrack entry that the packet has begun.
 //!
 //! `invalid` also matches out-of-window packets of this node's own connections, which must stay here. But conntrack begins no entry for a
@@ -114,6 +117,26 @@ impl Table {
     /// Whether the rules of this IP family exist. `nft flush ruleset` deletes the table, and `nft flush table` only its rules.
     pub(super) fn has_rules(&self, socket: &mut NetlinkSocket, like: IpAddr) -> bool {
         has_rule_in(&self.name, PASS, socket, like)
+    }
+
+    /// Makes packets run through the rules.
+    pub(super) fn enable(&self, header: &Nfgenmsg, batch: &mut Chained<'static>, like: IpAddr) {
+        for rule in prerouting_rules(like) {
+            add_rule(&self.name, PREROUTING, &rule, header, batch);
+        }
+    }
+
+    /// Leaves the empty chain at its hook, because the kernel drops the packets in all NFQUEUEs when a hook is removed.
+    pub(super) fn disable(&self, header: &Nfgenmsg, batch: &mut Chained<'static>) {
+        let mut request = batch.request().op_delrule_do(header);
+        request
+            .encode()
+            .push_table(&self.name)
+            .push_chain(PREROUTING);
+    }
+
+    pub(super) fn is_enabled(&self, socket: &mut NetlinkSocket, like: IpAddr) -> bool {
+        has_rule_in(&self.name, PREROUTING, socket, like)
     }
 
     /// Deletes the set in which older speakers recorded passed connections. After a rollback, they would tickle the stale entries.
@@ -227,7 +250,7 @@ pub(super) fn families() -> impl Iterator<Item = IpAddr> {
     [Ipv4Addr::UNSPECIFIED.into()].into_iter().chain(ipv6)
 }
 
-/// Adds the table, its sets and its chains unless they exist, and replaces the rules.
+/// Adds the table, its sets and its chains unless they exist, and replaces the rules. They take effect with [`Table::enable`].
 pub(super) fn declare(
     table: &Table,
     header: &Nfgenmsg,
@@ -247,9 +270,6 @@ pub(super) fn declare(
         for rule in rules {
             add_rule(name, chain, &rule, header, batch);
         }
-    }
-    for rule in prerouting_rules(like) {
-        add_rule(name, PREROUTING, &rule, header, batch);
     }
 }
 
