@@ -1,5 +1,6 @@
 //! Which frames the kernel passes to our raw sockets: classic BPF programs.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use libc::{
@@ -21,6 +22,10 @@ const PACKET_TYPE: u32 = 0xffff_f000 + 4;
 const INTERFACE: u32 = 0xffff_f000 + 8;
 /// linux/filter.h: `SKF_AD_OFF + SKF_AD_HATYPE`.
 const HARDWARE_TYPE: u32 = 0xffff_f000 + 28;
+/// linux/filter.h: `SKF_AD_OFF + SKF_AD_VLAN_TAG` and `SKF_AD_VLAN_TAG_PRESENT`. Without a tag, the first can have a stale value.
+const VLAN_TAG: u32 = 0xffff_f000 + 44;
+const HAS_VLAN_TAG: u32 = 0xffff_f000 + 48;
+const VLAN_ID_BITS: u32 = 0x0fff;
 /// linux/filter.h: `SKF_NET_OFF`, the start of the IP header on any kind of interface.
 const IP_HEADER: u32 = 0xfff0_0000;
 
@@ -34,7 +39,7 @@ const NOT_TO_OTHERS: Check = (BPF_W, PACKET_TYPE, 0..=2);
 /// For IPv6: the next header.
 const IS_ICMPV6: Check = (BPF_B, 20, 58..=58);
 
-/// The EtherType for a socket with [`requests`] or [`neighbours`].
+/// The EtherType for a socket with [`neighbours`].
 pub(super) const fn neighbour_ether_type(protocol: Protocol) -> i32 {
     match protocol {
         Protocol::Arp => libc::ETH_P_ARP,
@@ -42,7 +47,7 @@ pub(super) const fn neighbour_ether_type(protocol: Protocol) -> i32 {
     }
 }
 
-/// The EtherType for a socket with [`echo_requests`] or [`handshakes`].
+/// The EtherType for a socket with [`handshakes`], or with [`icmp`] for one IP family.
 pub(super) const fn ip_ether_type(protocol: Protocol) -> i32 {
     match protocol {
         Protocol::Arp => libc::ETH_P_IP,
@@ -50,33 +55,23 @@ pub(super) const fn ip_ether_type(protocol: Protocol) -> i32 {
     }
 }
 
-/// Passes requests and frames that claim an address. With `requests_only`, claims do not pass: while this node hands over its
+/// Passes ARP requests and frames that claim an address. With `requests_only`, claims do not pass: while this node hands over its
 /// addresses, other nodes may announce thousands of them.
-pub(super) fn requests(protocol: Protocol, requests_only: bool) -> Vec<SockFilter> {
-    let claims = u32::from(!requests_only);
-    match protocol {
-        Protocol::Arp => {
-            // Operation: request, reply.
-            let operation = (BPF_H, 20, 1..=1 + claims);
-            // RFC 5227 §2.3: an ARP announcement is a request with the same sender and target address.
-            let mut drop_announcements = vec![
-                instruction(BPF_LD | BPF_W | BPF_ABS, 0, 0, 28),
-                instruction(BPF_MISC | BPF_TAX, 0, 0, 0),
-                instruction(BPF_LD | BPF_W | BPF_ABS, 0, 0, 38),
-                instruction(BPF_JMP | BPF_JEQ | BPF_X, 0, 1, 0),
-                drop_frame(),
-            ];
-            if !requests_only {
-                drop_announcements.clear();
-            }
-            compile([(BPF_W, PACKET_TYPE, 0..=1), operation], drop_announcements)
-        }
-        Protocol::Ndp => {
-            // Type: neighbour solicitation, neighbour advertisement.
-            let kind = (BPF_B, 54, 135..=135 + claims);
-            compile([IS_ICMPV6, kind, NOT_TO_OTHERS], vec![])
-        }
+pub(super) fn arp(requests_only: bool) -> Vec<SockFilter> {
+    // Operation: request, reply.
+    let operation = (BPF_H, 20, 1..=1 + u32::from(!requests_only));
+    // RFC 5227 §2.3: an ARP announcement is a request with the same sender and target address.
+    let mut drop_announcements = vec![
+        instruction(BPF_LD | BPF_W | BPF_ABS, 0, 0, 28),
+        instruction(BPF_MISC | BPF_TAX, 0, 0, 0),
+        instruction(BPF_LD | BPF_W | BPF_ABS, 0, 0, 38),
+        instruction(BPF_JMP | BPF_JEQ | BPF_X, 0, 1, 0),
+        drop_frame(),
+    ];
+    if !requests_only {
+        drop_announcements.clear();
     }
+    compile([(BPF_W, PACKET_TYPE, 0..=1), operation], drop_announcements)
 }
 
 /// The offsets of the protocol or next header, and of the message behind an IP header without options.
@@ -87,17 +82,91 @@ const fn offsets(protocol: Protocol) -> (u32, u32) {
     }
 }
 
-/// Passes ICMP echo requests to this node that arrive on Ethernet interfaces. All IP packets run through this filter, so the check that
-/// drops the most comes first.
-pub(super) fn echo_requests(protocol: Protocol) -> Vec<SockFilter> {
-    let (protocol_at, type_at) = offsets(protocol);
-    let (icmp, request) = match protocol {
-        Protocol::Arp => (1, 8),
-        Protocol::Ndp => (58, 128),
+/// The ICMP messages that the responder can receive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Icmp {
+    /// In the IP family of this protocol.
+    EchoRequest(Protocol),
+    NeighbourSolicitation,
+    NeighbourAdvertisement,
+}
+
+impl Icmp {
+    pub(super) const fn family(self) -> Protocol {
+        match self {
+            Self::EchoRequest(protocol) => protocol,
+            Self::NeighbourSolicitation | Self::NeighbourAdvertisement => Protocol::Ndp,
+        }
+    }
+
+    const fn type_number(self) -> u8 {
+        match self {
+            Self::EchoRequest(Protocol::Arp) => 8,
+            Self::EchoRequest(Protocol::Ndp) => 128,
+            Self::NeighbourSolicitation => 135,
+            Self::NeighbourAdvertisement => 136,
+        }
+    }
+
+    /// The message in a frame that has passed [`icmp`].
+    pub(super) fn of(frame: &[u8]) -> Option<Self> {
+        let ether_type = u16::from_be_bytes(*frame.get(12..)?.first_chunk()?);
+        let all = [
+            Self::EchoRequest(Protocol::Arp),
+            Self::EchoRequest(Protocol::Ndp),
+            Self::NeighbourSolicitation,
+            Self::NeighbourAdvertisement,
+        ];
+        all.into_iter().find(|message| {
+            let (_, type_at) = offsets(message.family());
+            ip_ether_type(message.family()) == i32::from(ether_type)
+                && frame.get(type_at as usize) == Some(&message.type_number())
+        })
+    }
+}
+
+/// Passes these messages if they arrive for this node on an Ethernet interface. All packets run through this filter, so the checks that
+/// drop the most come first.
+pub(super) fn icmp(messages: &BTreeSet<Icmp>) -> Vec<SockFilter> {
+    let of_family = |(family, icmp): (Protocol, u32)| {
+        let (protocol_at, type_at) = offsets(family);
+        let by_type = messages
+            .iter()
+            .filter(|message| message.family() == family)
+            .flat_map(|message| {
+                let recipient = match message {
+                    Icmp::EchoRequest(_) => TO_THIS_HOST,
+                    Icmp::NeighbourSolicitation | Icmp::NeighbourAdvertisement => NOT_TO_OTHERS,
+                };
+                let rest = compile([FROM_ETHERNET, recipient], drop_other_vlans());
+                if_equal(BPF_B, type_at, message.type_number().into(), rest)
+            });
+        let mut program = if_equal(BPF_B, protocol_at, icmp, by_type.collect());
+        program.push(drop_frame());
+        if_equal(
+            BPF_W,
+            ETHER_TYPE,
+            ip_ether_type(family).cast_unsigned(),
+            program,
+        )
     };
-    let is_icmp = (BPF_B, protocol_at, icmp..=icmp);
-    let is_request = (BPF_B, type_at, request..=request);
-    compile([is_icmp, FROM_ETHERNET, TO_THIS_HOST, is_request], vec![])
+    [(Protocol::Arp, 1), (Protocol::Ndp, 58)]
+        .into_iter()
+        .flat_map(of_family)
+        .chain([drop_frame()])
+        .collect()
+}
+
+/// A socket for `ETH_P_ALL` receives a frame with its tag on the parent interface, and again without it on the VLAN's interface. A priority
+/// tag has the VLAN ID 0, and its frame belongs to the parent.
+fn drop_other_vlans() -> Vec<SockFilter> {
+    vec![
+        instruction(BPF_LD | BPF_W | BPF_ABS, 0, 0, HAS_VLAN_TAG),
+        instruction(BPF_JMP | BPF_JEQ | BPF_K, 3, 0, 0),
+        instruction(BPF_LD | BPF_W | BPF_ABS, 0, 0, VLAN_TAG),
+        instruction(BPF_JMP | BPF_JSET | BPF_K, 0, 1, VLAN_ID_BITS),
+        drop_frame(),
+    ]
 }
 
 /// Passes the replies that [`Client`](ferrolb_protocols::layer2::client::Client) waits for: ARP replies or neighbour advertisements to this
@@ -180,6 +249,16 @@ fn compile(checks: impl IntoIterator<Item = Check>, last: Vec<SockFilter>) -> Ve
         ]
     });
     instructions.chain(last).chain([pass_frame()]).collect()
+}
+
+/// Skips the instructions of `then` unless the frame has this value at the offset.
+fn if_equal(size: u32, offset: u32, value: u32, then: Vec<SockFilter>) -> Vec<SockFilter> {
+    let length = u8::try_from(then.len()).expect("the longest filter has under 100 instructions");
+    let condition = [
+        instruction(BPF_LD | size | BPF_ABS, 0, 0, offset),
+        instruction(BPF_JMP | BPF_JEQ | BPF_K, 0, length, value),
+    ];
+    condition.into_iter().chain(then).collect()
 }
 
 /// Passes the whole frame.

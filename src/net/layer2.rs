@@ -26,8 +26,9 @@ use tokio::sync::watch;
 use self::announcer::Announcer;
 use self::dropped::Askers;
 use self::echo::Replies;
-use self::listeners::{Listener, Listeners};
+use self::listeners::Listeners;
 use self::responder::Responder;
+use super::filter::Icmp;
 use super::thread::Thread;
 use super::{filter, interfaces, lock, sys};
 
@@ -80,7 +81,7 @@ struct Address {
 /// What the threads share.
 #[derive(Debug)]
 struct Shared {
-    /// See [`Listener::ARP`].
+    /// See [`listeners::open_arp`].
     arp: Arc<Socket>,
     /// Locked for lookups and updates only, never during a system call.
     state: Mutex<State>,
@@ -112,8 +113,20 @@ struct State {
 }
 
 impl State {
-    /// The sockets that the announced IPs need.
-    fn listeners(&self) -> BTreeSet<Listener> {
+    /// The messages that the responder has to receive for a layer 2 IP.
+    fn messages_for(&self, protocol: Protocol) -> BTreeSet<Icmp> {
+        let mut wanted = BTreeSet::new();
+        if protocol == Protocol::Ndp {
+            wanted.extend([Icmp::NeighbourSolicitation, Icmp::NeighbourAdvertisement]);
+        }
+        if !self.ignores_ping {
+            wanted.insert(Icmp::EchoRequest(protocol));
+        }
+        wanted
+    }
+
+    /// The messages that the responder has to receive for all announced IPs.
+    fn messages(&self) -> BTreeSet<Icmp> {
         let mut wanted = BTreeSet::new();
         for protocol in [Protocol::Arp, Protocol::Ndp] {
             let is_of_family = |ip: &IpAddr| Protocol::of(*ip) == protocol;
@@ -122,10 +135,10 @@ impl State {
                 .iter()
                 .any(|(ip, address)| is_of_family(ip) && address.interfaces.is_some());
             if is_announced {
-                wanted.insert(Listener::Requests(protocol));
+                wanted.extend(self.messages_for(protocol));
             }
-            if !self.ignores_ping && (is_announced || self.routed.iter().any(is_of_family)) {
-                wanted.insert(Listener::Pings(protocol));
+            if !self.ignores_ping && self.routed.iter().any(is_of_family) {
+                wanted.insert(Icmp::EchoRequest(protocol));
             }
         }
         wanted
@@ -200,7 +213,7 @@ impl Layer2 {
 
     fn open(only: Vec<String>, excluded: RegexSet) -> io::Result<Self> {
         let shared = Arc::new(Shared {
-            arp: Listener::ARP.open()?,
+            arp: listeners::open_arp()?,
             state: Mutex::default(),
             problems: watch::Sender::default(),
             networks: watch::Sender::new(EVERYWHERE.into()),

@@ -47,6 +47,16 @@ pub(super) fn packet_socket(
     Ok(socket)
 }
 
+/// Keeps the kernel from cloning each outgoing packet for a packet socket with `ETH_P_ALL`. Needs Linux 4.20.
+pub(super) fn ignore_outgoing(socket: &Socket) -> io::Result<()> {
+    set_option(
+        socket,
+        libc::SOL_PACKET,
+        libc::PACKET_IGNORE_OUTGOING,
+        &1_i32,
+    )
+}
+
 /// Drops packet sockets in another thread, because the kernel takes tens of milliseconds to close each.
 pub(super) fn close_in_background(sockets: impl Send + 'static) {
     // Without a thread, the sockets are closed here.

@@ -70,6 +70,11 @@ fn internet_sum(source: Ipv6Addr, destination: Ipv6Addr, message: &[u8]) -> u16 
     data.extend(u32::try_from(message.len()).unwrap().to_be_bytes());
     data.extend([0, 0, 0, 58]);
     data.extend(message);
+    checksum(&data)
+}
+
+/// RFC 1071, for an even number of bytes.
+fn checksum(data: &[u8]) -> u16 {
     let mut sum: u32 = data
         .chunks(2)
         .map(|word| u32::from(u16::from_be_bytes([word[0], word[1]])))
@@ -78,6 +83,40 @@ fn internet_sum(source: Ipv6Addr, destination: Ipv6Addr, message: &[u8]) -> u16 
         sum = (sum & 0xffff) + (sum >> 16);
     }
     !u16::try_from(sum).unwrap()
+}
+
+/// The frame of an ICMP or ICMPv6 echo request.
+pub(crate) fn echo_request(from: (Mac, &str), to: (Mac, &str), sequence: u8) -> Vec<u8> {
+    let mut frame = [to.0, from.0].concat();
+    let mut message = [8, 0, 0, 0, 0, 1, 0, sequence];
+    let sum = if let (Ok(source), Ok(destination)) =
+        (from.1.parse::<Ipv6Addr>(), to.1.parse::<Ipv6Addr>())
+    {
+        message[0] = 128;
+        frame.extend([0x86, 0xdd, 0x60, 0, 0, 0, 0, 8, 58, 64]);
+        frame.extend(source.octets());
+        frame.extend(destination.octets());
+        internet_sum(source, destination, &message)
+    } else {
+        frame.extend([8, 0, 0x45, 0, 0, 28, 0, 0, 0, 0, 64, 1, 0, 0]);
+        for ip in [from.1, to.1] {
+            frame.extend(ip.parse::<Ipv4Addr>().unwrap().octets());
+        }
+        let header_sum = checksum(&frame[14..]);
+        frame[24..26].copy_from_slice(&header_sum.to_be_bytes());
+        checksum(&message)
+    };
+    message[2..4].copy_from_slice(&sum.to_be_bytes());
+    frame.extend(message);
+    frame
+}
+
+pub(crate) fn is_echo_reply(frame: &[u8]) -> bool {
+    match frame[12..14] {
+        [8, 0] => (frame[23], frame[34]) == (1, 0),
+        [0x86, 0xdd] => (frame[20], frame[54]) == (58, 129),
+        _ => false,
+    }
 }
 
 pub(crate) fn solicited_node(ip: Ipv6Addr) -> Ipv6Addr {

@@ -21,6 +21,7 @@ mod ndp;
 mod ping;
 mod reachability;
 mod sockets;
+mod stacked;
 mod tester;
 mod vip;
 mod vlan;

@@ -15,7 +15,7 @@ use ipnet::IpNet;
 use regex::RegexSet;
 
 use super::groups::Groups;
-use super::listeners::{Listener, Listeners};
+use super::listeners::Listeners;
 use super::{Input, Interfaces, QUEUE, Shared, sys};
 
 mod selection;
@@ -202,11 +202,8 @@ impl Announcer {
             self.update_responders(now);
         }
         // The sockets must be open before a gratuitous packet draws clients here. The next check reports a failure, and retries.
-        let protocol = Protocol::of(ip);
-        let _ = self.listeners.open(Listener::Requests(protocol));
-        if !self.shared.state().ignores_ping {
-            let _ = self.listeners.open(Listener::Pings(protocol));
-        }
+        let messages = self.shared.state().messages_for(Protocol::of(ip));
+        let _ = self.listeners.add(&messages);
         match self.shared.set_announced(ip, Some(interfaces.clone())) {
             Some(before) if before == interfaces => return,
             // The neighbours on other interfaces have to learn the address.
@@ -226,8 +223,8 @@ impl Announcer {
     }
 
     fn update_listeners(&mut self, now: Instant) {
-        let wanted = self.shared.state().listeners();
-        if let Err(error) = self.listeners.set(&wanted) {
+        let wanted = self.shared.state().messages();
+        if let Err(error) = self.listeners.set(wanted) {
             tracing::error!(op = "openPacketSocket", %error, "cannot open a packet socket for NDP or ping, retrying");
             self.check_at.get_or_insert(now + SOCKET_RETRY);
         }

@@ -4,10 +4,11 @@ use std::os::fd::AsFd as _;
 use std::sync::mpsc::SyncSender;
 
 use ferrolb_protocols::layer2::packet::Packet;
-use ferrolb_protocols::layer2::{MacAddr, ResponderId};
+use ferrolb_protocols::layer2::{MacAddr, Protocol, ResponderId};
 
-use super::listeners::{Listener, Sockets};
+use super::listeners::Sockets;
 use super::{Input, Shared, echo, sys};
+use crate::net::filter::Icmp;
 use crate::net::thread::Commands;
 
 /// An Ethernet header and the longest IP packet. Clients choose the size of their pings.
@@ -35,21 +36,24 @@ pub(super) fn run(updates: &Commands<Sockets>, shared: &Shared, claims: &SyncSen
     while let Some(received) = updates.take() {
         for newer in received {
             let mut closed = std::mem::replace(&mut sockets, newer);
-            closed.retain(|listener, _| !sockets.contains_key(listener));
+            closed.retain(|ether_type, _| !sockets.contains_key(ether_type));
             if !closed.is_empty() {
                 sys::close_in_background(closed);
             }
         }
         updates.wait(sockets.values().map(|socket| socket.as_fd()), None);
-        for (listener, socket) in &sockets {
+        for (ether_type, socket) in &sockets {
             sys::receive(socket, &mut buffer, |interface, frame| {
                 let id = |protocol| ResponderId {
                     interface,
                     protocol,
                 };
-                match *listener {
-                    Listener::Requests(protocol) => respond(shared, claims, id(protocol), frame),
-                    Listener::Pings(protocol) => echo::respond(shared, id(protocol), frame),
+                if *ether_type == libc::ETH_P_ARP {
+                    respond(shared, claims, id(Protocol::Arp), frame);
+                } else if let Some(Icmp::EchoRequest(protocol)) = Icmp::of(frame) {
+                    echo::respond(shared, id(protocol), frame);
+                } else {
+                    respond(shared, claims, id(Protocol::Ndp), frame);
                 }
             });
         }
