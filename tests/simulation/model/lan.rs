@@ -31,6 +31,7 @@ mod owners;
 mod past;
 mod pods;
 mod recovery;
+mod sample;
 mod stalls;
 mod state;
 

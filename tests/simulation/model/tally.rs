@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use super::invariants::{Exception, TimeLimit};
 
-/// What the clients of layer 2 IPs have suffered, whether an exception covers it or not.
+/// What one client of each kind and layer 2 IP has suffered, whether an exception covers it or not.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Totals {
     /// The resets of connections whose pod had not exited.
     pub(crate) lost: u64,
-    /// The connections that have stalled for [`HANG`](super::invariants::HANG), or until the end of their history.
+    /// The stalls of at least [`HANG`](super::invariants::HANG) after which the connection has worked again or was reset.
+    pub(crate) long_stalls: u64,
+    /// The stalls that have never ended.
     pub(crate) hangs: u64,
     /// For all IPs together, the time in which new connections failed or no node replied to ARP.
     pub(crate) unserved: Duration,
@@ -21,6 +23,7 @@ pub(crate) struct Totals {
 impl AddAssign for Totals {
     fn add_assign(&mut self, other: Self) {
         self.lost += other.lost;
+        self.long_stalls += other.long_stalls;
         self.hangs += other.hangs;
         self.unserved += other.unserved;
     }
@@ -31,8 +34,8 @@ impl fmt::Display for Totals {
         let seconds = self.unserved.as_secs();
         write!(
             f,
-            "{:7} lost {:6} hangs {seconds:6} s unserved",
-            self.lost, self.hangs
+            "{:7} lost {:6} long stalls {:6} hangs {seconds:6} s unserved",
+            self.lost, self.long_stalls, self.hangs
         )
     }
 }
@@ -40,6 +43,8 @@ impl fmt::Display for Totals {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tally {
     pub(crate) totals: Totals,
+    pub(crate) long_stalls_by_cause: BTreeMap<&'static str, u64>,
+    pub(crate) hangs_by_cause: BTreeMap<&'static str, u64>,
     pub(crate) histories: u64,
     /// A connection stands for all those of one kind of client through one node.
     pub(crate) connections: u64,
@@ -55,6 +60,16 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
+    pub(crate) fn count_long_stall(&mut self, cause: &'static str) {
+        self.totals.long_stalls += 1;
+        *self.long_stalls_by_cause.entry(cause).or_default() += 1;
+    }
+
+    pub(crate) fn count_hang(&mut self, cause: &'static str) {
+        self.totals.hangs += 1;
+        *self.hangs_by_cause.entry(cause).or_default() += 1;
+    }
+
     pub(crate) fn judge_failover(&mut self, limit: TimeLimit) {
         *self.failovers.entry(limit.name).or_default() += 1;
     }
@@ -86,6 +101,8 @@ impl Tally {
         self.moved_connections += other.moved_connections;
         self.moves += other.moves;
         for (sums, counts) in [
+            (&mut self.long_stalls_by_cause, other.long_stalls_by_cause),
+            (&mut self.hangs_by_cause, other.hangs_by_cause),
             (&mut self.failovers, other.failovers),
             (&mut self.stalls, other.stalls),
             (&mut self.excused_connections, other.excused_connections),
@@ -109,6 +126,8 @@ impl fmt::Display for Tally {
         )?;
         writeln!(f, "{:9} moves", self.moves)?;
         for (title, counts) in [
+            ("long stalls that have ended", &self.long_stalls_by_cause),
+            ("hangs", &self.hangs_by_cause),
             ("failovers judged", &self.failovers),
             ("stalls of connections judged", &self.stalls),
             ("resets and hangs excused", &self.excused_connections),

@@ -1,6 +1,6 @@
 //! Random histories of both kinds, each of which follows from its seed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -19,6 +19,7 @@ const QUICK_HISTORIES: u64 = 50;
 /// The most that the clients may suffer in those with any faults at once. Each is about a tenth above today's total.
 const CEILINGS: Totals = Totals {
     lost: 700,
+    long_stalls: 82,
     hangs: 82,
     unserved: Duration::from_secs(490),
 };
@@ -99,6 +100,7 @@ mod fixed {
         let totals = run_all(Kind::AnyAtOnce, QUICK_HISTORIES..2 * QUICK_HISTORIES).totals;
         assert!(
             totals.lost <= CEILINGS.lost
+                && totals.long_stalls <= CEILINGS.long_stalls
                 && totals.hangs <= CEILINGS.hangs
                 && totals.unserved <= CEILINGS.unserved,
             "{totals}, but the ceilings are {CEILINGS}"
@@ -153,7 +155,25 @@ fn compare_with_control(seeds: Range<u64>) -> [Totals; 2] {
         sums[0].add(ours);
         sums[1].add(control);
     }
-    sums.map(|sum| sum.totals)
+    let [ours, control] = sums;
+    println!("all environments");
+    println!("  FerroLB            {}", ours.totals);
+    println!("  defaults: metallb  {}", control.totals);
+    print_causes(
+        "long stalls",
+        [&ours.long_stalls_by_cause, &control.long_stalls_by_cause],
+    );
+    print_causes("hangs", [&ours.hangs_by_cause, &control.hangs_by_cause]);
+    [ours.totals, control.totals]
+}
+
+fn print_causes(title: &str, sides: [&BTreeMap<&'static str, u64>; 2]) {
+    println!("{title} by cause, with FerroLB's defaults and with MetalLB's");
+    let causes: BTreeSet<_> = sides.into_iter().flat_map(BTreeMap::keys).collect();
+    for cause in causes {
+        let [ours, control] = sides.map(|side| side.get(cause).copied().unwrap_or_default());
+        println!("{ours:9} {control:6} {cause}");
+    }
 }
 
 mod slow {
@@ -185,6 +205,7 @@ mod slow {
         // The ceiling for hangs is above 100: docs/comparison.md lists the cases in which a client hangs that MetalLB would have reset.
         let ratios = [
             ("lost connections", ours.lost, control.lost, 89),
+            ("long stalls", ours.long_stalls, control.long_stalls, 125),
             ("hangs", ours.hangs, control.hangs, 125),
             (
                 "seconds unserved",

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use super::kernel::Fate;
 use super::owners::Outage;
+use super::sample::Sample;
 use super::stalls::Stall;
 use super::{Lan, State, now};
 use crate::model::invariants::{
@@ -65,6 +66,7 @@ pub(super) struct Clients {
     /// When each node last began to send gratuitous ARP for an IP.
     gratuitous: BTreeMap<(IpAddr, usize), Instant>,
     pub(super) open: BTreeMap<Connection, Progress>,
+    pub(super) sample: Sample,
     /// When each IP last moved, or its pods or the devices that use it changed.
     changed_at: BTreeMap<IpAddr, Instant>,
     /// The IPs that are unserved, and up to when that time has been counted.
@@ -98,6 +100,14 @@ impl Clients {
             node: None,
             ..connection
         };
+        // This connection displaces an earlier one without an entry, whose hanging reader must not get the new tickles.
+        let displaces_hang = self.open.get(&without_entry).is_some_and(|earlier| {
+            connection.client.only_reads() && earlier.stall.is_some() && earlier.tickles.is_empty()
+        });
+        if displaces_hang {
+            self.sample.replace(&without_entry, None);
+        }
+        self.sample.replace(&connection, Some(without_entry));
         self.open
             .entry(without_entry)
             .insert_entry(progress)
@@ -241,7 +251,11 @@ impl State {
                 self.tally.connections += u64::from(progress.opened_at.is_none());
                 progress.opened_at.get_or_insert(now);
                 progress.sent_at.get_or_insert(now);
-                (progress.stall, progress.has_moved) = (None, has_moved);
+                progress.has_moved = has_moved;
+                self.clients.sample.offer(connection);
+                if progress.stall.take().is_some() {
+                    self.clients.sample.resume(&connection, &mut self.tally);
+                }
                 if client == Client::ReusesPort {
                     progress.captured_by.clone_from(&with_closed_entries);
                 }
@@ -254,7 +268,11 @@ impl State {
         open.retain(|connection, progress| {
             let is_tickled = self.is_tickled(progress);
             let is_awake = is_tickled || wakes_idle_clients || connection.client != Client::Idle;
-            !is_awake || self.use_connection(connection, progress, is_tickled)
+            let is_open = !is_awake || self.use_connection(connection, progress, is_tickled);
+            if !is_open {
+                self.clients.sample.close(connection, &mut self.tally);
+            }
+            is_open
         });
         self.clients.open = open;
     }
@@ -307,7 +325,9 @@ impl State {
         }
         match fate {
             Fate::Delivered if has_server => {
-                progress.stall = None;
+                if progress.stall.take().is_some() {
+                    self.clients.sample.resume(connection, &mut self.tally);
+                }
                 if is_tickled {
                     self.check_needless_tickle(connection);
                 }
@@ -441,12 +461,15 @@ impl Lan {
 
     /// Closes all connections. The clients open new ones through the nodes that announce the IPs now.
     pub(crate) fn close_connections(&self) {
-        self.lock().clients.open.clear();
+        let clients = &mut self.lock().clients;
+        clients.open.clear();
+        clients.sample = Sample::default();
     }
 
     /// Makes the clients forget the IPs that no Service has any more. Their connections end in any case.
     pub(crate) fn keep_clients_of(&self, ips: &BTreeSet<IpAddr>) {
-        let clients = &mut self.lock().clients;
+        let State { clients, tally, .. } = &mut *self.lock();
+        clients.sample.keep_clients_of(ips, tally);
         clients.neighbours.retain(|ip, _| ips.contains(ip));
         clients.first_announced.retain(|ip, _| ips.contains(ip));
         clients.gratuitous.retain(|(ip, _), _| ips.contains(ip));

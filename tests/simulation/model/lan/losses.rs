@@ -75,7 +75,7 @@ impl State {
         if !progress.has_moved && !self.has_lost_its_node(connection, progress) {
             self.violate(format!("{}, although its IP has not moved", reset()));
         }
-        self.tally.totals.lost += 1;
+        self.tally.totals.lost += u64::from(self.clients.sample.includes(connection));
         if !self.conditions.judges_singly() {
             self.api.log(|| format!("LOSS {}: {exception:?}", reset()));
             return;

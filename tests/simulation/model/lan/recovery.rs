@@ -70,10 +70,6 @@ impl Lan {
     /// Counts the connections that still stall at the end of a history as hangs.
     pub(crate) fn count_remaining_hangs(&self) {
         let state = &mut *self.lock();
-        for progress in state.clients.open.values_mut() {
-            if let Some(stall) = &mut progress.stall {
-                stall.count_as_hang(&mut state.tally);
-            }
-        }
+        std::mem::take(&mut state.clients.sample).count_hangs(&mut state.tally);
     }
 }

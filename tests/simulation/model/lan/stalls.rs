@@ -9,7 +9,6 @@ use crate::model::invariants::{
     RESET_AFTER_FREEZE, RESET_AFTER_POD_EXIT, RESET_BEHIND_GUARD, RESET_WITH_STUCK_POD,
     RESET_WITHOUT_SPEAKER, RESET_WITHOUT_UPLINK, SILENT_READER, SOURCE_GUARD, TimeLimit,
 };
-use crate::model::tally::Tally;
 
 #[derive(Debug)]
 pub(super) struct Stall {
@@ -21,7 +20,7 @@ pub(super) struct Stall {
     /// Why the connection may hang at present.
     pub(super) exception: Option<Exception>,
     was_excused: bool,
-    is_hang: bool,
+    is_logged: bool,
 }
 
 impl Stall {
@@ -32,12 +31,8 @@ impl Stall {
             limit: None,
             exception: None,
             was_excused: false,
-            is_hang: false,
+            is_logged: false,
         }
-    }
-
-    pub(super) fn count_as_hang(&mut self, tally: &mut Tally) {
-        tally.totals.hangs += u64::from(!std::mem::replace(&mut self.is_hang, true));
     }
 }
 
@@ -57,17 +52,26 @@ impl State {
             ));
         }
         let neighbour = self.clients.neighbours[&ip];
-        let exception = self
-            .why_may_hang(connection, progress, neighbour)
-            .filter(|exception| self.conditions.allows(*exception));
+        let involved = || {
+            path.iter()
+                .copied()
+                .chain(connection.node)
+                .chain([neighbour])
+        };
+        let limit = self.reset_limit(connection, involved());
+        let excuse = self.why_may_hang(connection, progress, neighbour);
+        let cause = match excuse {
+            Some(Exception(name)) => name,
+            None if !self.is_served_by(neighbour, ip) => "the IP is unserved",
+            None => limit.name,
+        };
+        self.clients.sample.stall(connection, cause);
+        let exception = excuse.filter(|exception| self.conditions.allows(*exception));
         let stall = progress.stall.get_or_insert_with(Stall::new);
         stall.exception = exception;
-        if now() >= stall.since + HANG.time {
-            if !stall.is_hang {
-                self.api
-                    .log(|| format!("HANG {connection:?} at {path:?}: {exception:?}"));
-            }
-            stall.count_as_hang(&mut self.tally);
+        if now() >= stall.since + HANG.time && !std::mem::replace(&mut stall.is_logged, true) {
+            self.api
+                .log(|| format!("HANG {connection:?} at {path:?}: {cause}"));
         }
         if !self.conditions.judges_singly() {
             return;
@@ -83,13 +87,6 @@ impl State {
             stall.waits_since = now();
             return;
         }
-        let involved = || {
-            path.iter()
-                .copied()
-                .chain(connection.node)
-                .chain([neighbour])
-        };
-        let limit = self.reset_limit(connection, involved());
         let limit = stall.limit.map_or(limit, |before| before.max(limit));
         if stall.limit.replace(limit).is_none() {
             self.tally.judge_stall(limit);
