@@ -7,6 +7,8 @@
 //! and is reset. A node therefore deletes these entries in each count while it does not announce the IP. If the IP comes back before they
 //! are all gone, as in a false alarm, the node deletes those from before the return, once, when it knows another holder.
 //!
+//! Without the entries, masquerading can also reuse a port that the pod still has in `TIME_WAIT`, and that client repeats its SYN.
+//!
 //! Speakers that start together announce the same IP for a moment, in which clients alternate between their nodes. For a speaker that has
 //! just started, the return therefore lasts until the others have withdrawn the IP.
 
