@@ -18,9 +18,9 @@ const QUICK_HISTORIES: u64 = 50;
 
 /// The most that the clients may suffer in those with any faults at once. Each is about a tenth above today's total.
 const CEILINGS: Totals = Totals {
-    lost: 700,
-    long_stalls: 82,
-    hangs: 82,
+    lost: 570,
+    long_stalls: 27,
+    hangs: 50,
     unserved: Duration::from_secs(490),
 };
 
@@ -202,11 +202,11 @@ mod slow {
     fn ratios_to_the_defaults_of_metallb_stay_below_their_ceilings() {
         let [ours, control] = compare_with_control(0..QUICK_HISTORIES);
         // The ceilings are percentages of the control's totals. Each is about a tenth above today's ratio.
-        // The ceiling for hangs is above 100: docs/comparison.md lists the cases in which a client hangs that MetalLB would have reset.
+        // Those for long stalls and hangs are above 100: docs/comparison.md lists the cases in which a client hangs that MetalLB would have reset.
         let ratios = [
-            ("lost connections", ours.lost, control.lost, 89),
-            ("long stalls", ours.long_stalls, control.long_stalls, 125),
-            ("hangs", ours.hangs, control.hangs, 125),
+            ("lost connections", ours.lost, control.lost, 85),
+            ("long stalls", ours.long_stalls, control.long_stalls, 115),
+            ("hangs", ours.hangs, control.hangs, 116),
             (
                 "seconds unserved",
                 ours.unserved.as_secs(),
