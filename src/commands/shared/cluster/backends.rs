@@ -119,9 +119,10 @@ pub(crate) fn owner(pod: &Value) -> String {
     let hash = format!("-{}", text(&metadata["labels"]["pod-template-hash"]));
     match (text(&owner["kind"]), text(&owner["name"])) {
         ("", _) => format!("Pod {}", text(&metadata["name"])),
-        ("ReplicaSet", name) if let Some(name) = name.strip_suffix(&hash) => {
-            format!("Deployment {name}")
-        }
+        ("ReplicaSet", name) => match name.strip_suffix(&hash) {
+            Some(deployment) => format!("Deployment {deployment}"),
+            None => format!("ReplicaSet {name}"),
+        },
         (kind, name) => format!("{kind} {name}"),
     }
 }
