@@ -1,22 +1,32 @@
-# Images of controller and speaker, from the static binaries that `release/build` puts into the build context.
-FROM scratch AS base
-ARG VERSION COMMIT
-LABEL org.opencontainers.image.title=FerroLB \
-      org.opencontainers.image.source=https://github.com/ferrolb/ferrolb \
-      org.opencontainers.image.licenses=Apache-2.0 \
-      org.opencontainers.image.version=$VERSION \
-      org.opencontainers.image.revision=$COMMIT
+# Builds FerroLB from the sources, for this machine's architecture. docs/install.md has the complete commands.
+#
+#   docker build --target speaker .
+#   docker build --target controller .
+#   docker build --target dist --output dist .    the command line tool and the manifests
+ARG RUST_IMAGE=docker.io/library/rust:1.95.0-bookworm
 
-FROM base AS controller
-ARG TARGETARCH
-COPY --chmod=755 $TARGETARCH/ferrolb /controller
+FROM $RUST_IMAGE AS build
+RUN apt-get update && apt-get install --yes --no-install-recommends busybox-static
+WORKDIR /src
+COPY . .
+# release/build explains these, and has their defaults.
+ARG PROFILE
+ARG REGISTRY
+ARG VERSION
+RUN FERROLB_VERSION=$VERSION release/build binary contents && mv dist/contents/* /contents && rmdir dist/contents
+
+FROM scratch AS dist
+COPY --from=build /src/dist /
+
+FROM scratch AS controller
+LABEL org.opencontainers.image.title=FerroLB
+LABEL org.opencontainers.image.licenses="Apache-2.0 AND LGPL-2.1-or-later"
+COPY --from=build /contents/controller /
 USER 65534:65534
 ENTRYPOINT ["/controller"]
 
-FROM base AS speaker
-ARG TARGETARCH
-COPY --chmod=755 $TARGETARCH/ferrolb /speaker
-# MetalLB's FRR manifests copy frr-reloader.sh and frr-metrics out of this image, with `sh` and `cp` or with `cp-tool`.
-COPY --chmod=755 $TARGETARCH/busybox /bin/sh
-COPY manifests/image /
+FROM scratch AS speaker
+LABEL org.opencontainers.image.title=FerroLB
+LABEL org.opencontainers.image.licenses="Apache-2.0 AND LGPL-2.1-or-later AND GPL-2.0-only"
+COPY --from=build /contents/speaker /
 ENTRYPOINT ["/speaker"]
