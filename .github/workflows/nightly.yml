@@ -1,5 +1,5 @@
 # What takes too long for each pull request, and new advisories about dependencies.
-# docs/evidence.md has a row for each job.
+# docs/evidence.md has the commands of the job `test`.
 name: nightly
 on:
   schedule:
@@ -38,6 +38,19 @@ jobs:
           "tests/run --kubernetes 1.24.3 stacks kubeadm",
           "tests/run --kubernetes 1.22.4 stacks flannel"
         ]
+
+  dockerfile: # with the oldest Rust that Cargo.toml promises
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+      - run: |
+          rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+          for program in controller speaker; do
+            docker build --build-arg "RUST_IMAGE=rust:$rust-bookworm" --target "$program" --tag "$program" .
+            docker run --rm "$program" --help
+          done
 
   results: # of all machines in one file
     needs: test

@@ -86,6 +86,7 @@ jobs:
       - run: release/build images files
       # Without Helm on the runner, there would be no chart.
       - run: tests/release/fork dist "${REGISTRY,,}" "$GITHUB_REPOSITORY"
+      - run: tests/release/notices dist
       # buildah and cosign both read the file that docker writes.
       - run: docker login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
       - run: release/build push

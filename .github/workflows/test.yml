@@ -1,7 +1,9 @@
-# Tests each pull request. Other workflows call it with other commands.
+# Tests each pull request, and each push to main. Other workflows call it with other commands.
 name: test
 on:
   pull_request:
+  push:
+    branches: [main]
   workflow_call:
     inputs:
       commands:
@@ -33,6 +35,11 @@ jobs:
     steps:
       - name: free disk space, of which GitHub guarantees only 14 GB
         run: rm -rf /unused/*/* && df -h .
+      # Ubuntu's restriction also applies inside a privileged container, and tests/run fails if it has to skip the demo without root.
+      - name: let users create namespaces
+        run: |
+          restriction=/proc/sys/kernel/apparmor_restrict_unprivileged_userns
+          if [ -e "$restriction" ]; then echo 0 >"$restriction"; fi
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
@@ -65,5 +72,5 @@ jobs:
           persist-credentials: false
       - uses: EmbarkStudios/cargo-deny-action@91bf2b620e09e18d6eb78b92e7861937469acedb # v2.0.17
         with:
-          # A new advisory does not stop changes that have nothing to do with it.
-          command-arguments: ${{ github.event_name == 'pull_request' && 'bans licenses sources' || 'all' }}
+          # A new advisory does not stop changes that have nothing to do with it. The nightly and release workflows, which pass commands, check those too.
+          command-arguments: ${{ inputs.commands && 'all' || 'bans licenses sources' }}
