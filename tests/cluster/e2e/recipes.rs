@@ -2,6 +2,7 @@
 
 mod ansible;
 mod argocd;
+mod backup;
 mod install;
 mod replacement;
 mod upgrade;

@@ -95,7 +95,8 @@ fn with_manifests() {
     apply_file(LAYER2_CONFIG);
     wait_for_rollout();
     upgrade_and_go_back(&builds, || newer.run(&install), || older.run(&install));
-    older.run(&page("Uninstalling").blocks("sh")[0]);
+    let function = page("Back up").blocks("sh").concat();
+    older.run(&(function + &page("Uninstalling").blocks("sh")[0]));
 }
 
 #[test]

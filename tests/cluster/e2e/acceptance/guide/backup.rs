@@ -1,22 +1,18 @@
-//! Uninstalls FerroLB with the blocks of `docs/install.md`, and restores their backup.
+//! Uninstalls FerroLB with the blocks of `docs/install.md`, and restores their backup. `recipes::backup` tests when the uninstall must stop.
 
 use super::Journey;
 use super::page::blocks_of;
-use crate::{apply, stack};
+use crate::apply;
 
 fn commands(journey: &Journey, heading: &str) -> String {
     let commands = blocks_of("docs/install.md", heading, journey.method).concat();
     // The journey's folder is dist/.
-    let commands = commands.replace("dist/", "");
-    match stack::minor_version() {
-        ..30 => commands.replace(" -f manifests/dead-nodes.yaml", ""),
-        30.. => commands,
-    }
+    commands.replace("dist/", "")
 }
 
 pub(super) fn uninstall_and_restore(journey: &Journey) {
     println!("== uninstall, and restore the backup");
-    let uninstall = commands(journey, "Uninstalling");
+    let uninstall = commands(journey, "Back up") + &commands(journey, "Uninstalling");
     // The lab's router has no password, so no BGPPeer needs this Secret.
     apply(
         "apiVersion: v1
@@ -28,8 +24,7 @@ stringData: {password: secret}
     );
     let before = journey.configuration();
 
-    let full_disk = uninstall.replace(">ferrolb-backup/bgp-passwords.yaml", ">/dev/full");
-    journey.assert_stops(&full_disk.replace(">ferrolb-backup/values.yaml", ">/dev/full"));
+    journey.assert_stops(&uninstall.replace("$1/bgp-passwords.yaml", "/dev/full"));
     journey.run("rm -r ferrolb-backup");
 
     journey.run(&uninstall);
