@@ -245,6 +245,7 @@ impl Verification<'_, '_> {
         self.report.add(of_peers);
         let differences = compare::differences(&old, new, self.inputs.bgp_type(&old));
         self.report.add_errors(NOT_EQUIVALENT, differences);
+        self.report.add(compare::check_pool_order(&old, new));
         // MetalLB ignores the label that keeps the ORIGIN.
         if self.args.resources.is_none() && self.args.target.is_none() {
             let kubectl = self.inputs.kubectl();

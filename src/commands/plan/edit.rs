@@ -125,7 +125,7 @@ impl Edit {
         problems.extend(patches);
         // A deletion needs only the names, and a patch can complete an object.
         if !self.is_deletion && !group.is_patched {
-            problems.extend(input.schema_errors());
+            problems.extend(input.config_map_versions().chain(input.schema_errors()));
         }
         let mut causes = Causes::new(input);
         for (file, problem) in problems {

@@ -183,3 +183,15 @@ fn check_warns_if_an_exported_service_cannot_keep_its_ip() {
         );
     }
 }
+
+#[test]
+fn verify_warns_if_the_order_of_automatic_pools_changes() {
+    for (second, is_warned) in [("external", true), ("spare", false)] {
+        let folder = Folder::new();
+        let pool = format!(", {{name: {second}, protocol: layer2, addresses: [203.0.113.0/28]}}]'");
+        folder.write("config.yaml", &CONFIG.replace("]'", &pool));
+        folder.run("migrate convert config.yaml -o resources.yaml");
+        let (status, output) = folder.run("migrate verify config.yaml --resources resources.yaml");
+        assert_eq!((status, output.contains("[pool-order]")), (0, is_warned));
+    }
+}
