@@ -28,7 +28,9 @@ async fn api_server_with(scheme: &'static str, is_ca: IsCa) -> (Value, Unbounded
         "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
         BASE64_STANDARD.encode(certificate.der())
     );
-    let tls = rustls::ServerConfig::builder()
+    let tls = rustls::ServerConfig::builder_with_provider(crate::tls::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_no_client_auth()
         .with_single_cert(vec![certificate.into()], key.into())
         .unwrap();
