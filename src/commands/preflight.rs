@@ -142,16 +142,19 @@ impl Preflight {
         let daemon_sets = observer.daemon_sets().await?;
         let (components, assignments) = (&cluster.components, &cluster.assignments);
         let mut problems = excluded_nodes(cluster.replay.as_ref(), assignments);
-        problems.extend(
-            permissions::missing_permissions(observer, components, &assignments.controller).await?,
-        );
+        let leftovers = cluster
+            .replacement
+            .as_ref()
+            .and_then(|replacement| leftovers::finding(observer, replacement));
+        match leftovers {
+            // The advice to add the permissions for the leftovers' format would make them the configuration.
+            Some(finding) => problems.push(finding),
+            None => problems.extend(
+                permissions::missing_permissions(observer, components, &assignments.controller)
+                    .await?,
+            ),
+        }
         problems.extend(possible_competitors(&daemon_sets));
-        problems.extend(
-            cluster
-                .replacement
-                .as_ref()
-                .and_then(|replacement| leftovers::finding(observer, replacement)),
-        );
         let pods = components
             .iter()
             .map(|component| &*component.pod.name)

@@ -40,6 +40,20 @@ fn blocks_only_if_other_resources_would_become_active() {
 }
 
 #[test]
+fn permission_is_not_advised_for_resources_that_differ() {
+    for (range, is_advised) in [
+        ("192.0.2.1-192.0.2.5", false),
+        ("192.0.2.1-192.0.2.9", true),
+    ] {
+        let mut cluster = after_rollback(&[pool("default", range)], true);
+        cluster.not_permitted = "watch ipaddresspools/";
+        let output = cluster.run(&["preflight"]);
+        assert_eq!(output.status.code(), Some(1));
+        assert_eq!(text(&output.stdout).contains("[no-permission]"), is_advised);
+    }
+}
+
+#[test]
 fn stored_configuration_is_outdated_while_metallb_runs() {
     let mut cluster = after_rollback(&[lan()], false);
     cluster.routes.clear();
