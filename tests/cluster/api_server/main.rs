@@ -15,5 +15,5 @@ mod lab;
 #[path = "../../support/log.rs"]
 mod log;
 #[expect(dead_code, reason = "shared with other tests")]
-#[path = "../e2e/manual.rs"]
+#[path = "../../support/manual.rs"]
 mod manual;

@@ -18,6 +18,7 @@ mod kernel;
 mod lab;
 #[path = "../../support/latency.rs"]
 mod latency;
+#[path = "../../support/manual.rs"]
 mod manual;
 mod metallb;
 #[expect(dead_code, reason = "shared with other tests")]

@@ -48,3 +48,12 @@ pub(crate) fn node_of(mac: &str) -> Option<usize> {
     let (node, _) = mac.strip_prefix("02:00:00:00:")?.split_once(':')?;
     node.parse().ok().filter(|node| *node != 0)
 }
+
+/// Fills in the variable `manifest`, as the README and the guide say for the lab's Kubernetes.
+pub(crate) fn with_manifest(commands: &str) -> String {
+    let manifest = match minor_version() {
+        ..25 => "metallb.yaml",
+        25.. => "metallb-native.yaml",
+    };
+    commands.replace("${manifest:?}", manifest)
+}

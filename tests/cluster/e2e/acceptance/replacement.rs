@@ -7,8 +7,9 @@ use std::path::Path;
 
 use super::{configure, ip_announced_by, set_strict_arp, status_problems, wait_until_served};
 use crate::lab::FERROLB;
-use crate::manual::{Section, run_commands, with_manifest};
+use crate::manual::{Section, run_commands};
 use crate::metallb::load_programs;
+use crate::stack::with_manifest;
 use crate::{
     LATER, addresses, apply, apply_file, ingress, kubectl, lab, owner, problems, service, stack,
     wait_for, wait_for_rollout,

@@ -1,6 +1,7 @@
 //! Reads the commands of the manual.
 
-use crate::manual::{Section, with_manifest};
+use crate::manual::Section;
+use crate::stack::with_manifest;
 
 pub(super) const SPECIAL_CASES: &str = "docs/replace-metallb.md";
 pub(super) const UPGRADE: &str = "docs/replace-upgrade-kubernetes.md";

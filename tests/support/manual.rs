@@ -4,7 +4,6 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::lab::{self, FERROLB};
-use crate::stack;
 
 /// The text from a heading to the next one.
 pub(crate) struct Section(String);
@@ -34,15 +33,6 @@ impl Section {
         let found = paragraphs.find(|lines| lines.starts_with("    ") && lines.contains(text));
         format!("{}\n", found.unwrap())
     }
-}
-
-/// Fills in the variable `manifest`, as the README and the guide say for the lab's Kubernetes.
-pub(crate) fn with_manifest(commands: &str) -> String {
-    let manifest = match stack::minor_version() {
-        ..25 => "metallb.yaml",
-        25.. => "metallb-native.yaml",
-    };
-    commands.replace("${manifest:?}", manifest)
 }
 
 /// The folder of Helm 3. `PATH` has Helm 4.
