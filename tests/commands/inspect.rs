@@ -1170,6 +1170,7 @@ fn three_speakers(members: [Option<u8>; 3]) -> Cluster {
         cluster.add(&speaker);
         cluster.add(&json!({"kind": "Node", "metadata": {"name": node}}));
         if let Some(members) = members {
+            cluster.report(&name, "ferrolb_build_info{version=\"0.1.0\"} 1");
             cluster.report(&name, &format!("ferrolb_memberlist_members {members}"));
         }
     }

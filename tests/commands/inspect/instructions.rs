@@ -225,7 +225,10 @@ fn rollout_from_the_older_election_is_named_as_the_cause() {
     service["metadata"]["creationTimestamp"] = json!("2000-01-01T00:00:00Z");
     service["status"]["loadBalancer"]["ingress"] = json!([{"ip": "192.0.2.1"}]);
     cluster.add(&service);
-    assert_eq!(codes(&cluster.read(&["status"])), ["older-election"]);
+    assert_eq!(
+        codes(&cluster.read(&["status"])),
+        ["older-election", "mixed-products"]
+    );
 }
 
 #[test]
