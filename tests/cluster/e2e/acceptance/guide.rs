@@ -305,6 +305,12 @@ fn replaces_all_speakers_of_metallb_0_9_at_once() {
         .expect("METALLB_0_9: a folder with controller, speaker and metallb.yaml of MetalLB 0.9");
     let _router = Router::start();
     let journey = Journey::start(Method::Manifests, |_| install_metallb_0_9(&folder));
+    // `status` rightly warns of this annotation, which only the migration's repairs would remove.
+    kubectl(&[
+        "annotate",
+        "service/new-prefix",
+        "metallb.io/loadBalancerIPs-",
+    ]);
     let switch = journey.commands_on(SPECIAL_CASES, "From MetalLB 0.10");
     let preflight = journey.check(&switch);
     assert!(preflight.contains("warning[older-election]"), "{preflight}");
