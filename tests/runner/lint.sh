@@ -82,5 +82,6 @@ lint_python() {
   step "Python: lints" "$tools/bin/ruff" check --no-cache "${files[@]}"
   mapfile -t sources < <(printf '%s\n' "${files[@]}" | grep -vE '(^|/)(tests/|test_[^/]*$)')
   ((${#sources[@]})) || return 0
-  step "Python: types" "$tools/bin/mypy" --strict --scripts-are-modules --cache-dir=/dev/null "${sources[@]}"
+  # New scripts import bench/apiserver.py, which is in tests/lint-exempt.
+  step "Python: types" "$tools/bin/mypy" --strict --follow-imports=silent --untyped-calls-exclude=apiserver --scripts-are-modules --cache-dir=/dev/null "${sources[@]}"
 }
