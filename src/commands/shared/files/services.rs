@@ -19,6 +19,17 @@ use crate::kubernetes::decode;
 /// The fields of `spec` that decide the IP families of a Service.
 const FAMILIES: [&str; 3] = ["ipFamilyPolicy", "ipFamilies", "clusterIPs"];
 
+/// The fields, at any depth, whose value is a text that users choose, or a map of such texts.
+const TEXTS: [&str; 7] = [
+    "name",
+    "namespace",
+    "labels",
+    "annotations",
+    "selector",
+    "resourceVersion",
+    "uid",
+];
+
 /// One Service in a file.
 #[derive(Debug)]
 pub struct ServiceManifest<'i> {
@@ -33,7 +44,7 @@ impl<'i> ServiceManifest<'i> {
     /// `default_namespace` applies if the manifest has none.
     pub fn read(object: NodeRef<'i>, default_namespace: &str) -> Self {
         let mut value = to_value(object);
-        quote_scalars(&mut value);
+        quote_scalars(object, &mut value, false);
         let (mut service, omitted) = decode::new_service(value);
         let namespace = match object.text(&["metadata", "namespace"]) {
             "" => default_namespace,
@@ -99,21 +110,26 @@ fn is_variable(text: &str) -> bool {
         .any(|start| text.contains(start))
 }
 
-/// `ferrolb standalone` accepts a label such as `version: 1`. For kubectl, the schema's check reports it.
-fn quote_scalars(service: &mut Value) {
-    for path in [
-        "/metadata/labels",
-        "/metadata/annotations",
-        "/spec/selector",
-    ] {
-        let map = service.pointer_mut(path).and_then(Value::as_object_mut);
-        for (_, value) in map.into_iter().flatten() {
-            match value {
-                Value::Null => *value = "".into(),
-                Value::Bool(_) | Value::Number(_) => *value = value.to_string().into(),
-                _ => {}
+/// Restores the text of unquoted names and labels that YAML takes for a number or a boolean, such as `version: 1` or `name: y`.
+/// `ferrolb standalone` accepts these. For kubectl, the schema's check reports them.
+fn quote_scalars(node: NodeRef<'_>, value: &mut Value, is_text: bool) {
+    match value {
+        Value::Bool(_) | Value::Number(_) if is_text => *value = node.text(&[]).into(),
+        Value::Array(items) => {
+            for (node, item) in node.items().zip(items) {
+                quote_scalars(node, item, is_text);
             }
         }
+        Value::Object(fields) => {
+            for (key, node) in node.pairs() {
+                match fields.get_mut(key) {
+                    Some(entry @ Value::Null) if is_text => *entry = "".into(),
+                    Some(field) => quote_scalars(node, field, is_text || TEXTS.contains(&key)),
+                    None => {}
+                }
+            }
+        }
+        _ => {}
     }
 }
 

@@ -60,6 +60,13 @@ items:
 }
 
 #[test]
+fn unquoted_names_keep_their_text() {
+    let service = service("selector: {version: 1.10, ready: yes}, ports: [{name: 80, port: 80}]");
+    assert_eq!(Vec::from_iter(service.selector.values()), ["yes", "1.10"]);
+    assert_eq!(service.port_names, ["80"]);
+}
+
+#[test]
 fn errors_name_file_and_line() {
     let broken = "kind: Service\nmetadata: {name: web}\nspec:\n  ports:\n  - port: http\n";
     let error = read(&[("config.yaml", CONFIG), ("web.yaml", broken)]).unwrap_err();
