@@ -34,6 +34,7 @@ mod facts;
 mod ip_in_use;
 mod layer2;
 pub mod report;
+mod requests;
 mod sharing;
 mod status;
 
@@ -47,6 +48,7 @@ pub use self::configuration::*;
 pub use self::facts::{Facts, ProbeFailure};
 pub use self::ip_in_use::*;
 pub use self::layer2::*;
+pub use self::requests::*;
 pub use self::sharing::*;
 pub use self::status::*;
 

@@ -75,8 +75,8 @@ impl Describe for AddressTaken {
             (Taken::Refused, Reply::Vip(_) | Reply::Router(_)) => "request another IP for the Service",
             (_, Reply::Vip(_) | Reply::Router(_)) => EXCLUDE_IP,
             // Speakers that have never reached each other take each other for external devices.
-(Taken::Kept, _) => "remove the IP from that host, or request another IP for the Service with spec.loadBalancerIP; if the host is one of the nodes, check that the nodes have different IPs, and that their speakers reach each other",
-_ => "remove the IP from that host, or request another IP for the Service with spec.loadBalancerIP",
+            (Taken::Kept, _) => "remove the IP from that host, or request another IP for the Service with spec.loadBalancerIP; if the host is one of the nodes, check that the nodes have different IPs, and that their speakers reach each other",
+            _ => "remove the IP from that host, or request another IP for the Service with spec.loadBalancerIP",
         }.to_owned()
     }
 }
