@@ -290,6 +290,7 @@ impl Handover {
             self.successors = Successors::default();
             return true;
         }
+        self.own.linger(now, &self.successors.inherited);
         let rings = Rings::new(nodes, now);
         let successors = Successors::calculate(
             &self.this_node,

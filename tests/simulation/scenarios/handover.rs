@@ -171,6 +171,28 @@ fn node_without_a_speaker_keeps_its_connections_only_briefly() {
     }
 }
 
+/// The other holders pass packets through that node until they have heard from its new speaker.
+#[test]
+fn speaker_that_returns_without_connections_resets_none_of_other_nodes() {
+    for (offset, is_update) in [(1, true), (2, true), (1, false), (2, false)] {
+        simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {
+            spread_connections(cluster, api, owner).await;
+            let node = (owner + offset) % 3;
+            let speaker = cluster.programs.controllers.len() + node;
+            cluster.programs.stop(speaker, is_update).await;
+            cluster.wait(2).await;
+            cluster.programs.lan.close_connections_through(node);
+            cluster.programs.start(speaker, is_update);
+            cluster.wait(10).await;
+            assert_nothing_lost(cluster);
+
+            cluster.programs.lan.close_connections();
+            cluster.wait(20).await;
+            assert_eq!(cluster.programs.lan.next_hops(), 0);
+        });
+    }
+}
+
 #[test]
 fn former_node_keeps_its_connections_until_the_timeout() {
     simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {

@@ -120,6 +120,21 @@ impl Holdings {
         }
     }
 
+    /// Keeps the previous process's rules for [`LINGER`], for those of its IPs that this process does not hold. The other speakers have
+    /// kept this node in their rings, and learn only after the join that its connections have closed.
+    pub(super) fn linger(&mut self, now: Instant, inherited: &BTreeSet<IpAddr>) {
+        let ended = Former {
+            withdrawn_at: now,
+            connections: Some(0),
+            ended_at: Some(now),
+        };
+        for ip in inherited {
+            if !self.announces(*ip) {
+                self.former.entry(*ip).or_insert(ended);
+            }
+        }
+    }
+
     /// Holds all these IPs until the count that began at `started` has ended.
     pub(super) fn hold_until_counted(&mut self, started: Instant, ips: BTreeSet<IpAddr>) {
         // This process has not announced them, so no connections can be about to come.

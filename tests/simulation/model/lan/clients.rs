@@ -466,6 +466,15 @@ impl Lan {
         clients.sample = Sample::default();
     }
 
+    /// Closes the connections whose conntrack entries are on this node.
+    pub(crate) fn close_connections_through(&self, node: usize) {
+        let clients = &mut self.lock().clients;
+        clients
+            .open
+            .retain(|connection, _| connection.node != Some(node));
+        clients.sample = Sample::default();
+    }
+
     /// Makes the clients forget the IPs that no Service has any more. Their connections end in any case.
     pub(crate) fn keep_clients_of(&self, ips: &BTreeSet<IpAddr>) {
         let State { clients, tally, .. } = &mut *self.lock();
