@@ -53,7 +53,9 @@ impl Speaker {
         let (change, former_signals) = self.nodes.set_members(now, members, hosts);
         let protected = self.update_protected_ips();
         self.speakers_changed(&change);
-        match affected {
+        // This precedes the election, in which a drained node that joins would otherwise win IPs.
+        let needs_full_election = self.record_drains();
+        match affected.filter(|_| !needs_full_election) {
             Some(addresses) if former_signals == self.nodes.shared().gossip => {
                 self.with_announcer(|announcer, context| {
                     announcer.elect_all(context, &change);
@@ -70,7 +72,6 @@ impl Speaker {
             }
             _ => self.elect_all(&CandidateChange::All),
         }
-        self.update_drained();
         self.settle(now, Trigger::Speakers);
     }
 
@@ -108,10 +109,15 @@ impl Speaker {
 
     /// Applies the drain states of the other nodes, and that of this one, to the election.
     pub(super) fn update_drained(&mut self) {
-        let has_changed = self.nodes.update_drained(self.drain.step >= Drain::Layer2);
-        if has_changed || self.drain.step == Drain::Done {
+        if self.record_drains() {
             self.elect_all(&CandidateChange::All);
         }
+    }
+
+    /// Records which nodes are drained, and returns whether that needs a full election.
+    fn record_drains(&mut self) -> bool {
+        let has_changed = self.nodes.update_drained(self.drain.step >= Drain::Layer2);
+        has_changed || self.drain.step == Drain::Done
     }
 
     fn fast_detection_setting(&self) -> Option<bool> {

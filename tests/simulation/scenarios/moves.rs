@@ -125,6 +125,22 @@ fn speaker_that_is_back_before_its_ips_have_left_records_no_move() {
 }
 
 #[test]
+fn new_speaker_of_a_drained_node_causes_no_move() {
+    simulate(Manifest::ConfigMap, 3, async |cluster, api, owner| {
+        set_drained(api, owner, true);
+        cluster.wait(10).await;
+        let before = cluster.programs.series("ferrolb_layer2_moves_total");
+        let speaker = cluster.programs.controllers.len() + owner;
+        cluster.play(&Event::Restart(speaker, true, 2)).await;
+        cluster.wait(10).await;
+        assert_eq!(
+            cluster.programs.series("ferrolb_layer2_moves_total"),
+            before
+        );
+    });
+}
+
+#[test]
 fn newest_event_names_the_right_node_after_a_false_alarm_or_a_partition() {
     for (manifest, milliseconds) in [
         (Manifest::ConfigMap, 2000),
