@@ -87,8 +87,18 @@ fn assert_reported_truly(program: &str, services: &[String]) {
     assert!(preflight.contains(&all) && !preflight.contains("warning["));
 }
 
+fn assert_missing_strict_arp_is_reported() {
+    set_strict_arp(false);
+    for command in ["status", "preflight"] {
+        let output = lab::run(FERROLB, &[command]);
+        println!("$ ferrolb {command}\n{output}");
+        assert!(output.contains("warning[strict-arp-off]"));
+    }
+    set_strict_arp(true);
+}
+
 #[test]
-#[ignore = "needs the lab and METALLB: tests/run stacks calico-ipvs"]
+#[ignore = "needs the lab and METALLB: GUIDE=readme tests/run guide"]
 fn readme_replaces_metallb_and_goes_back() {
     let metallb = std::env::var("METALLB")
         .expect("METALLB: a folder with controller, speaker, namespace.yaml and metallb.yaml");
@@ -99,13 +109,9 @@ fn readme_replaces_metallb_and_goes_back() {
     let before = addresses();
     assert_reported_truly("MetalLB", &services);
 
-    set_strict_arp(false);
-    for command in ["status", "preflight"] {
-        let output = lab::run(FERROLB, &[command]);
-        println!("$ ferrolb {command}\n{output}");
-        assert!(output.contains("warning[strict-arp-off]"));
+    if stack::setting("PROXY") == "ipvs" {
+        assert_missing_strict_arp_is_reported();
     }
-    set_strict_arp(true);
 
     run_commands(folder.path(), &commands("--save-baseline"));
     assert_eq!(addresses(), before);
