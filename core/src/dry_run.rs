@@ -55,9 +55,11 @@ impl DryRun {
         self.controller.pass_time(self.now);
     }
 
-    /// Lets the running controller react to one write of a user.
-    pub(crate) fn edit(&mut self, change: Change) {
-        self.controller.apply(change);
+    /// Lets the running controller react to writes of a user that reach it together.
+    pub(crate) fn edit(&mut self, batch: &[&Change]) {
+        for change in batch {
+            self.controller.apply(Change::clone(change));
+        }
         self.reconcile();
     }
 

@@ -54,7 +54,7 @@ pub fn predict(now: Instant, before: &State, after: &State) -> Prediction {
     let outcome = if is_restart {
         writes::restart(now, after, &current)
     } else {
-        writes::apply(now, before, after)
+        writes::apply(now, before, after, old.controller.stats().config_stale)
     };
     let speakers =
         (!before.configs.is_empty()).then(|| [before.speakers(&old), after.speakers(&outcome.run)]);

@@ -1,6 +1,6 @@
 //! Finds the Services that change, and how certain their new IPs are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::writes::Outcome;
@@ -32,7 +32,7 @@ pub enum NewIps {
     Certain(Vec<IpAddr>),
     /// The Service gets an IP, but which one depends on the order of the writes or on the controller's memory.
     Any,
-    /// The order of the writes decides whether the Service gets an IP.
+    /// The order of the writes or of the retries decides whether the Service gets an IP.
     AnyOrNone,
 }
 
@@ -60,11 +60,13 @@ impl Comparison<'_> {
     pub(super) fn changes(&self) -> Vec<ServiceChange> {
         let mut remaining = by_key(&self.after.services);
         remaining.retain(|_, service| service.is_load_balancer);
-        let is_contested = remaining.values().any(|service| {
+        let depends_on_order = remaining.values().any(|service| {
             let results = self.results(service);
             results.iter().any(Vec::is_empty) && !results.iter().all(Vec::is_empty)
         });
         let problems = self.problems();
+        let is_contested = depends_on_order
+            || self.unedited.is_some() && self.compete_for_released_ip(&remaining, &problems);
         let removed = self
             .current
             .values()
@@ -85,6 +87,48 @@ impl Comparison<'_> {
             .collect();
         changes.sort_by(|one, other| one.key.cmp(&other.key));
         changes
+    }
+
+    /// Whether a Service depends on a released IP that another Service could take first. No order of the writes shows that: waiting
+    /// Services take turns, and only the running controller knows which is next.
+    fn compete_for_released_ip(
+        &self,
+        remaining: &BTreeMap<&ObjectKey, &Service>,
+        problems: &BTreeMap<ObjectKey, Reason>,
+    ) -> bool {
+        let controller = &self.outcome.run.controller;
+        let old = assignments(&self.current, ips_in_status);
+        let new = assignments(remaining, |service| self.outcome.run.ips(service));
+        let released: BTreeSet<IpAddr> = old.difference(&new).map(|(_, ip)| *ip).collect();
+        let accepts_any = |key: &ObjectKey| {
+            remaining
+                .get(key)
+                .is_some_and(|service| !controller.interpret(service).requests_ip())
+        };
+        let waiting = problems
+            .iter()
+            .filter(|(_, reason)| reason.code() == Code::NoFreeAddress)
+            .map(|(key, _)| key);
+        let rivals: BTreeSet<&ObjectKey> = new
+            .difference(&old)
+            .map(|(key, _)| *key)
+            .filter(|key| accepts_any(key))
+            .chain(waiting)
+            .collect();
+        let pools = controller.stats().pools;
+        let pools: BTreeMap<&str, _> = pools.iter().map(|pool| (&*pool.name, pool)).collect();
+        let has_alternative = |key: &ObjectKey, ip: IpAddr| {
+            let usage = controller
+                .pool_of(key)
+                .and_then(|name| pools.get(name))
+                .map(|pool| if ip.is_ipv4() { pool.v4 } else { pool.v6 });
+            accepts_any(key) && usage.is_some_and(|usage| usage.in_use < usage.capacity)
+        };
+        new.difference(&old).any(|(key, ip)| {
+            released.contains(ip)
+                && !has_alternative(key, *ip)
+                && rivals.iter().any(|rival| rival != key)
+        })
     }
 
     /// The first error of each Service afterwards.
@@ -114,7 +158,7 @@ impl Comparison<'_> {
             .collect()
     }
 
-    /// `is_contested`: the order of the writes decides which Services get an IP at all.
+    /// `is_contested`: the order of the writes or of the retries decides which Services get an IP at all.
     fn change(
         &self,
         service: &Service,
@@ -160,7 +204,10 @@ impl Comparison<'_> {
         } else {
             why_replaced
         };
-        let new_ips = if keeps_ips || is_unanimous && (is_forced || self.outcome.is_deterministic) {
+        // The controller processes an edited Service before it retries the waiting ones.
+        let is_deterministic =
+            self.outcome.is_deterministic && !(is_contested && old_ips.is_empty());
+        let new_ips = if keeps_ips || is_unanimous && (is_forced || is_deterministic) {
             NewIps::Certain(ips)
         } else if is_contested {
             NewIps::AnyOrNone
@@ -177,4 +224,15 @@ impl Comparison<'_> {
             reason: reason.unwrap_or_default(),
         })
     }
+}
+
+/// Each IP with the Service that has it.
+fn assignments<'a>(
+    services: &BTreeMap<&'a ObjectKey, &Service>,
+    ips_of: impl Fn(&Service) -> Vec<IpAddr>,
+) -> BTreeSet<(&'a ObjectKey, IpAddr)> {
+    services
+        .iter()
+        .flat_map(|(key, service)| ips_of(service).into_iter().map(|ip| (*key, ip)))
+        .collect()
 }

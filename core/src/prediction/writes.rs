@@ -42,13 +42,18 @@ pub(super) fn restart(now: Instant, after: &State, current: &[Service]) -> Outco
     }
 }
 
-pub(super) fn apply(now: Instant, before: &State, after: &State) -> Outcome {
+pub(super) fn apply(
+    now: Instant,
+    before: &State,
+    after: &State,
+    has_rejected_config: bool,
+) -> Outcome {
     let (config, services) = (config_writes(before, after), service_writes(before, after));
-    let run_with = |order: Vec<&Change>| {
+    let run_with = |order: Vec<&Change>, batch_size: usize| {
         let mut run = before.start(now, &before.services);
         let old = run.controller.config().cloned();
-        for write in order {
-            run.edit(write.clone());
+        for batch in order.chunks(batch_size) {
+            run.edit(batch);
         }
         // The delays begin when the controller learns the time.
         run.wait(Duration::ZERO);
@@ -67,9 +72,17 @@ pub(super) fn apply(now: Instant, before: &State, after: &State) -> Outcome {
     }
     let mut histories: Vec<_> = other_orders
         .into_iter()
-        .map(|order| run_with(order).0.history().clone())
+        .map(|order| run_with(order, 1).0.history().clone())
         .collect();
-    let (run, old) = run_with(config.iter().chain(&services).collect());
+    // A rejected configuration becomes active when the IPs that it lacks are released, unless a write of the same batch takes one.
+    if has_rejected_config && services.len() > 1 {
+        let orders = [
+            services.iter().chain(&config).collect(),
+            services.iter().rev().chain(&config).collect(),
+        ];
+        histories.extend(orders.map(|order| run_with(order, services.len()).0.history().clone()));
+    }
+    let (run, old) = run_with(config.iter().chain(&services).collect(), 1);
     histories.push(run.history().clone());
     let is_deterministic = config.len() + services.len() <= 1
         && run

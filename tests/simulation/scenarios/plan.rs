@@ -148,3 +148,17 @@ fn predicts_edits_with_the_config_map() {
 fn predicts_edits_with_custom_resources() {
     check_edits(true);
 }
+
+#[test]
+fn promises_no_released_ip_that_another_service_can_take_first() {
+    for (seed, uses_resources) in [(24, false), (137, false), (61, true), (183, true)] {
+        in_virtual_time(seed, edit_randomly(seed, uses_resources));
+    }
+}
+
+#[test]
+fn expects_that_a_batch_of_writes_can_keep_a_configuration_rejected() {
+    for seed in [109, 120] {
+        in_virtual_time(seed, edit_randomly(seed, false));
+    }
+}
