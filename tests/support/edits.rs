@@ -165,6 +165,12 @@ pub(crate) struct Seen {
 /// By `namespace/name`.
 pub(crate) type Observation = BTreeMap<String, Seen>;
 
+/// Whether the plan says that announcements can change unpredicted: the limit in docs/check.md.
+pub(crate) fn skips_speakers(plan: &Value) -> bool {
+    let first = plan["unchecked"][0].as_str();
+    first.is_some_and(|input| input.starts_with("the speakers' configuration"))
+}
+
 /// The first Service that has changed although the plan does not name it, or that differs from a certain prediction.
 pub(crate) fn contradiction(
     plan: &Value,
@@ -177,6 +183,7 @@ pub(crate) fn contradiction(
         let is_harmed = old.ips.iter().any(|ip| !new.ips.contains(ip))
             || !old.announcements.is_empty() && new.announcements.is_empty();
         let is_right = match changes.find(|change| change["service"] == *key) {
+            None if skips_speakers(plan) => old.ips == new.ips && !is_harmed,
             None => old == *new,
             Some(change) => {
                 let has_effect = match change["effect"].as_str().unwrap() {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::prediction::{
-    ConfigChange, ConfigFault, NewIps, Prediction, ServiceChange, State, Unchecked,
+    ConfigChange, ConfigFault, NewIps, Prediction, ServiceChange, State, Subject, Unchecked,
 };
 use ferrolb_core::text::{counted, list};
 use serde_json::{Value, json};
@@ -112,8 +112,8 @@ impl Plan {
             config,
             unchanged,
             errors: of_files.chain(of_config).collect(),
+            unchecked: unchecked_input(&prediction),
             services: prediction.changes,
-            unchecked: prediction.unchecked,
         }
     }
 
@@ -269,4 +269,19 @@ fn reason(change: &ServiceChange) -> String {
         .collect();
     parts.retain(|part| !part.is_empty());
     parts.join("; ")
+}
+
+fn unchecked_input(prediction: &Prediction) -> Vec<Unchecked> {
+    let mut unchecked = prediction.unchecked.clone();
+    // Each speaker judges a configuration by itself, and can have accepted it just before the controller's last assignment arrived.
+    let stays_rejected = [&prediction.before, &prediction.after]
+        .iter()
+        .all(|run| run.controller.stats().config_stale);
+    if stays_rejected {
+        unchecked.push(Unchecked::new(
+            Subject::Configuration,
+            "the speakers' configuration, which can differ while the controller rejects the newest one (see `ferrolb status`)",
+        ));
+    }
+    unchecked
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::moves::observer;
 use super::variable;
-use crate::edits::{Edit, Generator, Observation, SERVICES, Seen, contradiction};
+use crate::edits::{Edit, Generator, Observation, SERVICES, Seen, contradiction, skips_speakers};
 use crate::model::api::{Api, NAMESPACE};
 use crate::model::conditions::Conditions;
 use crate::model::history::in_virtual_time;
@@ -43,6 +43,11 @@ fn observe(programs: &Programs) -> Observation {
         observation.insert(format!("default/{name}"), seen);
     }
     observation
+}
+
+fn has_rejected_config(programs: &Programs) -> bool {
+    let series = programs.series("metallb_k8s_client_config_stale_bool");
+    series.iter().any(|line| line.ends_with(" 1"))
 }
 
 async fn predict(api: &Api, edit: &Edit) -> Value {
@@ -97,7 +102,12 @@ async fn edit_randomly(seed: u64, uses_resources: bool) -> Vec<String> {
     for round in 0..EDITS {
         let (edit, before) = (generator.edit(), observe(&programs));
         let plan = predict(&api, &edit).await;
-        assert_eq!(plan["unchecked"], json!([]), "SEED={seed}");
+        let may_skip = skips_speakers(&plan) && has_rejected_config(&programs);
+        assert_eq!(
+            plan["unchecked"].as_array().unwrap().len(),
+            usize::from(may_skip),
+            "SEED={seed}: {plan}"
+        );
         for object in &edit.objects {
             write(&api, object, edit.is_deletion);
             // Some tools take longer for each object than the components' debounce delay.
@@ -159,6 +169,13 @@ fn promises_no_released_ip_that_another_service_can_take_first() {
 #[test]
 fn expects_that_a_batch_of_writes_can_keep_a_configuration_rejected() {
     for seed in [109, 120] {
+        in_virtual_time(seed, edit_randomly(seed, false));
+    }
+}
+
+#[test]
+fn says_that_speakers_can_use_a_rejected_configuration() {
+    for seed in [297, 454, 457] {
         in_virtual_time(seed, edit_randomly(seed, false));
     }
 }
