@@ -96,9 +96,11 @@ fn read(output: impl Read + Send + 'static, lines: Sender<String>) {
 fn example() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     fs::set_permissions(folder.path(), Permissions::from_mode(0o777)).unwrap();
-    for name in ["config.yaml", "web.yaml"] {
-        fs::copy(Path::new(EXAMPLE).join(name), folder.path().join(name)).unwrap();
-    }
+    let services = Path::new(EXAMPLE).join("web.yaml");
+    fs::copy(services, folder.path().join("web.yaml")).unwrap();
+    // Readers of the README edit the example's own ConfigMap before they run the tests.
+    let config = readme::block("kind: ConfigMap");
+    fs::write(folder.path().join("config.yaml"), config).unwrap();
     folder
 }
 

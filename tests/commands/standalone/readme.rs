@@ -9,7 +9,7 @@ use super::{EXAMPLE, FERROLB, Running};
 const README: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/README.md");
 
 /// The first fenced code block that contains this text.
-fn block(text: &str) -> String {
+pub(super) fn block(text: &str) -> String {
     let readme = fs::read_to_string(README).unwrap();
     let mut blocks = readme.split("```").skip(1).step_by(2);
     let block = blocks.find(|block| block.contains(text)).unwrap();
