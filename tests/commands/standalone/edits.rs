@@ -65,7 +65,7 @@ fn each_edit_gets_one_response() {
         ["layer2", "layer3"],
         "configuration rejected",
     );
-    demo.running.line(&["config.yaml: line 11", "layer3"]);
+    demo.running.line(&["config.yaml: line 10", "layer3"]);
     demo.edit(
         "web.yaml",
         ["53", "54"],
