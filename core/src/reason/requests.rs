@@ -49,7 +49,7 @@ impl Describe for UnknownPool {
     }
 }
 
-/// A name, in quotes if it has something that nobody sees otherwise.
+/// Quotes a name that has unusual characters, such as a trailing space.
 fn visible(name: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:".contains(c);
     if name.chars().all(is_plain) {
