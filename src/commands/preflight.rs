@@ -123,7 +123,7 @@ pub struct Preflight {
     cluster: ClusterSnapshot,
     kubernetes: String,
     /// Lines about the speakers' nodes, connection handover and failover.
-    outlook: String,
+    summary: String,
     /// The commands for this cluster.
     instructions: Vec<String>,
 }
@@ -172,21 +172,21 @@ impl Preflight {
         if !installed.is_later_metallb {
             problems.extend(classes::no_longer_handled(&cluster));
         }
-        let (mut outlook, of_nodes) = if assignments.controller.is_controller_only()
+        let (mut summary, of_nodes) = if assignments.controller.is_controller_only()
             && components.speakers().next().is_none()
         {
-            let (mut outlook, of_nodes) = nodes::controller_outlook(observer).await?;
+            let (mut summary, of_nodes) = nodes::controller_summary(observer).await?;
             writeln!(
-                outlook,
+                summary,
                 "speakers        none, so your CNI plugin or a static route has to deliver the traffic. To keep it that way, install FerroLB with \
                  the Helm value `speaker.enabled: false`, or with the setting `controller-only: true` and without the DaemonSet: {MANUAL}/install.md#without-speakers"
             )?;
-            (outlook, of_nodes)
+            (summary, of_nodes)
         } else {
             let daemon_set = daemon_sets
                 .iter()
                 .find(|daemon_set| daemon_set.has_speakers_in(&observer.namespace));
-            speaker_outlook(
+            speaker_summary(
                 observer,
                 components,
                 assignments.config(),
@@ -204,7 +204,7 @@ impl Preflight {
         let faulty_services = applications::tolerate_faults(&mut cluster.findings);
         if faulty_services > 0 {
             writeln!(
-                outlook,
+                summary,
                 "applications    the warnings below list faults of {}, which the replacement does not change",
                 counted(faulty_services, "Service")
             )?;
@@ -212,7 +212,7 @@ impl Preflight {
         if !cluster.parked.is_empty() {
             let parked: Vec<&str> = cluster.parked.keys().map(ObjectKey::as_str).collect();
             writeln!(
-                outlook,
+                summary,
                 "parked          {}: scaled to zero, and not announced until a pod is ready",
                 names(&parked)
             )?;
@@ -229,7 +229,7 @@ impl Preflight {
         Ok(Self {
             cluster,
             kubernetes,
-            outlook,
+            summary,
             instructions,
         })
     }
@@ -263,7 +263,7 @@ impl Preflight {
             let old = service.ingress.join(" and ");
             writeln!(out, "  {}: {old} -> {new}", write.key)?;
         }
-        out.write_all(self.outlook.as_bytes())?;
+        out.write_all(self.summary.as_bytes())?;
         let report = cluster.report();
         report.write(out)?;
         let errors = report.count(Severity::Error);
@@ -272,7 +272,7 @@ impl Preflight {
 }
 
 /// The lines and findings about the speakers: their nodes, connection handover and failover.
-async fn speaker_outlook(
+async fn speaker_summary(
     observer: &Observer,
     components: &Components,
     config: Option<&Config>,
@@ -286,13 +286,13 @@ async fn speaker_outlook(
         .map(|speaker| &*speaker.pod.node)
         .collect();
     let architecture = daemon_set.and_then(|speakers| speakers.architecture.as_deref());
-    let (mut outlook, of_nodes) = nodes::outlook(observer, &speakers, architecture).await?;
+    let (mut summary, of_nodes) = nodes::summary(observer, &speakers, architecture).await?;
     problems.extend(of_nodes);
-    let (handover, rejection) = handover::handover_outlook(observer, components, config).await?;
-    outlook.push_str(&handover);
+    let (handover, rejection) = handover::handover_summary(observer, components, config).await?;
+    summary.push_str(&handover);
     match slow_failover(observer, components, config).await? {
         Some(_) if !is_at_least(kubernetes, ADMISSION_POLICIES_SINCE) => writeln!(
-            outlook,
+            summary,
             "dead nodes      their pods get connections for 40 s or more, as with MetalLB. From Kubernetes 1.{ADMISSION_POLICIES_SINCE} on, \
              FerroLB can prevent that; for earlier releases, see {MANUAL}/security.md#permission-to-mark-pods"
         )?,
@@ -300,7 +300,7 @@ async fn speaker_outlook(
     }
     problems.extend(installation::pod_security(observer).await?);
     problems.extend(rejection);
-    Ok((outlook, problems))
+    Ok((summary, problems))
 }
 
 /// `version` is that of Kubernetes, such as `1.29.15+k3s1`. One that cannot be parsed counts as current.

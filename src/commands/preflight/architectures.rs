@@ -19,7 +19,7 @@ const ARCHITECTURES: [&str; 3] = ["amd64", "arm64", "arm"];
 /// image](requirements.md), such as `ppc64le` or `s390x`
 ///
 /// Fix: keep controller and speakers on other nodes, with a nodeSelector for `kubernetes.io/arch` or with a taint
-pub(super) fn outlook<'a>(
+pub(super) fn summary<'a>(
     nodes: impl Iterator<Item = &'a Value>,
     selected: Option<&str>,
 ) -> (String, Vec<Finding>) {

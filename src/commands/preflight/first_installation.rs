@@ -15,7 +15,7 @@ use crate::kubernetes::Observer;
 pub struct FirstInstallation {
     kubernetes: String,
     /// Lines about the speakers' nodes.
-    outlook: String,
+    summary: String,
     findings: Vec<Finding>,
     /// The commands for this cluster.
     instructions: Vec<String>,
@@ -26,7 +26,7 @@ impl FirstInstallation {
     /// The API server does not respond, or rejects a request.
     pub async fn read(observer: &Observer, options: &ClusterOptions) -> anyhow::Result<Self> {
         let daemon_sets = observer.daemon_sets().await?;
-        let (outlook, of_nodes) = nodes::outlook(observer, &BTreeSet::new(), None).await?;
+        let (summary, of_nodes) = nodes::summary(observer, &BTreeSet::new(), None).await?;
         let findings = servicelb(&daemon_sets, Severity::Error)
             .chain(of_nodes)
             .chain(possible_competitors(&daemon_sets))
@@ -36,7 +36,7 @@ impl FirstInstallation {
         Ok(Self {
             instructions: instructions::for_first_installation(observer, options, &kubernetes),
             kubernetes,
-            outlook,
+            summary,
             findings,
         })
     }
@@ -51,7 +51,7 @@ impl FirstInstallation {
             "Neither FerroLB nor MetalLB is installed on Kubernetes {}",
             self.kubernetes
         )?;
-        out.write_all(self.outlook.as_bytes())?;
+        out.write_all(self.summary.as_bytes())?;
         let report = Report::new(&self.findings, &BTreeMap::new());
         report.write(out)?;
         write_verdict(out, report.count(Severity::Error), 0, &self.instructions)

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::commands::shared::cluster::names;
 
 /// The lines of `preflight` about kernels: one for each group of nodes with the same limits.
-pub(super) fn outlook<'a>(nodes: impl Iterator<Item = &'a Value>) -> String {
+pub(super) fn summary<'a>(nodes: impl Iterator<Item = &'a Value>) -> String {
     let mut groups: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for node in nodes {
         if let Some(limits) = limits(&node["status"]["nodeInfo"]) {
@@ -90,7 +90,7 @@ mod tests {
             let status = json!({"nodeInfo": {"osImage": os, "kernelVersion": kernel}});
             let nodes =
                 ["a", "b"].map(|name| json!({"metadata": {"name": name}, "status": status}));
-            let text = outlook(nodes.iter());
+            let text = summary(nodes.iter());
             let found: Vec<&str> = topics
                 .into_iter()
                 .filter(|topic| text.contains(topic))

@@ -43,18 +43,18 @@ async fn linux_nodes(observer: &Observer) -> anyhow::Result<Vec<Value>> {
     Ok(nodes)
 }
 
-/// Like [`outlook`], for an installation without speakers. The controller has the same tolerations, and needs nothing from the kernel.
-pub(super) async fn controller_outlook(
+/// Like [`summary`], for an installation without speakers. The controller has the same tolerations, and needs nothing from the kernel.
+pub(super) async fn controller_summary(
     observer: &Observer,
 ) -> anyhow::Result<(String, Vec<Finding>)> {
     let nodes = linux_nodes(observer).await?;
     let eligible = nodes.iter().filter(|node| blocking_taint(node).is_none());
-    Ok(architectures::outlook(eligible, None))
+    Ok(architectures::summary(eligible, None))
 }
 
 /// The lines and findings of `preflight` about architectures, kernels, and nodes that gain or lose a speaker. `current` are the nodes that
 /// have one now, and `architecture` is the one that their DaemonSet selects.
-pub(super) async fn outlook(
+pub(super) async fn summary(
     observer: &Observer,
     current: &BTreeSet<&str>,
     architecture: Option<&str>,
@@ -75,8 +75,8 @@ pub(super) async fn outlook(
         let name = node["metadata"]["name"].as_str().unwrap_or_default();
         blocking_taint(node).is_none() || current.contains(name)
     });
-    let (mut text, findings) = architectures::outlook(with_pods, architecture);
-    text.push_str(&kernels::outlook(linux));
+    let (mut text, findings) = architectures::summary(with_pods, architecture);
+    text.push_str(&kernels::summary(linux));
     speakers.retain(|name| !current.contains(name));
     if !current.is_empty() && !speakers.is_empty() {
         writeln!(

@@ -192,7 +192,7 @@ pub(crate) fn handover_lines(components: &Components, ips: &[String]) -> Vec<Str
 /// Cause: `ferrolb preflight` found that an admission policy rejects a speaker with `NET_ADMIN`
 ///
 /// Fix: allow the capability, or [leave it out](handover.md#without-net_admin)
-pub(crate) async fn handover_outlook(
+pub(crate) async fn handover_summary(
     observer: &Observer,
     components: &Components,
     config: Option<&Config>,
