@@ -4,6 +4,7 @@
 //! severity, the Event, the message, the advice, and in its doc comment the entry in the manual.
 //! Messages begin like those of MetalLB 0.12.1, where MetalLB has one.
 //! [`report`] decides when to show a reason, and [`causes`] which reasons explain others.
+//! To change a problem's advice, search for its variant of [`Code`].
 //!
 //! A problem that only a command can find needs no Event, so the command builds a [`Description`] where it finds the problem.
 //!

@@ -6,6 +6,18 @@
 //! The speaker owns the table and the parts, routes the inputs to them, and lends each part what it reads. The [`Announcer`] elects and
 //! announces, as MetalLB's speaker does. The other parts are additions with a state of their own: [`Handover`], [`Conflicts`] with its
 //! [`Prober`], the [`RebootHoldDown`], [`Reachability`] probes, the [`Checks`] of other nodes, and [`DrainSteps`].
+//!
+//! | part | job |
+//! | --- | --- |
+//! | `announcer` | elects and announces. Start here to read only what MetalLB does |
+//! | `nodes` | keeps the table of the other nodes, and schedules their probes |
+//! | `own_node` | knows this node's subnets, its condition `NetworkUnavailable` and the problems of layer 2 |
+//! | `handover` | decides where the packets of older connections go |
+//! | `conflicts` | probes new IPs, and withholds those of other devices |
+//! | `reboot`, `drain` | let this node rank last in elections |
+//! | `reachability` | probes the IPs that other nodes announce |
+//!
+//! `changes`, `members`, `probing`, `lifecycle` and `reporting` route between the parts.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};

@@ -2,6 +2,19 @@
 //!
 //! Controller and speaker each own a [`LiveConfig`], which takes snapshots of all objects, and the time. An invalid or deleted configuration
 //! changes nothing. A valid one waits until the component has decided whether it may replace the active configuration.
+//!
+//! The first snapshot is the stored configuration, if there is one. Each snapshot goes through these steps:
+//!
+//! 1. [`Sources`] decides which objects count: those of one format, including recently deleted ones.
+//! 2. The objects are parsed. A valid result becomes the candidate.
+//! 3. The component's `may_replace` accepts or rejects the candidate. It judges a rejected one again every second, so that the edit takes
+//!    effect as soon as nothing blocks it.
+//!
+//! A component without an active configuration accepts any valid one. MetalLB's RBAC permits no stored configuration, so a component that
+//! restarts under it accepts a ConfigMap that the running ones reject.
+//!
+//! [`State`] says whether the component may start. While an earlier configuration is kept, the controller still assigns new IPs from it,
+//! except from deleted pools.
 
 use std::sync::Arc;
 use std::time::Instant;

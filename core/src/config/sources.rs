@@ -237,7 +237,9 @@ impl Sources {
     }
 }
 
-/// A snapshot together with what an earlier one has and this one does not, unless something new replaces it.
+/// Adds to `newest` the objects that have been deleted since `earlier`, so that they still count during [`DELETION_DELAY`].
+///
+/// A deleted custom resource is left out if a new one has the same [`role`]. That may be a rename, in which the two would conflict.
 fn with_deleted(newest: &ConfigSource, earlier: &ConfigSource) -> ConfigSource {
     let mut all = newest.clone();
     if newest.config.is_none() {

@@ -134,7 +134,8 @@ impl Speaker {
             .unwrap_or(has_use && !self.own.has_handover_gap)
     }
 
-    /// Whether the speaker waits as long as MetalLB does although the user has not asked for that.
+    /// Whether fast detection is off because `gossip.fast-detection` is unset, and connection handover has a gap. A false alarm would then
+    /// reset connections, so the speaker waits for memberlist's timeout, as MetalLB does.
     pub(super) fn is_slow_by_default(&self) -> bool {
         self.fast_detection_setting().is_none() && self.own.has_handover_gap
     }

@@ -7,6 +7,30 @@
 //! "The speaker is gone" and "the node is gone" are different facts. Memberlist reports the first. The second needs probes of the node's
 //! kernel or a read of its Node, which [`checks`] schedules. All transitions and their thresholds are in [`row`] and
 //! [`corroboration`].
+//!
+//! # Signals of a node's health
+//!
+//! The election reads one `NodeHealth` per node and IP, which combines the first six signals and `ferrolb drain`. The other four never move
+//! a Service's IP.
+//!
+//! | signal | produced by | travels by | timeout | may cause |
+//! | --- | --- | --- | --- | --- |
+//! | memberlist (SWIM) probe | every speaker | memberlist | 5 to 8 s | the node's IPs move |
+//! | heartbeat | three other speakers, if fast detection is on | memberlist | 0.45 s | the same, unless the node's kernel replies; 2 s later if it replies only to ARP or NDP |
+//! | Ready speaker pod | the kubelet | a list of pods | Kubernetes' grace period for nodes | the same, but only without memberlist |
+//! | link in the IP's subnet | the node's speaker | gossip metadata | none, or 7 s while a gap in handover turns fast detection off; 35 s to recover | the node ranks last |
+//! | `NetworkUnavailable` | the CNI plugin | the Node, then gossip metadata | 110 s | the node ranks last, or is excluded with custom resources |
+//! | forwarding check after a reboot | the node's speaker | gossip metadata | 2 min at most | the node ranks last |
+//! | ping and the kubelet's port; after an exit, also ARP or NDP | the speakers that monitor the node | their Leases | 150 ms after memberlist's verdict, or 2 s after the speaker's exit, if another node replies | its pods are marked NotReady |
+//! | ping, then ARP or NDP, on a pool's link | the speaker that passes packets to the node | not at all | 5 s | the node leaves the rings of handover |
+//! | reachability probe | one or two other speakers | gossip metadata | three failures, or 90 s of intermittent timeouts | only a problem report |
+//! | `/readyz`, or etcd | `ferrolb vip` on the node | its own memberlist | two failed checks | the VIP moves |
+//!
+//! # Adding a signal
+//!
+//! If the signal is to move IPs, gossip it as an `Option` in `Metadata`, read it with `sent_by_all` in [`signals`], and add it to
+//! [`Penalties`]. Otherwise, add a state with an expiry to [`Row`], and a `Check` if it needs I/O. Either way, give the signal a setting
+//! that `defaults: metallb` turns off, and an event in the simulation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,7 +42,7 @@ use ferrolb_protocols::memberlist::{Hosts, Metadata, Name, shortest_detection};
 pub use self::checks::{Check, KernelProbe, LinkProbe};
 pub(crate) use self::checks::{Checks, Interest};
 pub(crate) use self::row::{Row, SpeakerState};
-pub(crate) use self::shared::{CandidateChange, Handicaps, SharedView};
+pub(crate) use self::shared::{CandidateChange, Penalties, SharedView};
 pub(crate) use self::signals::{Gossip, Nodes};
 use crate::view::Node;
 

@@ -4,6 +4,7 @@
 //! also run the controller's decisions on the cluster's objects (`assignments`).
 //!
 //! [`ClusterSnapshot`] only holds what was read. Each kind of finding is a function of the parts that it needs, and `problems` calls them all.
+//! The snapshot also has what the components may not read, such as the pods and NetworkPolicies behind a Service.
 
 use std::collections::BTreeMap;
 

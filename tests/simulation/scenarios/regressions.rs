@@ -1,4 +1,7 @@
 //! Histories that random runs have found, each reduced to the events that matter.
+//!
+//! Each [`Event`] is paired with the seconds until the next one. In an event about a node, the first number selects the node, and the last
+//! is the duration: `(Event::CutNode(0, 12), 2)` partitions node 0 for 12 s, and the next event follows 2 s after its end.
 
 use crate::model::checks::Format;
 use crate::model::conditions::{Conditions, Kind};
@@ -368,6 +371,7 @@ fn failover_is_slower_while_memberlist_still_counts_a_removed_node() {
     assert_passes(208_190_581, Manifest::Metallb, 4, &events);
 }
 
+/// Node 0 is partitioned for 12 s. Soon afterwards node 3 is partitioned for 1 s, which is enough for fast detection to declare it dead.
 #[test]
 fn node_repeats_its_announcement_before_it_hears_of_a_false_alarm() {
     let events = [

@@ -403,9 +403,10 @@ fn an_invalid_config_map_can_be_replaced_after_the_resources_were_deleted() {
     }
 }
 
-/// All programs start while `kubectl replace --force` replaces the ConfigMap.
+/// A component starts with the stored configuration while `kubectl replace --force` has deleted the ConfigMap. It must not switch to the
+/// unused custom resources until the ConfigMap has been missing for 45 s.
 #[test]
-fn a_start_does_not_hasten_a_deletion() {
+fn config_map_that_is_missing_at_startup_gets_the_full_deletion_delay() {
     let unused = || Some(vec![pool("a", "10.0.0.0/24"), advertisement()]);
     let mut program = Program::new(true);
     program.after(0, &objects(Some(CONFIG), None));

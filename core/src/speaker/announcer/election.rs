@@ -54,7 +54,7 @@ use super::service_state::ServiceState;
 use crate::config::{L2Advertisement, Selector};
 use crate::ip::bits;
 use crate::reason::NodeReason;
-use crate::speaker::nodes::{CandidateChange, Handicaps, Nodes, SharedView};
+use crate::speaker::nodes::{CandidateChange, Nodes, Penalties, SharedView};
 use crate::text::MAX_NAMES;
 use crate::view::Labels;
 
@@ -64,7 +64,7 @@ type Preference = (bool, Reverse<u32>);
 /// The election criteria of a node for a Service, the most important first. The node with the lowest rank announces.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank<P = Preference> {
-    handicaps: Handicaps,
+    penalties: Penalties,
     preference: P,
     claim: u32,
     hash: Option<[u8; 32]>,
@@ -250,19 +250,19 @@ impl<'a> Election<'a> {
             return Err(NodeReason::OtherHost);
         }
         let preference = self.preference(node, state)?;
-        Ok(self.rank_with(node, addresses, health.handicaps, preference))
+        Ok(self.rank_with(node, addresses, health.penalties, preference))
     }
 
     /// The rank of a node for one IP. The lowest `preference` wins among equally healthy nodes.
     pub(super) fn rank_by<P>(&self, node: &Arc<str>, ip: IpAddr, preference: P) -> Rank<P> {
-        self.rank_with(node, &[ip], self.health.of(node, ip).handicaps, preference)
+        self.rank_with(node, &[ip], self.health.of(node, ip).penalties, preference)
     }
 
     fn rank_with<P>(
         &self,
         node: &Arc<str>,
         addresses: &[IpAddr],
-        handicaps: Handicaps,
+        penalties: Penalties,
         preference: P,
     ) -> Rank<P> {
         let ip = addresses[0];
@@ -274,7 +274,7 @@ impl<'a> Election<'a> {
         // Go and Rust both format addresses as in RFC 5952.
         let hash = digest(&SHA256, format!("{node}#{ip}").as_bytes());
         Rank {
-            handicaps,
+            penalties,
             preference,
             claim,
             hash: hash.as_ref().first_chunk::<32>().copied(),
@@ -344,10 +344,10 @@ impl<'a> Election<'a> {
         let others = self.health.live().into_iter().flatten();
         let others = others.filter(|node| !ready.contains(node));
         let able = self.able(self.nodes_for(state), state);
-        let best = able.map(|(rank, _)| rank.handicaps).min();
+        let best = able.map(|(rank, _)| rank.penalties).min();
         let why = |node: &Arc<str>| match self.rank(node, state) {
             Err(reason) => Some(reason),
-            Ok(rank) => self.health.why_last(node, rank.handicaps, best?),
+            Ok(rank) => self.health.why_last(node, rank.penalties, best?),
         };
         ready
             .iter()
@@ -369,7 +369,7 @@ impl<'a> Election<'a> {
                 let own = self
                     .health
                     .of(&self.rules.this_node, state.service.addresses[0]);
-                self.health.why_last(node, rank.handicaps, own.handicaps)
+                self.health.why_last(node, rank.penalties, own.penalties)
             }
         }
     }

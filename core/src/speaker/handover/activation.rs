@@ -143,7 +143,7 @@ impl Handover {
     /// Activates handover although the conntrack table is still being read. Until then, the node may have connections to any IP.
     pub(crate) fn stop_waiting_for_count(&mut self, services: &impl Services) {
         if let Some(started) = self.counting.started_at() {
-            self.own.hold_until_counted(started, services.layer2_ips());
+            self.own.assume_connections(started, services.layer2_ips());
             self.activate();
         }
     }

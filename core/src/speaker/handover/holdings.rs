@@ -1,4 +1,4 @@
-//! The IPs for which this node may have connections.
+//! This node's *holdings*: the IPs for which it may have connections, because it announces them or did so earlier.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -135,8 +135,8 @@ impl Holdings {
         }
     }
 
-    /// Holds all these IPs until the count that began at `started` has ended.
-    pub(super) fn hold_until_counted(&mut self, started: Instant, ips: BTreeSet<IpAddr>) {
+    /// Assumes that this node has connections to each of these IPs, until the count of conntrack entries that began at `started` has ended.
+    pub(super) fn assume_connections(&mut self, started: Instant, ips: BTreeSet<IpAddr>) {
         // This process has not announced them, so no connections can be about to come.
         let long_ago = started.checked_sub(SETTLING).unwrap_or(started);
         for ip in ips {

@@ -199,13 +199,13 @@ impl Checks {
                 let routed = row.gossip_ip().filter(|ip| !interest.is_on_link(*ip));
                 wanted.extend(routed.map(Check::Kubelet));
             }
-            let in_doubt = row
-                .ip_in_doubt(now)
+            let unresponsive = row
+                .unresponsive_ip(now)
                 .filter(|ip| is_monitored && interest.is_on_link(*ip));
             let links = row
                 .links_to_probe()
-                .filter(|(ip, _)| interest.depends_on_link(*ip) && Some(*ip) != in_doubt)
-                .chain(in_doubt.map(|ip| (ip, true)));
+                .filter(|(ip, _)| interest.depends_on_link(*ip) && Some(*ip) != unresponsive)
+                .chain(unresponsive.map(|ip| (ip, true)));
             wanted.extend(
                 links.map(|(ip, is_overdue)| Check::Link(LinkProbe::new(row, ip, is_overdue))),
             );

@@ -1,4 +1,30 @@
-//! What this speaker knows about one other node, and how each fact changes. ARCHITECTURE.md has a diagram.
+//! What this speaker knows about one other node, and how each fact changes.
+//!
+//! A [`Row`] has three kinds of state. These are their main transitions:
+//!
+//! ```text
+//! speaker  Member          -> Left          it announces its exit
+//!          Member          -> Failed        memberlist declares it dead
+//!          Left, Failed    -> Rejoined      it joins again
+//!          Rejoined        -> Member        after REJOINED_FOR
+//!
+//! kernel   Replied         -> IgnoresPings  a ping times out
+//!          either of these -> Silent        all probes time out after the speaker has departed
+//!          any             -> Replied       a probe gets a reply
+//!
+//! link     Up              -> Suspect       a probe times out, or the speaker departs
+//!          Suspect         -> Silent        no reply within memberlist's timeout
+//!          Suspect, Silent -> Up            a probe gets a reply
+//!          any             -> Down          the link loses its carrier
+//!          Down            -> Up            the carrier returns
+//!          Down            -> (removed)     after memberlist's timeout
+//! ```
+//!
+//! A node is dead if its kernel is `Silent` within [`RECENT_DEPARTURE`] after `Failed` or `Left`. After `Left`, the probes must fail for
+//! [`FIREWALL_RELOAD`], or for memberlist's timeout without fast detection, and [`Corroboration`] must confirm the silence.
+//!
+//! Handover passes packets to each link that is not `Silent`. A node without a speaker loses its links after [`AFTER_EXIT`] or
+//! [`AFTER_FAILURE`], even if they reply. It keeps its own IPs until its Node is deleted, or it has been silent for [`IP_LIFETIME`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,7 +45,7 @@ const REJOINED_FOR: Duration = CONFLICT_TIMEOUT.saturating_add(Duration::from_se
 /// How long a new node counts as joining. Speakers that start together see different members for a while, and announce the same IPs.
 pub(super) const JOINING: Duration = Duration::from_secs(30);
 
-/// How long a departure is news. By then a speaker has restarted, or Kubernetes has noticed that its node has failed.
+/// How long a departure counts as recent. By then a speaker has restarted, or Kubernetes has noticed that its node has failed.
 const RECENT_DEPARTURE: Duration = Duration::from_secs(60);
 
 /// How recently a kernel must have replied for a timeout to count. Otherwise a firewall may be dropping the probes.
@@ -271,7 +297,7 @@ impl Row {
         has_replied: bool,
         outage: Duration,
     ) -> bool {
-        if self.ip_in_doubt(now) == Some(ip) {
+        if self.unresponsive_ip(now) == Some(ip) {
             if has_replied {
                 // The reply only restarts the timeout. It does not prove that the kernel runs, because a switch may have sent it.
                 self.kernel = Kernel::IgnoresPings(now, self.kernel.last_reply());
@@ -385,11 +411,11 @@ impl Row {
     }
 
     /// The gossip IP, if the speaker has just exited and the last pings have had no reply.
-    pub(super) fn ip_in_doubt(&self, now: Instant) -> Option<IpAddr> {
-        let is_in_doubt = self.speaker == SpeakerState::Left
+    pub(super) fn unresponsive_ip(&self, now: Instant) -> Option<IpAddr> {
+        let is_unresponsive = self.speaker == SpeakerState::Left
             && self.may_be_down(now)
             && !matches!(self.kernel, Kernel::Replied(_));
-        self.gossip_ip.filter(|_| is_in_doubt)
+        self.gossip_ip.filter(|_| is_unresponsive)
     }
 
     /// Whether the node is a member whose kubelet's port has yet to be probed.

@@ -1,4 +1,4 @@
-//! Combines the signals about a node into the one [`NodeHealth`] that the election reads. ARCHITECTURE.md has a table of the signals.
+//! Combines the signals about a node into the one [`NodeHealth`] that the election reads. [`crate::speaker::nodes`] lists the signals.
 //!
 //! Memberlist has already merged its probes and heartbeats into the list of members. The other signals come from [`super::signals`], which
 //! gives out only what all speakers know.
@@ -19,12 +19,12 @@ use crate::view::{DrainRequest, NetworkCondition, Node};
 pub(crate) struct NodeHealth {
     /// Whether the node's speaker is live. `None`: there is no list of speakers.
     pub(crate) has_speaker: Option<bool>,
-    pub(crate) handicaps: Handicaps,
+    pub(crate) penalties: Penalties,
 }
 
 /// The conditions that rank a live node behind others, the most important first. The lowest value is the healthiest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Handicaps {
+pub(crate) struct Penalties {
     /// Whether the node's condition `NetworkUnavailable` is set, and is not held down.
     has_no_network: bool,
     /// How clients reach the node in the IP's subnet.
@@ -36,8 +36,8 @@ pub(crate) struct Handicaps {
     is_drained: bool,
 }
 
-impl Handicaps {
-    /// The handicaps that keep the traffic of clients from reaching the pods.
+impl Penalties {
+    /// The penalties that keep the traffic of clients from reaching the pods.
     fn of_traffic(self) -> (bool, Reach, bool) {
         (self.has_no_network, self.reach, self.is_rebooted)
     }
@@ -99,7 +99,7 @@ impl SharedView {
     pub(crate) fn of(&self, node: &Arc<str>, ip: IpAddr) -> NodeHealth {
         NodeHealth {
             has_speaker: self.live().map(|live| live.contains(node)),
-            handicaps: Handicaps {
+            penalties: Penalties {
                 has_no_network: self.gossip.has_no_network(node),
                 reach: self.reach(node, ip),
                 is_rebooted: self.gossip.forwarding(node) == Some(Forwarding::Pending),
@@ -109,22 +109,22 @@ impl SharedView {
         }
     }
 
-    /// Why a node with these handicaps ranks last. `best` are the handicaps of the healthiest candidate.
+    /// Why a node with these penalties ranks last. `best` are the penalties of the healthiest candidate.
     pub(crate) fn why_last(
         &self,
         node: &str,
-        handicaps: Handicaps,
-        best: Handicaps,
+        penalties: Penalties,
+        best: Penalties,
     ) -> Option<NodeReason> {
-        if handicaps.is_drained {
+        if penalties.is_drained {
             return Some(NodeReason::Drained);
         }
-        if handicaps.of_traffic() <= best.of_traffic() {
+        if penalties.of_traffic() <= best.of_traffic() {
             return None;
         }
         // An observer has no gossip about the condition, but has all Nodes.
-        let has_no_network = handicaps.has_no_network || self.has_no_network(node);
-        Some(match (handicaps.reach, self.gossip.forwarding(node)) {
+        let has_no_network = penalties.has_no_network || self.has_no_network(node);
+        Some(match (penalties.reach, self.gossip.forwarding(node)) {
             _ if has_no_network => NodeReason::NoNetwork,
             // No node has a link in the subnet of a routed IP.
             (Reach::No, _) if best.reach != Reach::No => NodeReason::NoLink,
