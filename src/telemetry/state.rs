@@ -62,13 +62,13 @@ pub struct HandoverState {
     pub is_needed: bool,
     /// Why the speaker does without fast detection, although no setting turns that off.
     pub why_slow: Option<String>,
-    /// The layer 2 pools that have IPs outside the subnets of all nodes. `None`: commit `709aff27` or earlier, which does not report them.
+    /// The layer 2 pools that have IPs outside the subnets of all nodes. `None`: the speaker is of an early build, which omits them.
     pub uncovered_pools: Option<BTreeSet<String>>,
     /// The IPs that several nodes have connections to, or that this node has stopped announcing.
     pub moved: BTreeMap<IpAddr, MovedIp>,
     /// Whether the speaker follows `ferrolb drain --reset`.
     pub resets_connections: bool,
-    /// A number that grows while the speaker works on that reset. `None`: it has finished, or is of a release up to 709aff27.
+    /// A number that grows while the speaker works on that reset. `None`: it has finished, or is of an early build without this field.
     pub reset_progress: Option<u64>,
     /// How many rounds of tickle ACKs this process could not send.
     pub failed_tickle_rounds: u64,

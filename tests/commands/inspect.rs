@@ -525,7 +525,7 @@ fn shows_what_the_programs_report() {
     cluster.serve("shop/web", Some("192.0.2.1"));
     let metric = "ferrolb_problem{code=\"status-refused\",object=\"Service shop/web\"} 1";
     cluster.report("controller", metric);
-    // Commits before `5c687b88` do not have the page.
+    // The earliest builds have the metric, but do not serve `/problems`.
     for args in [&["status"][..], &["explain", "shop/web"]] {
         assert_eq!(codes(&cluster.read(args)), ["status-refused"]);
     }

@@ -197,7 +197,7 @@ fn why_not_reset(cluster: &ClusterSnapshot, state: &HandoverState) -> &'static s
     if uses_bgp {
         ", to IPs that BGP announces too"
     } else {
-        // Speakers up to 709aff27 report no progress.
+        // Speakers of early builds do not report the progress of a reset, so they may still be working on it.
         ": no other node with handover announces their IPs, or the speaker is of an older release and needs more time"
     }
 }

@@ -291,7 +291,7 @@ fn nodes_with_the_ip_of_docker0_are_not_down() {
     assert_eq!(codes(&cluster.read(&["status"])), ["duplicate-node-ip"]);
 }
 
-/// The first problem of a speaker as a later release may word it, and as commit `709aff27` serves it.
+/// The first problem of a speaker as a later release may word it, and as early builds serve it: without `facts`.
 fn in_other_releases(cluster: &Cluster, number: u8, released_message: &str) -> [Cluster; 2] {
     let (mut later, mut released) = (cluster.clone(), cluster.clone());
     state(&mut later, number)["problems"][0]["message"] = json!("reworded");

@@ -32,7 +32,7 @@ pub(crate) async fn read(
     pod: &Pod,
 ) -> Option<(ComponentState, ElectionInputs)> {
     let (mut state, inputs) = metrics::parse(&observer.page(pod, "metrics").await.ok()?);
-    // The metric has only the codes, and commits before `5c687b88` have only the metric.
+    // The metric has only the codes. The messages come from `/problems`, which the earliest builds do not serve.
     if !state.problems.is_empty()
         && let Ok(page) = observer.page(pod, "problems").await
         && let Ok(ProblemList { problems }) = serde_json::from_str(&page)

@@ -53,7 +53,7 @@ pub(crate) fn last_answer(components: &Components, service: &Service, ip: &str) 
         .speakers()
         .filter_map(|Component { pod, state, .. }| {
             let time = *state.probe_replies.get(ip)?;
-            // The speakers of 709aff27 and earlier send no age.
+            // Speakers of early builds send only the time of the reply, not its age.
             let by_clock = (time > 0).then(|| now.saturating_sub(time));
             Some((
                 state.probe_reply_ages.get(ip).copied().or(by_clock),

@@ -1,4 +1,4 @@
-//! Reads the [`Facts`] of a problem from its message. Commit `709aff27` and earlier ones serve only the message, and their texts are fixed.
+//! Reads the [`Facts`] of a problem from its message. Early builds serve no facts, and the texts here are those that they print.
 
 use ferrolb_core::reason::{Code, Facts, ProbeFailure};
 
