@@ -16,6 +16,7 @@ use serde::Serialize;
 pub mod advertisements;
 pub mod error;
 pub mod live;
+pub(crate) mod notation;
 pub mod parse;
 pub mod pool_index;
 pub mod settings;
@@ -221,6 +222,12 @@ impl Pool {
     /// Also true for addresses that `avoid_buggy_ips` skips.
     pub fn contains(&self, ip: IpAddr) -> bool {
         self.addresses.iter().any(|cidr| cidr.contains(&ip))
+    }
+
+    pub(crate) fn has_family(&self, is_ipv6: bool) -> bool {
+        self.addresses
+            .iter()
+            .any(|cidr| cidr.addr().is_ipv6() == is_ipv6)
     }
 }
 

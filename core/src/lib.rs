@@ -1,12 +1,14 @@
 //! FerroLB's decisions: which address a Service gets, and which node announces it.
 //!
 //! The controller and the speaker receive inputs and return outputs. What only one of them uses is in its module; [`dry_run`],
-//! [`prediction`] and [`migrate`] run both, and the other modules import neither. Nothing here does I/O, reads a clock or starts a task.
+//! [`prediction`] and [`migrate`] run both, and `effects` asks the speaker for the attributes of routes. The other modules import neither.
+//! Nothing here does I/O, reads a clock or starts a task.
 
 pub mod classes;
 pub mod config;
 pub mod controller;
 pub mod dry_run;
+mod effects;
 pub mod ip;
 pub mod ip_conflicts;
 pub mod kernel;
@@ -16,6 +18,7 @@ mod monitors;
 pub mod prediction;
 pub mod reason;
 pub mod rebalance;
+mod release;
 pub mod speaker;
 pub mod status;
 pub mod text;

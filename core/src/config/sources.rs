@@ -279,6 +279,11 @@ fn role(resource: &Value) -> Option<&'static str> {
     Some(if kind == "AddressPool" { POOL } else { kind })
 }
 
+/// Whether a resource has the deprecated kind of MetalLB 0.13 and its operator.
+pub fn is_address_pool(resource: &Value) -> bool {
+    resource["kind"] == "AddressPool"
+}
+
 fn is_pool(resource: &Value) -> bool {
     role(resource) == Some(POOL)
 }

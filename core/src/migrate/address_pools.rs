@@ -9,9 +9,9 @@ use serde_json::Value;
 use super::convert::{self, Conversion, Options};
 use super::{MigrationProblem, NOT_EQUIVALENT};
 use crate::config::parse::parse_resources;
+use crate::config::sources::is_address_pool;
 use crate::config::{BgpType, Config};
 
-const ADDRESS_POOL: &str = "AddressPool";
 const IP_ADDRESS_POOL: &str = "IPAddressPool";
 const COMMUNITY: &str = "Community";
 
@@ -27,10 +27,6 @@ const SERVER_FIELDS: [&str; 6] = [
 
 /// Written by `kubectl apply`: the object as text.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-
-pub fn is_address_pool(object: &Value) -> bool {
-    object["kind"] == ADDRESS_POOL
-}
 
 fn identity(object: &Value) -> (&str, &str) {
     let [kind, name] = [&object["kind"], &object["metadata"]["name"]];

@@ -5,12 +5,11 @@ use std::collections::HashMap;
 use ferrolb_compat::yaml::emit;
 use serde_json::{Map, Value, json};
 
-use super::compare::unknown_to_0_12;
-use super::old_fields::old_fields;
-use super::write::{self, community_text};
-use super::{MigrationProblem, compare, routes};
+use super::{MigrationProblem, compare, write};
+use crate::config::notation::{community_text, old_fields};
 use crate::config::settings::Settings;
 use crate::config::{BgpType, Config, Peer, Pool, parse};
+use crate::effects::{routes, unknown_to_0_12};
 
 /// Warns about BGP peers that 0.12 treats differently than newer releases. `config` is from resources.
 pub fn check_peers(config: &Config, settings: &Settings) -> Vec<MigrationProblem> {

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 
 use ferrolb_compat::go::duration::GoDuration;
 use ferrolb_compat::yaml::emit;
-use ipnet::IpNet;
 use serde_json::{Value, json};
 
 use super::Release;
-use crate::config::parse::cidrs;
+use crate::config::notation::{address_entries, community_text, without_repeated_values};
 use crate::config::{BgpAdvertisement, BgpType, Config, Operator, Peer, Pool, Selector};
 
 // The fields of BGPPeer that not all targets have.
@@ -115,10 +114,6 @@ fn without_empty(mut spec: Value) -> Value {
     spec
 }
 
-pub(super) fn community_text(value: u32) -> String {
-    format!("{}:{}", value >> 16, value & 0xffff)
-}
-
 pub(super) fn write_pool(pool: &Pool) -> Value {
     json!({
         "name": pool.name,
@@ -126,26 +121,6 @@ pub(super) fn write_pool(pool: &Pool) -> Value {
         "autoAssign": (!pool.auto_assign).then_some(false),
         "avoidBuggyIPs": pool.avoid_buggy_ips.then_some(true),
     })
-}
-
-/// Writes CIDRs as they are, and those that a range was split into as a range.
-pub(super) fn address_entries(mut rest: &[IpNet]) -> Vec<String> {
-    let mut entries = Vec::new();
-    while let Some((first, others)) = rest.split_first() {
-        let start = first.network();
-        let mut entry = first.to_string();
-        let mut count = 1;
-        for last in others.iter().map(IpNet::broadcast) {
-            if rest.get(..=count) != Some(&*cidrs(start, last)) {
-                break;
-            }
-            entry = format!("{start}-{last}");
-            count += 1;
-        }
-        entries.push(entry);
-        rest = rest.get(count..).unwrap_or_default();
-    }
-    entries
 }
 
 pub(super) fn write_advertisement(
@@ -194,15 +169,6 @@ pub(super) fn write_peer(peer: &Peer) -> Value {
     })
 }
 
-/// 0.12 accepts a value twice in a match expression, but newer releases reject that.
-pub(super) fn without_repeated_values(selector: &Selector) -> Selector {
-    let mut selector = selector.clone();
-    for requirement in &mut selector.requirements {
-        requirement.values.dedup();
-    }
-    selector
-}
-
 fn write_selector(selector: &Selector) -> Value {
     let selector = without_repeated_values(selector);
     let mut labels: BTreeMap<&str, &str> = BTreeMap::new();
@@ -221,9 +187,4 @@ fn write_selector(selector: &Selector) -> Value {
         }
     }
     without_empty(json!({"matchLabels": labels, "matchExpressions": expressions}))
-}
-
-pub(super) fn has_family(pool: &Pool, v6: bool) -> bool {
-    let mut cidrs = pool.addresses.iter();
-    cidrs.any(|cidr| cidr.addr().is_ipv6() == v6)
 }

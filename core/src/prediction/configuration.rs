@@ -6,10 +6,10 @@ use std::fmt;
 use ferrolb_compat::Format;
 
 use super::{Access, Prediction, State, Subject, Unchecked};
+use crate::config::notation::format_name;
 use crate::config::{BgpType, Config};
 use crate::dry_run::DryRun;
-use crate::migrate::compare::{PASSWORD, peer_effects, pool_effects};
-use crate::migrate::format_name;
+use crate::effects::{PASSWORD, peer_effects, pool_effects};
 use crate::reason::Code;
 use crate::view::ConfigSource;
 

@@ -9,8 +9,8 @@ use ferrolb_compat::Format;
 use serde_json::Value;
 
 use crate::classes::Classes;
-use crate::migrate::Release;
-use crate::migrate::address_pools::is_address_pool;
+use crate::config::sources::is_address_pool;
+use crate::release::Release;
 use crate::speaker::Params;
 use crate::view::{ConfigSnapshot, Service};
 

@@ -7,7 +7,6 @@ use ferrolb_compat::Format;
 use super::{Pools, successor};
 use crate::config::{Config, Pool, Selector, ServiceAllocation};
 use crate::migrate::MigrationProblem;
-use crate::migrate::write::has_family;
 
 /// Warns if new Services would get their IPs from another pool. This is not among the [`differences`](super::differences), because no
 /// existing Service changes, and because MetalLB 0.12's order is random.
@@ -47,7 +46,7 @@ fn automatic_pools(config: &Config, is_ipv6: bool) -> Vec<&Pool> {
     let mut pools: Vec<&Pool> = config
         .pools
         .iter()
-        .filter(|pool| pool.auto_assign && has_family(pool, is_ipv6))
+        .filter(|pool| pool.auto_assign && pool.has_family(is_ipv6))
         .collect();
     if config.format == Format::Resources {
         // The order in a file does not count, because the API server lists objects by name.

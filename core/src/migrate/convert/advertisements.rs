@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferrolb_compat::Format;
 
 use crate::config::{BgpAdvertisement, BgpType, Config, Pool};
+use crate::effects::routes::{self, Routes};
 use crate::migrate::Release;
-use crate::migrate::routes::{self, Routes};
-use crate::migrate::write::has_family;
 
 /// Prefers the advertisements as the user wrote them. If no form suits the target, the result is one for FerroLB, and if no form has
 /// the same routes, it is the user's. `mode` is that of the running speakers.
@@ -18,7 +17,7 @@ pub(super) fn choose(
     target: Release,
 ) -> Vec<BgpAdvertisement> {
     let mut merged = routes::merged_advertisements(config, pool, mode);
-    if !(has_family(pool, false) && has_family(pool, true)) {
+    if !(pool.has_family(false) && pool.has_family(true)) {
         if have_conflict(&merged, pool, target) {
             vary_unused_lengths(&mut merged, pool);
         }
@@ -57,7 +56,7 @@ pub(super) fn have_conflict(
         routes::lengths(advertisement)
             .into_iter()
             // Up to 0.14 the lengths of both families must differ, even if the pool has only one.
-            .filter(|(is_ipv6, _)| target < Release::new(15, 0) || has_family(pool, *is_ipv6))
+            .filter(|(is_ipv6, _)| target < Release::new(15, 0) || pool.has_family(*is_ipv6))
             // An unused length of 0 is written as 1.
             .map(|(is_ipv6, length)| (is_ipv6, length.max(1)))
             .any(|prefix| *preferences.entry(prefix).or_insert(local_pref) != local_pref)
@@ -66,7 +65,7 @@ pub(super) fn have_conflict(
 
 /// Gives each `localPref` its own aggregation length for the family that the pool lacks. That changes no route.
 fn vary_unused_lengths(advertisements: &mut [BgpAdvertisement], pool: &Pool) {
-    let lacks_ipv4 = !has_family(pool, false);
+    let lacks_ipv4 = !pool.has_family(false);
     let longest = if lacks_ipv4 { 32 } else { 128 };
     let mut free = (1..=longest).rev();
     let mut lengths = BTreeMap::new();

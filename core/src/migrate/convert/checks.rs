@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use super::{Options, advertisements, frr_peers};
 use crate::config::parse::DEFAULT_HOLD_TIME;
 use crate::config::{BgpAdvertisement, BgpType, Config, Peer, Pool};
-use crate::migrate::write::has_family;
 use crate::migrate::{MigrationProblem, Release};
 
 /// The highest port that the schema of BGPPeer accepts, in FerroLB and in all releases of MetalLB.
@@ -178,7 +177,7 @@ impl<'a> Checks<'a> {
             self.error("ipv6", message.to_owned(), advice);
         } else if target < Release::new(14, 9)
             && !self.config.bgp_advertisements.is_empty()
-            && self.config.pools.iter().any(|pool| has_family(pool, true))
+            && self.config.pools.iter().any(|pool| pool.has_family(true))
         {
             let message = format!(
                 "MetalLB {target} rejects BGPAdvertisements in native mode if any pool has IPv6 addresses"
@@ -224,8 +223,8 @@ impl<'a> Checks<'a> {
         let (name, target) = (&pool.name, self.options.target);
         let chosen = advertisements::choose(&self.config, pool, self.current_mode(), target);
         let has_default_route = chosen.iter().any(|advertisement| {
-            advertisement.aggregation_length == 0 && has_family(pool, false)
-                || advertisement.aggregation_length_v6 == 0 && has_family(pool, true)
+            advertisement.aggregation_length == 0 && pool.has_family(false)
+                || advertisement.aggregation_length_v6 == 0 && pool.has_family(true)
         });
         if has_default_route {
             let message = format!("pool {name}: an aggregation length of 0 cannot be converted");

@@ -8,7 +8,7 @@ use std::slice;
 
 use anyhow::Context as _;
 use ferrolb_compat::Format;
-use ferrolb_core::migrate::address_pools::is_address_pool;
+use ferrolb_core::config::sources::is_address_pool;
 use ferrolb_core::text::list;
 
 use super::repository::{self, Group};

@@ -6,15 +6,14 @@ use std::sync::Arc;
 use ferrolb_compat::Format;
 use ferrolb_protocols::bgp::Attributes;
 
-use super::write::has_family;
 use crate::config::{BgpAdvertisement, BgpType, Config, Pool};
 use crate::speaker::route_attributes;
 
 /// The attributes of each of a pool's [`prefixes`].
-pub(super) type Routes = BTreeMap<(bool, u8), Arc<Attributes>>;
+pub(crate) type Routes = BTreeMap<(bool, u8), Arc<Attributes>>;
 
 /// For both families: whether it is IPv6, and its aggregation length.
-pub(super) fn lengths(advertisement: &BgpAdvertisement) -> [(bool, u8); 2] {
+pub(crate) fn lengths(advertisement: &BgpAdvertisement) -> [(bool, u8); 2] {
     [
         (false, advertisement.aggregation_length),
         (true, advertisement.aggregation_length_v6),
@@ -25,11 +24,11 @@ pub(super) fn lengths(advertisement: &BgpAdvertisement) -> [(bool, u8); 2] {
 fn prefixes(advertisement: &BgpAdvertisement, pool: &Pool) -> Vec<(bool, u8)> {
     lengths(advertisement)
         .into_iter()
-        .filter(|(is_ipv6, _)| has_family(pool, *is_ipv6))
+        .filter(|(is_ipv6, _)| pool.has_family(*is_ipv6))
         .collect()
 }
 
-pub(super) fn of_pool(config: &Config, pool: &Pool, mode: BgpType) -> Routes {
+pub(crate) fn of_pool(config: &Config, pool: &Pool, mode: BgpType) -> Routes {
     of_advertisements(
         config.bgp_advertisements_of(pool),
         pool,
@@ -38,7 +37,7 @@ pub(super) fn of_pool(config: &Config, pool: &Pool, mode: BgpType) -> Routes {
     )
 }
 
-pub(super) fn of_advertisements<'a>(
+pub(crate) fn of_advertisements<'a>(
     advertisements: impl IntoIterator<Item = &'a BgpAdvertisement>,
     pool: &Pool,
     mode: BgpType,
@@ -57,7 +56,7 @@ pub(super) fn of_advertisements<'a>(
 }
 
 /// Replaces a pool's advertisements of the same routes by one, because the other format would decide differently between them.
-pub(super) fn merged_advertisements(
+pub(crate) fn merged_advertisements(
     config: &Config,
     pool: &Pool,
     mode: BgpType,

@@ -1,11 +1,56 @@
-//! Gives the fields of custom resources the names that they have in MetalLB 0.12's format.
+//! Writes parts of a configuration as users do, for messages and for converted configurations.
 
-use ferrolb_compat::raw;
 use ferrolb_compat::yaml::decode::Record as _;
+use ferrolb_compat::{Format, raw};
+use ipnet::IpNet;
 use serde_json::Value;
 
+use super::Selector;
+use super::parse::cidrs;
+
+/// A format as a part of a sentence.
+pub fn format_name(format: Format) -> &'static str {
+    match format {
+        Format::ConfigMap => "the ConfigMap",
+        Format::Resources => "the custom resources",
+    }
+}
+
+pub(crate) fn community_text(value: u32) -> String {
+    format!("{}:{}", value >> 16, value & 0xffff)
+}
+
+/// Writes CIDRs as they are, and those that a range was split into as a range.
+pub(crate) fn address_entries(mut rest: &[IpNet]) -> Vec<String> {
+    let mut entries = Vec::new();
+    while let Some((first, others)) = rest.split_first() {
+        let start = first.network();
+        let mut entry = first.to_string();
+        let mut count = 1;
+        for last in others.iter().map(IpNet::broadcast) {
+            if rest.get(..=count) != Some(&*cidrs(start, last)) {
+                break;
+            }
+            entry = format!("{start}-{last}");
+            count += 1;
+        }
+        entries.push(entry);
+        rest = rest.get(count..).unwrap_or_default();
+    }
+    entries
+}
+
+/// 0.12 accepts a value twice in a match expression, but newer releases reject that.
+pub(crate) fn without_repeated_values(selector: &Selector) -> Selector {
+    let mut selector = selector.clone();
+    for requirement in &mut selector.requirements {
+        requirement.values.dedup();
+    }
+    selector
+}
+
 /// An object with the names of 0.12, without absent fields and those with their default value.
-pub(super) fn old_fields(value: Value) -> Value {
+pub(crate) fn old_fields(value: Value) -> Value {
     let is_default = |value: &Value| match value {
         Value::Null | Value::Bool(false) => true,
         Value::Number(number) => number.as_i64() == Some(0),
