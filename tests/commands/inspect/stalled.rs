@@ -88,3 +88,80 @@ fn wait_ends_with_the_repair_or_the_timeout() {
     assert!(output.status.success() && status["services"]["announced"] == 1);
     assert!(text(&output.stderr).contains("Service default/web"));
 }
+
+const REFUSAL: &str = r#"hostPort: Duplicate value: "TCP//7472""#;
+
+/// One speaker has run since 11:00. The arguments are its DaemonSet's counts of pods, and the object and time of an Event.
+fn with_refusal((current, desired): (u32, u32), uid: &str, refused: &str) -> Cluster {
+    let mut cluster = Cluster::new(NAMESPACE);
+    cluster.add(&speaker_created_at("2001-01-01T11:00:00Z"));
+    let daemon_set = instructions::speakers(&mut cluster);
+    daemon_set["metadata"]["uid"] = json!("ours");
+    daemon_set["spec"]["selector"] = json!({"matchLabels": {"component": "speaker"}});
+    daemon_set["status"] =
+        json!({"currentNumberScheduled": current, "desiredNumberScheduled": desired});
+    cluster.add(&json!({
+        "kind": "Event", "metadata": {"namespace": NAMESPACE, "name": "refusal"}, "reason": "FailedCreate",
+        "involvedObject": {"name": "speaker", "uid": uid}, "message": REFUSAL, "lastTimestamp": refused,
+    }));
+    cluster
+}
+
+fn speaker_created_at(time: &str) -> Value {
+    let mut speaker = pod(NAMESPACE, "speaker");
+    speaker["metadata"]["labels"]["component"] = json!("speaker");
+    speaker["metadata"]["ownerReferences"] = json!([{"uid": "ours"}]);
+    speaker["metadata"]["creationTimestamp"] = json!(time);
+    speaker
+}
+
+#[test]
+fn refused_speaker_pod_is_an_error_although_another_speaker_runs() {
+    // The second status is stale.
+    for counts in [(1, 2), (2, 2)] {
+        let cluster = with_refusal(counts, "ours", A_MINUTE_AGO);
+        assert_eq!(
+            cluster
+                .run(&["status", "--ignore-applications"])
+                .status
+                .code(),
+            Some(1)
+        );
+        assert!(message(&cluster.read(&["status"]), "no-speaker").contains(REFUSAL));
+    }
+}
+
+#[test]
+fn refusal_that_is_over_or_cannot_be_read_is_no_error() {
+    let changed = |change: fn(&mut Cluster)| {
+        let mut cluster = with_refusal((1, 2), "ours", A_MINUTE_AGO);
+        change(&mut cluster);
+        cluster
+    };
+    for (case, cluster) in [
+        ("all pods exist", with_refusal((1, 1), "ours", JUST_NOW)),
+        (
+            "old Event",
+            with_refusal((1, 2), "ours", "2001-01-01T11:30:00Z"),
+        ),
+        ("other DaemonSet", with_refusal((1, 2), "former", JUST_NOW)),
+        (
+            "ordinary rollout",
+            changed(|cluster| cluster.objects.retain(|object| object["kind"] != "Event")),
+        ),
+        (
+            "resumed rollout",
+            changed(|cluster| cluster.add(&speaker_created_at(JUST_NOW))),
+        ),
+        (
+            "forbidden Events",
+            changed(|cluster| cluster.forbidden.push("events")),
+        ),
+        (
+            "forbidden DaemonSets",
+            changed(|cluster| cluster.forbidden.push("daemonsets")),
+        ),
+    ] {
+        assert_eq!(cluster.run(&["status"]).status.code(), Some(0), "{case}");
+    }
+}

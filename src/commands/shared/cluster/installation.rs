@@ -9,6 +9,8 @@ use super::nodes::Nodes;
 use super::{Component, Components, Finding, object};
 use crate::kubernetes::{Observer, Pod};
 
+mod refused_pods;
+
 const SEE_POD: &str = "see the Events and the log of the pod";
 
 const CHECK_KUBELET: &str = "check that the node and its kubelet run, with `kubectl describe node`, and then the Events and the log of the pod";
@@ -92,10 +94,11 @@ pub(super) async fn missing_controller(
 }
 
 /// # Manual: `no-speaker` (installation)
-/// Cause: the speaker of a node is not ready, or no speaker runs; the message has the cause from the Node, from the pod's status or log,
-/// or why Kubernetes rejects the pods
+/// Cause: the speaker of a node is not ready or cannot be created, or no speaker runs; the message has the cause from the Node, from the
+/// pod's status or log, or why Kubernetes rejects the pods
 ///
-/// Fix: see the pod's Events and log. If you need no speakers, [set `controller-only`](install.md#without-speakers)
+/// Fix: see the pod's Events and log, or the Events of the DaemonSet. If you need no speakers,
+/// [set `controller-only`](install.md#without-speakers)
 pub(super) async fn unready_speakers(
     observer: &Observer,
     nodes: &Nodes,
@@ -116,6 +119,7 @@ pub(super) async fn unready_speakers(
             Description::error(Code::NoSpeaker, message, advice),
         ));
     }
+    findings.extend(refused_pods::findings(observer, components).await);
     findings
 }
 

@@ -208,6 +208,6 @@ fn last_change(object: &Value) -> Option<Timestamp> {
         .max()
 }
 
-fn timestamp(value: &Value) -> Option<Timestamp> {
+pub(super) fn timestamp(value: &Value) -> Option<Timestamp> {
     value.as_str()?.parse().ok()
 }
