@@ -39,6 +39,9 @@ use values::ValuesFile;
 /// Scripts look for these words, so no other line may contain them.
 const READY: &str = "Ready to use FerroLB";
 
+/// This minor version of Kubernetes has removed PodSecurityPolicies.
+const WITHOUT_POD_SECURITY_POLICIES: u32 = 25;
+
 /// From this minor version of Kubernetes on, admission policies limit the permissions that `dead-nodes.yaml` grants.
 const ADMISSION_POLICIES_SINCE: u32 = 30;
 
@@ -55,7 +58,8 @@ const TO_MARK_PODS: [(&str, &str, &str); 3] = [
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// The Helm values with which you will upgrade [default: those of the release]
+    /// The Helm values with which you will upgrade. Only configInline, existingConfigMap, settings, loadBalancerClass,
+    /// watchServicesWithoutClass, nameOverride and fullnameOverride are checked [default: those of the release]
     #[arg(long, value_name = "FILE")]
     values: Option<PathBuf>,
     #[command(flatten)]
@@ -168,7 +172,8 @@ impl Preflight {
                 .as_ref()
                 .and_then(|release| release.failure(&observer.namespace)),
         );
-        problems.extend(values::finding(observer, &cluster, &installed, values).await?);
+        let upgrade = values::compare(observer, &cluster, &installed, values, &kubernetes).await?;
+        problems.extend(upgrade.findings);
         if !installed.is_later_metallb {
             problems.extend(classes::no_longer_handled(&cluster));
         }
@@ -196,6 +201,10 @@ impl Preflight {
             .await?
         };
         problems.extend(of_nodes);
+        if !upgrade.added_settings.is_empty() {
+            let added = upgrade.added_settings.join(", ");
+            writeln!(summary, "settings        the values add {added}")?;
+        }
         let needs_dead_nodes = problems
             .iter()
             .any(|finding| finding.is(Code::SlowFailover));

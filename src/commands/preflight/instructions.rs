@@ -10,15 +10,12 @@ use serde_json::Value;
 use super::owner::{Installed, Owner};
 use super::release::Revision;
 use super::values::ValuesFile;
-use super::{ADMISSION_POLICIES_SINCE, is_at_least};
+use super::{ADMISSION_POLICIES_SINCE, WITHOUT_POD_SECURITY_POLICIES, is_at_least};
 use crate::BUILD_VERSION;
 use crate::commands::shared::cluster::backends::labels;
 use crate::commands::shared::cluster::options::ClusterOptions;
-use crate::commands::shared::cluster::{ClusterSnapshot, older_election};
+use crate::commands::shared::cluster::{ClusterSnapshot, Components, older_election};
 use crate::kubernetes::{DEFAULT_NAMESPACE, Observer, shell_word};
-
-/// This minor version of Kubernetes has removed PodSecurityPolicies.
-const WITHOUT_POD_SECURITY_POLICIES: u32 = 25;
 
 const LATER_GUIDE: &str = "replace-later-metallb.md";
 const GUIDE: &str = "replace-metallb.md";
@@ -36,6 +33,14 @@ const VALUES: &str = "values.yaml";
 const BASELINE: &str = "announced.txt";
 
 const INDENT: &str = "    ";
+
+/// How a Helm release gets FerroLB's chart.
+#[derive(Clone, Copy)]
+enum HelmMethod {
+    Upgrade,
+    /// Deletes the release's history, and installs the chart over the existing objects.
+    Reinstall,
+}
 
 /// Collects the lines. Commands are indented, and have the flags with which the user has selected the cluster.
 struct Script<'a> {
@@ -120,17 +125,8 @@ impl<'a> Script<'a> {
         ));
     }
 
-    fn upgrade_release(
-        &mut self,
-        release: &str,
-        revision: &Revision,
-        checked: Option<&ValuesFile>,
-        kubernetes: &str,
-        waits: bool,
-    ) {
-        let (namespace, name) = (self.namespace(), shell_word(release));
+    fn advise_on_values(&mut self, revision: &Revision, checked: Option<&ValuesFile>) {
         let file = shell_word(checked.map_or(VALUES, |file| &file.name));
-        let chart = format!("ferrolb-{BUILD_VERSION}.tgz -f {file}");
         let values = checked.map_or(&revision.values, |file| &file.values);
         if ["controller", "speaker"]
             .iter()
@@ -143,28 +139,45 @@ impl<'a> Script<'a> {
         self.say(&format!(
             "Helm can overwrite changes that were made with kubectl, such as a toleration, so add those to {file}."
         ));
-        let is_stuck = revision.has_pod_security_policies
-            && is_at_least(kubernetes, WITHOUT_POD_SECURITY_POLICIES);
-        if is_stuck {
-            self.say("Helm cannot upgrade a release with PodSecurityPolicies here, so the next commands delete its history.");
-        }
-        self.say("Then install the chart that `release/build files` makes:");
+    }
+
+    fn install_chart(
+        &mut self,
+        method: HelmMethod,
+        release: &str,
+        checked: Option<&ValuesFile>,
+        waits: bool,
+    ) {
+        let (namespace, name) = (self.namespace(), shell_word(release));
+        let file = shell_word(checked.map_or(VALUES, |file| &file.name));
+        let arguments = format!("{namespace} {name} ferrolb-{BUILD_VERSION}.tgz -f {file}");
         match checked {
             Some(_) => self.command(&format!("test -s {file}")),
             // An existing file can have other values than the release.
             None => self.ferrolb(&format!("preflight --values {file}")),
         }
         self.command(CHOOSE_APPLY_METHOD);
-        if is_stuck {
-            self.helm(&format!("template {namespace} {name} {chart} >/dev/null"));
-            let selector = shell_word(&format!("owner=helm,name={release}"));
-            self.kubectl(&format!("delete secret {namespace} -l {selector}"));
-        }
-        let install = if is_stuck { " --install" } else { "" };
         let wait = if waits { " --wait" } else { "" };
-        self.helm(&format!(
-            "upgrade{install} {namespace} {name} {chart} $client_side{wait}"
-        ));
+        match method {
+            HelmMethod::Upgrade => self.helm(&format!("upgrade {arguments} $client_side{wait}")),
+            HelmMethod::Reinstall => {
+                // Without a history, Helm's patches remove nothing, so the old chart's containers would stay beside FerroLB's. `--force`
+                // replaces the objects instead. A Helm that cannot install with that flag already fails at `template`.
+                self.helm(&format!(
+                    "template --force {arguments} $client_side >/dev/null"
+                ));
+                let selector = shell_word(&format!("owner=helm,name={release}"));
+                self.kubectl(&format!("delete secret {namespace} -l {selector}"));
+                self.helm(&format!(
+                    "upgrade --install --force {arguments} $client_side{wait}"
+                ));
+            }
+        }
+    }
+
+    fn wait_for_rollouts(&mut self, components: &Components) {
+        self.wait_for_rollout(&format!("deployment/{}", components.workload("controller")));
+        self.wait_for_rollout(&format!("daemonset/{}", components.workload("speaker")));
     }
 
     fn delete_pods(&mut self, daemon_set: &Value) {
@@ -238,12 +251,31 @@ pub(super) fn for_replacement(
     script.ferrolb(&format!(
         "status --ignore-applications --save-baseline {BASELINE}"
     ));
+    let finish = |script: &mut Script<'_>| {
+        if is_at_once {
+            script.delete_pods(speakers);
+        }
+        if is_at_once || matches!(owner, Owner::Kubectl) {
+            script.wait_for_rollouts(components);
+        }
+        script.ferrolb(&format!(
+            "status --wait --ignore-applications --baseline {BASELINE}"
+        ));
+    };
     if let Owner::Helm(release, revision) = owner {
         script.save_config_maps();
         if values.is_none() {
             script.save_values(release);
         }
-        script.upgrade_release(release, revision, values, kubernetes, !is_at_once);
+        script.advise_on_values(revision, values);
+        script.say("Then install the chart that `release/build files` makes:");
+        script.install_chart(HelmMethod::Upgrade, release, values, !is_at_once);
+        finish(&mut script);
+        if revision.has_removed_kinds(kubernetes) {
+            script.say("Only if Helm fails and names PodSecurityPolicy, go on with these commands. They delete the release's history, and discard all changes made with kubectl:");
+            script.install_chart(HelmMethod::Reinstall, release, values, !is_at_once);
+            finish(&mut script);
+        }
     } else {
         script.say("If you have changed the installed manifest, make the same changes in manifests/. Then run:");
         let needs_crds =
@@ -259,17 +291,8 @@ pub(super) fn for_replacement(
         if needs_dead_nodes {
             script.apply("dead-nodes.yaml");
         }
+        finish(&mut script);
     }
-    if is_at_once {
-        script.delete_pods(speakers);
-    }
-    if is_at_once || matches!(owner, Owner::Kubectl) {
-        script.wait_for_rollout(&format!("deployment/{}", components.workload("controller")));
-        script.wait_for_rollout(&format!("daemonset/{}", components.workload("speaker")));
-    }
-    script.ferrolb(&format!(
-        "status --wait --ignore-applications --baseline {BASELINE}"
-    ));
     script.lines
 }
 

@@ -9,6 +9,7 @@ use ferrolb_core::reason::{Code, Description};
 use flate2::read::GzDecoder;
 use serde_json::Value;
 
+use super::{WITHOUT_POD_SECURITY_POLICIES, is_at_least};
 use crate::commands::shared::cluster::{Finding, object};
 use crate::kubernetes::Observer;
 
@@ -29,8 +30,7 @@ pub(super) struct Revision {
     status: String,
     /// What `helm get values` prints.
     pub(super) values: Value,
-    /// Helm cannot upgrade such a release on Kubernetes 1.25 and later.
-    pub(super) has_pod_security_policies: bool,
+    has_pod_security_policies: bool,
 }
 
 /// The name of the release that an object belongs to.
@@ -103,6 +103,11 @@ impl Revision {
             values: release["config"].clone(),
             has_pod_security_policies: manifest.contains("kind: PodSecurityPolicy"),
         })
+    }
+
+    /// Helm cannot upgrade a release with kinds of objects that this version of Kubernetes has removed.
+    pub(super) fn has_removed_kinds(&self, kubernetes: &str) -> bool {
+        self.has_pod_security_policies && is_at_least(kubernetes, WITHOUT_POD_SECURITY_POLICIES)
     }
 
     pub(super) fn is_pending(&self) -> bool {

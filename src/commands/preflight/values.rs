@@ -1,4 +1,4 @@
-//! Whether an upgrade with Helm keeps the configuration.
+//! Whether an upgrade with Helm keeps the configuration, the settings, and the Services that the load balancer handles.
 //!
 //! The rest of `preflight` judges the live ConfigMap, but Helm writes that again from the values, and so undoes every edit by hand.
 
@@ -9,18 +9,19 @@ use anyhow::Context as _;
 use ferrolb_compat::Format;
 use ferrolb_compat::names::CONFIG_KEY;
 use ferrolb_compat::yaml::{Document, emit};
-use ferrolb_core::config::parse::parse_with_settings;
+use ferrolb_core::config::parse::{parse, parse_resources, parse_with_settings};
 use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::view::SETTINGS_KEY;
 use serde_json::Value;
 
 use super::owner::{self, Installed};
-use super::release;
+use super::{classes, release};
 use crate::commands::shared::cluster::{ClusterSnapshot, Finding, object};
 use crate::commands::shared::files::{Input, to_value};
 use crate::kubernetes::{Observer, shell_word};
 
 mod differences;
+mod settings;
 
 pub(super) const NO_RELEASE: &str = "--values is for a load balancer that was installed from a Helm chart, and none was found. Leave the option out";
 
@@ -59,39 +60,94 @@ fn root_value(document: &Document) -> Value {
     document.root().map(to_value).unwrap_or_default()
 }
 
-/// Compares the live ConfigMap with `file`, or else with the values of the release.
-pub(super) async fn finding(
+/// What an upgrade with the values would do.
+#[derive(Default)]
+pub(super) struct Upgrade {
+    pub(super) findings: Vec<Finding>,
+    /// The settings that only the values have, such as `defaults: metallb`.
+    pub(super) added_settings: Vec<String>,
+}
+
+/// Compares the cluster with `file`, or else with the values of the release.
+pub(super) async fn compare(
     observer: &Observer,
     cluster: &ClusterSnapshot,
     installed: &Installed,
     file: Option<&ValuesFile>,
-) -> anyhow::Result<Option<Finding>> {
+    kubernetes: &str,
+) -> anyhow::Result<Upgrade> {
+    let mut upgrade = Upgrade::default();
     let Some(release) = installed.release_name() else {
         anyhow::ensure!(file.is_none(), NO_RELEASE);
-        return Ok(None);
+        return Ok(upgrade);
     };
-    if uses_custom_resources(cluster, installed) {
-        return Ok(None);
-    }
-    let values = match (file, &installed.release) {
-        (Some(file), _) => Ok(&file.values),
-        (None, Some(stored)) => stored
-            .revision
-            .as_ref()
-            .map(|revision| &revision.values)
-            .map_err(ToString::to_string),
-        (None, None) => Err("the chart was applied without a Helm release".to_owned()),
-    };
-    let description = match values {
-        Ok(values) => {
-            let next = Texts::after_upgrade(observer, release, values).await?;
-            change(&Texts::of(&installed.config_map), &next)
-                .map(|change| values_differ(&change, file))
+    let config_map = object("ConfigMap", &observer.namespace, &installed.config_map_name);
+    let finding = |description| Finding::new(config_map.clone(), description);
+    let uses_resources = uses_custom_resources(cluster, installed);
+    let values = match (file, revision(installed)) {
+        (Some(file), _) => &file.values,
+        (None, Ok(revision)) => &revision.values,
+        (None, Err(why)) => {
+            if !uses_resources {
+                upgrade.findings.push(finding(not_checked(&why)));
+            }
+            return Ok(upgrade);
         }
-        Err(why) => Some(not_checked(&why)),
     };
-    let about = object("ConfigMap", &observer.namespace, &installed.config_map_name);
-    Ok(description.map(|description| Finding::new(about, description)))
+    upgrade.findings = classes::dropped_by_values(cluster, values, file);
+
+    let live = Texts::of(&installed.config_map);
+    let mut next = Texts::after_upgrade(observer, release, values).await?;
+    if next.settings.is_none() && keeps_settings_key(installed, release, values, kubernetes) {
+        next.settings.clone_from(&live.settings);
+    }
+    if !uses_resources && let Some(change) = config_change(&live, &next) {
+        let fix = "copy the ConfigMap's configuration to configInline, which keeps all IPs, and put passwords in quotes";
+        upgrade
+            .findings
+            .push(finding(values_differ(&change, fix, file)));
+    }
+    upgrade
+        .findings
+        .extend(settings::rejected_by_chart(values, file).map(finding));
+
+    let source = cluster.assignments.controller.active_source();
+    let resources = source
+        .and_then(|source| source.resources.as_deref())
+        .filter(|_| uses_resources);
+    let settings = settings::compare(&live, &next, file, |settings| match resources {
+        Some(resources) => parse_resources(resources, settings),
+        None => parse_with_settings(live.config.as_deref().unwrap_or_default(), settings),
+    });
+    upgrade
+        .findings
+        .extend(settings.problems.into_iter().map(finding));
+    upgrade.added_settings = settings.added;
+    Ok(upgrade)
+}
+
+/// The newest revision of the release, or why it is unknown.
+fn revision(installed: &Installed) -> Result<&release::Revision, String> {
+    match &installed.release {
+        Some(release) => release.revision.as_ref().map_err(ToString::to_string),
+        None => Err("the chart was applied without a Helm release".to_owned()),
+    }
+}
+
+/// Whether the live settings stay although `values` has none. Helm keeps a key that was added by hand, if it patches the same ConfigMap.
+fn keeps_settings_key(
+    installed: &Installed,
+    release: &str,
+    values: &Value,
+    kubernetes: &str,
+) -> bool {
+    let has_same_config_map = rendered(&values["configInline"]).is_some()
+        && config_map_name(release, values) == installed.config_map_name;
+    has_same_config_map
+        && revision(installed).is_ok_and(|revision| {
+            rendered(&revision.values["settings"]).is_none()
+                && !revision.has_removed_kinds(kubernetes)
+        })
 }
 
 fn uses_custom_resources(cluster: &ClusterSnapshot, installed: &Installed) -> bool {
@@ -127,11 +183,7 @@ impl Texts {
         release: &str,
         values: &Value,
     ) -> anyhow::Result<Self> {
-        let [config, settings] = ["configInline", "settings"].map(|key| match &values[key] {
-            Value::Object(fields) if !fields.is_empty() => Some(emit::to_string(&values[key])),
-            // Bitnami's chart has the configuration as a text.
-            other => non_empty(other).map(str::to_owned),
-        });
+        let [config, settings] = ["configInline", "settings"].map(|key| rendered(&values[key]));
         if config.is_some() {
             return Ok(Self { config, settings });
         }
@@ -139,11 +191,24 @@ impl Texts {
         // Helm deletes an object that its release no longer contains.
         let is_deleted = release::name_in(&existing) == Some(release)
             && existing["metadata"]["annotations"]["helm.sh/resource-policy"] != "keep";
-        Ok(if is_deleted {
+        let kept = if is_deleted {
             Self::default()
         } else {
             Self::of(&existing)
+        };
+        Ok(Self {
+            config: kept.config,
+            settings: settings.or(kept.settings),
         })
+    }
+}
+
+/// The text that the chart writes into the ConfigMap for a value.
+fn rendered(value: &Value) -> Option<String> {
+    match value {
+        Value::Object(fields) if !fields.is_empty() => Some(emit::to_string(value)),
+        // Bitnami's chart has the configuration as a text.
+        other => non_empty(other).map(str::to_owned),
     }
 }
 
@@ -157,25 +222,23 @@ fn config_map_name(release: &str, values: &Value) -> String {
     }
 }
 
-fn non_empty(value: &Value) -> Option<&str> {
+pub(super) fn non_empty(value: &Value) -> Option<&str> {
     value.as_str().filter(|text| !text.is_empty())
 }
 
 /// What the upgrade would do to the configuration, as the end of a sentence.
-fn change(live: &Texts, next: &Texts) -> Option<String> {
+fn config_change(live: &Texts, next: &Texts) -> Option<String> {
     // A missing or invalid configuration has a finding of its own.
     let live_text = live.config.as_deref()?;
-    let live_config = parse_with_settings(live_text, live.settings.as_deref()).ok()?;
+    let live_config = parse(live_text).ok()?;
     let Some(next_text) = &next.config else {
         return Some("leave no configuration, because the values have neither configInline nor an existingConfigMap that stays".to_owned());
     };
-    // Helm keeps a key that was added by hand.
-    let settings = next.settings.as_deref().or(live.settings.as_deref());
-    match parse_with_settings(next_text, settings) {
+    match parse(next_text) {
         Ok(next_config) if next_config == live_config => None,
         Ok(_) => Some(format!(
             "change the configuration: {}",
-            differences::describe((live_text, live.settings.as_deref()), (next_text, settings))
+            differences::describe(live_text, next_text)
         )),
         Err(error) => Some(format!("install an invalid configuration: {error}")),
     }
@@ -183,19 +246,19 @@ fn change(live: &Texts, next: &Texts) -> Option<String> {
 
 /// # Manual: `values-differ` (installation)
 /// Cause: `ferrolb preflight` found that the Helm values have another configuration than the ConfigMap, usually after `kubectl edit`.
-/// The upgrade would overwrite the ConfigMap, which can take IPs and BGP sessions away
+/// The upgrade would overwrite the ConfigMap, which can take IPs and BGP sessions away. Or the values lack a setting that is in use, have
+/// invalid settings, or have a `loadBalancerClass` that leaves out a Service
 ///
-/// Fix: copy the ConfigMap's configuration to `configInline` in a file with your values, and run `ferrolb preflight --values FILE`
-fn values_differ(change: &str, file: Option<&ValuesFile>) -> Description {
+/// Fix: in a file with your values, copy the ConfigMap's configuration to `configInline`, or correct the value that the message names.
+/// Then run `ferrolb preflight --values FILE`
+pub(super) fn values_differ(change: &str, fix: &str, file: Option<&ValuesFile>) -> Description {
     let (source, advice) = match file {
-        Some(ValuesFile { name, .. }) => (
-            name.as_str(),
-            format!("copy the ConfigMap's configuration to configInline in {}, which keeps all IPs", shell_word(name)),
-        ),
+        Some(ValuesFile { name, .. }) => (name.as_str(), format!("in {}, {fix}", shell_word(name))),
         None => (
             "the values of the release",
-            "save the output of `helm get values -o yaml` as values.yaml, copy the ConfigMap's configuration to its configInline, \
-             and run preflight with --values values.yaml".to_owned(),
+            format!(
+                "save the output of `helm get values -o yaml` as values.yaml. In that file, {fix}. Then run preflight with --values values.yaml"
+            ),
         ),
     };
     let message = format!("a Helm upgrade with {source} would {change}");
@@ -203,9 +266,10 @@ fn values_differ(change: &str, file: Option<&ValuesFile>) -> Description {
 }
 
 /// # Manual: `values-not-checked` (installation)
-/// Cause: `ferrolb preflight` cannot read the load balancer's Helm values, so it does not know whether an upgrade keeps the configuration
+/// Cause: `ferrolb preflight` cannot read the load balancer's Helm values, so it does not know whether an upgrade keeps the configuration.
+/// Or the values add the setting `layer2.interfaces`, whose names the command cannot check
 ///
-/// Fix: run `ferrolb preflight --values FILE` with the values for FerroLB's chart
+/// Fix: run `ferrolb preflight --values FILE` with the values for FerroLB's chart. Compare interface names with `ip link` on each node
 fn not_checked(why: &str) -> Description {
     Description::warning(
         Code::ValuesNotChecked,

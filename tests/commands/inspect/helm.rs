@@ -184,3 +184,114 @@ fn advice_names_no_manifest() {
         assert!(!output.contains("dead-nodes.yaml") && !output.contains("fix: apply"));
     }
 }
+
+/// Values that keep the ConfigMap's name and configuration, with the entries of this YAML mapping.
+fn values_with(entries: &str) -> Value {
+    let mut values: Value = serde_yaml::from_str(entries).unwrap();
+    values["configInline"] = inline(CONFIG)["configInline"].take();
+    values["fullnameOverride"] = json!("config");
+    values
+}
+
+fn preflight_with(cluster: &Cluster, entries: &str, code: i32) -> String {
+    preflight(cluster, Some(&values_with(entries).to_string()), code)
+}
+
+fn with_live_settings(release: &Value) -> Cluster {
+    let mut cluster = installed(release, CONFIG);
+    let config_map = cluster
+        .objects
+        .iter_mut()
+        .find(|object| object["kind"] == "ConfigMap");
+    config_map.unwrap()["data"]["ferrolb"] = json!("defaults: metallb");
+    cluster
+}
+
+#[test]
+fn added_settings_are_accepted_and_listed() {
+    let settings = "settings: {defaults: metallb, gossip: {fast-detection: true}}";
+    let output = preflight_with(&with_release("metallb", ""), settings, 0);
+    assert!(output.contains("add defaults: metallb, gossip.fast-detection: true\n"));
+    assert!(!output.contains("warning["));
+    let output = preflight_with(&with_live_settings(&release(&inline(CONFIG))), settings, 0);
+    assert!(output.contains("add gossip.fast-detection: true\n"));
+}
+
+#[test]
+fn unknown_settings_and_interfaces_get_a_warning() {
+    let cluster = with_release("metallb", "");
+    for (settings, warning) in [
+        (
+            "settings: {quantum-tunnel: true}",
+            "warning[setting-ignored]",
+        ),
+        (
+            "settings: {layer2: {interfaces: [eht0]}}",
+            "warning[values-not-checked]",
+        ),
+    ] {
+        assert!(preflight_with(&cluster, settings, 0).contains(warning));
+    }
+}
+
+#[test]
+fn settings_that_cannot_be_installed_block() {
+    let mut cluster = with_release("metallb", "");
+    assert!(preflight_with(&cluster, "settings: {defaults: other}", 1).contains(DIFFER));
+    cluster.add(&config_map(NAMESPACE, "config", CONFIG));
+    let values = "{existingConfigMap: config, settings: {defaults: metallb}}";
+    assert!(preflight(&cluster, Some(values), 1).contains(DIFFER));
+}
+
+#[test]
+fn live_settings_must_survive_the_upgrade() {
+    let same = "settings: {defaults: metallb}";
+    let from_values = with_live_settings(&release(&values_with(same)));
+    preflight_with(&from_values, same, 0);
+    for entries in [
+        "{}",
+        "settings: {defaults: ferrolb}",
+        "settings: {gossip: {fast-detection: true}}",
+    ] {
+        let output = preflight_with(&from_values, entries, 1);
+        assert!(output.contains(DIFFER) && output.contains("settings.defaults"));
+    }
+
+    // A key that was added by hand stays, unless the ConfigMap gets another name or is replaced.
+    let mut stored = release(&values_with("{}"));
+    let by_hand = with_live_settings(&stored);
+    preflight_with(&by_hand, "{}", 0);
+    preflight(&by_hand, Some(&inline(CONFIG).to_string()), 1);
+    stored["manifest"] = json!("kind: PodSecurityPolicy");
+    preflight_with(&with_live_settings(&stored), "{}", 1);
+}
+
+#[test]
+fn changed_class_must_leave_no_service_unserved() {
+    let only_class = "loadBalancerClass: example.org/a";
+    let both = "{loadBalancerClass: example.org/a, watchServicesWithoutClass: true}";
+    for (class, entries, code) in [
+        (None, only_class, 1),
+        (None, both, 0),
+        (Some("example.org/a"), only_class, 0),
+        (Some("example.org/b"), both, 1),
+        (Some("example.org/b"), "{}", 0),
+    ] {
+        let mut cluster = with_release("metallb", "");
+        let mut service = cluster.serve("default/web", Some("192.0.2.1"));
+        service["spec"]["loadBalancerClass"] = json!(class);
+        cluster.add(&service);
+        assert_eq!(
+            preflight_with(&cluster, entries, code).contains(DIFFER),
+            code == 1
+        );
+    }
+}
+
+#[test]
+fn help_names_the_values_that_are_checked() {
+    let output = Cluster::new(NAMESPACE).run(&["preflight", "--help"]);
+    for value in ["configInline", "settings", "loadBalancerClass"] {
+        assert!(text(&output.stdout).contains(value), "{value}");
+    }
+}

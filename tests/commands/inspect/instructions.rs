@@ -113,7 +113,10 @@ fn helm_forgets_only_a_release_that_it_cannot_upgrade() {
         cluster.version = kubernetes;
         let commands = commands(&cluster, &[]).join("\n");
         assert!(commands.contains("-n metallb-system lb ferrolb-") && !commands.contains("apply"));
-        assert_eq!(commands.contains("delete secret"), is_forgotten);
+        let (first, second) = commands.split_once(STATUS).unwrap();
+        assert!(first.contains("helm upgrade -n") && !first.contains("delete secret"));
+        assert_eq!(second.contains("delete secret"), is_forgotten);
+        assert_eq!(second.contains("upgrade --install --force"), is_forgotten);
     }
 }
 
@@ -122,7 +125,7 @@ fn pasted_commands_delete_nothing_after_a_failure() {
     // Helm finds neither the release nor the chart, and kubectl does not find the manifest.
     let failing_tools = r#"ferrolb() { :; }; helm() { echo helm; false; }; kubectl() { echo "kubectl $1"; false; }"#;
     for (cluster, expected_calls) in [
-        (with_release("metallb", "kind: PodSecurityPolicy"), ""),
+        (with_release("metallb", "kind: PodSecurityPolicy"), "helm\n"),
         (metallb("v0.9.6"), "kubectl apply\n"),
     ] {
         let folder = tempfile::tempdir().unwrap();

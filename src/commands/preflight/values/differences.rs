@@ -13,22 +13,19 @@ const MAX_DIFFERENCES: usize = 10;
 /// The fields that identify a pool, a BFD profile or a peer in its list.
 const IDENTIFIERS: [&str; 2] = ["name", "peer-address"];
 
-/// The texts of a valid configuration, and of its settings.
-type Yaml<'a> = (&'a str, Option<&'a str>);
+pub(super) fn parse(text: &str) -> Value {
+    Document::parse(text).map_or(Value::Null, |document| root_value(&document))
+}
 
-/// No password appears in the result.
-pub(super) fn describe(config_map: Yaml<'_>, values: Yaml<'_>) -> String {
-    let parse =
-        |text: &str| Document::parse(text).map_or(Value::Null, |document| root_value(&document));
+/// Takes the texts of two valid configurations. No password appears in the result.
+pub(super) fn describe(config_map: &str, values: &str) -> String {
     let mut found = Vec::new();
     compare(
         "configInline",
-        &parse(config_map.0),
-        &parse(values.0),
+        &parse(config_map),
+        &parse(values),
         &mut found,
     );
-    let [old, new] = [config_map.1, values.1].map(|text| parse(text.unwrap_or_default()));
-    compare("settings", &old, &new, &mut found);
     if found.is_empty() {
         found.push(
             "a list has another order, or a text that looks like a number lacks its quotes"
@@ -42,7 +39,7 @@ pub(super) fn describe(config_map: Yaml<'_>, values: Yaml<'_>) -> String {
     found.join("; ")
 }
 
-fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<String>) {
+pub(super) fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<String>) {
     if old == new {
         return;
     }
@@ -67,7 +64,7 @@ fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<String>) {
 }
 
 /// The entries of a mapping or of a list of mappings, each with its step in a path, such as `.protocol` or `[lan]`.
-fn children(value: &Value) -> Option<BTreeMap<String, &Value>> {
+pub(super) fn children(value: &Value) -> Option<BTreeMap<String, &Value>> {
     match value {
         Value::Object(fields) => Some(
             fields
