@@ -22,6 +22,7 @@ mod plan;
 mod random;
 mod readiness;
 mod regressions;
+mod reload;
 mod restore;
 mod status;
 mod undecodable;

@@ -3,6 +3,7 @@
 //! Follows `internal/allocator` of MetalLB 0.12.1, except that MetalLB tries the pools in random order, and FerroLB in the configured
 //! order.
 
+use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::IpAddr;
@@ -124,19 +125,24 @@ impl Sharing {
 }
 
 impl Allocator {
+    /// `must_keep` takes a Service and its assigned addresses, and returns the addresses that the pools must have for that Service.
+    ///
     /// # Errors
-    /// An address of a Service of this load balancer is not in any of these pools.
-    pub(crate) fn check_pools(
-        &self,
+    /// Such an address is not in any of these pools.
+    pub(crate) fn check_pools<'a>(
+        &'a self,
         pools: &[Pool],
-        is_ours: impl Fn(&ObjectKey) -> bool,
+        must_keep: impl Fn(&ObjectKey, &'a [IpAddr]) -> Option<Cow<'a, [IpAddr]>>,
     ) -> Result<(), IncompatiblePools> {
         let new = Pools::new(pools);
         let orphans: Vec<(ObjectKey, PoolError)> = self
             .services
             .iter()
-            .filter(|(key, _)| is_ours(key))
-            .filter_map(|(key, held)| Some((key.clone(), self.why_not_in(&new, held)?)))
+            .filter_map(|(key, held)| {
+                let addresses = must_keep(key, &held.addresses)?;
+                let why = self.why_not_in(&new, &addresses, &held.sharing)?;
+                Some((key.clone(), why))
+            })
             .collect();
         if orphans.is_empty() {
             Ok(())
@@ -146,12 +152,20 @@ impl Allocator {
     }
 
     /// Why a Service cannot keep its addresses with new pools.
-    fn why_not_in(&self, pools: &Pools, held: &Assignment) -> Option<PoolError> {
-        match pools.find(&held.addresses) {
-            Ok(pool) if held.sharing.by_ports && !pool.share_ports => {
-                let is_shared = |ip: &IpAddr| self.sharing_on(*ip, &held.sharing).is_some();
-                let mut addresses = held.addresses.iter().copied();
-                addresses.find(is_shared).map(PoolError::Shared)
+    fn why_not_in(
+        &self,
+        pools: &Pools,
+        addresses: &[IpAddr],
+        sharing: &Sharing,
+    ) -> Option<PoolError> {
+        match pools.find(addresses) {
+            Ok(pool) if sharing.by_ports && !pool.share_ports => {
+                let is_shared = |ip: &IpAddr| self.sharing_on(*ip, sharing).is_some();
+                addresses
+                    .iter()
+                    .copied()
+                    .find(is_shared)
+                    .map(PoolError::Shared)
             }
             Ok(_) => None,
             Err(why) => Some(why),

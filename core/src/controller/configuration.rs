@@ -1,13 +1,16 @@
 //! The configuration of the controller.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 
-use super::Controller;
+use ferrolb_compat::go::ip::parse_ip;
+
+use super::{Controller, decision};
 use crate::config::live::Rejection;
 use crate::config::{Config, Pool};
-use crate::controller::allocator::Allocator;
+use crate::controller::allocator::{Allocator, IncompatiblePools};
 use crate::reason::{self, Problem, Reason};
-use crate::view::{ConfigSource, ObjectKey};
+use crate::view::{ConfigSource, ObjectKey, Service};
 
 impl Controller {
     /// Whether deleted objects of the configuration still count, so that more can change without another edit.
@@ -37,6 +40,7 @@ impl Controller {
         if self.config.decide(answer) {
             self.allocator.replace_pools(&config.pools);
             self.allocator.remember(config.settings.remember_released);
+            self.cancel_reservations_outside_pools();
             self.must_process_all = true;
             self.update_owners();
         }
@@ -47,10 +51,6 @@ impl Controller {
         if config.format.reassign_addresses() {
             return Ok(());
         }
-        let is_ours = |key: &ObjectKey| {
-            let tracked = self.services.get(key);
-            tracked.is_some_and(|tracked| self.classes.contains(&tracked.service))
-        };
         let mut leader = Allocator::default();
         let allocator = if self.is_running {
             &self.allocator
@@ -60,8 +60,53 @@ impl Controller {
             self.adopt_addresses(&mut leader);
             &leader
         };
-        let checked = allocator.check_pools(&config.pools, is_ours);
-        checked.map_err(|error| (String::new(), error.to_string()))
+        allocator
+            .check_pools(&config.pools, |key, assigned| {
+                self.committed_ips(key, assigned)
+            })
+            .map_err(|error| (String::new(), error.to_string()))
+    }
+
+    /// The IPs that one of our Services has in its status or in a pending write. IPs that await their conflict probe do not count: the
+    /// speakers and the standby controller cannot see them, and would accept a configuration that the leader rejects.
+    fn committed_ips<'a>(
+        &self,
+        key: &ObjectKey,
+        assigned: &'a [IpAddr],
+    ) -> Option<Cow<'a, [IpAddr]>> {
+        let tracked = self.services.get(key)?;
+        if !self.classes.contains(&tracked.service) {
+            return None;
+        }
+        if tracked.reserved.is_none() {
+            return Some(assigned.into());
+        }
+        // The status can still have the IPs that the reserved ones will replace. Those of another load balancer are in no pool.
+        let former: Vec<IpAddr> = tracked
+            .status()
+            .into_iter()
+            .map(|ip| ip.filter(|ip| self.pool_with(*ip).is_some()))
+            .collect::<Option<_>>()?;
+        (!former.is_empty()).then(|| former.into())
+    }
+
+    /// Judges the active configuration as another controller would, whose unknown pools have all IPs in these Services' statuses.
+    ///
+    /// # Errors
+    /// That controller would reject the configuration.
+    pub(crate) fn check_statuses(&self, services: &[Service]) -> Result<(), IncompatiblePools> {
+        let Some(config) = self
+            .config()
+            .filter(|config| !config.format.reassign_addresses())
+        else {
+            return Ok(());
+        };
+        let mut allocator = Allocator::default();
+        for service in services.iter().filter(|service| self.is_ours(service)) {
+            let status: Vec<_> = service.ingress.iter().map(|ip| parse_ip(ip)).collect();
+            decision::adopt(&mut allocator, service, true, &status);
+        }
+        allocator.check_pools(&config.pools, |_, assigned| Some(assigned.into()))
     }
 
     /// What is wrong in the newest configuration.

@@ -235,6 +235,21 @@ impl Controller {
         holders
     }
 
+    /// Call this after the pools have changed, and then process all Services.
+    pub(super) fn cancel_reservations_outside_pools(&mut self) {
+        let outside: Vec<ObjectKey> = self
+            .services
+            .iter()
+            .filter(|(key, tracked)| {
+                tracked.reserved.is_some() && self.allocator.pool(key).is_none()
+            })
+            .map(|(key, _)| key.clone())
+            .collect();
+        for key in &outside {
+            self.cancel_reservation(key);
+        }
+    }
+
     /// Leaves a Service with only the IPs in its status. Returns whether it had a reservation.
     fn cancel_reservation(&mut self, key: &ObjectKey) -> bool {
         let Some(tracked) = self.services.get_mut(key) else {

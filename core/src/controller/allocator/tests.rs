@@ -88,7 +88,7 @@ impl Allocator {
     }
 
     fn set_pools(&mut self, pools: &[Pool]) -> Result<(), IncompatiblePools> {
-        self.check_pools(pools, |_| true)?;
+        self.check_pools(pools, |_, assigned| Some(assigned.into()))?;
         self.replace_pools(pools);
         Ok(())
     }

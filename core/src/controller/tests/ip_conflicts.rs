@@ -138,6 +138,50 @@ fn warning_about_a_replaced_ip_waits_for_the_probe_of_the_new_one() {
 }
 
 #[test]
+fn only_an_ip_of_ours_in_the_status_blocks_a_configuration_during_a_probe() {
+    for (status, is_blocked) in [
+        (&[][..], false),
+        (&["198.51.100.1"], false),
+        (&["10.0.0.0"], true),
+    ] {
+        let mut probing = Probing::new(POOLS);
+        probing.create([Service {
+            annotation_pool: Some("second".to_owned()),
+            ..with_status("web", status)
+        }]);
+        probing
+            .fixture
+            .configure(&POOLS.replace("10.0.0.0", "10.0.7.0"));
+        probing.exchange();
+        assert_eq!(
+            probing.fixture.controller.stats().config_stale,
+            is_blocked,
+            "{status:?}"
+        );
+        probing.report(V4, &[]);
+        assert_eq!(probing.fixture.writes(), ["web: 10.0.1.0"]);
+        assert!(!probing.fixture.controller.stats().config_stale);
+    }
+}
+
+#[test]
+fn reserved_second_family_moves_to_a_new_range_and_the_first_ip_stays() {
+    let mut probing = Probing::new(POOLS);
+    probing.create([Service {
+        cluster_ips: vec!["10.96.0.1".to_owned(), "fd00:96::1".to_owned()],
+        ..with_status("web", &["10.0.0.1"])
+    }]);
+    probing
+        .fixture
+        .configure(&POOLS.replace("fd00:1::", "fd00:1::70"));
+    probing.exchange();
+    // The first report is about the cancelled reservation.
+    probing.report(V6, &[]);
+    probing.report(V6, &[]);
+    assert_eq!(probing.fixture.writes(), ["web: 10.0.0.1 fd00:1::70"]);
+}
+
+#[test]
 fn reservation_stays_when_a_lower_ip_becomes_free() {
     let mut probing = Probing::new(POOLS);
     let old = with_status("old", &["10.0.0.0"]);
