@@ -101,8 +101,8 @@ pub struct OutsidePools {
 /// # Manual: `address-outside-pools` (announcement)
 /// Cause: the address in the Service's status is in none of the pools that the speaker knows
 ///
-/// Fix: if the problem persists, either another controller writes the status, or the speaker does not receive the configuration: see
-/// the speaker's log
+/// Fix: if there is also `config-refused`, restore the IP's range in the ConfigMap. Otherwise, if the problem persists, either another
+/// controller writes the status, or the speaker does not receive the configuration: see the speaker's log
 impl Describe for OutsidePools {
     fn classification(&self) -> Classification {
         Classification::error(Code::AddressOutsidePools, ANNOUNCE_FAILED)

@@ -44,6 +44,7 @@ pub(crate) mod replacement;
 pub(crate) mod report;
 mod resource_access;
 mod routed_ips;
+mod split_configuration;
 pub(crate) mod stalled;
 pub(crate) mod strict_arp;
 pub mod vip;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ferrolb_core::config::sources::DELETION_DELAY;
 use ferrolb_core::reason::{Code, Description, MANUAL};
 use ferrolb_core::text::list;
 use ferrolb_core::view::ObjectKey;
@@ -130,10 +131,17 @@ pub(super) fn split_brain(
                 list(&causes)
             ),
         };
+        let advice = match causes[..] {
+            [] => format!(
+                "if you have just edited the configuration, wait {} s, because the speakers can use different ones until then. Otherwise {advice}",
+                DELETION_DELAY.as_secs()
+            ),
+            _ => advice.clone(),
+        };
         blamed.extend(causes);
         findings.push(Finding::new(
             about,
-            Description::error(Code::TwoAnnouncers, message, &advice),
+            Description::error(Code::TwoAnnouncers, message, advice),
         ));
     }
     let no_gossip = Description::warning(
