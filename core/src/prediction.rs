@@ -63,9 +63,9 @@ pub fn predict(now: Instant, before: &State, after: &State) -> Prediction {
         current: by_key(&current),
         unedited: (!is_restart).then_some(&old),
         outcome: &outcome,
-        announcements: speakers
-            .as_ref()
-            .map(|speakers| announcements::Comparison::new([&old, &outcome.run], speakers, after)),
+        announcements: speakers.as_ref().map(|speakers| {
+            announcements::Comparison::new([&old, &outcome.run], speakers, [before, after])
+        }),
     };
     let changes = comparison.changes();
 
@@ -75,7 +75,7 @@ pub fn predict(now: Instant, before: &State, after: &State) -> Prediction {
     unchecked.dedup();
     Prediction {
         changes,
-        config_faults: configuration::faults([before, after], &old, &outcome.run),
+        config_faults: configuration::faults([before, after], &old, &outcome),
         unchecked,
         before: old,
         after: outcome.run,

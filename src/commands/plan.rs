@@ -1,6 +1,7 @@
 //! `ferrolb plan`: what would change in a cluster if some files were applied.
 //!
-//! The command reads the cluster's state, makes a copy with the files' objects ([`edit`]), and prints the prediction ([`output`]).
+//! The command reads the cluster's state, makes a copy with the files' objects ([`edit`]), judges the prediction ([`verdict`]), and
+//! prints it ([`output`]).
 
 use std::io::{Read, Write};
 use std::path::PathBuf;
@@ -10,7 +11,8 @@ use anyhow::{Context as _, anyhow, bail};
 use ferrolb_core::prediction::{Subject, predict};
 
 use self::edit::Edit;
-use self::output::Plan;
+pub use self::namespace::DefaultNamespaces;
+use self::verdict::{Plan, Verdict};
 use crate::commands::check::Format;
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
 use crate::commands::shared::cluster::reader::{ClusterReader, Wanted};
@@ -20,17 +22,33 @@ use crate::terminal::plain::write_json;
 
 mod configuration;
 mod edit;
+mod namespace;
 mod output;
+mod remarks;
 mod services;
+mod verdict;
 
-/// Show what would change in the cluster if these files were applied
-///
-/// Reads what `ferrolb check` reads, and changes nothing. Each object replaces the one of its name in the cluster. For patches and partial
-/// files, use `kubectl apply --dry-run=server -o yaml -f FILE | ferrolb plan -`.
-///
-/// Exit codes: 0 safe, 1 a Service could lose its IP or its announcement, or the configuration would be rejected, ignored or missing, 2 the
-/// files or the cluster cannot be read.
+const ABOUT: &str = "Show what would change in the cluster if these files were applied";
+
+const DETAILS: &str = "\
+For Services, and with -k FOLDER for kustomizations, let the API server render the objects:
+
+  kubectl apply --dry-run=server -o yaml -f FILE | ferrolb plan --strict - && kubectl apply -f FILE
+
+That dry run fails in a Namespace that does not exist yet, so create the Namespace first.
+
+`plan` also reads what `ferrolb check` reads, and changes nothing. Each object replaces the one of its name in the cluster. Absent objects \
+are assumed to stay, although Helm, Flux and Argo CD can delete them: preview that with --delete.
+
+After a line `not checked`, take the step that it names, or give `plan` the rendered objects. If you have checked that part yourself, \
+repeat the command without --strict.
+
+Exit codes: 0 no harm was found, 1 a Service could lose its IP or its announcement, a request is malformed, or the configuration would be \
+rejected, ignored or missing, 2 the files, the cluster or its active configuration cannot be read, or the whole edit was skipped.";
+
 #[derive(Debug, Clone, Default, clap::Args)]
+#[command(about = ABOUT, long_about = format!("{ABOUT}\n\n{DETAILS}"))]
+#[command(mut_arg("namespace", |option| option.help("The namespace of the objects that name none, or of the load balancer")))]
 pub struct Args {
     /// Files, or folders with their subfolders; `-` for standard input
     #[arg(value_name = "FILE", required = true)]
@@ -38,7 +56,7 @@ pub struct Args {
     /// Remove the objects of the files instead
     #[arg(long)]
     pub delete: bool,
-    /// Also fail if input was not checked
+    /// Also fail if a part was not checked
     #[arg(long)]
     pub strict: bool,
     /// The output format
@@ -51,17 +69,17 @@ pub struct Args {
 /// Returns whether the edit is safe.
 ///
 /// # Errors
-/// The files or the cluster cannot be read, or the output cannot be written.
+/// The files or the cluster cannot be read, the effect of the edit is unknown, or the output cannot be written.
 pub fn run(args: &Args, stdin: &mut dyn Read, out: &mut dyn Write) -> anyhow::Result<bool> {
     let groups =
         repository::read_all(&args.files, stdin).map_err(|error| anyhow!("cannot read {error}"))?;
     block_on(async {
-        let (observer, default_namespace) = args.cluster.find_with_context_namespace().await?;
-        run_with(args, &groups, observer, &default_namespace, out).await
+        let (observer, defaults) = namespace::locate(&args.cluster).await?;
+        run_with(args, &groups, observer, &defaults, out).await
     })
 }
 
-/// Like [`run`]. `default_namespace` is where kubectl puts a Service that names none.
+/// Like [`run`], with files that have been read and a load balancer that has been found.
 ///
 /// # Errors
 /// As for [`run`].
@@ -69,7 +87,7 @@ pub async fn run_with(
     args: &Args,
     groups: &[Group],
     observer: Observer,
-    default_namespace: &str,
+    defaults: &DefaultNamespaces,
     out: &mut dyn Write,
 ) -> anyhow::Result<bool> {
     let cluster = ClusterReader::new(observer, None).await;
@@ -99,7 +117,7 @@ pub async fn run_with(
     }
 
     let mut edit = Edit::new(&before, config_map, args.delete);
-    edit.read(groups, default_namespace)?;
+    edit.read(groups, defaults)?;
     cluster
         .add_secrets(
             &mut edit.source,
@@ -108,8 +126,6 @@ pub async fn run_with(
         )
         .await?;
     let (after, remarks) = edit.finish();
-    // If the newest configuration stays as it is, the IPs that it lacks are a fault that exists already.
-    before.has_earlier_config &= before.newest_config() != after.newest_config();
 
     let prediction = predict(Instant::now(), &before, &after);
     if prediction
@@ -120,11 +136,18 @@ pub async fn run_with(
     {
         namespaces.context("a pool selects namespaces by their labels")?;
     }
-    let plan = Plan::new(prediction, &after, remarks, cluster.runs_metallb());
-    let is_safe = plan.is_safe(args.strict);
+    let plan = Plan::new(prediction, [&before, &after], &remarks, &cluster);
+    let verdict = plan.verdict(args.strict);
+    let is_safe = matches!(verdict, Verdict::Safe);
     match args.output {
         Format::Text => plan.write(out)?,
         Format::Json => write_json(out, &plan.to_json(is_safe))?,
+    }
+    if let Verdict::Unknown(why) = verdict {
+        bail!("cannot tell whether the edit is safe: {why}");
+    }
+    if args.output == Format::Text {
+        writeln!(out, "{}", plan.summary())?;
     }
     Ok(is_safe)
 }

@@ -171,7 +171,8 @@ pub(crate) fn skips_speakers(plan: &Value) -> bool {
     first.is_some_and(|input| input.starts_with("the speakers' configuration"))
 }
 
-/// The first Service that has changed although the plan does not name it, or that differs from a certain prediction.
+/// The first Service that has changed although the plan does not name it, or that differs from a certain prediction. Only the
+/// effect `may-lose-ip` may warn of harm that does not happen.
 pub(crate) fn contradiction(
     plan: &Value,
     before: &Observation,
@@ -188,8 +189,10 @@ pub(crate) fn contradiction(
             Some(change) => {
                 let has_effect = match change["effect"].as_str().unwrap() {
                     "gets-ip" => !new.ips.is_empty(),
-                    "not-announced" => new.announcements.is_empty(),
-                    _ => true,
+                    "not-announced" => is_harmed && new.announcements.is_empty(),
+                    "loses-ip" | "changes-ip" => is_harmed,
+                    "may-lose-ip" => true,
+                    _ => change["harmful"] == false,
                 };
                 has_effect
                     && change["before"] == json!(old.ips)

@@ -103,14 +103,20 @@ pub(super) struct Comparison<'a> {
     /// The speakers afterwards.
     pub(super) speakers: &'a Replay,
     knows_nodes: bool,
+    knows_old_config: bool,
 }
 
 impl<'a> Comparison<'a> {
-    pub(super) fn new(runs: [&'a DryRun; 2], speakers: &'a [Replay; 2], after: &State) -> Self {
+    pub(super) fn new(
+        runs: [&'a DryRun; 2],
+        speakers: &'a [Replay; 2],
+        [before, after]: [&State; 2],
+    ) -> Self {
         Self {
             runs,
             forecasts: speakers.each_ref().map(Replay::forecast),
             speakers: &speakers[1],
+            knows_old_config: before.has_known_config(),
             knows_nodes: !after.speaker_nodes.is_empty(),
         }
     }
@@ -131,6 +137,10 @@ impl<'a> Comparison<'a> {
     fn change(&self, versions: [&Service; 2], ip: IpAddr) -> Option<AnnouncementChange> {
         let key = (versions[0].key.clone(), ip);
         let [old, mut new] = self.forecasts.each_ref().map(|all| all.get(&key));
+        // The active configuration may well announce an IP that the rejected one lacks.
+        if old.is_none() && !self.knows_old_config {
+            return None;
+        }
         let placements = [0, 1].map(|side| Placement::of(self.runs[side], versions[side], ip));
         // Files have no labels of nodes, so a selector would seem to match none.
         if !self.knows_nodes && placements[1].selects_nodes() {

@@ -5,6 +5,7 @@ use std::fmt;
 
 use ferrolb_compat::Format;
 
+use super::writes::Outcome;
 use super::{Access, Prediction, State, Subject, Unchecked};
 use crate::config::notation::format_name;
 use crate::config::{BgpType, Config};
@@ -17,6 +18,8 @@ use crate::view::ConfigSource;
 pub enum ConfigFault {
     /// With the controller's error.
     Rejected(String),
+    /// Likewise, if a Service can take an IP that the new configuration lacks before the controller sees that configuration.
+    RejectedAfterService(String),
     /// With the cause.
     Ignored(String),
     Missing,
@@ -25,7 +28,7 @@ pub enum ConfigFault {
 impl ConfigFault {
     pub fn code(&self) -> Code {
         match self {
-            Self::Rejected(_) => Code::ConfigRefused,
+            Self::Rejected(_) | Self::RejectedAfterService(_) => Code::ConfigRefused,
             Self::Ignored(_) => Code::ConfigIgnored,
             Self::Missing => Code::ConfigMissing,
         }
@@ -36,17 +39,19 @@ impl fmt::Display for ConfigFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Rejected(error) => write!(f, "the configuration would be rejected: {error}"),
+            Self::RejectedAfterService(error) => write!(f, "apply the configuration separately beforehand, because it would be rejected if a Service is written first: {error}"),
             Self::Ignored(cause) => write!(f, "the edit would be ignored: {cause}"),
             Self::Missing => f.write_str("the configuration would be missing: the controller would find neither the ConfigMap's key `config` nor any custom resource"),
         }
     }
 }
 
-/// The faults of an edited configuration. Those of an unchanged one exist already.
-pub(super) fn faults(states: [&State; 2], old: &DryRun, new: &DryRun) -> Vec<ConfigFault> {
+/// The faults of an edited configuration. Those of an unchanged one exist already, and count only if the user applies it again.
+pub(super) fn faults(states: [&State; 2], old: &DryRun, outcome: &Outcome) -> Vec<ConfigFault> {
+    let (new, applied) = (&outcome.run, &states[1].applied_objects);
     let none = ConfigSource::default();
     let [before, after] = states.map(|state| state.newest_config().unwrap_or(&none));
-    if before == after && !states[1].is_replacement {
+    if before == after && applied.is_empty() && !states[1].is_replacement {
         return Vec::new();
     }
     let [existed, exists] = states.map(has_readable_config);
@@ -56,12 +61,15 @@ pub(super) fn faults(states: [&State; 2], old: &DryRun, new: &DryRun) -> Vec<Con
     let mut faults = Vec::new();
     if let Some((_, error)) = new.controller.refused().filter(|_| exists) {
         faults.push(ConfigFault::Rejected(error.to_owned()));
+    } else if let Some(error) = outcome.possible_rejection.clone().filter(|_| exists) {
+        faults.push(ConfigFault::RejectedAfterService(error));
     }
     let [old_errors, new_errors] = [old, new].map(peer_errors);
     faults.extend(
-        (&new_errors - &old_errors)
+        new_errors
             .into_iter()
-            .map(ConfigFault::Rejected),
+            .filter(|(peer, error)| old_errors.get(peer) != Some(error) || applied.contains(peer))
+            .map(|(_, error)| ConfigFault::Rejected(error)),
     );
     let [old_settings, new_settings] = [old, new].map(unknown_settings);
     faults.extend(
@@ -85,12 +93,13 @@ fn has_readable_config(state: &State) -> bool {
     })
 }
 
-fn peer_errors(run: &DryRun) -> BTreeSet<String> {
+/// By the kind and name of the object.
+fn peer_errors(run: &DryRun) -> BTreeMap<String, String> {
     run.controller
         .config()
         .iter()
         .flat_map(|config| &config.invalid_peers)
-        .map(|peer| peer.error.to_string())
+        .map(|peer| (format!("BGPPeer {}", peer.name), peer.error.to_string()))
         .collect()
 }
 
@@ -151,6 +160,20 @@ impl ConfigChange {
 type Fields = BTreeMap<String, String>;
 
 impl Prediction {
+    /// The interfaces in all changed lists that limit layer 2 announcements. No object of a cluster says which interfaces the nodes have.
+    pub fn changed_interfaces(&self) -> BTreeSet<&str> {
+        let [old, new] = [&self.before, &self.after].map(|run| {
+            run.controller
+                .config()
+                .map(interface_lists)
+                .unwrap_or_default()
+        });
+        new.into_iter()
+            .filter(|(pool, interfaces)| old.get(pool) != Some(interfaces))
+            .flat_map(|(_, interfaces)| interfaces)
+            .collect()
+    }
+
     pub fn config_changes(&self, mode: BgpType) -> Vec<ConfigChange> {
         let none = Config::default();
         let configs = [&self.before, &self.after].map(|run| run.controller.config());
@@ -185,6 +208,26 @@ impl Prediction {
         }
         changes
     }
+}
+
+/// The interfaces of each pool that is not announced on all of them. The key `None` has those of the setting `layer2.interfaces`.
+fn interface_lists(config: &Config) -> BTreeMap<Option<&str>, BTreeSet<&str>> {
+    let of_setting = config.settings.layer2.interfaces.iter().map(String::as_str);
+    let mut lists = BTreeMap::from([(None, of_setting.collect())]);
+    for pool in config.pools.iter() {
+        let of_pool = || {
+            config
+                .l2_advertisements_of(pool)
+                .map(|advertisement| &advertisement.interfaces)
+        };
+        if !of_pool().any(Vec::is_empty) {
+            lists.insert(
+                Some(&*pool.name),
+                of_pool().flatten().map(String::as_str).collect(),
+            );
+        }
+    }
+    lists
 }
 
 fn objects(config: &Config, mode: BgpType) -> BTreeMap<String, Fields> {

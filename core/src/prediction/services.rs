@@ -17,8 +17,8 @@ pub struct ServiceChange {
     pub key: ObjectKey,
     pub old_ips: Vec<IpAddr>,
     pub new_ips: NewIps,
-    /// Whether the Service still exists, with the type LoadBalancer.
-    pub remains: bool,
+    /// Whether the Service is deleted, or gets another type while it has no IP. A type that takes an IP is often only a forgotten line.
+    pub is_removed: bool,
     /// Whether an old IP is taken away with some order of the writes, if only for a moment.
     pub may_lose_ip: bool,
     /// What changes for the IPs that the Service keeps.
@@ -38,7 +38,7 @@ pub enum NewIps {
 
 impl ServiceChange {
     pub fn is_harmful(&self) -> bool {
-        self.remains && (self.may_lose_ip || self.is_withdrawn())
+        !self.is_removed && (self.may_lose_ip || self.is_withdrawn())
     }
 
     /// Whether the Service keeps an IP that no node announces any more.
@@ -58,8 +58,10 @@ pub(super) struct Comparison<'a> {
 
 impl Comparison<'_> {
     pub(super) fn changes(&self) -> Vec<ServiceChange> {
-        let mut remaining = by_key(&self.after.services);
-        remaining.retain(|_, service| service.is_load_balancer);
+        let (remaining, of_other_types): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            by_key(&self.after.services)
+                .into_iter()
+                .partition(|(_, service)| service.is_load_balancer);
         let depends_on_order = remaining.values().any(|service| {
             let results = self.results(service);
             results.iter().any(Vec::is_empty) && !results.iter().all(Vec::is_empty)
@@ -75,10 +77,13 @@ impl Comparison<'_> {
                 key: old.key.clone(),
                 old_ips: ips_in_status(old),
                 new_ips: NewIps::Certain(Vec::new()),
-                remains: false,
+                is_removed: old.ingress.is_empty() || !of_other_types.contains_key(&old.key),
                 may_lose_ip: !old.ingress.is_empty(),
                 announcements: Vec::new(),
-                reason: String::new(),
+                reason: match of_other_types.contains_key(&old.key) {
+                    true => "the type is no longer LoadBalancer".to_owned(),
+                    false => "the Service is deleted".to_owned(),
+                },
             });
         let mut changes: Vec<ServiceChange> = remaining
             .values()
@@ -218,7 +223,7 @@ impl Comparison<'_> {
             key: key.clone(),
             old_ips,
             new_ips,
-            remains: true,
+            is_removed: false,
             may_lose_ip,
             announcements,
             reason: reason.unwrap_or_default(),

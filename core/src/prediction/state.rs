@@ -1,5 +1,6 @@
 //! A cluster at one moment: its objects, and the program that reads them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use super::Program;
@@ -7,7 +8,7 @@ use crate::config::sources::SETTLE_TIME;
 use crate::controller::Controller;
 use crate::dry_run::DryRun;
 use crate::speaker::Replay;
-use crate::view::{Change, ConfigSnapshot, ConfigSource, Node, Service};
+use crate::view::{Change, ConfigSnapshot, ConfigSource, Node, ObjectKey, Service};
 
 #[derive(Debug, Clone, Default)]
 pub struct State {
@@ -18,6 +19,8 @@ pub struct State {
     pub configs: Vec<ConfigSnapshot>,
     /// Whether the controller has rejected the newest configuration, and uses one that is not in `configs`.
     pub has_earlier_config: bool,
+    /// The configuration's objects that the user applies to reach this state, such as `BGPPeer router`. They may be unchanged.
+    pub applied_objects: BTreeSet<String>,
     pub services: Vec<Service>,
     /// The nodes with a Ready speaker. Empty if they are not known.
     pub speaker_nodes: Vec<Node>,
@@ -76,6 +79,31 @@ impl State {
                 Change::Node(node) => Some(node.clone()),
                 _ => None,
             })
+            .collect()
+    }
+
+    /// Why a controller rejects the newest configuration, if all that is known of its active one is the Services' IPs.
+    pub fn rejection(&self, now: Instant) -> Option<String> {
+        let controller = self.start(now, &[]).controller;
+        match controller.refused() {
+            Some((_, error)) => Some(error.to_owned()),
+            None => controller
+                .check_statuses(&self.services)
+                .err()
+                .map(|error| error.to_string()),
+        }
+    }
+
+    /// Whether a Service that matters to the load balancer differs in the next state.
+    pub fn has_other_services_than(&self, next: &Self) -> bool {
+        self.load_balancers() != next.load_balancers()
+    }
+
+    fn load_balancers(&self) -> BTreeMap<&ObjectKey, &Service> {
+        self.services
+            .iter()
+            .filter(|service| service.is_load_balancer)
+            .map(|service| (&service.key, service))
             .collect()
     }
 

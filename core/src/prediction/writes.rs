@@ -18,6 +18,8 @@ pub(super) struct Outcome {
     pub(super) run: DryRun,
     /// One for each order that was tried.
     pub(super) histories: Vec<History>,
+    /// The controller's error, if it ends up rejecting the configuration after one of the other orders.
+    pub(super) possible_rejection: Option<String>,
     /// Whether a Service that accepts any IP gets the one that it has in `run`.
     pub(super) is_deterministic: bool,
 }
@@ -38,6 +40,7 @@ pub(super) fn restart(now: Instant, after: &State, current: &[Service]) -> Outco
     Outcome {
         histories: vec![run.history().clone()],
         run,
+        possible_rejection: None,
         is_deterministic: true,
     }
 }
@@ -70,17 +73,24 @@ pub(super) fn apply(
     if !config.is_empty() && services.len() > 1 {
         other_orders.push(services.iter().rev().chain(&config).collect());
     }
-    let mut histories: Vec<_> = other_orders
-        .into_iter()
-        .map(|order| run_with(order, 1).0.history().clone())
-        .collect();
+    let (mut histories, mut possible_rejection) = (Vec::new(), None);
+    let mut try_order = |order, batch_size| {
+        let (run, _) = run_with(order, batch_size);
+        if let Some((_, error)) = run.controller.refused() {
+            possible_rejection = Some(error.to_owned());
+        }
+        histories.push(run.history().clone());
+    };
+    for order in other_orders {
+        try_order(order, 1);
+    }
     // A rejected configuration becomes active when the IPs that it lacks are released, unless a write of the same batch takes one.
     if has_rejected_config && services.len() > 1 {
-        let orders = [
-            services.iter().chain(&config).collect(),
+        try_order(services.iter().chain(&config).collect(), services.len());
+        try_order(
             services.iter().rev().chain(&config).collect(),
-        ];
-        histories.extend(orders.map(|order| run_with(order, services.len()).0.history().clone()));
+            services.len(),
+        );
     }
     let (run, old) = run_with(config.iter().chain(&services).collect(), 1);
     histories.push(run.history().clone());
@@ -92,6 +102,7 @@ pub(super) fn apply(
     Outcome {
         run,
         histories,
+        possible_rejection,
         is_deterministic,
     }
 }

@@ -6,17 +6,20 @@ use std::sync::Arc;
 use anyhow::ensure;
 use ferrolb_compat::names::CONFIG_KEY;
 use ferrolb_compat::yaml::NodeRef;
-use ferrolb_core::prediction::{ConfigChange, ConfigFault, Subject, Unchecked};
+use ferrolb_core::prediction::{ConfigChange, ConfigFault};
 use ferrolb_core::view::{ConfigSource, ObjectKey, RESOURCE_KINDS, SETTINGS_KEY};
 use serde_json::{Value, json};
 
-use super::edit::{ConfigMapData, Remarks, not_checked};
+use super::remarks::Remarks;
 use crate::commands::shared::files::repository::Group;
 use crate::commands::shared::files::{Causes, Contents, NOT_CHECKED, Origin, Source, to_value};
 use crate::kubernetes::schema;
 
 const CONFIG_MAP: &str = "ConfigMap";
 const SECRET: &str = "Secret";
+
+/// The keys and values of the load balancer's ConfigMap. `None`: it does not exist.
+pub(super) type ConfigMapData = Option<BTreeMap<String, Value>>;
 
 /// The kind and the name of an object.
 type Id = [String; 2];
@@ -29,6 +32,8 @@ fn id(object: &Value) -> Id {
 pub(super) struct ConfigEdit {
     /// The ConfigMap that the load balancer reads.
     key: ObjectKey,
+    /// Where an object of the configuration goes if it names no namespace.
+    default_namespace: String,
     live_data: ConfigMapData,
     is_deletion: bool,
     /// The objects of the files that the load balancer would read, each with its file.
@@ -36,9 +41,15 @@ pub(super) struct ConfigEdit {
 }
 
 impl ConfigEdit {
-    pub(super) fn new(key: ObjectKey, live_data: ConfigMapData, is_deletion: bool) -> Self {
+    pub(super) fn new(
+        key: ObjectKey,
+        default_namespace: String,
+        live_data: ConfigMapData,
+        is_deletion: bool,
+    ) -> Self {
         Self {
             key,
+            default_namespace,
             live_data,
             is_deletion,
             objects: BTreeMap::new(),
@@ -56,7 +67,6 @@ impl ConfigEdit {
         group: &Group,
         contents: &Contents<'_>,
         remarks: &mut Remarks,
-        unchecked: &mut Vec<Unchecked>,
     ) -> anyhow::Result<()> {
         let mut causes = Causes::new(&group.input);
         let (placeholders, errors): (Vec<_>, Vec<_>) = contents
@@ -66,11 +76,9 @@ impl ConfigEdit {
             .flat_map(|source| source.check(None).errors)
             .filter_map(|(file, error)| Some((file.to_owned(), causes.explain(file, error)?)))
             .partition(|(_, error)| error.code == NOT_CHECKED);
-        unchecked.extend(
-            placeholders
-                .iter()
-                .map(|(file, warning)| not_checked(file, warning)),
-        );
+        for (file, warning) in &placeholders {
+            remarks.skip(file, warning.clone());
+        }
         if !placeholders.is_empty() || group.is_patched && !self.is_deletion {
             return Ok(());
         }
@@ -93,15 +101,15 @@ impl ConfigEdit {
         }
         if contents.has_helm_values() && !has_inline_config {
             let message = format!(
-                "{}: these Helm values have no configInline (render the chart: helm template -n NAMESPACE RELEASE CHART -f VALUES_FILE | ferrolb plan -)",
+                "{}: these Helm values have no configInline (render the chart: helm template -n NAMESPACE RELEASE CHART -f VALUES_FILE | ferrolb plan --strict -)",
                 group.input.name
             );
-            unchecked.push(Unchecked::new(Subject::Configuration, message));
+            remarks.skipped.insert(message);
         }
         Ok(())
     }
 
-    /// `is_source`: whether the object is a ConfigMap with a configuration. Without a namespace, an object is taken to be in ours.
+    /// `is_source`: whether the object is a ConfigMap with a configuration.
     fn read_object(
         &mut self,
         file: &str,
@@ -121,9 +129,11 @@ impl ConfigEdit {
             }
             _ => return Ok(()),
         };
-        let is_in_namespace = namespace == self.key.namespace()
-            || namespace.is_empty() && (is_meant_for_us || kind == SECRET);
-        if is_in_namespace && (kind != CONFIG_MAP || name == self.key.name()) {
+        let namespace = match namespace {
+            "" if is_meant_for_us || kind == SECRET => &self.default_namespace,
+            named => named,
+        };
+        if namespace == self.key.namespace() && (kind != CONFIG_MAP || name == self.key.name()) {
             return self.add(file, to_value(object));
         }
         if is_meant_for_us && !self.is_deletion {
@@ -180,6 +190,15 @@ impl ConfigEdit {
         }
         self.objects.insert(id, (file.to_owned(), object));
         Ok(())
+    }
+
+    /// The kinds and names of the files' objects. Secrets are left out, because they may belong to an application.
+    pub(super) fn object_names(&self) -> BTreeSet<String> {
+        self.objects
+            .keys()
+            .filter(|[kind, _]| kind != SECRET)
+            .map(|id| id.join(" "))
+            .collect()
     }
 
     pub(super) fn deleted_secrets(&self) -> BTreeSet<String> {

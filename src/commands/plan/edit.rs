@@ -1,36 +1,20 @@
 //! Makes the state after the files are applied. [`super::configuration`] and [`super::services`] handle those kinds of objects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ferrolb_compat::yaml::NodeRef;
-use ferrolb_core::config::error::Diagnostic;
-use ferrolb_core::prediction::{ConfigChange, ConfigFault, State, Subject, Unchecked};
+use ferrolb_core::prediction::State;
+use ferrolb_core::text::list;
 use ferrolb_core::view::{Change, ConfigSource};
-use serde_json::Value;
 
-use super::configuration::ConfigEdit;
+use super::configuration::{ConfigEdit, ConfigMapData};
+use super::namespace::DefaultNamespaces;
+use super::remarks::Remarks;
 use super::services;
 use crate::commands::shared::cluster::reader::namespace;
 use crate::commands::shared::files::repository::Group;
-use crate::commands::shared::files::{
-    Causes, Contents, NOT_CHECKED, PIPE_TO_CHECK, Services, to_value,
-};
-
-/// The keys and values of the load balancer's ConfigMap. `None`: it does not exist.
-pub(super) type ConfigMapData = Option<BTreeMap<String, Value>>;
-
-/// What the files show without a prediction.
-#[derive(Default)]
-pub(super) struct Remarks {
-    /// The errors for which kubectl would reject a file.
-    pub(super) errors: Vec<(String, Diagnostic)>,
-    /// The errors that the files' configuration has by itself. They give the controller's error a position.
-    pub(super) config_errors: Vec<(String, Diagnostic)>,
-    /// The objects that the load balancer would not read.
-    pub(super) ignored: Vec<ConfigFault>,
-    pub(super) removed_keys: Vec<ConfigChange>,
-}
+use crate::commands::shared::files::{Causes, Contents, NOT_CHECKED, Services, to_value};
 
 pub(super) struct Edit {
     pub(super) state: State,
@@ -40,15 +24,6 @@ pub(super) struct Edit {
     config_map: ConfigMapData,
     is_deletion: bool,
     remarks: Remarks,
-}
-
-/// The commands in the advice must lead back here.
-pub(super) fn not_checked(file: &str, warning: &Diagnostic) -> Unchecked {
-    let message = format!("{file}: {warning}").replace(PIPE_TO_CHECK, "| ferrolb plan -");
-    Unchecked::new(
-        Subject::Configuration,
-        message.trim_end_matches(&format!(" [{NOT_CHECKED}]")),
-    )
 }
 
 impl Edit {
@@ -65,32 +40,36 @@ impl Edit {
 
     /// # Errors
     /// The files have different versions of one object.
-    pub(super) fn read(&mut self, groups: &[Group], default_namespace: &str) -> anyhow::Result<()> {
-        let services = Services::read(groups, default_namespace);
+    pub(super) fn read(
+        &mut self,
+        groups: &[Group],
+        namespaces: &DefaultNamespaces,
+    ) -> anyhow::Result<()> {
+        let services = Services::read(groups, &namespaces.services);
         let mut has_input = !services.found.is_empty();
-        let known_unchecked = self.state.unchecked.len();
-        services::apply(services, &mut self.state, self.is_deletion);
+        services::apply(
+            services,
+            &mut self.state,
+            self.is_deletion,
+            &mut self.remarks,
+        );
 
         let mut config = ConfigEdit::new(
             self.source.key.clone(),
+            namespaces.configuration.clone(),
             self.config_map.take(),
             self.is_deletion,
         );
         for group in groups {
             let contents = group.input.contents();
             self.report_problems(group, &contents);
-            config.read(
-                group,
-                &contents,
-                &mut self.remarks,
-                &mut self.state.unchecked,
-            )?;
+            config.read(group, &contents, &mut self.remarks)?;
             for (file, object) in group.input.objects() {
                 has_input |= self.read_other_object(&file.name, object);
             }
         }
         has_input |= !config.is_empty()
-            || self.state.unchecked.len() > known_unchecked
+            || !self.remarks.skipped.is_empty()
             || !self.remarks.errors.is_empty()
             || !self.remarks.ignored.is_empty();
         if !has_input {
@@ -101,6 +80,11 @@ impl Edit {
             self.remarks
                 .errors
                 .push((name.to_owned(), Contents::not_found()));
+        }
+        let objects = config.object_names();
+        self.remarks.has_configuration = !objects.is_empty();
+        if !self.is_deletion {
+            self.state.applied_objects = objects;
         }
         self.deleted_secrets = config.deleted_secrets();
         self.remarks.removed_keys = config.apply(&mut self.source);
@@ -115,6 +99,16 @@ impl Edit {
     }
 
     fn report_problems(&mut self, group: &Group, contents: &Contents<'_>) {
+        let render = match self.is_deletion {
+            true => "kubectl kustomize FOLDER | ferrolb plan --strict --delete -",
+            false => "kubectl apply --dry-run=server -o yaml -k FOLDER | ferrolb plan --strict -",
+        };
+        for (file, keys) in &group.unevaluated_keys {
+            self.remarks.caveats.insert(format!(
+                "{file}: only Kustomize can evaluate {} (use: {render})",
+                list(keys)
+            ));
+        }
         let input = &group.input;
         let patches = group
             .doubt
@@ -130,9 +124,7 @@ impl Edit {
         let mut causes = Causes::new(input);
         for (file, problem) in problems {
             match causes.explain(file, problem) {
-                Some(cause) if cause.code == NOT_CHECKED => {
-                    self.state.unchecked.push(not_checked(file, &cause))
-                }
+                Some(cause) if cause.code == NOT_CHECKED => self.remarks.skip(file, cause),
                 Some(cause) => self.remarks.errors.push((file.to_owned(), cause)),
                 None => {}
             }
@@ -155,9 +147,7 @@ impl Edit {
         };
         if matters {
             let message = format!("{file}: the effect of {kind} {name} is not predicted");
-            self.state
-                .unchecked
-                .push(Unchecked::new(Subject::Configuration, message));
+            self.remarks.caveats.insert(message);
         }
         matters
     }

@@ -4,24 +4,11 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::IpAddr;
 
-use ferrolb_core::config::error::Diagnostic;
-use ferrolb_core::prediction::{
-    ConfigChange, ConfigFault, NewIps, Prediction, ServiceChange, State, Subject, Unchecked,
-};
+use ferrolb_core::prediction::{ConfigChange, NewIps, ServiceChange};
 use ferrolb_core::text::{counted, list};
 use serde_json::{Value, json};
 
-use super::edit::Remarks;
-
-pub(super) struct Plan {
-    runs_metallb: bool,
-    config: Vec<ConfigChange>,
-    services: Vec<ServiceChange>,
-    unchanged: usize,
-    /// Each code with its message.
-    errors: Vec<(&'static str, String)>,
-    unchecked: Vec<Unchecked>,
-}
+use super::verdict::Plan;
 
 /// What happens to a Service, the worst first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +28,7 @@ impl Effect {
     fn of(change: &ServiceChange) -> Self {
         let keeps = |ips: &[IpAddr]| change.old_ips.iter().all(|ip| ips.contains(ip));
         match &change.new_ips {
-            _ if !change.remains => Self::Removed,
+            _ if change.is_removed => Self::Removed,
             NewIps::Certain(ips) if !keeps(ips) && ips.is_empty() => Self::LosesIp,
             NewIps::Certain(ips) if !keeps(ips) => Self::ChangesIp,
             _ if change.may_lose_ip => Self::MayLoseIp,
@@ -78,51 +65,7 @@ impl Effect {
 }
 
 impl Plan {
-    pub(super) fn new(
-        prediction: Prediction,
-        after: &State,
-        remarks: Remarks,
-        runs_metallb: bool,
-    ) -> Self {
-        let mut config = remarks.removed_keys;
-        config.extend(prediction.config_changes(after.program.params.bgp_type));
-        let unchanged = after
-            .services
-            .iter()
-            .filter(|service| {
-                service.is_load_balancer && prediction.change_of(&service.key).is_none()
-            })
-            .count();
-        let of_files = remarks
-            .errors
-            .iter()
-            .map(|(file, error)| (error.code, in_file(file, error)));
-        let of_config = prediction
-            .config_faults
-            .iter()
-            .chain(&remarks.ignored)
-            .map(|fault| {
-                (
-                    fault.code().as_str(),
-                    locate(fault, &remarks.config_errors).to_string(),
-                )
-            });
-        Self {
-            runs_metallb,
-            config,
-            unchanged,
-            errors: of_files.chain(of_config).collect(),
-            unchecked: unchecked_input(&prediction),
-            services: prediction.changes,
-        }
-    }
-
-    pub(super) fn is_safe(&self, is_strict: bool) -> bool {
-        self.errors.is_empty()
-            && !self.services.iter().any(ServiceChange::is_harmful)
-            && (!is_strict || self.unchecked.is_empty())
-    }
-
+    /// Writes all lines but the summary.
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         if self.runs_metallb {
             writeln!(
@@ -149,17 +92,17 @@ impl Plan {
             writeln!(out, "error[{code}] {message}")?;
         }
         for input in &self.unchecked {
-            writeln!(out, "not checked: {}", input.message)?;
+            writeln!(out, "not checked: {input}")?;
         }
-        writeln!(out, "{}", self.summary())
+        Ok(())
     }
 
-    fn summary(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         let mut counts: BTreeMap<Effect, usize> = BTreeMap::new();
         for change in &self.services {
             *counts.entry(Effect::of(change)).or_default() += 1;
         }
-        let mut summary = String::new();
+        let mut parts = Vec::new();
         let subject = |count: usize, is_first: bool| match is_first {
             true => counted(count, "Service"),
             false => count.to_string(),
@@ -167,14 +110,19 @@ impl Plan {
         for (effect, count) in counts {
             let [_, one, several] = effect.words();
             let predicate = if count == 1 { one } else { several };
-            summary += &format!("{} {predicate}, ", subject(count, summary.is_empty()));
+            parts.push(format!("{} {predicate}", subject(count, parts.is_empty())));
         }
-        let and = if summary.is_empty() { "" } else { "and " };
-        let verb = if self.unchanged == 1 { "is" } else { "are" };
-        summary += &format!(
-            "{and}{} {verb} unchanged",
-            subject(self.unchanged, summary.is_empty())
-        );
+        let mut summary = if self.unchecked.is_empty() {
+            let and = if parts.is_empty() { "" } else { "and " };
+            let verb = if self.unchanged == 1 { "is" } else { "are" };
+            let others = subject(self.unchanged, parts.is_empty());
+            parts.push(format!("{and}{others} {verb} unchanged"));
+            parts.join(", ")
+        } else if parts.is_empty() {
+            "partly checked: the checked part affects no Service".to_owned()
+        } else {
+            format!("partly checked: {}", parts.join(", "))
+        };
         if !self.errors.is_empty() {
             summary += &format!("; {}", counted(self.errors.len(), "error"));
         }
@@ -200,7 +148,7 @@ impl Plan {
             "services": Value::from_iter(self.services.iter().map(service_json)),
             "unchanged": self.unchanged,
             "errors": Value::from_iter(errors),
-            "unchecked": Value::from_iter(self.unchecked.iter().map(|input| &*input.message)),
+            "unchecked": self.unchecked,
         })
     }
 }
@@ -220,24 +168,6 @@ fn service_json(change: &ServiceChange) -> Value {
     })
 }
 
-fn in_file(file: &str, error: &Diagnostic) -> String {
-    let text = format!("{file}: {error}");
-    text.trim_end_matches(&format!(" [{}]", error.code))
-        .to_owned()
-}
-
-/// The controller counts lines from the start of `data.config`, and knows no file.
-fn locate(fault: &ConfigFault, in_files: &[(String, Diagnostic)]) -> ConfigFault {
-    if let ConfigFault::Rejected(text) = fault
-        && let Some((file, error)) = in_files
-            .iter()
-            .find(|(_, error)| text.contains(&*error.message))
-    {
-        return ConfigFault::Rejected(format!("{file}: {error}"));
-    }
-    fault.clone()
-}
-
 fn transition(change: &ServiceChange) -> String {
     let text = |ips: &[IpAddr]| match ips {
         [] => "no IP".to_owned(),
@@ -254,7 +184,6 @@ fn transition(change: &ServiceChange) -> String {
 
 fn reason(change: &ServiceChange) -> String {
     let general = match Effect::of(change) {
-        Effect::Removed => "the Service is deleted, or gets another type",
         Effect::MayLoseIp | Effect::MayGetIp => "the result depends on the order of the writes",
         _ => "",
     };
@@ -269,19 +198,4 @@ fn reason(change: &ServiceChange) -> String {
         .collect();
     parts.retain(|part| !part.is_empty());
     parts.join("; ")
-}
-
-fn unchecked_input(prediction: &Prediction) -> Vec<Unchecked> {
-    let mut unchecked = prediction.unchecked.clone();
-    // Each speaker judges a configuration by itself, and can have accepted it just before the controller's last assignment arrived.
-    let stays_rejected = [&prediction.before, &prediction.after]
-        .iter()
-        .all(|run| run.controller.stats().config_stale);
-    if stays_rejected {
-        unchecked.push(Unchecked::new(
-            Subject::Configuration,
-            "the speakers' configuration, which can differ while the controller rejects the newest one (see `ferrolb status`)",
-        ));
-    }
-    unchecked
 }

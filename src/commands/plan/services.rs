@@ -2,13 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferrolb_core::prediction::{State, Subject, Unchecked};
+use ferrolb_core::prediction::State;
 use ferrolb_core::view::{ObjectKey, Service};
 
+use super::remarks::{Remarks, SERVER_DRY_RUN};
 use crate::commands::shared::files::{ServiceManifest, Services};
 
-pub(super) fn apply(files: Services<'_>, state: &mut State, is_deletion: bool) {
-    state.unchecked.extend(files.unchecked);
+pub(super) fn apply(
+    files: Services<'_>,
+    state: &mut State,
+    is_deletion: bool,
+    remarks: &mut Remarks,
+) {
+    remarks
+        .skipped
+        .extend(files.unchecked.into_iter().map(|input| input.message));
     if files.found.is_empty() {
         return;
     }
@@ -28,19 +36,26 @@ pub(super) fn apply(files: Services<'_>, state: &mut State, is_deletion: bool) {
         let (live, manifest) = (services.get(&key), found.manifest);
         let doubt = match live {
             None if !found.has_namespace && load_balancers.contains(key.name()) => {
-                Some("names no namespace, and exists only in another one (add metadata.namespace)")
+                Some("names no namespace, and exists only in another one (add metadata.namespace, or use the same -n as for kubectl)".to_owned())
             }
             Some(live) if live.is_load_balancer && !is_deletion => doubt(&manifest, live),
             _ => None,
         };
+        let subject = || format!("{}: Service {}", found.file, key.name());
         if let Some(doubt) = doubt {
-            let message = format!("{}: Service {} {doubt}", found.file, key.name());
-            state
-                .unchecked
-                .push(Unchecked::new(Subject::SomeServices, message));
+            remarks.skipped.insert(format!("{} {doubt}", subject()));
         } else if is_deletion {
-            services.remove(&key);
+            if services.remove(&key).is_some() || found.is_exact {
+                remarks.services.insert(key);
+            }
         } else if found.is_exact {
+            if families.must_guess(&manifest, live) {
+                remarks.caveats.insert(format!(
+                    "{} asks for two IP families, and only the API server knows whether the cluster has both (use: {SERVER_DRY_RUN})",
+                    subject()
+                ));
+            }
+            remarks.services.insert(key.clone());
             let service = replacement(manifest, live, &families);
             services.insert(key, service);
         }
@@ -49,15 +64,15 @@ pub(super) fn apply(files: Services<'_>, state: &mut State, is_deletion: bool) {
 }
 
 /// Why Kubernetes would not replace a Service with this manifest.
-fn doubt(manifest: &ServiceManifest<'_>, live: &Service) -> Option<&'static str> {
+fn doubt(manifest: &ServiceManifest<'_>, live: &Service) -> Option<String> {
     let service = &manifest.service;
     if !manifest.has_field("ports") && !manifest.has_field("externalName") {
-        Some(
-            "has no ports, so it is only a part of an object (use: kubectl apply --dry-run=server -o yaml -f FILE | ferrolb plan -)",
-        )
+        Some(format!(
+            "has no ports, so it is only a part of an object (use: {SERVER_DRY_RUN})"
+        ))
     } else if service.is_load_balancer && service.load_balancer_class != live.load_balancer_class {
         Some(
-            "has another loadBalancerClass than in the cluster, and Kubernetes does not let it change",
+            "has another loadBalancerClass than in the cluster, and Kubernetes does not let it change".to_owned(),
         )
     } else {
         None
@@ -113,6 +128,18 @@ impl Families {
                     .iter()
                     .any(|node| node.pod_networks.len() > 1),
         }
+    }
+
+    /// Whether a Service newly asks for a second family that no object shows. The API server's output has `clusterIPs`.
+    fn must_guess(&self, manifest: &ServiceManifest<'_>, live: Option<&Service>) -> bool {
+        let is_new_request = match manifest.object.text(&["spec", "ipFamilyPolicy"]) {
+            "PreferDualStack" => live.is_none_or(|live| !live.prefers_dual_stack),
+            policy => policy == "RequireDualStack",
+        };
+        manifest.service.is_load_balancer
+            && is_new_request
+            && !self.has_both
+            && !manifest.has_field("clusterIPs")
     }
 
     /// Only the families of the result matter.

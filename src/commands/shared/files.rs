@@ -44,7 +44,7 @@ pub use file::File;
 pub use requests::IpRequest;
 pub use services::{FoundService, ServiceManifest, Services};
 pub use source::{Checked, Origin, Source};
-pub use unchecked::{NOT_CHECKED, PIPE_TO_CHECK};
+pub use unchecked::{NOT_CHECKED, PIPE_TO_CHECK, advice_for_plan};
 
 /// The configuration's own fields.
 const SECTIONS: [&str; 4] = ["address-pools", "peers", "bgp-communities", "bfd-profiles"];

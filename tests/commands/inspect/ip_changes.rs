@@ -32,7 +32,7 @@ pub(super) fn with_pools(pools: &[Value]) -> Cluster {
 }
 
 /// Makes this the configuration that the controller has stored.
-fn store(cluster: &mut Cluster, mut stored: Value) {
+pub(super) fn store(cluster: &mut Cluster, mut stored: Value) {
     (stored["version"], stored["revision"]) = (json!(1), json!(1));
     let stored = stored.to_string();
     let owner =

@@ -3,13 +3,20 @@
 use super::ip_changes::{lan, pool, resource, spare, with_pools};
 use super::*;
 
+mod verdicts;
+
 const POOL: &str = "metallb.universe.tf/address-pool";
 
 /// The exit code and the JSON.
 fn plan(cluster: &Cluster, input: &str, flags: &[&str]) -> (i32, Value) {
     let file = tempfile::Builder::new().suffix(".yaml").tempfile().unwrap();
     std::fs::write(&file, input).unwrap();
-    let args = [&["plan", file.path().to_str().unwrap()], flags].concat();
+    plan_path(cluster, file.path(), flags)
+}
+
+/// Also checks what holds for every text output.
+fn plan_path(cluster: &Cluster, path: &std::path::Path, flags: &[&str]) -> (i32, Value) {
+    let args = [&["plan", path.to_str().unwrap()], flags].concat();
     let outputs = [
         cluster.run(&args),
         cluster.run(&[&args[..], &["-ojson"]].concat()),
@@ -20,10 +27,21 @@ fn plan(cluster: &Cluster, input: &str, flags: &[&str]) -> (i32, Value) {
             .iter()
             .all(|output| !text(&output.stdout).contains("hunter"))
     );
-    (
-        outputs[0].status.code().unwrap(),
-        serde_json::from_slice(&outputs[1].stdout).unwrap_or_default(),
-    )
+    let (status, printed) = (outputs[0].status.code().unwrap(), text(&outputs[0].stdout));
+    let json: Value = serde_json::from_slice(&outputs[1].stdout).unwrap_or_default();
+    assert!(json.is_null() || json["safe"] == (status == 0));
+    if printed.contains("not checked") {
+        assert!(!printed.contains("unchanged") && !printed.contains("kubectl get"));
+        assert!(
+            status == 2
+                || printed
+                    .lines()
+                    .last()
+                    .unwrap()
+                    .starts_with("partly checked")
+        );
+    }
+    (status, json)
 }
 
 fn manifest(mut object: Value) -> String {
@@ -172,27 +190,6 @@ fn changed_password_is_named_and_not_shown() {
         plan(&cluster, &config.replace("hunter2", "a,hunter3"), &[]).0,
         1
     );
-}
-
-#[test]
-fn unchecked_input_fails_only_with_strict() {
-    let (cluster, web) = shop();
-    let partial = json!({"kind": "Service", "metadata": web["metadata"]});
-    let web = manifest(web);
-    for input in [
-        "address-pools:\n- name: default\n  protocol: layer2\n  addresses:\n  - ${RANGE}\n"
-            .to_owned(),
-        web.replace("\"default\"", "\"${POOL}\""),
-        web.replace("\"shop\"", "null"),
-        manifest(partial),
-    ] {
-        let (status, json) = plan(&cluster, &input, &[]);
-        assert_eq!(
-            (status, json["unchecked"].as_array().unwrap().len()),
-            (0, 1)
-        );
-        assert_eq!(plan(&cluster, &input, &["--strict"]).0, 1);
-    }
 }
 
 #[test]

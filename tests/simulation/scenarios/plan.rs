@@ -18,6 +18,8 @@ use crate::model::nodes::create_endpoints;
 use crate::model::objects::{TAKEN_ADDRESSES, create_nodes};
 use crate::model::programs::{Manifest, Programs};
 
+mod cases;
+
 const NODES: usize = 2;
 const EDITS: usize = 8;
 
@@ -57,8 +59,12 @@ async fn predict(api: &Api, edit: &Edit) -> Value {
         output: check::Format::Json,
         ..plan::Args::default()
     };
+    let defaults = plan::DefaultNamespaces {
+        services: "default".to_owned(),
+        configuration: NAMESPACE.to_owned(),
+    };
     let mut out = Vec::new();
-    plan::run_with(&args, &groups, observer(api), "default", &mut out)
+    plan::run_with(&args, &groups, observer(api), &defaults, &mut out)
         .await
         .unwrap();
     serde_json::from_slice(&out).unwrap()
@@ -81,52 +87,73 @@ fn write(api: &Api, object: &Value, is_deletion: bool) {
     api.put(&plural, namespace, name, object);
 }
 
-/// Returns the predicted effects.
-async fn edit_randomly(seed: u64, uses_resources: bool) -> Vec<String> {
+async fn start(seed: u64, objects: &[Value]) -> Programs {
     let api = Api::new(false);
-    let mut generator = Generator::new(seed, uses_resources, &ROUTER.to_string());
     create_nodes(&api, NODES);
     api.put("configmaps", NAMESPACE, TAKEN_ADDRESSES, json!({}));
     api.set_definitions(true);
     for index in 0..SERVICES {
         create_endpoints(&api, ("default", &format!("service-{index}")), "app-");
     }
-    for object in generator.setup().objects {
-        write(&api, &object, false);
+    for object in objects {
+        write(&api, object, false);
     }
     let lan = Lan::new(api.clone(), NODES, seed, Conditions::default());
-    let mut programs = Programs::new(api.clone(), lan, Manifest::Resources, NODES);
+    let mut programs = Programs::new(api, lan, Manifest::Resources, NODES);
     programs.run_for(Duration::from_secs(20)).await;
+    programs
+}
 
+/// Predicts an edit and applies it. Returns the plan if it has come true.
+///
+/// `is_slow`: the tool takes longer for each object than the components' debounce delay.
+async fn plan_and_apply(
+    programs: &mut Programs,
+    edit: &Edit,
+    is_slow: bool,
+) -> Result<Value, String> {
+    let before = observe(programs);
+    let plan = predict(&programs.api, edit).await;
+    let may_skip = skips_speakers(&plan) && has_rejected_config(programs);
+    if plan["unchecked"].as_array().unwrap().len() != usize::from(may_skip) {
+        return Err(format!("input was not checked: {plan}"));
+    }
+    for object in &edit.objects {
+        write(&programs.api, object, edit.is_deletion);
+        if is_slow {
+            programs.run_for(Duration::from_secs(1)).await;
+        }
+    }
+    let deletes_resource = edit.is_deletion
+        && edit
+            .objects
+            .iter()
+            .any(|object| object["kind"] != "Service");
+    let delay = if deletes_resource { 55 } else { 15 };
+    programs.run_for(Duration::from_secs(delay)).await;
+
+    let has_config_map = edit
+        .objects
+        .iter()
+        .any(|object| object["kind"] == "ConfigMap");
+    let missed_rejection =
+        (has_config_map && plan["safe"] == true && has_rejected_config(programs))
+            .then(|| format!("the ConfigMap is rejected, but the plan was {plan}"));
+    match contradiction(&plan, &before, &observe(programs)).or(missed_rejection) {
+        Some(fault) => Err(format!("{fault}\n{}\n{before:?}", edit.manifests())),
+        None => Ok(plan),
+    }
+}
+
+/// Returns the predicted effects.
+async fn edit_randomly(seed: u64, uses_resources: bool) -> Vec<String> {
+    let mut generator = Generator::new(seed, uses_resources, &ROUTER.to_string());
+    let mut programs = start(seed, &generator.setup().objects).await;
     let mut effects = Vec::new();
     for round in 0..EDITS {
-        let (edit, before) = (generator.edit(), observe(&programs));
-        let plan = predict(&api, &edit).await;
-        let may_skip = skips_speakers(&plan) && has_rejected_config(&programs);
-        assert_eq!(
-            plan["unchecked"].as_array().unwrap().len(),
-            usize::from(may_skip),
-            "SEED={seed}: {plan}"
-        );
-        for object in &edit.objects {
-            write(&api, object, edit.is_deletion);
-            // Some tools take longer for each object than the components' debounce delay.
-            if round % 2 == 0 {
-                programs.run_for(Duration::from_secs(1)).await;
-            }
-        }
-        let delay = if edit.is_deletion && uses_resources {
-            55
-        } else {
-            15
-        };
-        programs.run_for(Duration::from_secs(delay)).await;
-        if let Some(fault) = contradiction(&plan, &before, &observe(&programs)) {
-            panic!(
-                "SEED={seed}, edit {round}: {fault}\n{}\n{before:?}",
-                edit.manifests()
-            );
-        }
+        let plan = plan_and_apply(&mut programs, &generator.edit(), round % 2 == 0)
+            .await
+            .unwrap_or_else(|fault| panic!("SEED={seed}, edit {round}: {fault}"));
         let changes = plan["services"].as_array().unwrap();
         effects.extend(
             changes
@@ -160,22 +187,21 @@ fn predicts_edits_with_custom_resources() {
 }
 
 #[test]
-fn promises_no_released_ip_that_another_service_can_take_first() {
-    for (seed, uses_resources) in [(24, false), (137, false), (61, true), (183, true)] {
-        in_virtual_time(seed, edit_randomly(seed, uses_resources));
-    }
-}
-
-#[test]
-fn expects_that_a_batch_of_writes_can_keep_a_configuration_rejected() {
-    for seed in [109, 120] {
-        in_virtual_time(seed, edit_randomly(seed, false));
-    }
-}
-
-#[test]
-fn says_that_speakers_can_use_a_rejected_configuration() {
-    for seed in [297, 454, 457] {
-        in_virtual_time(seed, edit_randomly(seed, false));
+fn certain_loss_that_does_not_happen_is_a_contradiction() {
+    let seen = Seen {
+        ips: vec!["10.1.0.1".to_owned()],
+        ..Seen::default()
+    };
+    let unchanged = Observation::from([("default/web".to_owned(), seen)]);
+    for effect in [
+        "loses-ip",
+        "changes-ip",
+        "not-announced",
+        "other-announcement",
+        "may-lose-ip",
+    ] {
+        let change = json!({"service": "default/web", "effect": effect, "harmful": true, "before": ["10.1.0.1"]});
+        let found = contradiction(&json!({"services": [change]}), &unchanged, &unchanged);
+        assert_eq!(found.is_some(), effect != "may-lose-ip", "{effect}");
     }
 }

@@ -54,16 +54,9 @@ impl ClusterOptions {
         Ok(observer)
     }
 
-    /// Like [`ClusterOptions::find`]. Also returns the namespace of the kubeconfig's context.
-    pub(crate) async fn find_with_context_namespace(&self) -> anyhow::Result<(Observer, String)> {
-        let mut observer =
-            Observer::connect(self.kubeconfig.as_deref(), self.context.as_deref(), None).await?;
-        let of_context = observer.namespace.clone();
-        match &self.namespace {
-            Some(namespace) => observer.namespace.clone_from(namespace),
-            None => drop(observer.find_load_balancer().await?),
-        }
-        Ok((observer, of_context))
+    /// Like [`ClusterOptions::connect`], with the namespace of the kubeconfig's context even if another one is given.
+    pub(crate) async fn connect_to_context_namespace(&self) -> anyhow::Result<Observer> {
+        Observer::connect(self.kubeconfig.as_deref(), self.context.as_deref(), None).await
     }
 
     /// Finds the load balancer unless its namespace is given. Returns whether the cluster is known to have none.

@@ -53,6 +53,8 @@ pub struct Group {
     pub service_patches: Vec<ServicePatch>,
     /// The namespace that a kustomization gives all objects of a file, by the file's name.
     pub namespaces: BTreeMap<String, String>,
+    /// The keys whose effect only Kustomize can tell, by the name of their kustomization's file.
+    pub unevaluated_keys: BTreeMap<String, Vec<String>>,
     /// The kustomizations, and all files that they refer to.
     pub(super) kustomized: BTreeSet<PathBuf>,
     /// Why the rest of the repository was not read.
@@ -67,6 +69,7 @@ impl From<Input> for Group {
             is_patched: false,
             service_patches: Vec::new(),
             namespaces: BTreeMap::new(),
+            unevaluated_keys: BTreeMap::new(),
             kustomized: BTreeSet::new(),
             unread: None,
         }
@@ -400,6 +403,12 @@ impl Reader<'_> {
                 set.kustomized.insert(path.clone());
                 set.files.extend(self.file(&path)?.map(|file| (path, file)));
             } else if let Some(kustomization) = self.read_kustomization(&path).cloned() {
+                if !kustomization.unevaluated_keys.is_empty() {
+                    set.unevaluated_keys.insert(
+                        self.display(&kustomization.path),
+                        kustomization.unevaluated_keys,
+                    );
+                }
                 // An overlay's namespace replaces that of its base.
                 let namespace = namespace.or(kustomization.namespace);
                 let included = std::iter::once(kustomization.path).chain(kustomization.resources);

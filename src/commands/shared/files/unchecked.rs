@@ -25,6 +25,18 @@ const RENDER_CHART: &str = "helm template --dependency-update -n metallb-system 
 
 const RENDER_TEMPLATE: &str = "render the template and use the result";
 
+const USE_APPLIED: &str = "use the applied configuration";
+
+/// Adapts the advice of a warning to `ferrolb plan`, for which the applied configuration would compare the cluster with itself.
+pub fn advice_for_plan(help: &str) -> String {
+    let step = match help.split_once(USE_APPLIED) {
+        Some(("", _)) => "render the objects and use the result",
+        Some((other_step, _)) => other_step.trim_end_matches(", or "),
+        None => help,
+    };
+    step.replace(PIPE_TO_CHECK, "| ferrolb plan --strict -")
+}
+
 fn not_checked(message: &str, help: &str) -> Diagnostic {
     Diagnostic::new(NOT_CHECKED, "", Position::default(), message).help(help)
 }
@@ -36,7 +48,7 @@ fn from_cluster(text: &str) -> String {
     } else {
         APPLIED_CONFIG_MAP
     };
-    format!("use the applied configuration: {command} {PIPE_TO_CHECK}")
+    format!("{USE_APPLIED}: {command} {PIPE_TO_CHECK}")
 }
 
 fn render_chart() -> String {

@@ -152,15 +152,61 @@ mod slow {
         }
     }
 
-    fn pool(uses_resources: bool, name: &str, ranges: &[&str]) -> String {
-        let metadata = |name| json!({"name": name, "namespace": "metallb-system"});
-        let config =
-            json!({"address-pools": [{"name": name, "protocol": "layer2", "addresses": ranges}]});
-        match uses_resources {
-            true => json!({"apiVersion": "metallb.io/v1beta1", "kind": "IPAddressPool", "metadata": metadata(name), "spec": {"addresses": ranges}}),
-            false => json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata("config"), "data": {"config": config.to_string()}}),
+    #[test]
+    #[ignore = "needs the lab"]
+    fn recipe_for_services_applies_only_a_harmless_edit() {
+        let recipe = Section::of("docs/check.md", "Preview an edit")
+            .blocks("sh")
+            .remove(0);
+        let scene = Scene::start();
+        lab::apply(&pools(false, "dmz", &["192.0.2.70-192.0.2.79"]));
+        let web = "---\n{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, ports: [{port: 80}]}}\n";
+        let has_ip = || lab::ingress("default", "web") == ["192.0.2.70"];
+        scene.write("web.yaml", web);
+        scene.run(&recipe);
+        wait_for("an IP", TIMEOUT, || has_ip().then_some(()));
+
+        let namespace = "---\n{apiVersion: v1, kind: Namespace, metadata: {name: absent}}\n";
+        for edit in [
+            web.replace("type: LoadBalancer, ", ""),
+            web.replace("ports", "ipFamilyPolicy: PreferDualStack, ports"),
+            [
+                web,
+                namespace,
+                &web.replace("web", "web, namespace: absent"),
+            ]
+            .concat(),
+        ] {
+            scene.write("web.yaml", &edit);
+            scene.run(&format!("! ({recipe})"));
         }
-        .to_string()
+        scene.write("web.yaml", &web.replace("80", "81"));
+        scene.write(
+            "kustomization.yaml",
+            "resources: [web.yaml]\ncommonAnnotations: {team: shop}\n",
+        );
+        scene.run(&recipe.replace("-f web.yaml", "-k ."));
+        assert!(has_ip());
+    }
+
+    /// A whole configuration, with this pool and the pool `other`.
+    fn pools(uses_resources: bool, name: &str, ranges: &[&str]) -> String {
+        let metadata = |name| json!({"name": name, "namespace": "metallb-system"});
+        let other = ["203.0.113.1/32"];
+        if !uses_resources {
+            let config = json!({"address-pools": [
+                {"name": name, "protocol": "layer2", "addresses": ranges},
+                {"name": "other", "protocol": "layer2", "addresses": other, "auto-assign": false},
+            ]});
+            return json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata("config"), "data": {"config": config.to_string()}}).to_string();
+        }
+        let items = [
+            ("IPAddressPool", name, json!({"addresses": ranges})),
+            ("IPAddressPool", "other", json!({"addresses": other, "autoAssign": false})),
+            ("L2Advertisement", "all", json!({})),
+        ]
+        .map(|(kind, name, spec)| json!({"apiVersion": "metallb.io/v1beta1", "kind": kind, "metadata": metadata(name), "spec": spec}));
+        json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string()
     }
 
     #[test]
@@ -176,7 +222,7 @@ mod slow {
         for uses_resources in [false, true] {
             let scene = Scene::start();
             let write = |name, ranges: &[&str]| {
-                scene.write("pools.yaml", &pool(uses_resources, name, ranges))
+                scene.write("pools.yaml", &pools(uses_resources, name, ranges))
             };
             let keeps = |ip: &str| {
                 wait_for(ip, TIMEOUT, || {
@@ -188,12 +234,24 @@ mod slow {
             write("dmz", &[old]);
             scene.run(&apply);
             scene.run("kubectl create service loadbalancer web --tcp=80 && kubectl annotate service web metallb.universe.tf/address-pool=dmz");
+            lab::apply(
+                "kind: Service\napiVersion: v1\nmetadata: {name: mail}\nspec: {type: LoadBalancer, loadBalancerIP: 203.0.113.1, ports: [{port: 25}]}",
+            );
             keeps("192.0.2.70");
 
+            let replace = if uses_resources { &rename[1] } else { &apply };
             write("public", &[old]);
-            scene.run("! ferrolb plan pools.yaml");
+            // The Service still requests the old name.
+            scene.run(&format!("! ({replace})"));
             scene.run(&request);
-            scene.run(if uses_resources { &rename[1] } else { &apply });
+            if uses_resources {
+                let failing_export = r#"kubectl() { [ "$1" != get ] && command kubectl "$@"; }"#;
+                scene.run(&format!("{failing_export}; ! ({replace})"));
+                scene.run("sed -i s/203.0.113.1/203.0.113.2/ pools.yaml");
+                scene.run(&format!("! ({replace})"));
+                write("public", &[old]);
+            }
+            scene.run(replace);
             keeps("192.0.2.70");
             assert!(!kubectl(&["get", "events"]).contains("IPChanged"));
 

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Instant;
 
 use ferrolb_core::prediction::{Access, State, Subject, Unchecked};
 use ferrolb_core::reason::Code;
@@ -11,11 +12,16 @@ use ferrolb_core::view::ConfigSource;
 use serde_json::{Value, json};
 
 use super::{ClusterReader, has_status};
-use crate::commands::shared::cluster::{formats, resource_access};
+use crate::commands::shared::cluster::{Component, formats, resource_access};
 
 impl ClusterReader {
     pub(crate) fn runs_metallb(&self) -> bool {
         formats::runs_metallb(&self.controllers)
+    }
+
+    /// Whether a controller has reported the state of its configuration.
+    pub(crate) fn reaches_controller(&self) -> bool {
+        self.controllers.iter().any(Component::is_reachable)
     }
 
     /// Returns all keys and values of the ConfigMap, if it exists.
@@ -41,17 +47,16 @@ impl ClusterReader {
             // The stored configuration is left over from FerroLB with its own RBAC.
             state.configs = Vec::from_iter(state.configs.pop());
         }
-        state.has_earlier_config &= state.configs.len() < 2;
-        if state.has_earlier_config {
-            let message = "the controller has rejected the cluster's configuration, and the one that it uses cannot be read";
-            state
-                .unchecked
-                .push(Unchecked::new(Subject::Configuration, message));
-        }
         self.check_resource_access(state).await?;
         if let Some(newest) = state.configs.last_mut() {
             self.add_secrets(&mut newest.source, &BTreeSet::new(), &mut state.unchecked)
                 .await?;
+        }
+        let is_stored = state.configs.len() > 1;
+        if is_stored {
+            state.has_earlier_config = false;
+        } else if self.controllers.iter().next().is_some() && !self.reaches_controller() {
+            state.has_earlier_config = state.rejection(Instant::now()).is_some();
         }
         Ok(data)
     }

@@ -10,6 +10,21 @@ use crate::commands::shared::files::chart::INLINE;
 use crate::commands::shared::files::disk::{KUSTOMIZATIONS, small_text};
 use crate::commands::shared::files::{SECTIONS, to_value};
 
+/// The keys that list other files and folders.
+const INCLUDING_KEYS: [&str; 3] = ["resources", "bases", "components"];
+
+/// The keys that by themselves change neither a Service nor the configuration.
+const HARMLESS_KEYS: [&str; 8] = [
+    "apiVersion",
+    "buildMetadata",
+    "generatorOptions",
+    "images",
+    "kind",
+    "metadata",
+    "replicas",
+    "sortOptions",
+];
+
 /// What a `kustomization.yaml` refers to on this machine.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Kustomization {
@@ -21,6 +36,8 @@ pub(super) struct Kustomization {
     /// Whether a patch or a replacement in the file itself names a kind or a key of MetalLB.
     pub(super) has_own_patch: bool,
     pub(super) service_patches: Vec<ServicePatch>,
+    /// The keys whose effect only Kustomize can tell.
+    pub(super) unevaluated_keys: Vec<String>,
 }
 
 impl Kustomization {
@@ -47,9 +64,7 @@ impl Kustomization {
             .flat_map(NodeRef::items)
             .filter_map(|entry| entry.text(&[]).rsplit('=').next());
         let values = items("helmCharts").map(|chart| chart.text(&["valuesFile"]));
-        let resources = ["resources", "bases", "components"]
-            .into_iter()
-            .flat_map(items);
+        let resources = INCLUDING_KEYS.into_iter().flat_map(items);
         let patches: Vec<NodeRef<'_>> = [
             "patches",
             "patchesStrategicMerge",
@@ -66,13 +81,26 @@ impl Kustomization {
                 .chain(&[SECTIONS[0], INLINE])
                 .any(|kind| text.contains(kind))
         };
+        // Flux may replace a variable.
+        let namespace =
+            Some(root.text(&["namespace"])).filter(|name| !name.is_empty() && !name.contains('$'));
+        let is_evaluated = |key: &str, value: NodeRef<'_>| match key {
+            _ if is_empty(value) => true,
+            "namespace" => namespace.is_some(),
+            _ if INCLUDING_KEYS.contains(&key) => {
+                value.items().all(|entry| local(entry.text(&[])).is_some())
+            }
+            _ => HARMLESS_KEYS.contains(&key),
+        };
         Self {
             service_patches: service_patches::find(&path, root, &patches, aliases),
+            unevaluated_keys: root
+                .pairs()
+                .filter(|(key, value)| !is_evaluated(key, *value))
+                .map(|(key, _)| key.to_owned())
+                .collect(),
             path,
-            // Flux may replace a variable.
-            namespace: Some(root.text(&["namespace"]))
-                .filter(|name| !name.is_empty() && !name.contains('$'))
-                .map(str::to_owned),
+            namespace: namespace.map(str::to_owned),
             resources: resources
                 .map(|entry| entry.text(&[]))
                 .chain(generated)
@@ -88,4 +116,8 @@ impl Kustomization {
                 .collect(),
         }
     }
+}
+
+fn is_empty(value: NodeRef<'_>) -> bool {
+    value.text(&[]).is_empty() && value.items().next().is_none() && value.pairs().next().is_none()
 }

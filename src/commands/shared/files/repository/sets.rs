@@ -22,6 +22,8 @@ pub(super) struct FileSet {
     pub(super) kustomized: BTreeSet<PathBuf>,
     /// See [`Group::namespaces`].
     pub(super) namespaces: BTreeMap<String, String>,
+    /// See [`Group::unevaluated_keys`].
+    pub(super) unevaluated_keys: BTreeMap<String, Vec<String>>,
     pub(super) is_patched: bool,
     pub(super) service_patches: Vec<ServicePatch>,
     /// Whether the user has named each file, so that none of them is skipped as unrelated.
@@ -53,7 +55,7 @@ pub(super) fn attach_parts(sets: &mut Vec<FileSet>) {
         |set| set.has_k3s_object("HelmChart"),
         |set| set.has_k3s_object("HelmChartConfig"),
     );
-    sets.retain(|set| !set.files.is_empty() || set.is_patched || !set.service_patches.is_empty());
+    sets.retain(|set| !set.files.is_empty() || !set.unevaluated_keys.is_empty());
 }
 
 fn attach(
@@ -87,6 +89,9 @@ fn attach(
             sets[other].files.extend(set.files.clone());
             sets[other].kustomized.extend(set.kustomized.clone());
             sets[other].namespaces.extend(set.namespaces.clone());
+            sets[other]
+                .unevaluated_keys
+                .extend(set.unevaluated_keys.clone());
             sets[other].is_patched |= set.is_patched;
             sets[other]
                 .service_patches
@@ -134,6 +139,7 @@ impl FileSet {
             service_patches: self.service_patches.clone(),
             namespaces: self.namespaces.clone(),
             kustomized: self.kustomized.clone(),
+            unevaluated_keys: self.unevaluated_keys.clone(),
             unread: None,
         };
         if alternatives.is_empty() {

@@ -1,0 +1,51 @@
+//! What the readers of the files find without a prediction.
+
+use std::collections::BTreeSet;
+
+use ferrolb_core::config::error::Diagnostic;
+use ferrolb_core::prediction::{ConfigChange, ConfigFault};
+use ferrolb_core::view::ObjectKey;
+
+use crate::commands::shared::files::advice_for_plan;
+
+/// The step after which nothing about a Service has to be guessed.
+pub(super) const SERVER_DRY_RUN: &str =
+    "kubectl apply --dry-run=server -o yaml -f FILE | ferrolb plan --strict -";
+
+#[derive(Default)]
+pub(super) struct Remarks {
+    /// The errors for which kubectl would reject a file.
+    pub(super) errors: Vec<(String, Diagnostic)>,
+    /// The errors that the files' configuration has by itself. They give the controller's error a position.
+    pub(super) config_errors: Vec<(String, Diagnostic)>,
+    /// The objects that the load balancer would not read.
+    pub(super) ignored: Vec<ConfigFault>,
+    pub(super) removed_keys: Vec<ConfigChange>,
+    /// The Services of the files that the prediction includes.
+    pub(super) services: BTreeSet<ObjectKey>,
+    /// Whether the prediction includes a ConfigMap or a custom resource of the files.
+    pub(super) has_configuration: bool,
+    /// Why the prediction lacks a Service, a request or a configuration of the files.
+    pub(super) skipped: BTreeSet<String>,
+    /// Why else the real result can differ from the prediction.
+    pub(super) caveats: BTreeSet<String>,
+}
+
+impl Remarks {
+    /// Records a warning `not-checked`.
+    pub(super) fn skip(&mut self, file: &str, mut warning: Diagnostic) {
+        warning.help = warning.help.map(|help| advice_for_plan(&help));
+        self.skipped.insert(in_file(file, &warning));
+    }
+
+    pub(super) fn has_skipped_everything(&self) -> bool {
+        !self.skipped.is_empty() && self.services.is_empty() && !self.has_configuration
+    }
+}
+
+/// The text of an error or a warning, without its code.
+pub(super) fn in_file(file: &str, diagnostic: &Diagnostic) -> String {
+    format!("{file}: {diagnostic}")
+        .trim_end_matches(&format!(" [{}]", diagnostic.code))
+        .to_owned()
+}

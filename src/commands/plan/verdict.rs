@@ -1,0 +1,179 @@
+//! Combines the prediction with what was not checked, and decides whether an edit is safe.
+
+use std::time::Instant;
+
+use ferrolb_core::config::error::Diagnostic;
+use ferrolb_core::prediction::{ConfigChange, ConfigFault, Prediction, ServiceChange, State};
+use ferrolb_core::reason::Code;
+use ferrolb_core::text::list;
+
+use super::remarks::{Remarks, SERVER_DRY_RUN, in_file};
+use crate::commands::shared::cluster::reader::ClusterReader;
+
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) runs_metallb: bool,
+    pub(super) config: Vec<ConfigChange>,
+    pub(super) services: Vec<ServiceChange>,
+    pub(super) unchanged: usize,
+    /// Each code with its message.
+    pub(super) errors: Vec<(&'static str, String)>,
+    pub(super) unchecked: Vec<String>,
+    /// Why the effect of the edit is unknown, with the next step.
+    why_unknown: Option<String>,
+}
+
+pub(super) enum Verdict<'a> {
+    Safe,
+    Unsafe,
+    /// With the cause and the next step.
+    Unknown(&'a str),
+}
+
+impl Plan {
+    pub(super) fn new(
+        mut prediction: Prediction,
+        [before, after]: [&State; 2],
+        remarks: &Remarks,
+        cluster: &ClusterReader,
+    ) -> Self {
+        let has_config = prediction.after.controller.config().is_some();
+        let mut knows_config = has_config || cluster.reaches_controller();
+        if before.has_earlier_config {
+            // The dry run has started with the newest configuration, and so has accepted one that lacks assigned IPs.
+            let rejection = after.rejection(Instant::now());
+            knows_config = has_config
+                && rejection.is_none()
+                && before.newest_config() != after.newest_config();
+            if has_config && remarks.has_configuration {
+                prediction
+                    .config_faults
+                    .extend(rejection.map(ConfigFault::Rejected));
+            }
+        }
+        let of_cluster = prediction.unchecked.iter().map(|input| &input.message);
+        let mut plan = Self {
+            runs_metallb: cluster.runs_metallb(),
+            config: remarks.removed_keys.clone(),
+            errors: errors(&prediction, remarks),
+            unchecked: remarks
+                .skipped
+                .iter()
+                .chain(&remarks.caveats)
+                .chain(of_cluster)
+                .cloned()
+                .collect(),
+            ..Self::default()
+        };
+        if !knows_config {
+            plan.unchecked.push(
+                "the Services, because the cluster's configuration is rejected or missing, and the active one cannot be read".to_owned(),
+            );
+            plan.why_unknown =
+                Some("repair the configuration first, see `ferrolb status`".to_owned());
+            return plan;
+        }
+        if remarks.has_skipped_everything() {
+            plan.why_unknown = Some(format!(
+                "all its Services and configurations were skipped. Render the objects, and use: {SERVER_DRY_RUN}"
+            ));
+        } else {
+            plan.unchanged = after
+                .services
+                .iter()
+                .filter(|service| {
+                    service.is_load_balancer && prediction.change_of(&service.key).is_none()
+                })
+                .count();
+        }
+        plan.unchecked.extend(limits(&prediction, before, after));
+        plan.config
+            .extend(prediction.config_changes(after.program.params.bgp_type));
+        plan.services = prediction.changes;
+        plan
+    }
+
+    pub(super) fn verdict(&self, is_strict: bool) -> Verdict<'_> {
+        if !self.errors.is_empty() || self.services.iter().any(ServiceChange::is_harmful) {
+            Verdict::Unsafe
+        } else if let Some(why) = &self.why_unknown {
+            Verdict::Unknown(why)
+        } else if is_strict && !self.unchecked.is_empty() {
+            Verdict::Unsafe
+        } else {
+            Verdict::Safe
+        }
+    }
+}
+
+fn errors(prediction: &Prediction, remarks: &Remarks) -> Vec<(&'static str, String)> {
+    let of_files = remarks
+        .errors
+        .iter()
+        .map(|(file, error)| (error.code, in_file(file, error)));
+    let of_config = prediction
+        .config_faults
+        .iter()
+        .chain(&remarks.ignored)
+        .map(|fault| {
+            (
+                fault.code().as_str(),
+                locate(fault, &remarks.config_errors).to_string(),
+            )
+        });
+    // The controller lets a Service with a malformed request keep its IP, so the request need not show as a change.
+    let of_requests = prediction
+        .after
+        .controller
+        .problems()
+        .filter(|problem| {
+            problem.reason.code() == Code::InvalidRequest
+                && remarks.services.contains(&problem.about.key)
+        })
+        .map(|problem| {
+            (
+                Code::InvalidRequest.as_str(),
+                format!("{}: {}", problem.about, problem.reason),
+            )
+        });
+    of_files.chain(of_config).chain(of_requests).collect()
+}
+
+/// The controller counts lines from the start of `data.config`, and knows no file.
+fn locate(fault: &ConfigFault, in_files: &[(String, Diagnostic)]) -> ConfigFault {
+    if let ConfigFault::Rejected(text) = fault
+        && let Some((file, error)) = in_files
+            .iter()
+            .find(|(_, error)| text.contains(&*error.message))
+    {
+        return ConfigFault::Rejected(format!("{file}: {error}"));
+    }
+    fault.clone()
+}
+
+/// What a dry run cannot tell, even about rendered objects.
+fn limits(prediction: &Prediction, before: &State, after: &State) -> Vec<String> {
+    let mut limits = Vec::new();
+    // Each speaker judges a configuration by itself, and can have accepted it just before the controller's last assignment arrived.
+    let stays_rejected = [&prediction.before, &prediction.after]
+        .iter()
+        .all(|run| run.controller.refused().is_some());
+    if stays_rejected {
+        limits.push(
+            "the speakers' configuration, which can differ while the controller rejects the newest one (see `ferrolb status`)".to_owned(),
+        );
+    }
+    if before.has_earlier_config && before.has_other_services_than(after) {
+        limits.push(
+            "a Service that is written before the configuration, because the active one cannot be read (apply the configuration separately beforehand)".to_owned(),
+        );
+    }
+    let interfaces = Vec::from_iter(prediction.changed_interfaces());
+    if !interfaces.is_empty() {
+        limits.push(format!(
+            "whether the nodes reach their clients through {} (compare with `ip address` on each node, and run `ferrolb status` after applying)",
+            list(&interfaces)
+        ));
+    }
+    limits
+}
