@@ -324,6 +324,15 @@ impl Peer {
         }
     }
 
+    /// A keepalive time of 0 stands for the default. MetalLB's own converter writes it for each peer without that setting.
+    pub(crate) fn effective_keepalive_time(&self) -> Duration {
+        if self.keepalive_time.is_zero() {
+            self.hold_time / 3
+        } else {
+            self.keepalive_time
+        }
+    }
+
     pub(crate) fn key(&self) -> PeerKey {
         let address = SocketAddr::new(self.peer_address, self.peer_port);
         PeerKey::new(address, self.interface.as_ref(), self.vrf.as_ref())

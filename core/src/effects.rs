@@ -22,6 +22,7 @@ pub(crate) mod routes;
 
 pub(crate) const SERVICE_ALLOCATION: &str = "serviceAllocation";
 pub(crate) const PASSWORD: &str = "password";
+const PEERS: &str = "peers";
 
 /// Values by their object and their field, such as `pool web` and `addresses`.
 pub(crate) type Effects = BTreeMap<(String, String), String>;
@@ -51,7 +52,7 @@ pub(crate) fn pool_effects(config: &Config, pool: &Pool, name: &str, mode: BgpTy
     add("avoid-buggy-ips", avoid_buggy_ips);
     let is_layer2 = config.l2_advertisements_of(pool).next().is_some();
     add("layer 2", &is_layer2);
-    for (field, values) in unknown_to_0_12(config, pool) {
+    for (field, values) in unknown_to_0_12(config, pool, mode) {
         add(field, &Vec::from_iter(values).join("; "));
     }
     for ((is_ipv6, length), attributes) in routes::of_pool(config, pool, mode) {
@@ -93,6 +94,7 @@ pub(crate) fn peer_effects(config: &Config) -> Effects {
 pub(crate) fn unknown_to_0_12(
     config: &Config,
     pool: &Pool,
+    mode: BgpType,
 ) -> BTreeMap<&'static str, BTreeSet<String>> {
     let layer2 = config
         .l2_advertisements_of(pool)
@@ -112,6 +114,15 @@ pub(crate) fn unknown_to_0_12(
                 .or_default()
                 .insert(Vec::from_iter(values).join(" or "));
         }
+    }
+    // Beside selectors or large communities, the lists of peers also decide which peer those apply to.
+    if fields
+        .keys()
+        .filter(|field| **field != SERVICE_ALLOCATION)
+        .eq([&PEERS])
+        && routes::are_same_for_all_peers(config, pool, mode)
+    {
+        fields.remove(PEERS);
     }
     fields
 }
@@ -167,7 +178,7 @@ fn newer_bgp_fields(advertisement: &BgpAdvertisement, all_peers: &[Peer]) -> [Ne
     [
         ("nodeSelectors", selector_texts(node_selectors)),
         ("serviceSelectors", selector_texts(service_selectors)),
-        ("peers", peers),
+        (PEERS, peers),
         ("large communities", large.collect()),
     ]
 }
@@ -205,7 +216,8 @@ fn peer_facts(config: &Config, peer: &Peer) -> (String, BTreeMap<&'static str, S
         source_address,
         peer_port,
         hold_time,
-        keepalive_time,
+        // Compared by its effective value.
+        keepalive_time: _,
         router_id,
         node_selectors,
         password,
@@ -224,7 +236,7 @@ fn peer_facts(config: &Config, peer: &Peer) -> (String, BTreeMap<&'static str, S
         ("source-address", list(source_address)),
         ("peer-port", peer_port.to_string()),
         ("hold-time", time(*hold_time)),
-        ("keepalive-time", time(*keepalive_time)),
+        ("keepalive-time", time(peer.effective_keepalive_time())),
         ("router-id", list(router_id)),
         ("node-selectors", Vec::from_iter(selectors).join(" or ")),
         ("bfd-profile", list(profile.map(profile_text))),

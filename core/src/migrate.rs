@@ -11,6 +11,7 @@ use crate::config::{BgpType, Config};
 pub mod address_pools;
 pub mod compare;
 pub mod convert;
+pub mod ignored;
 pub mod names;
 pub mod nodes;
 mod pending;

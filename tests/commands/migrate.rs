@@ -7,6 +7,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+mod effects;
 mod repositories;
 mod services;
 mod targets;
@@ -234,7 +235,7 @@ fn convert_says_what_changes_for_ferrolb() {
         "layer2: {interfaces: [eth0]}".into();
     let (status, _, stderr) = cluster.migrate(&["convert"]);
     assert_eq!(status, 0, "{stderr}");
-    for words in ["FerroLB keeps reading", "main [excluded-nodes]"] {
+    for words in ["FerroLB keeps reading", ": main ", "[excluded-nodes]"] {
         assert!(stderr.contains(words), "{stderr}");
     }
 }

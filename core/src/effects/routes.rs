@@ -37,6 +37,18 @@ pub(crate) fn of_pool(config: &Config, pool: &Pool, mode: BgpType) -> Routes {
     )
 }
 
+/// Whether there are peers, and each of them gets the routes of [`of_pool`], although advertisements may name only some peers.
+pub(super) fn are_same_for_all_peers(config: &Config, pool: &Pool, mode: BgpType) -> bool {
+    let all_routes = of_pool(config, pool, mode);
+    !config.peers.is_empty()
+        && config.peers.iter().all(|peer| {
+            let advertisements = config.bgp_advertisements_of(pool).filter(|advertisement| {
+                advertisement.peers.is_empty() || advertisement.peers.contains(&peer.name)
+            });
+            of_advertisements(advertisements, pool, mode, config.format) == all_routes
+        })
+}
+
 pub(crate) fn of_advertisements<'a>(
     advertisements: impl IntoIterator<Item = &'a BgpAdvertisement>,
     pool: &Pool,

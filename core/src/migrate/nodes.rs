@@ -3,7 +3,7 @@
 use ferrolb_compat::names::LABEL_EXCLUDED_NODE;
 
 use super::{MigrationProblem, Release};
-use crate::prediction::{Feature, Prediction, State};
+use crate::prediction::{Feature, Prediction, Product, State};
 use crate::reason::NodeReason;
 use crate::text::list;
 use crate::view::Node;
@@ -23,13 +23,23 @@ fn names<'n>(nodes: impl IntoIterator<Item = &'n Node>) -> Vec<&'n str> {
     nodes.into_iter().map(|node| &*node.name).collect()
 }
 
+fn how_to_keep_announcing(product: Product) -> &'static str {
+    if product.has(Feature::IgnoreExcludeFlag) {
+        "to keep announcing, remove the label, or start the speakers with --ignore-exclude-lb, Helm value speaker.ignoreExcludeLB"
+    } else {
+        "to keep announcing, remove the label"
+    }
+}
+
 /// For `convert`: warns of all nodes with the label, because the speakers that will read the resources are not known yet.
 pub fn check_labels(nodes: &[Node], target: Release) -> Option<MigrationProblem> {
     let excluded = names(nodes.iter().filter(|node| has_exclude_label(node)));
-    (!excluded.is_empty() && target >= Release::new(14, 2)).then(|| {
+    let product = Product::MetalLb(target);
+    (!excluded.is_empty() && product.has(Feature::ExcludeLabel)).then(|| {
         let message = format!(
-            "with custom resources, FerroLB and MetalLB {target} announce nothing from nodes with the label {LABEL_EXCLUDED_NODE}, unless the speakers run with --ignore-exclude-lb: {}",
-            list(&excluded)
+            "with custom resources, FerroLB and MetalLB {target} announce nothing from nodes with the label {LABEL_EXCLUDED_NODE}: {} ({})",
+            list(&excluded),
+            how_to_keep_announcing(product)
         );
         MigrationProblem::warning(EXCLUDED, message)
     })
@@ -59,14 +69,15 @@ pub fn check_speakers(next: &State, prediction: &Prediction) -> Vec<MigrationPro
     let mut problems = Vec::new();
     if !excluded.is_empty() {
         let message = format!(
-            "{} would stop announcing, because custom resources exclude nodes with the label {LABEL_EXCLUDED_NODE}. A Service with externalTrafficPolicy Local then needs a pod on another node (to keep announcing, remove the label, or start the speakers with --ignore-exclude-lb, Helm value speaker.ignoreExcludeLB)",
-            subject(&excluded)
+            "{} would stop announcing, because custom resources exclude nodes with the label {LABEL_EXCLUDED_NODE}. A Service with externalTrafficPolicy Local then needs a pod on another node ({})",
+            subject(&excluded),
+            how_to_keep_announcing(next.program.product)
         );
         problems.push(MigrationProblem::error(EXCLUDED, message));
     }
     if !kept.is_empty() {
         let message = format!(
-            "all nodes with a speaker have the label {LABEL_EXCLUDED_NODE}: FerroLB keeps announcing from {} until a node without the label has a speaker, but MetalLB 0.14.2 and later would stop (start the speakers with --ignore-exclude-lb)",
+            "all nodes with a speaker have the label {LABEL_EXCLUDED_NODE}: FerroLB keeps announcing from {} until a node without the label has a speaker, but MetalLB 0.14 and later would stop (remove the label, or start the speakers with --ignore-exclude-lb, which MetalLB has since 0.14.4)",
             subject(&kept)
         );
         problems.push(MigrationProblem::warning(EXCLUDED, message));

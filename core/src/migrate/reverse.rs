@@ -100,12 +100,16 @@ fn write_peer(peer: &Peer, differences: &mut Vec<String>) -> Option<Value> {
             "peer {place}: 0.12 has no equivalent of connectTime, so that field is left out"
         ));
     }
-    Some(write::write_peer(peer))
+    // The native mode of MetalLB 0.12 rejects any `keepalive-time`, even 0.
+    Some(write::write_peer(&Peer {
+        keepalive_time: peer.effective_keepalive_time(),
+        ..peer.clone()
+    }))
 }
 
 fn write_pool(config: &Config, pool: &Pool, mode: BgpType, differences: &mut Vec<String>) -> Value {
     let mut differs = |text: &str| differences.push(format!("pool {}: {text}", pool.name));
-    for field in unknown_to_0_12(config, pool).keys() {
+    for field in unknown_to_0_12(config, pool, mode).keys() {
         differs(&format!(
             "0.12 has no equivalent of {field}, so that field is left out"
         ));

@@ -17,6 +17,7 @@ const ADDRESS: &str = "service-address";
 const CLASS: &str = "service-class";
 const NOT_ANNOUNCED: &str = "service-not-announced";
 const NOT_CHECKED: &str = "services-not-checked";
+pub(super) const NEWER_ANNOTATION: &str = "newer-annotation";
 
 /// The codes of the errors about Services, which `ferrolb migrate verify --allow` accepts.
 pub const CODES: [&str; 6] = [POOL, ADDRESS, CLASS, NOT_ANNOUNCED, NOT_CHECKED, PENDING];
@@ -121,7 +122,7 @@ pub(super) fn newer_annotation(service: &Service, patches: Vec<Patch>) -> Migrat
     MigrationProblem {
         advice: Some(format!("for such a release, {advice}")),
         patches,
-        ..MigrationProblem::warning("newer-annotation", message)
+        ..MigrationProblem::warning(NEWER_ANNOTATION, message)
     }
 }
 

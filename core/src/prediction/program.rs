@@ -49,6 +49,8 @@ pub(crate) enum Feature {
     SafeStart,
     /// The label `node.kubernetes.io/exclude-from-external-load-balancers`.
     ExcludeLabel,
+    /// The flag `--ignore-exclude-lb`, and its Helm value.
+    IgnoreExcludeFlag,
     AddressPools,
     /// The annotations with the prefix `metallb.io/`.
     NewAnnotations,
@@ -71,6 +73,7 @@ impl Product {
         match feature {
             Feature::Classes => true,
             Feature::SafeStart | Feature::ExcludeLabel => release >= Release::new(14, 0),
+            Feature::IgnoreExcludeFlag => release >= Release::new(14, 4),
             Feature::AddressPools => release < Release::new(14, 0),
             Feature::NewAnnotations => release.has_new_annotations(),
             Feature::PreferDualStack => release >= Release::new(14, 9),
@@ -109,6 +112,7 @@ impl Program {
         {
             params.classes = Classes::default();
         }
+        params.ignore_exclude_label &= self.product.has(Feature::IgnoreExcludeFlag);
         params.ignore_exclude_label |= !self.product.has(Feature::ExcludeLabel);
         params
     }

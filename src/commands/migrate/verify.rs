@@ -9,11 +9,13 @@ use ferrolb_core::config::parse;
 use ferrolb_core::migrate::reverse::check_peers;
 use ferrolb_core::migrate::switch::Findings;
 use ferrolb_core::migrate::{
-    MigrationProblem, NOT_EQUIVALENT, Release, compare, format_name, names, nodes, services,
+    MigrationProblem, NOT_EQUIVALENT, Release, compare, format_name, ignored, names, nodes,
+    services,
 };
 use ferrolb_core::prediction::{Access, Product, Subject};
 use ferrolb_core::reason::MANUAL;
 use ferrolb_core::text::{counted, list};
+use ferrolb_core::view::Service;
 
 use super::inputs::Inputs;
 use super::options::{CommandLine, CommonArgs};
@@ -150,9 +152,24 @@ impl Verification<'_, '_> {
         }
         self.report.add(findings.nodes);
         self.report.add(findings.services);
-        // For a known release, those Services are among the errors.
+        // For a known release, `warn_of_ignored` names those annotations.
         if self.args.target.is_none() {
             self.report.add(findings.newer_annotations);
+        }
+    }
+
+    /// Warns of the fields and annotations that the release of `--target` ignores.
+    fn warn_of_ignored(
+        &mut self,
+        resources: &NamespacedConfig,
+        services: &[Service],
+        active: Format,
+    ) {
+        if let Some(release) = self.args.target {
+            self.report
+                .add(ignored::check_fields(resources.view.resources(), release));
+            self.report
+                .add(ignored::check_annotations(services, active, release));
         }
     }
 
@@ -227,6 +244,11 @@ impl Verification<'_, '_> {
             state.services.clear();
             state.speaker_nodes.clear();
         }
+        self.warn_of_ignored(
+            &resources,
+            &state.services,
+            active_format.unwrap_or_default(),
+        );
         let product = args.target.map_or(Product::FerroLb, Product::MetalLb);
         let findings = predict(state, Some(active), target, product);
         self.add(findings, target.format().select_nodes());
@@ -304,6 +326,7 @@ impl Verification<'_, '_> {
             "note: the custom resources were validated with FerroLB's rules, and MetalLB's are stricter: {MANUAL}/leave.md#what-changes"
         );
         let state = self.inputs.complete_state(&[&resources.config]).await?;
+        self.warn_of_ignored(&resources, &state.services, Format::Resources);
         let view = &resources.view;
         self.add(predict(state, Some(view), view, product), true);
         Ok(self.ready_for(product, &resources))

@@ -180,3 +180,53 @@ fn strict_needs_access_to_the_services_but_no_service() {
         "{stdout}"
     );
 }
+
+#[test]
+fn flag_for_excluded_nodes_counts_and_is_advised_only_if_the_target_has_it() {
+    const FLAG: &str = "--ignore-exclude-lb";
+    for (target, has_flag) in [("--target=0.14.3", false), ("--target=0.14.4", true)] {
+        for command in ["convert", "verify"] {
+            let (_, _, stderr) = Cluster::new(&["main"], &[]).migrate(&[command, target]);
+            assert!(stderr.contains("[excluded-nodes]"), "{stderr}");
+            assert_eq!(stderr.contains(FLAG), has_flag, "{stderr}");
+        }
+        let (status, _, stderr) = Cluster::new(&["main"], &[FLAG]).migrate(&["verify", target]);
+        assert_eq!(status == 0, has_flag, "{stderr}");
+    }
+}
+
+#[test]
+fn field_that_the_target_ignores_is_a_warning() {
+    let spec =
+        json!({"addresses": ["192.0.2.0/28"], "serviceAllocation": {"namespaces": ["shop"]}});
+    let pools = json!({"items": [{"metadata": {"name": "lan"}, "spec": spec}]});
+    let cluster = with_services(&[plain("web", "192.0.2.1")])
+        .failing(CONFIG_MAP, 404)
+        .with(&format!("{RESOURCES}/ipaddresspools"), pools);
+    for (release, is_ignored) in [("0.13.7", true), ("0.13.8", false)] {
+        let (status, _, stderr) = cluster.migrate(&["verify", "--target", release]);
+        let is_named = stderr.contains("serviceAllocation of IPAddressPool lan [newer-field]");
+        assert_eq!((status, is_named), (0, is_ignored), "{stderr}");
+    }
+}
+
+#[test]
+fn annotation_that_the_target_ignores_is_a_warning() {
+    let new_prefix = json!({"metallb.io/loadBalancerIPs": "192.0.2.1"});
+    let mut both_prefixes = new_prefix.clone();
+    both_prefixes["metallb.universe.tf/loadBalancerIPs"] = json!("192.0.2.1");
+    let extension = json!({"ferrolb.io/announce-without-endpoints": "true"});
+    for (annotations, release, is_ignored) in [
+        (&new_prefix, "0.14.8", true),
+        (&new_prefix, "0.14.9", false),
+        (&both_prefixes, "0.14.8", false),
+        (&extension, "0.16", true),
+    ] {
+        let (status, _, stderr) =
+            with_services(&[service("web", "192.0.2.1", annotations, json!({}))])
+                .failing(CONFIG_MAP, 404)
+                .migrate(&["verify", "--target", release]);
+        let is_named = stderr.contains("shop/web [newer-annotation]");
+        assert_eq!((status, is_named), (0, is_ignored), "{stderr}");
+    }
+}

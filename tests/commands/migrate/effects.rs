@@ -1,0 +1,88 @@
+//! Custom resources that are written differently than `convert` would, and may still have the effect of the ConfigMap.
+
+use super::*;
+
+/// A pool for two peers in both formats. The BGPPeers are `router1` and `router2`.
+fn with_two_peers(keepalive_time: &str, advertisements: &[Value]) -> Cluster {
+    let addresses = ["198.51.100.1", "198.51.100.2"];
+    let config = json!({
+        "peers": addresses.map(|address| json!({"my-asn": 1, "peer-asn": 2, "peer-address": address})),
+        "address-pools": [{"name": "lan", "protocol": "bgp", "addresses": ["192.0.2.0/28"]}],
+    });
+    let peers = addresses.map(|address| {
+        json!({"myASN": 1, "peerASN": 2, "peerAddress": address, "holdTime": "1m30s", "keepaliveTime": keepalive_time})
+    });
+    Cluster::new(&["worker"], &[])
+        .with(CONFIG_MAP, json!({"data": {"config": config.to_string()}}))
+        .with(
+            &format!("{RESOURCES}/l2advertisements"),
+            json!({"items": []}),
+        )
+        .with(
+            &format!("{RESOURCES}/bgpadvertisements"),
+            numbered("routes", advertisements),
+        )
+        .with(
+            &format!("{RESOURCES}/bgppeers").replace("v1beta1", "v1beta2"),
+            numbered("router", &peers),
+        )
+}
+
+fn numbered(name: &str, specs: &[Value]) -> Value {
+    let items: Value = specs
+        .iter()
+        .zip(1..)
+        .map(
+            |(spec, number)| json!({"metadata": {"name": format!("{name}{number}")}, "spec": spec}),
+        )
+        .collect();
+    json!({"items": items})
+}
+
+fn assert_verdict(cluster: &Cluster, is_equivalent: bool) {
+    for args in [&["verify"][..], &["verify", "--target=0.13.7"]] {
+        let (_, stdout, stderr) = cluster.migrate(args);
+        assert_eq!(stdout.starts_with("equivalent"), is_equivalent, "{stderr}");
+        assert_eq!(
+            stderr.contains("[not-equivalent]"),
+            !is_equivalent,
+            "{stderr}"
+        );
+    }
+}
+
+#[test]
+fn keepalive_time_of_zero_is_a_third_of_the_hold_time() {
+    for (time, is_equivalent) in [("0s", true), ("30s", true), ("10s", false)] {
+        assert_verdict(&with_two_peers(time, &[json!({})]), is_equivalent);
+    }
+}
+
+#[test]
+fn reverse_leaves_out_a_keepalive_time_of_zero() {
+    let (status, stdout, stderr) = with_two_peers("0s", &[json!({})]).migrate(&["reverse"]);
+    assert!(
+        status == 0 && !stdout.contains("keepalive-time"),
+        "{stdout}{stderr}"
+    );
+}
+
+#[test]
+fn advertisements_for_single_peers_are_equivalent_if_each_peer_gets_the_same_routes() {
+    let rack = json!([{"matchLabels": {"rack": "west"}}]);
+    for (second, is_equivalent) in [
+        (json!({"peers": ["router2"]}), true),
+        (json!({}), true),
+        (json!({"peers": ["router1"]}), false),
+        (json!({"peers": ["mistyped"]}), false),
+        (json!({"peers": ["router2"], "communities": ["1:1"]}), false),
+        (
+            json!({"peers": ["router2"], "aggregationLength": 28}),
+            false,
+        ),
+        (json!({"peers": ["router2"], "nodeSelectors": rack}), false),
+    ] {
+        let advertisements = [json!({"peers": ["router1"]}), second];
+        assert_verdict(&with_two_peers("30s", &advertisements), is_equivalent);
+    }
+}
