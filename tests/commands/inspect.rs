@@ -29,11 +29,13 @@ mod ip_changes;
 mod k3s;
 mod leftovers;
 mod metallb;
+mod missing_config;
 mod nodes;
 mod permissions;
 mod plan;
 mod preflight;
 mod products;
+mod split_configuration;
 mod stalled;
 mod tenants;
 #[cfg(target_os = "linux")]

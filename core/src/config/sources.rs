@@ -172,6 +172,7 @@ impl Sources {
             Some(Format::ConfigMap) if !has_pool => false,
             Some(format) if has_config == has_resources => format == Format::Resources,
             None if has_config && has_resources => self.used_resources(),
+            None if !has_config && self.newest.evidence.uses_empty_resources => true,
             _ => has_resources,
         };
         if uses_resources {

@@ -1,6 +1,7 @@
 //! Why the configuration, or a part of it, is not active.
 
 use ferrolb_compat::go::quote::quote;
+use ferrolb_compat::names::STORED_CONFIGURATION;
 
 use super::{ALLOCATION_FAILED, APPLY_TIME, Classification, Code, Describe, Remedy};
 use crate::text::list;
@@ -81,7 +82,9 @@ pub struct ConfigMissing(pub &'static str);
 /// Cause: the configuration was deleted. The last valid configuration stays active. The Event `ConfigMissing` is on the deleted
 /// ConfigMap or IPAddressPool
 ///
-/// Fix: recreate the ConfigMap or the custom resources with the same pools, so that all Services keep their IPs
+/// Fix: recreate the ConfigMap or the custom resources with the same pools, so that all Services keep their IPs. With FerroLB's manifest or
+/// chart, this prints the active configuration: `kubectl get secret -n metallb-system ferrolb-configuration -o
+/// 'go-template={{base64decode (index .data "configuration.json")}}'`
 impl Describe for ConfigMissing {
     fn classification(&self) -> Classification {
         Classification::error(Code::ConfigMissing, "ConfigMissing").event_after(APPLY_TIME)
@@ -92,7 +95,9 @@ impl Describe for ConfigMissing {
     }
 
     fn advice(&self) -> String {
-        "create it again with the same pools, so that all Services keep their IPs".to_owned()
+        format!(
+            "create it again with the same pools, so that all Services keep their IPs. With FerroLB's manifest or chart, the Secret {STORED_CONFIGURATION} has a copy"
+        )
     }
 }
 

@@ -240,7 +240,7 @@ impl Describe for InvalidRequest {
         };
         if self.keeps_address {
             format!(
-                "request only the current IP to keep it; otherwise the IP can change: {correction}"
+                "{correction}; request only the current IP to keep it, because any other request can change the IP"
             )
         } else {
             correction

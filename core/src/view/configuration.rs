@@ -97,6 +97,8 @@ impl ConfigSource {
 pub struct Evidence {
     /// Whether a controller or speaker has used the custom resources, if that is known.
     pub uses_resources: Option<bool>,
+    /// Whether the running controller still uses the custom resources, although all of them are deleted. Only commands set this.
+    pub uses_empty_resources: bool,
     /// There is a ConfigurationState, which only components that use the custom resources write.
     pub has_state: bool,
     /// The addresses of the Services that this load balancer handles, each with the pool in the annotation that MetalLB writes since 0.13.9.

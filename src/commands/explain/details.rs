@@ -121,7 +121,14 @@ fn add_address(
         } else {
             "the first one with a free address: the Service requests no pool and no address"
         };
-        lines.add("address", format!("from pool {pool}, {why}"));
+        // With the ConfigMap, a requested IP takes precedence over a requested pool, as in MetalLB 0.12.
+        let ignored_pool = match service.annotation_pool.as_deref() {
+            Some(requested) if !requested.is_empty() && requested != pool => format!(
+                "; beside a requested IP, the annotation address-pool ({requested:?}) has no effect"
+            ),
+            _ => String::new(),
+        };
+        lines.add("address", format!("from pool {pool}, {why}{ignored_pool}"));
         let config = assignments.config();
         let found =
             config.and_then(|config| config.pools.iter().find(|candidate| candidate.name == pool));

@@ -157,10 +157,12 @@ fn describe_empty() -> Description {
 /// Cause: an IP in the file of `ferrolb status --baseline` is no longer announced for its Service. That is only a warning if the Service
 /// is deleted or parked
 ///
-/// Fix: if the change is intended, remove the line from the file. Otherwise run `ferrolb explain` for the Service, or [request its former
+/// Fix: if the change is intended, remove all lines of the Service from the file, and run `ferrolb status --save-baseline FILE` again to
+/// add its new IPs. Otherwise run `ferrolb explain` for the Service, or [request its former
 /// IP](migration.md#if-a-service-has-lost-its-ip). That gives up its current IP, even if the former one is no longer available
 fn describe_loss(cluster: &ClusterSnapshot, key: &ObjectKey, ip: IpAddr) -> Description {
-    const IF_INTENDED: &str = "if the change is intended, remove its line from the baseline file";
+    // Saving adds only the Services that have no line at all, and a dual-stack Service has two.
+    const IF_INTENDED: &str = "if the change is intended, remove all lines of this Service from the baseline file, and save that file again with --save-baseline";
     let message = |state: &str| format!("{ip} is no longer announced: the Service {state}");
     let assignments = &cluster.assignments;
     let Some(service) = assignments

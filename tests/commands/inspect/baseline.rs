@@ -146,3 +146,20 @@ fn baseline_has_the_size_limit_of_other_inputs() {
     assert_eq!(output.status.code(), Some(2));
     assert!(text(&output.stderr).contains("64 MiB"));
 }
+
+#[test]
+fn advice_for_an_intended_change_guards_the_new_ip() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    std::fs::write(path, "shop/staging 192.0.2.7\n").unwrap();
+    let renumbered = serving(Some("192.0.2.2"));
+    let status = renumbered.read(&["status", "--baseline", path]);
+    let fix = status["problems"][0]["fix"].as_str().unwrap();
+    assert!(fix.contains("--save-baseline"), "{fix}");
+
+    std::fs::write(path, "").unwrap();
+    renumbered.run(&["status", "--save-baseline", path]);
+    let saved = std::fs::read_to_string(path).unwrap();
+    assert_eq!(compare(&renumbered, &saved), (0, false));
+    assert_eq!(compare(&serving(None), &saved), (1, true));
+}

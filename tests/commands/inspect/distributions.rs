@@ -241,3 +241,19 @@ fn architecture_of_a_node_without_our_pods_does_not_matter() {
         "{output}"
     );
 }
+
+#[test]
+fn webhook_of_a_starting_metallb_is_no_leftover() {
+    let mut cluster = with_webhooks(VALIDATING, "any-name", &[metallb_webhook()]);
+    let mut starting = pod(NAMESPACE, "controller");
+    starting["metadata"]["name"] = json!("controller-new");
+    starting["spec"]["containers"][0]["image"] = json!("metallb/controller:v0.13.7");
+    starting["status"] = json!({"phase": "Pending"});
+    cluster.add(&starting);
+    let status = cluster.read(&["status"]);
+    assert_eq!(codes(&status), ["no-controller"]);
+    assert_eq!(
+        status["problems"][0]["objects"],
+        json!(["Pod metallb-system/controller-new"])
+    );
+}

@@ -114,3 +114,27 @@ fn missing_permission_for_the_pods_is_not_blamed_on_a_firewall() {
     assert!(message(&status, "unreachable").contains("pods/proxy"));
     assert!(!status["problems"].to_string().contains("7472"));
 }
+
+#[test]
+fn pool_annotation_that_a_requested_ip_overrides_is_named() {
+    for (pool, is_ignored) in [("hands-off", true), ("default", false)] {
+        let mut cluster = Cluster::new(NAMESPACE);
+        let mut service = cluster.serve("shop/api", Some("192.0.2.5"));
+        service["spec"]["loadBalancerIP"] = json!("192.0.2.5");
+        service["metadata"]["annotations"] = json!({"metallb.universe.tf/address-pool": pool});
+        cluster.add(&service);
+        let line = details(&cluster.read(&["explain", "shop/api"]), "address").concat();
+        assert_eq!(line.contains("address-pool"), is_ignored, "{line}");
+    }
+}
+
+#[test]
+fn fix_of_an_invalid_request_begins_with_the_correction() {
+    let mut cluster = Cluster::new(NAMESPACE);
+    let mut service = cluster.serve("shop/api", Some("192.0.2.5"));
+    service["spec"]["loadBalancerIP"] = json!("192.0.2.5/32");
+    cluster.add(&service);
+    let explanation = cluster.read(&["explain", "shop/api"]);
+    let fix = explanation["problems"][0]["fix"].as_str().unwrap();
+    assert!(fix.starts_with("write 192.0.2.5;"), "{fix}");
+}

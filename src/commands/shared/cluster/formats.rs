@@ -17,7 +17,7 @@ use super::{Component, Components, Finding, classes};
 use crate::kubernetes::Observer;
 
 /// The format that MetalLB's controller reads, if its image shows the release.
-fn of_metallb(controller: &Component) -> Option<Format> {
+pub(super) fn of_metallb(controller: &Component) -> Option<Format> {
     match controller.metallb_release()? {
         // These are the versions of FerroLB's images, in a registry whose name contains `metallb`.
         ..3 => None,
@@ -114,12 +114,26 @@ pub(super) fn with_format_in_use(
         .problems()
         .find(|problem| problem.is(Code::ConfigIgnored))
         .map(|problem| problem.object.kind == "ConfigMap");
+    let uses_empty_resources = uses_empty_resources(components, &changes);
     for change in &mut changes {
         if let Change::Config(snapshot) = change {
             snapshot.evidence.uses_resources = uses_resources;
+            snapshot.evidence.uses_empty_resources = uses_empty_resources;
         }
     }
     changes
+}
+
+/// Whether FerroLB's controller has accepted the deletion of the last custom resource. A controller that has lost the ConfigMap's key
+/// `config` reports a stale configuration instead.
+fn uses_empty_resources(components: &Components, changes: &[Change]) -> bool {
+    let is_empty = newest(changes).is_some_and(|ConfigSnapshot { source, .. }| {
+        source.config.is_none() && source.resources.is_some() && !source.has_resources()
+    });
+    is_empty
+        && running_controller(components).is_some_and(|Component { state, .. }| {
+            state.version.is_some() && state.has_config && !state.is_config_stale
+        })
 }
 
 /// The stored configuration and the newest objects, as the running controller has read them.
@@ -160,7 +174,15 @@ pub(super) async fn active(
 pub(super) fn adapt_advice(findings: &mut [Finding], only: Format, dry_run: &Controller) {
     let name = format_name(only);
     let has_config = dry_run.config().is_some() || dry_run.source().is_some();
+    // The finding about a ConfigMap with the wrong name says more than that the configuration is missing.
+    let is_misnamed = only == Format::ConfigMap
+        && findings
+            .iter()
+            .any(|finding| finding.is(Code::NoConfiguration) && finding.about.kind == "ConfigMap");
     for finding in findings {
+        if is_misnamed && finding.is(Code::NoConfiguration) {
+            continue;
+        }
         if finding.is(Code::ConfigIgnored) {
             finding.text = format!("with FerroLB's manifest, it {}", finding.text);
             finding.fix = format!(

@@ -1,13 +1,15 @@
 //! Finds the webhooks of MetalLB 0.13 and later that lead to the controller, for `ferrolb status` and `preflight`. FerroLB serves none, so
 //! the API server's calls to them fail.
 
+use ferrolb_compat::Format;
 use ferrolb_core::reason::{Code, Description, Severity};
+use ferrolb_core::text::suffix;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
 use super::backends::labels;
-use super::{Components, Finding, object};
-use crate::kubernetes::{Observer, shell_word};
+use super::{Components, Finding, formats, object};
+use crate::kubernetes::{Observer, Pod, shell_word};
 
 const ADMISSION_KINDS: [&str; 2] = [
     "ValidatingWebhookConfiguration",
@@ -70,7 +72,35 @@ pub(super) async fn leftover_webhooks(
             findings.push(conversion_webhook(observer, name));
         }
     }
-    findings
+    // During a change to MetalLB, the webhooks are installed before MetalLB's controller has replaced FerroLB's.
+    match pod_with_webhooks(components).filter(|_| !is_preflight) {
+        Some(pod) if !pod.is_ready && findings.iter().any(Finding::is_error) => {
+            vec![unready_metallb(observer, pod)]
+        }
+        Some(_) => Vec::new(),
+        None => findings,
+    }
+}
+
+/// A controller of MetalLB 0.13 or later, if possible a ready one.
+fn pod_with_webhooks(components: &Components) -> Option<&Pod> {
+    components
+        .controllers()
+        .filter(|controller| formats::of_metallb(controller) == Some(Format::Resources))
+        .map(|controller| &controller.pod)
+        .max_by_key(|pod| pod.is_ready)
+}
+
+fn unready_metallb(observer: &Observer, pod: &Pod) -> Finding {
+    let why = suffix(pod.why_not_ready.as_deref().unwrap_or_default());
+    let description = Description::error(
+        Code::NoController,
+        format!(
+            "MetalLB's controller is not ready, so its webhooks block changes of custom resources{why}"
+        ),
+        "wait for the rollout; if it has stopped, see the Events and the log of the pod",
+    );
+    Finding::new(object("Pod", &observer.namespace, &pod.name), description)
 }
 
 fn has_our_controller(components: &Components) -> bool {
