@@ -50,7 +50,10 @@ pub(super) fn explain(components: &Components, findings: &mut Vec<Finding>) {
             && knows_announcers
             && !announced.contains(&finding.about.key);
         if finding.is(Code::ConfigRefused) {
-            finding.text += &format!(". The components use different configurations: {cause}");
+            finding.text = format!(
+                "the components use different configurations: {cause}. The controller reports: {}",
+                finding.text
+            );
             RESTORE_RANGE.clone_into(&mut finding.fix);
         } else if finding.is(Code::AddressOutsidePools)
             || is_unannounced && finding.is_any(&FAILED_PROBES)
