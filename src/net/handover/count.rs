@@ -114,7 +114,7 @@ fn for_each_entry(
     meter: &WorkMeter,
     mut visit: impl FnMut(&conntrack::Entry<'_>, Verdict),
 ) -> io::Result<()> {
-    let internal = InternalClients::read(ips)?;
+    let mut internal = InternalClients::read(ips)?;
     let timeouts = HandshakeTimeouts::read();
     conntrack::for_each(&mut NetlinkSocket::new(), |entry| {
         meter.add_step();
