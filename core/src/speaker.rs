@@ -441,6 +441,8 @@ impl Speaker {
             self.handover
                 .select_interfaces(&self.conflicts.local.lan_interfaces, config);
             self.handover.configure(now, config, gossip);
+            self.handover
+                .follow_reverse_path_filters(&self.conflicts.local);
         }
         let (settings, nodes) = (&config.settings.layer2, &self.nodes);
         self.reachability

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ferrolb_protocols::layer2::Command;
-use ferrolb_protocols::layer2::interfaces::{LanInterface, Link};
+use ferrolb_protocols::layer2::interfaces::{LanInterface, Link, LocalNetwork};
 use ferrolb_protocols::memberlist::{HandoverReport, Name};
 use ipnet::IpNet;
 
@@ -103,6 +103,8 @@ pub(crate) struct Handover {
     links: BTreeMap<IpNet, Link>,
     /// See [`interfaces`].
     other_interfaces: BTreeSet<u32>,
+    /// See [`interfaces::ipv6_only`].
+    ipv6_only_interfaces: BTreeSet<u32>,
     own: Holdings,
     counting: Counting,
     successors: Successors,
@@ -128,6 +130,7 @@ impl Handover {
             is_leaving: false,
             links: BTreeMap::new(),
             other_interfaces: BTreeSet::new(),
+            ipv6_only_interfaces: BTreeSet::new(),
             own: Holdings::default(),
             counting: Counting::new(now),
             successors: Successors::default(),
@@ -154,6 +157,17 @@ impl Handover {
         if selected != self.other_interfaces {
             self.other_interfaces.clone_from(&selected);
             self.requests.push(Request::SetOtherInterfaces(selected));
+            self.invalidate();
+        }
+    }
+
+    /// Call this after [`Handover::configure`], because the result depends on the pools.
+    pub(crate) fn follow_reverse_path_filters(&mut self, local: &LocalNetwork) {
+        let ipv6_only = interfaces::ipv6_only(local, &self.pools);
+        if ipv6_only != self.ipv6_only_interfaces {
+            self.ipv6_only_interfaces.clone_from(&ipv6_only);
+            self.requests
+                .push(Request::SetIpv6OnlyInterfaces(ipv6_only));
             self.invalidate();
         }
     }

@@ -53,6 +53,8 @@ pub struct LocalNetwork {
     /// Those of the addresses that will stay on this node, and that other nodes in their subnet can use as a next hop.
     pub links: BTreeMap<IpNet, Link>,
     pub lan_interfaces: Vec<LanInterface>,
+    /// The indexes of those `links` that have strict reverse path filtering. Whoever reads the sysctls fills this in.
+    pub strict_links: BTreeSet<u32>,
     pub bond_ports: BTreeSet<MacAddr>,
     pub gateways: BTreeSet<IpAddr>,
     /// Whether kube-proxy is in IPVS mode.
@@ -89,6 +91,7 @@ impl LocalNetwork {
             addresses: addresses.collect(),
             links: links.collect(),
             lan_interfaces: lan_interfaces(interfaces, &gateways),
+            strict_links: BTreeSet::new(),
             bond_ports: bond_ports.collect(),
             gateways,
             has_ipvs: interfaces

@@ -21,6 +21,7 @@ pub struct Rules {
     /// What the kernel has, and when its timeouts began. `None`: unknown, such as the next hops of the previous speaker.
     installed: Option<(Arc<NextHops>, Instant)>,
     other_interfaces: BTreeSet<u32>,
+    ipv6_only_interfaces: BTreeSet<u32>,
     /// Whether the other interfaces have changed since the next hops were last set.
     has_new_interfaces: bool,
 }
@@ -38,6 +39,7 @@ impl Rules {
             socket: NetlinkSocket::new(),
             installed: None,
             other_interfaces: BTreeSet::new(),
+            ipv6_only_interfaces: BTreeSet::new(),
             has_new_interfaces: false,
         }
     }
@@ -54,6 +56,9 @@ impl Rules {
                     declare(&self.table, header, batch, like);
                     if was_enabled {
                         self.table.enable(header, batch, like);
+                    } else {
+                        // Older speakers also filled the set of a table without next hops.
+                        sets::flush_other_interfaces(&self.table.name, header, batch);
                     }
                 })
             })
@@ -72,6 +77,24 @@ impl Rules {
     pub fn set_other_interfaces(&mut self, indexes: BTreeSet<u32>) {
         self.other_interfaces = indexes;
         self.has_new_interfaces = true;
+    }
+
+    /// Sets the interfaces that the IPv4 table leaves out of the other interfaces.
+    pub fn set_ipv6_only_interfaces(&mut self, indexes: BTreeSet<u32>) {
+        self.ipv6_only_interfaces = indexes;
+        self.has_new_interfaces = true;
+    }
+
+    /// The other interfaces for the table of an IP family. A table without next hops names none, because `nft -f` rejects a whole saved
+    /// ruleset if one of its interfaces does not exist yet at boot.
+    fn interfaces_of(&self, like: IpAddr, next_hops: &NextHops) -> BTreeSet<u32> {
+        if !has_family(next_hops, like) {
+            BTreeSet::new()
+        } else if like.is_ipv4() {
+            &self.other_interfaces - &self.ipv6_only_interfaces
+        } else {
+            self.other_interfaces.clone()
+        }
     }
 
     /// Replaces the next hops. Call this every second: it also renews their timeouts, and installs rules again that have vanished.
@@ -95,15 +118,13 @@ impl Rules {
         Ok(())
     }
 
-    /// A reload of the firewall can delete the rules, or restore saved ones. The other speakers would take the missing confirmations for
-    /// dropped packets.
+    /// A reload of the firewall can delete the rules, or restore saved ones. Without rules, the other speakers would take the missing
+    /// confirmations for dropped packets. Restored rules would cost CPU time for each packet although no IP has moved.
     fn is_intact(&mut self, installed: &NextHops, wanted: &NextHops) -> bool {
-        families()
-            .filter(|like| has_family(wanted, *like))
-            .all(|like| {
-                self.table.has_rules(&mut self.socket, like)
-                    && self.table.is_enabled(&mut self.socket, like) == has_family(installed, like)
-            })
+        families().all(|like| {
+            self.table.is_enabled(&mut self.socket, like) == has_family(installed, like)
+                && (!has_family(wanted, like) || self.table.has_rules(&mut self.socket, like))
+        })
     }
 
     fn replace_all(&mut self, wanted: &NextHops) -> io::Result<()> {
@@ -113,13 +134,14 @@ impl Rules {
                 .keys()
                 .filter(|key| key.ip.is_ipv4() == like.is_ipv4())
                 .collect();
+            let interfaces = self.interfaces_of(like, wanted);
             let mut chunks = keys.chunks(CHUNK);
             transaction(&mut self.socket, like, |header, batch| {
                 declare(&self.table, header, batch, like);
                 if !keys.is_empty() {
                     self.table.enable(header, batch, like);
                 }
-                sets::replace_other_interfaces(name, header, batch, &self.other_interfaces);
+                sets::replace_other_interfaces(name, header, batch, &interfaces);
                 sets::flush_next_hops(name, header, batch);
                 let first = chunks.next().unwrap_or_default();
                 sets::add_next_hops(name, header, batch, first, wanted);
@@ -147,10 +169,11 @@ impl Rules {
                 .collect();
             let (was_used, is_used) = (has_family(installed, like), has_family(wanted, like));
             // A table without next hops gets no transaction for a new interface, and catches up with its first next hop.
-            let needs_interfaces = is_used && (self.has_new_interfaces || !was_used);
+            let needs_interfaces = is_used != was_used || is_used && self.has_new_interfaces;
             if keys.is_empty() && !needs_interfaces {
                 continue;
             }
+            let interfaces = self.interfaces_of(like, wanted);
             let mut chunks = keys.chunks(CHUNK);
             transaction(&mut self.socket, like, |header, batch| {
                 match (was_used, is_used) {
@@ -159,7 +182,7 @@ impl Rules {
                     _ => {}
                 }
                 if needs_interfaces {
-                    sets::replace_other_interfaces(name, header, batch, &self.other_interfaces);
+                    sets::replace_other_interfaces(name, header, batch, &interfaces);
                 }
                 let first = chunks.next().unwrap_or_default();
                 sets::delete_next_hops(name, header, batch, first, installed);

@@ -3,11 +3,13 @@
 //! After every event, it lists all interfaces and addresses again, so a lost event does no harm. It has a thread of its own because the
 //! kernel may take long to reply while it creates or deletes interfaces.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
+use ferrolb_protocols::interface::Interface;
 use ferrolb_protocols::layer2::interfaces::LocalNetwork;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, socket,
@@ -54,13 +56,7 @@ pub(super) fn run(
         let started = Instant::now();
         let interfaces = interfaces::list();
         if let Ok(interfaces) = &interfaces {
-            let mut local = LocalNetwork::new(interfaces, return_path::default_gateways());
-            // A passed packet reaches the next node on another interface than the client's own packets. A strict reverse path filter
-            // would drop it there, and the client would hang instead of being reset.
-            local.lan_interfaces.retain(|interface| {
-                let is_strict = || return_path::reverse_path_filter(&interface.name) == 1;
-                !interface.has_subnet || is_selected(&interface.name) && !is_strict()
-            });
+            let local = local_network(interfaces, &is_selected);
             shared
                 .local
                 .send_if_modified(|known| std::mem::replace(known, local) != *known);
@@ -91,4 +87,21 @@ pub(super) fn run(
         // The content does not matter. An error means that events were lost, or that none is left.
         while recv(events.as_raw_fd(), &mut [0], MsgFlags::MSG_DONTWAIT).is_ok() {}
     }
+}
+
+fn local_network(interfaces: &[Interface], is_selected: impl Fn(&str) -> bool) -> LocalNetwork {
+    let is_strict = |name: &str| return_path::reverse_path_filter(name) == 1;
+    let mut local = LocalNetwork::new(interfaces, return_path::default_gateways());
+    // A passed packet reaches the next node on another interface than the client's own packets. A strict reverse path filter would drop
+    // it there, and the client would hang instead of being reset. The pools decide which link that is, so handover checks `strict_links`.
+    local.lan_interfaces.retain(|interface| {
+        !interface.has_subnet || is_selected(&interface.name) && !is_strict(&interface.name)
+    });
+    let links: BTreeSet<u32> = local.links.values().map(|link| link.index).collect();
+    local.strict_links = interfaces
+        .iter()
+        .filter(|interface| links.contains(&interface.index) && is_strict(&interface.name))
+        .map(|interface| interface.index)
+        .collect();
+    local
 }

@@ -113,3 +113,55 @@ fn many_interfaces_add_no_transaction_to_a_move() {
     let devices = nft(&node, "list map ip6 ferrolb-handover default_device");
     assert_eq!(devices.matches(r#": "lo""#).count(), 1000);
 }
+
+/// `nft -f` rejects a saved ruleset at boot if it names an interface that does not exist yet.
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn tables_name_interfaces_only_while_they_have_a_next_hop() {
+    let node = Namespace::new("node");
+    node.ip("link add br0 type bridge");
+    let names_the_bridge = || {
+        FAMILIES.map(|Family { table, .. }| {
+            nft(&node, &format!("list table {table} ferrolb-handover")).contains("br0")
+        })
+    };
+    let start_speaker = || {
+        let mut rules = Rules::default();
+        rules.set_other_interfaces([node.index("br0")].into());
+        node.enter(|| rules.install().unwrap());
+        rules
+    };
+    let set = |rules: &mut Rules, ips: &[&str]| {
+        let entry = |ip: &&str| {
+            let ip = ip.parse().unwrap();
+            (Ingress { ip, interface: 1 }, via(ip))
+        };
+        let next_hops = Arc::new(ips.iter().map(entry).collect());
+        node.enter(|| rules.set_next_hops(&next_hops).unwrap());
+    };
+
+    let mut rules = start_speaker();
+    set(&mut rules, &[]);
+    assert_eq!(names_the_bridge(), [false, false]);
+    let steps: [(&[&str], _); 3] = [
+        (&["10.0.0.1"], [true, false]),
+        (&[], [false, false]),
+        (&["fd10::1"], [false, true]),
+    ];
+    for (ips, expected) in steps {
+        let before = transactions(&node);
+        set(&mut rules, ips);
+        assert_eq!(names_the_bridge(), expected);
+        assert_eq!(transactions(&node) - before, 1);
+    }
+
+    // Older speakers also filled the set of a table without next hops.
+    nft(
+        &node,
+        "add element ip ferrolb-handover other_interfaces { br0 }",
+    );
+    let mut rules = start_speaker();
+    assert_eq!(names_the_bridge(), [false, true]);
+    set(&mut rules, &[]);
+    assert_eq!(names_the_bridge(), [false, false]);
+}

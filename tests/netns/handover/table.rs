@@ -95,6 +95,27 @@ fn packets_meet_rules_only_while_their_family_has_a_next_hop() {
     assert_eq!(enabled(), [0, 0]);
 }
 
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn rules_that_a_firewall_restores_after_the_handover_are_removed() {
+    let node = Namespace::new("node");
+    let mut rules = Rules::default();
+    let mut set_no_next_hops = || node.enter(|| rules.set_next_hops(&Arc::default()).unwrap());
+    set_no_next_hops();
+    for Family { table, .. } in FAMILIES {
+        let chain = format!("{table} ferrolb-handover prerouting");
+        nft(
+            &node,
+            &format!("add rule {chain} {table} daddr . iif @moved goto check"),
+        );
+        set_no_next_hops();
+        assert!(!nft(&node, &format!("list chain {chain}")).contains("@moved"));
+    }
+    let before = transactions(&node);
+    set_no_next_hops();
+    assert_eq!(transactions(&node), before);
+}
+
 /// Older speakers recorded passed connections in a set, and would tickle its stale entries after a rollback.
 #[test]
 #[ignore = "needs root: run `tests/run net`"]

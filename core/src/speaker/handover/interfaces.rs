@@ -4,8 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use ferrolb_protocols::layer2::interfaces::LanInterface;
+use ferrolb_protocols::layer2::interfaces::{LanInterface, LocalNetwork};
+use ipnet::IpNet;
 
+use super::overlaps;
 use crate::config::Config;
 
 /// Returns the indexes of the other interfaces.
@@ -26,4 +28,20 @@ pub(super) fn select(interfaces: &[LanInterface], config: &Config) -> BTreeSet<u
         .filter(|interface| !interface.has_subnet || is_announced_on(&interface.name))
         .map(|interface| interface.index)
         .collect()
+}
+
+/// Returns the indexes of the interfaces whose IPv4 packets must not take a default next hop.
+///
+/// A passed packet arrives on the next node's link in the subnet of the pool. With `rp_filter=1`, that link drops the packets of clients
+/// in the node's other subnets, which would hang instead of being reset. This assumes that the nodes have the same sysctls. IPv6 has no
+/// such filter.
+pub(super) fn ipv6_only(local: &LocalNetwork, pools: &[IpNet]) -> BTreeSet<u32> {
+    let ipv4_links = || local.links.iter().filter(|(own, _)| own.addr().is_ipv4());
+    let arrives_on_strict_link = ipv4_links().any(|(own, link)| {
+        local.strict_links.contains(&link.index) && pools.iter().any(|pool| overlaps(own, pool))
+    });
+    if !arrives_on_strict_link {
+        return BTreeSet::new();
+    }
+    ipv4_links().map(|(_, link)| link.index).collect()
 }

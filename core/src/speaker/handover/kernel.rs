@@ -95,6 +95,8 @@ pub enum Request {
     /// The indexes of the interfaces whose packets take an IP's default next hop, unless the interface has its own for that IP. They take
     /// effect with the next [`Request::SetNextHops`].
     SetOtherInterfaces(BTreeSet<u32>),
+    /// The indexes of the interfaces that never count as other interfaces for IPv4. They too take effect with the next hops.
+    SetIpv6OnlyInterfaces(BTreeSet<u32>),
     /// Replace or renew the next hops before any later layer 2 command is sent.
     SetNextHops(Arc<NextHops>),
     ReadTraffic,

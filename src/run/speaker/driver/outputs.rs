@@ -155,6 +155,9 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             (Request::SetOtherInterfaces(indexes), Some(kernel)) => {
                 return kernel.set_other_interfaces(indexes);
             }
+            (Request::SetIpv6OnlyInterfaces(indexes), Some(kernel)) => {
+                return kernel.set_ipv6_only_interfaces(indexes);
+            }
             (Request::SetNextHops(next_hops), Some(kernel)) => {
                 match kernel.set_next_hops(&next_hops) {
                     Ok(()) => return,

@@ -62,6 +62,7 @@ fn packets_of_pods_containers_and_strictly_filtered_subnets_are_not_passed_on() 
     let (cluster, _connections) = Cluster::with_subscribers(1);
     let node = cluster.node(NEXT);
     node.write("net/ipv4/conf/all/rp_filter", "0");
+    node.write("net/ipv4/conf/eth1/rp_filter", "2");
     let interfaces = [
         ("docker0", "type bridge", "2"),
         ("strict", "link eth0 type macvlan", "1"),
@@ -78,4 +79,33 @@ fn packets_of_pods_containers_and_strictly_filtered_subnets_are_not_passed_on() 
     for name in ["cali0", "docker0", "strict"] {
         assert!(!rules.contains(name), "{rules}");
     }
+}
+
+/// Passed packets arrive on `eth1`. Its filter drops those of clients in another IPv4 subnet, but applies neither to IPv6 nor to the
+/// clients of a macvlan in the same LAN.
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn ipv4_packets_of_other_subnets_are_not_passed_to_a_strictly_filtered_interface() {
+    let (cluster, mut connections) = Cluster::with_subscribers(1);
+    let node = cluster.node(NEXT);
+    node.write("net/ipv4/conf/all/rp_filter", "0");
+    node.write("net/ipv4/conf/eth1/rp_filter", "1");
+    let add_interface = |name: &str, address: &str| {
+        node.ip(&format!("link add {name} link eth0 type macvlan"));
+        node.write(&format!("net/ipv4/conf/{name}/rp_filter"), "2");
+        node.ip(&format!("address add {address} dev {name}"));
+        node.ip(&format!("link set {name} up"));
+    };
+    add_interface("office", "192.168.0.1/24");
+    add_interface("shim", "10.0.0.42/32");
+    wait_until_rules_name(node, "shim");
+    let is_covered = ["ip", "ip6"]
+        .map(|table| nft(node, &format!("list table {table} ferrolb-handover")).contains("office"));
+    assert_eq!(is_covered, [false, true]);
+    publish(&mut connections);
+
+    node.write("net/ipv4/conf/eth1/rp_filter", "2");
+    // A change of an interface makes the speaker read the sysctls at once.
+    node.ip("link delete shim");
+    wait_until_rules_name(node, "office");
 }
