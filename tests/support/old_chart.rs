@@ -1,4 +1,4 @@
-//! A stand-in for MetalLB's chart 0.12.1, made of the objects that the real chart renders by default.
+//! A stand-in for MetalLB's chart 0.12.1, made of the objects that the real chart renders by default, and a sidecar.
 
 use std::path::Path;
 
@@ -12,6 +12,16 @@ data:
     {{- toYaml .Values.configInline | nindent 4 }}
 ";
 
+/// A container that FerroLB's chart lacks, as in FRR mode and in Bitnami's chart. A switch has to remove it.
+/// In the lab, the speaker images of both products have BusyBox as `sh`.
+const SIDECAR: &str = "      - name: old-sidecar
+        image: quay.io/metallb/speaker:v0.12.1
+        command: [/bin/sh, -c, 'exec -a sleep /bin/sh 86400']
+";
+
+/// The line of the speakers' pod template that follows its containers.
+const AFTER_CONTAINERS: &str = "      hostNetwork: true\n";
+
 /// Writes the chart, which takes the values `configInline`, `psp.create` and the images. `registry` ends with a slash.
 pub(crate) fn write(folder: &Path, registry: &str) {
     let objects: Vec<String> = include_str!("../golden/helm/default.yaml")
@@ -19,6 +29,8 @@ pub(crate) fn write(folder: &Path, registry: &str) {
         .map(|object| {
             if object.contains("kind: PodSecurityPolicy") {
                 ["{{ if .Values.psp.create }}", object, "{{ end }}"].join("\n")
+            } else if object.contains("kind: DaemonSet") {
+                object.replace(AFTER_CONTAINERS, &format!("{SIDECAR}{AFTER_CONTAINERS}"))
             } else {
                 object.to_owned()
             }

@@ -58,10 +58,16 @@ fn block(page: &str, heading: &str) -> String {
 /// Controller, speakers and RBAC are those of `product`.
 fn assert_installed(product: &str, pool: &str) {
     let show = |kinds, output| kubectl(&["get", "-n", "metallb-system", kinds, "-o", output]);
+    let mut expected = vec!["controller", "speaker"];
+    if product == "metallb" {
+        expected.push("old-sidecar");
+    }
+    let containers = show("deployments,daemonsets", "jsonpath={..containers[*].name}");
+    assert_eq!(containers.trim(), expected.join(" "));
     let images = show("deployments,daemonsets", "jsonpath={..image}");
     assert_eq!(
         images.matches(&format!("/{product}/")).count(),
-        2,
+        expected.len(),
         "{images}"
     );
     let names = show("clusterroles,roles,validatingadmissionpolicies", "name");
@@ -74,6 +80,19 @@ fn assert_installed(product: &str, pool: &str) {
     assert!(config.contains(pool), "{config}");
 }
 
+/// While the DaemonSet keeps its UID and its update strategy, Kubernetes replaces the speakers one at a time.
+fn speaker_rollout() -> String {
+    let fields = "jsonpath={.metadata.uid} {.spec.updateStrategy}";
+    kubectl(&[
+        "get",
+        "-n",
+        "metallb-system",
+        "daemonset/metallb-speaker",
+        "-o",
+        fields,
+    ])
+}
+
 /// Edits by hand before the switch, and again before the way back, which must end with `final_pool`.
 fn switch_and_go_back(save: &str, switch: &str, back: &str, final_pool: &str) {
     for installer in [Helm::V3, Helm::V4] {
@@ -81,11 +100,13 @@ fn switch_and_go_back(save: &str, switch: &str, back: &str, final_pool: &str) {
             println!("== Helm {installer:?} installs, and Helm {helm:?} switches");
             let folder = Folder::new();
             folder.run(installer, INSTALL);
+            let before = speaker_rollout();
             // Saving again must keep the corrected values.
             for commands in [EDITS, save, "sed -i s#0/28#0/27# values.yaml", save, switch] {
                 folder.run(helm, commands);
             }
             assert_installed("ferrolb", "192.0.2.0/27");
+            assert_eq!(speaker_rollout(), before);
             folder.run(helm, EDITS);
             folder.run(helm, back);
             assert_installed("metallb", final_pool);
@@ -98,7 +119,7 @@ fn switch_and_go_back(save: &str, switch: &str, back: &str, final_pool: &str) {
 #[ignore = "needs the lab, Helm 3 and Helm 4: tests/run recipes replacement"]
 fn each_helm_switches_an_edited_release_and_goes_back() {
     let back = block(GUIDE, "Going back");
-    for heading in ["2. Switch", "On Kubernetes 1.25"] {
+    for heading in ["2. Switch", "If Helm names PodSecurityPolicy"] {
         switch_and_go_back(
             &block(GUIDE, "1. Check"),
             &block(GUIDE, heading),
