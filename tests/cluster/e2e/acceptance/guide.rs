@@ -237,12 +237,19 @@ impl Journey {
         self.assert_served();
         let switch = self.commands(match self.method {
             Method::Manifests => SWITCH,
-            Method::Helm => "On Kubernetes 1.25",
+            Method::Helm => "If Helm names PodSecurityPolicy",
         });
         // These values belong to the former release.
         self.run("rm -f values.yaml");
         edits::update_values(self);
-        self.check(&switch);
+        if self.method == Method::Helm {
+            let ordinary = self.commands(SWITCH);
+            self.check(&(ordinary.replace(CHECK_EXIT_CODE, "") + &switch));
+            let error = self.assert_stops(&ordinary);
+            assert!(error.contains("PodSecurityPolicy"), "{error}");
+        } else {
+            self.check(&switch);
+        }
         let steps = self.commands(CHECK) + &switch;
         if self.method == Method::Helm {
             self.assert_stops(&steps.replace(".tgz", "-not-built.tgz"));
