@@ -10,7 +10,7 @@ recipes() {
   prepare_lab && step "Helm" build_helm || return
   PATH=$(build_helm):$PATH
   local names
-  read -ra names <<<"${RECIPES:-install upgrade backup ansible argocd replacement}"
+  read -ra names <<<"${RECIPES:-install upgrade backup ansible argocd replacement leave}"
   # A build replaces the binary that the other tests run.
   [[ " ${names[*]} " != *" upgrade "* ]] || step "builds of two commits" build_two_commits || return
   together "${names[@]/#/recipe_}"
@@ -37,6 +37,15 @@ with_upgrade() { test_modules "upgrade between two builds" e2e --test-threads=1 
 
 recipe_replacement() { step "Helm 3" build_helm_3 && HELM_3=$(build_helm_3) in_lab 0 with_replacement; }
 with_replacement() { test_modules "replacement with Helm 3 and 4, and in another namespace" e2e --test-threads=1 --nocapture recipes::replacement; }
+
+recipe_leave() {
+  if [[ ! ${METALLB_0_13:-} ]]; then
+    skip "leave for MetalLB" "METALLB_0_13 does not name a folder with MetalLB 0.13.7"
+    return
+  fi
+  METALLB_0_13=$(realpath "$METALLB_0_13") in_lab 1 with_leave
+}
+with_leave() { test_modules "leave for MetalLB 0.13.7, and return" e2e --nocapture recipes::leave; }
 
 recipe_backup() {
   local -x KUBERNETES=1.24.3

@@ -4,5 +4,6 @@ mod ansible;
 mod argocd;
 mod backup;
 mod install;
+mod leave;
 mod replacement;
 mod upgrade;
