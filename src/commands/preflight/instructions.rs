@@ -34,6 +34,9 @@ const BASELINE: &str = "announced.txt";
 
 const INDENT: &str = "    ";
 
+/// The minor version from which MetalLB's controller reads all Services before it assigns an IP.
+const METALLB_WITH_SAFE_START: u32 = 14;
+
 /// How a Helm release gets FerroLB's chart.
 #[derive(Clone, Copy)]
 enum HelmMethod {
@@ -294,6 +297,36 @@ pub(super) fn for_replacement(
         finish(&mut script);
     }
     script.lines
+}
+
+/// Kubernetes applies FerroLB's two replicas before it replaces the pods, and so starts a second controller of MetalLB. Before 0.14,
+/// that controller assigns IPs before it has read all Services.
+pub(super) fn for_pending_services(
+    observer: &Observer,
+    cluster: &ClusterSnapshot,
+) -> Option<String> {
+    let has_unsafe_start =
+        cluster
+            .components
+            .controllers()
+            .any(|controller| match controller.metallb_release() {
+                Some(minor) => minor < METALLB_WITH_SAFE_START,
+                None => controller.is_metallb(),
+            });
+    let services = &cluster.assignments.services;
+    let pending = services
+        .values()
+        .filter(|service| service.ingress.is_empty())
+        .count();
+    (has_unsafe_start && 0 < pending && pending < services.len()).then(|| {
+        format!(
+            "The switch starts a second controller of MetalLB, which can give an IP in use to a pending Service. Right before you install \
+             FerroLB's manifest or chart, run `kubectl{} scale -n {} {} --replicas=0`: {MANUAL}/{GUIDE}#if-a-service-is-pending",
+            observer.flags,
+            shell_word(&observer.namespace),
+            shell_word(&format!("deployment/{}", cluster.components.workload("controller"))),
+        )
+    })
 }
 
 /// Why the replacement needs more than the usual commands.

@@ -267,3 +267,27 @@ fn class_that_only_metallb_ignores_is_a_warning() {
         );
     }
 }
+
+#[test]
+fn old_controller_has_to_stop_first_if_a_service_is_pending() {
+    for (tag, is_pending, must_stop) in [
+        ("v0.12.1", true, true),
+        ("v0.12.1", false, false),
+        ("v0.14.9", true, false),
+    ] {
+        let mut cluster = metallb(tag);
+        cluster.serve("default/web", Some("192.0.2.1"));
+        if is_pending {
+            let mut service = cluster.serve("default/second", None);
+            service["spec"]["loadBalancerIP"] = json!("192.0.2.1");
+            cluster.add(&service);
+        }
+        let output = cluster.run(&["preflight"]);
+        assert_eq!(output.status.code(), Some(0));
+        assert_eq!(
+            text(&output.stdout).contains("--replicas=0"),
+            must_stop,
+            "{tag}"
+        );
+    }
+}
