@@ -98,7 +98,7 @@ guide_helm() { test_modules "the guide with Helm" e2e --nocapture acceptance::gu
 guide_readme() { test_modules "the replacement in the README" e2e --nocapture acceptance::replacement; }
 guide_metallb_0_9() { test_modules "the guide from MetalLB 0.9" e2e --nocapture acceptance::guide::replaces_all_speakers_of_metallb_0_9_at_once; }
 
-prepare_guest() { [[ $(id -u) == 0 ]] && install arping ndisc6 ethtool iproute2 iputils-ping nftables bird2 && lab/guest build; }
+prepare_guest() { [[ $(id -u) == 0 ]] && install arping conntrack ndisc6 ethtool iproute2 iputils-ping nftables bird2 && lab/guest build; }
 
 guest() {
   if ! prepare_guest; then

@@ -1,6 +1,7 @@
 //! The fields of custom resources that FerroLB's CRDs lack. The API server hides such a field as soon as those CRDs replace MetalLB's, so
 //! FerroLB could no longer report it.
 
+use ferrolb_core::migrate::ignored::is_set;
 use ferrolb_core::reason::{Code, Description};
 
 use futures::future::join_all;
@@ -11,9 +12,10 @@ use crate::kubernetes::{Observer, RESOURCES, schema};
 
 /// # Manual: `newer-field` (installation)
 /// Cause: `ferrolb preflight` found a field in a custom resource that FerroLB does not know, and that may come from a newer MetalLB.
-/// With FerroLB's CRDs, the API server drops the field, and FerroLB works as if it were not set
+/// With FerroLB's CRDs, the API server drops the field, and FerroLB works as if it were not set. From `ferrolb migrate verify
+/// --target`: that release of MetalLB ignores the field
 ///
-/// Fix: remove the field if you can do without it. Otherwise keep MetalLB until a release of FerroLB supports the field
+/// Fix: remove the field if you can do without it. Otherwise keep your load balancer, or choose a release that supports the field
 pub(super) async fn findings(observer: &Observer) -> Vec<Finding> {
     let lists = RESOURCES.map(async |(version, kind, plural)| {
         let path = format!(
@@ -68,16 +70,4 @@ fn unknown_fields(version: &str, kind: &str, spec: &Value) -> Vec<String> {
         .filter(|violation| value_at(&violation.path).is_some_and(is_set))
         .map(|violation| violation.path.join("."))
         .collect()
-}
-
-/// The API server fills in the defaults of the installed CRD, which are zero values for a feature that is off.
-fn is_set(value: &Value) -> bool {
-    match value {
-        Value::Null => false,
-        Value::Bool(is_on) => *is_on,
-        Value::Number(number) => number.as_i64() != Some(0),
-        Value::String(text) => !text.is_empty(),
-        Value::Array(items) => !items.is_empty(),
-        Value::Object(fields) => !fields.is_empty(),
-    }
 }

@@ -39,8 +39,8 @@ pub trait Netfilter: Send {
     /// See [`Rules::set_other_interfaces`].
     fn set_other_interfaces(&mut self, indexes: BTreeSet<u32>);
 
-    /// See [`Rules::set_ipv6_only_interfaces`]. A node without other interfaces has nothing to do.
-    fn set_ipv6_only_interfaces(&mut self, _indexes: BTreeSet<u32>) {}
+    /// See [`Rules::set_ipv6_only_interfaces`].
+    fn set_ipv6_only_interfaces(&mut self, indexes: BTreeSet<u32>);
 
     /// # Errors
     /// See [`Rules::set_next_hops`] and [`handover::check_loose_tracking`].

@@ -313,6 +313,10 @@ impl Netfilter for Kernel {
         assert!(indexes.is_empty(), "a simulated node has one interface");
     }
 
+    fn set_ipv6_only_interfaces(&mut self, indexes: BTreeSet<u32>) {
+        assert!(indexes.is_empty(), "a simulated node has one interface");
+    }
+
     fn set_next_hops(&mut self, next_hops: &Arc<NextHops>) -> Result<(), Inactive> {
         self.set_rules(Some((next_hops.clone(), now())));
         Ok(())

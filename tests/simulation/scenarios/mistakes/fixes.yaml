@@ -66,7 +66,7 @@ cases:
   choices:
   - says: request only the current IP to keep it
     edits: [Service web: {metadata: {annotations: null}}]
-  - says: "the IP can change: remove one of them"
+  - says: any other request can change the IP
     edits: [Service web: {spec: {loadBalancerIP: null}}]
     changes: [web]
 
