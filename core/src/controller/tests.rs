@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -71,10 +72,11 @@ impl Fixture {
         self.report();
     }
 
+    /// Only `passed` advances this clock, so no deadline expires because the machine is busy.
     fn now(&self) -> Instant {
         #[expect(clippy::disallowed_methods, reason = "only differences count")]
-        let now = Instant::now();
-        now + self.passed
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        *START + self.passed
     }
 
     fn report(&mut self) {
