@@ -226,9 +226,7 @@ impl Preflight {
                 names(&parked)
             )?;
         }
-        let mut instructions =
-            Vec::from_iter(instructions::for_pending_services(observer, &cluster));
-        instructions.extend(instructions::for_replacement(
+        let instructions = instructions::for_replacement(
             observer,
             options,
             &cluster,
@@ -236,7 +234,7 @@ impl Preflight {
             values,
             &kubernetes,
             needs_dead_nodes,
-        ));
+        );
         Ok(Self {
             cluster,
             kubernetes,

@@ -10,7 +10,7 @@ recipes() {
   prepare_lab && step "Helm" build_helm || return
   PATH=$(build_helm):$PATH
   local names
-  read -ra names <<<"${RECIPES:-install upgrade backup ansible argocd replacement leave}"
+  read -ra names <<<"${RECIPES:-install upgrade backup ansible argocd replacement pending leave}"
   # A build replaces the binary that the other tests run.
   [[ " ${names[*]} " != *" upgrade "* ]] || step "builds of two commits" build_two_commits || return
   together "${names[@]/#/recipe_}"
@@ -37,6 +37,16 @@ with_upgrade() { test_modules "upgrade between two builds" e2e --test-threads=1 
 
 recipe_replacement() { step "Helm 3" build_helm_3 && HELM_3=$(build_helm_3) in_lab 0 with_replacement; }
 with_replacement() { test_modules "replacement with Helm 3 and 4, and in another namespace" e2e --test-threads=1 --nocapture recipes::replacement; }
+
+recipe_pending() {
+  if [[ ! ${METALLB:-} ]]; then
+    skip "replacement with a pending Service" "METALLB does not name a folder with MetalLB 0.12.1"
+    return
+  fi
+  local -x KUBERNETES=1.24.3
+  step "Kubernetes $KUBERNETES" lab/build && METALLB=$(realpath "$METALLB") in_lab 1 with_pending
+}
+with_pending() { test_modules "replacement with a pending Service" e2e --test-threads=1 --nocapture recipes::pending; }
 
 recipe_leave() {
   if [[ ! ${METALLB_0_13:-} ]]; then

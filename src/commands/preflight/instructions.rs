@@ -49,6 +49,8 @@ enum HelmMethod {
 struct Script<'a> {
     observer: &'a Observer,
     options: &'a ClusterOptions,
+    /// MetalLB's controller, if it has to stop before the switch: see [`controller_to_stop`].
+    controller_to_stop: Option<String>,
     lines: Vec<String>,
 }
 
@@ -57,6 +59,7 @@ impl<'a> Script<'a> {
         Self {
             observer,
             options,
+            controller_to_stop: None,
             lines: Vec::new(),
         }
     }
@@ -91,6 +94,24 @@ impl<'a> Script<'a> {
 
     fn apply(&mut self, manifest: &str) {
         self.kubectl(&format!("apply -f manifests/{manifest}"));
+    }
+
+    /// The dry run keeps a missing or invalid file from leaving the cluster without a controller.
+    fn replace_with(&mut self, manifest: &str) {
+        if self.controller_to_stop.is_some() {
+            self.kubectl(&format!(
+                "apply --dry-run=client -f manifests/{manifest} >/dev/null"
+            ));
+        }
+        self.stop_controller();
+        self.apply(manifest);
+    }
+
+    fn stop_controller(&mut self) {
+        if let Some(controller) = self.controller_to_stop.clone() {
+            self.command(&scale_to_zero(self.observer, &controller));
+            self.wait_for_rollout(&controller);
+        }
     }
 
     fn wait_for_rollout(&mut self, workload: &str) {
@@ -162,13 +183,21 @@ impl<'a> Script<'a> {
         self.command(CHOOSE_APPLY_METHOD);
         let wait = if waits { " --wait" } else { "" };
         match method {
-            HelmMethod::Upgrade => self.helm(&format!("upgrade {arguments} $client_side{wait}")),
+            HelmMethod::Upgrade => {
+                // A missing chart or invalid values must not leave the cluster without a controller.
+                if self.controller_to_stop.is_some() {
+                    self.helm(&format!("template {arguments} >/dev/null"));
+                }
+                self.stop_controller();
+                self.helm(&format!("upgrade {arguments} $client_side{wait}"));
+            }
             HelmMethod::Reinstall => {
                 // Without a history, Helm's patches remove nothing, so the old chart's containers would stay beside FerroLB's. `--force`
                 // replaces the objects instead. A Helm that cannot install with that flag already fails at `template`.
                 self.helm(&format!(
                     "template --force {arguments} $client_side >/dev/null"
                 ));
+                self.stop_controller();
                 let selector = shell_word(&format!("owner=helm,name={release}"));
                 self.kubectl(&format!("delete secret {namespace} -l {selector}"));
                 self.helm(&format!(
@@ -229,10 +258,19 @@ pub(super) fn for_replacement(
     let (components, config) = (&cluster.components, cluster.assignments.config());
     let (speakers, is_later_metallb) = (&installed.speakers, installed.is_later_metallb);
     let owner = installed.owner();
+    let controller_to_stop = controller_to_stop(cluster);
     let follow = |page: &str, why: &str| {
-        vec![format!(
-            "No commands are shown, because {why}. Follow {MANUAL}/{page}"
-        )]
+        let stop = controller_to_stop.as_ref().map(|controller| {
+            let command = scale_to_zero(observer, controller);
+            warn_of_second_controller(&format!(
+                "Right before you install FerroLB's manifest or chart, run `{command}`"
+            ))
+        });
+        stop.into_iter()
+            .chain([format!(
+                "No commands are shown, because {why}. Follow {MANUAL}/{page}"
+            )])
+            .collect()
     };
     let has_usual_names =
         observer.namespace == DEFAULT_NAMESPACE && components.workload("speaker") == "speaker";
@@ -248,6 +286,10 @@ pub(super) fn for_replacement(
 
     let is_at_once = older_election::is_in_use(components, config);
     let mut script = Script::new(observer, options);
+    if controller_to_stop.is_some() {
+        script.say(&warn_of_second_controller("The commands below therefore stop MetalLB's controller first, while the speakers keep announcing all IPs"));
+    }
+    script.controller_to_stop = controller_to_stop;
     script.say(
         "To switch to this build of FerroLB, go to its folder dist/, and save the current state:",
     );
@@ -284,9 +326,9 @@ pub(super) fn for_replacement(
         let needs_crds =
             is_later_metallb || config.is_some_and(|config| config.format == Format::Resources);
         if needs_crds || is_at_least(kubernetes, WITHOUT_POD_SECURITY_POLICIES) {
-            script.apply("metallb-native.yaml");
+            script.replace_with("metallb-native.yaml");
         } else {
-            script.apply("metallb.yaml");
+            script.replace_with("metallb.yaml");
         }
         if uses_frr(speakers) {
             script.apply("metallb-frr.yaml");
@@ -299,12 +341,11 @@ pub(super) fn for_replacement(
     script.lines
 }
 
+/// The Deployment of MetalLB's controller, if the switch could take an IP from a Service while that controller runs.
+///
 /// Kubernetes applies FerroLB's two replicas before it replaces the pods, and so starts a second controller of MetalLB. Before 0.14,
 /// that controller assigns IPs before it has read all Services.
-pub(super) fn for_pending_services(
-    observer: &Observer,
-    cluster: &ClusterSnapshot,
-) -> Option<String> {
+fn controller_to_stop(cluster: &ClusterSnapshot) -> Option<String> {
     let has_unsafe_start =
         cluster
             .components
@@ -318,15 +359,24 @@ pub(super) fn for_pending_services(
         .values()
         .filter(|service| service.ingress.is_empty())
         .count();
-    (has_unsafe_start && 0 < pending && pending < services.len()).then(|| {
-        format!(
-            "The switch starts a second controller of MetalLB, which can give an IP in use to a pending Service. Right before you install \
-             FerroLB's manifest or chart, run `kubectl{} scale -n {} {} --replicas=0`: {MANUAL}/{GUIDE}#if-a-service-is-pending",
-            observer.flags,
-            shell_word(&observer.namespace),
-            shell_word(&format!("deployment/{}", cluster.components.workload("controller"))),
-        )
-    })
+    (has_unsafe_start && 0 < pending && pending < services.len())
+        .then(|| format!("deployment/{}", cluster.components.workload("controller")))
+}
+
+fn scale_to_zero(observer: &Observer, workload: &str) -> String {
+    format!(
+        "kubectl{} scale -n {} {} --replicas=0",
+        observer.flags,
+        shell_word(&observer.namespace),
+        shell_word(workload)
+    )
+}
+
+fn warn_of_second_controller(remedy: &str) -> String {
+    format!(
+        "The switch would start a second controller of MetalLB, which can give an IP in use to a pending Service. \
+         {remedy}: {MANUAL}/{GUIDE}#if-a-service-is-pending"
+    )
 }
 
 /// Why the replacement needs more than the usual commands.

@@ -5,5 +5,6 @@ mod argocd;
 mod backup;
 mod install;
 mod leave;
+mod pending;
 mod replacement;
 mod upgrade;
