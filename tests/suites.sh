@@ -19,10 +19,10 @@ skip_cases() { # SUITE
   done
 }
 
-# The image that both suites run in their pods, under all names that a program contains.
-load_agnhost() { # PROGRAM
+# The image that both suites run in their pods, under all names that these files contain.
+load_agnhost() { # FILE...
   local files=(/bin/dash=/bin/sh /bin/nc.openbsd=/bin/nc /usr/bin/curl=/usr/bin/curl /usr/bin/wget=/usr/bin/wget) names tool
-  names=$(grep -aoh 'registry.k8s.io/e2e-test-images/agnhost:[0-9.]*' "$1" | sort -u | paste -sd,)
+  names=$(grep -aoh 'registry.k8s.io/e2e-test-images/agnhost:[0-9.]*' "$@" | sort -u | paste -sd,)
   for tool in cat date hostname ifconfig ip sleep; do files+=("/bin/busybox=/bin/$tool"); done
   # The original has the wget of busybox, which tries once.
   echo "tries = 1" >"$LAB_RUN/wgetrc"
@@ -61,7 +61,8 @@ E
 }
 
 prepare_kubernetes_tests() {
-  load_agnhost "$(command -v e2e.test)" || return
+  # The program contains some of the image's names, and builds others at run time.
+  load_agnhost "$(command -v e2e.test)" <(e2e.test --list-images) || return
   lab/dns &>"$LAB_RUN/dns.log" &
   # The tests want a client outside the nodes' network.
   iptables -t nat -A POSTROUTING -d 172.30.0.128/26,198.51.100.0/24 -j SNAT --to-source 198.18.0.1
