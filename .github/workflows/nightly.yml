@@ -33,6 +33,7 @@ jobs:
           "tests/run compare",
           "tests/run stacks basic",
           "tests/run stacks cilium",
+          "tests/run kubernetes",
           "tests/run --kubernetes 1.37.2 cluster stacks kubeadm",
           "tests/run --kubernetes 1.37.2 kubernetes",
           "tests/run --kubernetes 1.24.3 stacks kubeadm",
