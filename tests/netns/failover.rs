@@ -184,7 +184,7 @@ mod slow {
     use super::*;
 
     #[test]
-    #[ignore = "takes ten minutes: run `tests/run all`"]
+    #[ignore = "takes ten minutes: run `tests/run slow`"]
     fn no_speaker_is_declared_dead_under_load() {
         let mut lan = Lan::with_speakers(3, POOL);
         for i in 0..50 {

@@ -120,7 +120,7 @@ mod slow {
     use super::*;
 
     #[test]
-    #[ignore = "needs root: run `tests/run net`"]
+    #[ignore = "needs root: run `tests/run slow`"]
     fn twenty_thousand_connections_are_reset() {
         let (cluster, _listeners, owner) = settled_cluster();
         let client = &cluster.lan.client;

@@ -63,7 +63,7 @@ mod slow {
     use super::*;
 
     #[test]
-    #[ignore = "needs root: run `tests/run net`"]
+    #[ignore = "needs root: run `tests/run slow`"]
     fn reset_request_ends_thousands_of_connections() {
         let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
         setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
