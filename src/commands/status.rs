@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::commands::shared::cluster::options::{ClusterOptions, Format, block_on};
 use crate::commands::shared::cluster::vip::Vips;
-use crate::commands::shared::cluster::{ClusterSnapshot, Finding, applications};
+use crate::commands::shared::cluster::{ClusterSnapshot, Finding, applications, installation};
 use crate::kubernetes::Observer;
 use crate::terminal::plain::write_json;
 
@@ -64,6 +64,9 @@ impl Status {
         cluster.ensure_resource_access(observer).await?;
         if args.ignore_applications {
             applications::tolerate_faults(&mut cluster.findings);
+        }
+        if args.save_baseline.is_some() {
+            installation::tolerate_stopped_metallb(&mut cluster.findings);
         }
         ignored_nodes::tolerate(&mut cluster, &args.ignore_nodes);
         if let Some(baseline) = &args.baseline {

@@ -136,7 +136,7 @@ impl ClusterSnapshot {
             );
         }
         let controller = pods.iter().find(|pod| !pod.is_speaker);
-        let classes = classes::handled_by(controller);
+        let classes = classes::handled_by(controller.or(pods.first()));
         let has_config_flag =
             with_our_manifest || controller.is_some_and(|pod| pod.flag("config").is_some());
         let has_controller_only_flag = controller.is_some_and(|pod| pod.is_on("controller-only"));

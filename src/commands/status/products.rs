@@ -74,7 +74,8 @@ fn releases<'a>(components: impl Iterator<Item = &'a Component>) -> String {
 /// # Manual: `mixed-products` (installation)
 /// Cause: some pods of controller and speakers run FerroLB, and others run MetalLB. That is expected only during the rollout of a switch
 ///
-/// Fix: wait for the rollout. If it has stopped, correct the error that `kubectl apply` or Helm has printed, and repeat that command
+/// Fix: wait for the rollout. If it has [stalled](replace-metallb.md#if-the-switch-stalls), correct the cause, and repeat the commands of
+/// the switch
 pub(super) fn finding(components: &Components, namespace: &str) -> Option<Finding> {
     let Mixture {
         controllers,
@@ -85,7 +86,7 @@ pub(super) fn finding(components: &Components, namespace: &str) -> Option<Findin
         format!(
             "the switch is incomplete: the controller is {controllers}, and the speakers are {speakers}"
         ),
-        "wait for the rollout; if it has stopped, correct the error that `kubectl apply` or Helm has printed, and repeat that command",
+        "wait for the rollout; if it has stopped, correct the cause that this report, kubectl or Helm names, and repeat the commands of the switch",
     );
     Some(Finding::new(
         object("Namespace", "", namespace),

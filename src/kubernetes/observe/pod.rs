@@ -16,6 +16,8 @@ pub struct Pod {
     pub is_speaker: bool,
     pub is_ready: bool,
     pub why_not_ready: Option<String>,
+    /// Whether the pod fails to start, unlike one that is only not ready yet.
+    pub cannot_start: bool,
     pub image: String,
     pub labels: Labels,
     pub args: Vec<String>,
@@ -52,6 +54,7 @@ impl Pod {
             is_speaker: name == "speaker",
             is_ready: why_not_ready.is_none(),
             why_not_ready,
+            cannot_start: cannot_start(pod),
             container: text(&container["name"]),
             labels: serde_json::from_value(pod["metadata"]["labels"].clone()).unwrap_or_default(),
             image: text(&container["image"]),
@@ -127,12 +130,47 @@ impl Pod {
             .min_by_key(|pod| pod.is_speaker)
             .map_or(DEFAULT_CONFIG_MAP, Self::config_map)
     }
+
+    /// The name of a component's Deployment or DaemonSet. Charts give both the same prefix, which the names of the pods show.
+    pub fn workload_of<'a>(mut pods: impl Iterator<Item = &'a Self>, component: &str) -> String {
+        let prefix = pods.find_map(|pod| {
+            let name = if pod.is_speaker {
+                "speaker"
+            } else {
+                "controller"
+            };
+            pod.name.rsplit_once(name)
+        });
+        format!("{}{component}", prefix.map_or("", |(prefix, _)| prefix))
+    }
 }
 
 /// Whether a container runs the component `program`. Bitnami's chart adds a prefix to the name, as in `metallb-speaker`.
 pub(super) fn is_program(container: &Value, program: &str) -> bool {
     let name = container["name"].as_str().unwrap_or_default();
     name.trim_start_matches("metallb-") == program
+}
+
+fn cannot_start(pod: &Value) -> bool {
+    /// The reasons for which the containers of every new pod wait.
+    const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
+
+    let status = &pod["status"];
+    let list = |name: &str| status[name].as_array().into_iter().flatten();
+    // An evicted pod stays in the phase `Failed`, beside its replacement.
+    let has_ended = status["phase"] == "Failed" || pod["metadata"]["deletionTimestamp"].is_string();
+    let is_unschedulable =
+        list("conditions").any(|condition| condition["reason"] == "Unschedulable");
+    let has_failing_container = list("initContainerStatuses")
+        .chain(list("containerStatuses"))
+        .map(|container| &container["state"])
+        .any(|state| {
+            let waits_for = state["waiting"]["reason"].as_str();
+            let exit_code = state["terminated"]["exitCode"].as_i64();
+            waits_for.is_some_and(|reason| !STARTING.contains(&reason))
+                || exit_code.is_some_and(|code| code != 0)
+        });
+    !has_ended && (is_unschedulable || has_failing_container)
 }
 
 /// Why a pod is not ready according to its status, or `None` if it is ready.

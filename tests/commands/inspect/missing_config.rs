@@ -64,3 +64,19 @@ fn deletion_of_the_last_pool_is_not_blamed_on_the_emptied_config_map() {
     assert!(report.contains("[no-free-address] Service default/web"));
     assert!(!report.contains("ConfigMap") && !report.contains("last valid"));
 }
+
+#[test]
+fn config_map_in_another_namespace_gets_the_name_that_the_pods_read() {
+    let mut cluster = Cluster::new(NAMESPACE);
+    for name in ["controller", "speaker"] {
+        let mut pod = pod(NAMESPACE, name);
+        pod["spec"]["containers"][0]["args"] = json!(["--config=metallb"]);
+        cluster.add(&pod);
+    }
+    cluster.remove(&config_map(NAMESPACE, "config", ""));
+    cluster.add(&config_map("default", "config", CONFIG));
+    cluster.serve("default/web", Some("192.0.2.1"));
+    unload_configuration(&mut cluster);
+    let output = cluster.run(&["status"]);
+    assert!(text(&output.stdout).contains("create it as the ConfigMap metallb-system/metallb,"));
+}

@@ -73,12 +73,21 @@ impl Component {
 
     /// The minor number of MetalLB's release, such as 12 for 0.12.1, if the image's tag shows it.
     pub(crate) fn metallb_release(&self) -> Option<u32> {
+        self.metallb_version().map(|(minor, _)| minor)
+    }
+
+    /// The minor and patch numbers of MetalLB's release. A tag such as `v0.14` counts as the first patch release.
+    pub(crate) fn metallb_version(&self) -> Option<(u32, u32)> {
         let image = self.pod.image.split('@').next()?;
         let (name, tag) = image.rsplit_once(':')?;
         let may_be_metallb = self.is_metallb() || !self.is_reachable() && name.contains("metallb");
-        let minor = tag.trim_start_matches('v').strip_prefix("0.")?;
-        let minor = minor.split(|c: char| !c.is_ascii_digit()).next()?;
-        minor.parse().ok().filter(|_| may_be_metallb)
+        let mut numbers = tag
+            .trim_start_matches('v')
+            .strip_prefix("0.")?
+            .split(|c: char| !c.is_ascii_digit())
+            .map_while(|number| number.parse().ok());
+        let minor = numbers.next().filter(|_| may_be_metallb)?;
+        Some((minor, numbers.next().unwrap_or(0)))
     }
 
     pub(super) fn serves_state(&self) -> bool {

@@ -83,17 +83,9 @@ impl Components {
         }
     }
 
-    /// The name of a component's Deployment or DaemonSet. Charts give both the same prefix, which the names of the pods show.
+    /// The name of a component's Deployment or DaemonSet.
     pub(crate) fn workload(&self, component: &str) -> String {
-        let prefix = self.0.iter().find_map(|other| {
-            let name = if other.pod.is_speaker {
-                "speaker"
-            } else {
-                "controller"
-            };
-            other.pod.name.rsplit_once(name)
-        });
-        format!("{}{component}", prefix.map_or("", |(prefix, _)| prefix))
+        Pod::workload_of(self.iter().map(|component| &component.pod), component)
     }
 
     pub(crate) fn node_ips(&self) -> Vec<IpAddr> {

@@ -34,10 +34,16 @@ fn newest(changes: &[Change]) -> Option<&ConfigSnapshot> {
     })
 }
 
+/// If MetalLB's controller is scaled to 0, one of its speakers stands in, because both read the same format.
 fn running_controller(components: &Components) -> Option<&Component> {
     components
         .controllers()
         .max_by_key(|controller| controller.pod.is_ready)
+        .or_else(|| {
+            components
+                .speakers()
+                .find(|speaker| of_metallb(speaker).is_some())
+        })
 }
 
 pub(super) fn runs_metallb(components: &Components) -> bool {

@@ -9,7 +9,11 @@ use super::nodes::Nodes;
 use super::{Component, Components, Finding, object};
 use crate::kubernetes::{Observer, Pod};
 
+mod controllers;
 mod refused_pods;
+
+pub(super) use controllers::findings as controller_findings;
+pub(crate) use controllers::tolerate_stopped_metallb;
 
 const SEE_POD: &str = "see the Events and the log of the pod";
 
@@ -59,43 +63,10 @@ async fn why_not_ready(
     (causes.join("; "), advice)
 }
 
-/// # Manual: `no-controller` (installation)
-/// Cause: no controller pod is ready, or none renews the Lease; the message has the cause from the pod's status or log
-///
-/// Fix: see the pod's Events and log
-pub(super) async fn missing_controller(
-    observer: &Observer,
-    nodes: &Nodes,
-    components: &Components,
-) -> Option<Finding> {
-    if components
-        .controllers()
-        .any(|controller| controller.pod.is_ready)
-    {
-        return None;
-    }
-    let (why, advice) = match components.controllers().next() {
-        Some(controller) => why_not_ready(observer, nodes, &controller.pod, true).await,
-        None => (refusal(observer, "controller").await, SEE_POD),
-    };
-    let message = format!(
-        "no controller is ready, so no Service gets an address{}",
-        suffix(&why)
-    );
-    let about = object(
-        "Deployment",
-        &observer.namespace,
-        &components.workload("controller"),
-    );
-    Some(Finding::new(
-        about,
-        Description::error(Code::NoController, message, advice),
-    ))
-}
-
 /// # Manual: `no-speaker` (installation)
 /// Cause: the speaker of a node is not ready or cannot be created, or no speaker runs; the message has the cause from the Node, from the
-/// pod's status or log, or why Kubernetes rejects the pods
+/// pod's status or log, or why Kubernetes rejects the pods. While other speakers run, a refused pod can go unnoticed: that of a new node
+/// before Kubernetes 1.26, and before 1.32 one whose Event was dropped after many others
 ///
 /// Fix: see the pod's Events and log, or the Events of the DaemonSet. If you need no speakers,
 /// [set `controller-only`](install.md#without-speakers)

@@ -93,7 +93,7 @@ pub(super) async fn collect(
     if has_layer2 && components.speakers().any(Component::is_metallb) {
         findings.extend(strict_arp::finding(observer, daemon_sets).await);
     }
-    findings.extend(installation::missing_controller(observer, nodes, components).await);
+    findings.extend(installation::controller_findings(observer, nodes, components).await);
     findings.extend(installation::unready_speakers(observer, nodes, components).await);
     if !is_preflight && !controller.is_controller_only() && components.speakers().next().is_none() {
         let lacks_daemon_set =
@@ -131,7 +131,7 @@ pub(super) async fn collect(
     }
     let parked = remove_parked(observer, services, &mut findings).await;
     if !is_preflight && findings.iter().any(Finding::is_error) {
-        findings.extend(misplaced_configurations(observer).await);
+        findings.extend(misplaced_configurations(observer, config_map.key.name()).await);
         let missing = permissions::missing_permissions(observer, components, controller).await;
         // Not every user may create a SubjectAccessReview.
         findings.extend(missing.unwrap_or_default());
@@ -176,22 +176,29 @@ async fn remove_parked(
 /// # Manual: `other-namespace` (installation)
 /// Cause: there is a configuration in another namespace, where it has no effect. This is shown only if there is another problem
 ///
-/// Fix: create the configuration in the namespace of the load balancer. Keep the pools that Services use, or their IPs change
-async fn misplaced_configurations(observer: &Observer) -> Vec<Finding> {
-    let message = format!(
-        "has no effect, because the load balancer reads only the namespace {}",
-        observer.namespace
-    );
-    let description = Description::warning(
-        Code::OtherNamespace,
-        message,
-        "create it there, and keep the pools that Services use, or their IPs change",
-    );
+/// Fix: create the configuration in the namespace of the load balancer, and a ConfigMap under the name that the message gives. Keep the
+/// pools that Services use, or their IPs change
+async fn misplaced_configurations(observer: &Observer, config_map: &str) -> Vec<Finding> {
+    let namespace = &observer.namespace;
+    let message =
+        format!("has no effect, because the load balancer reads only the namespace {namespace}");
+    let finding = |about: ObjectReference| {
+        let place = match about.kind {
+            "ConfigMap" => format!("as the ConfigMap {namespace}/{config_map}"),
+            _ => format!("in the namespace {namespace}"),
+        };
+        let advice =
+            format!("create it {place}, and keep the pools that Services use, or their IPs change");
+        Finding::new(
+            about,
+            Description::warning(Code::OtherNamespace, message.clone(), advice),
+        )
+    };
     observer
         .elsewhere()
         .await
         .into_iter()
-        .map(|about| Finding::new(about, description.clone()))
+        .map(finding)
         .collect()
 }
 
