@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
+use std::ops::Range;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
@@ -20,6 +21,7 @@ use crate::commands::shared::cluster::{
 use crate::kubernetes::{DaemonSet, Observer};
 
 mod architectures;
+mod chart;
 mod classes;
 mod first_installation;
 mod instructions;
@@ -30,11 +32,14 @@ mod newer_fields;
 mod nodes;
 mod owner;
 mod release;
+mod script;
+mod selectors;
 mod values;
+mod values_file;
 
 pub use first_installation::FirstInstallation;
 use owner::Installed;
-use values::ValuesFile;
+use values_file::ValuesFile;
 
 /// Scripts look for these words, so no other line may contain them.
 const READY: &str = "Ready to use FerroLB";
@@ -44,6 +49,9 @@ const WITHOUT_POD_SECURITY_POLICIES: u32 = 25;
 
 /// From this minor version of Kubernetes on, admission policies limit the permissions that `dead-nodes.yaml` grants.
 const ADMISSION_POLICIES_SINCE: u32 = 30;
+
+/// The minor and patch numbers of the MetalLB releases that reject custom resources which remove an IP in use.
+const METALLB_THAT_PROTECTS_IPS: Range<(u32, u32)> = (13, 0)..(14, 2);
 
 /// The permissions that the controller needs to take the pods of a dead node out of their Services, and how long that takes without each.
 const TO_MARK_PODS: [(&str, &str, &str); 3] = [
@@ -205,11 +213,13 @@ impl Preflight {
             let added = upgrade.added_settings.join(", ");
             writeln!(summary, "settings        the values add {added}")?;
         }
+        summary.extend(lost_protection(components));
         let needs_dead_nodes = problems
             .iter()
             .any(|finding| finding.is(Code::SlowFailover));
         installed.adapt_advice(&mut problems, &observer.namespace);
         cluster.findings.extend(problems);
+        installation::tolerate_stopped_metallb(&mut cluster.findings);
         let faulty_services = applications::tolerate_faults(&mut cluster.findings);
         if faulty_services > 0 {
             writeln!(
@@ -312,6 +322,20 @@ async fn speaker_summary(
     Ok((summary, problems))
 }
 
+/// The line for users whose MetalLB rejects an edit that FerroLB applies.
+fn lost_protection(components: &Components) -> Option<String> {
+    components
+        .iter()
+        .filter_map(Component::metallb_version)
+        .any(|version| METALLB_THAT_PROTECTS_IPS.contains(&version))
+        .then(|| {
+            format!(
+                "pool edits      MetalLB before 0.14.2 rejects custom resources that remove an IP in use. FerroLB applies them, and the \
+                 Service loses that IP, so preview each edit with `ferrolb plan`: {MANUAL}/configuration.md#change-or-remove-a-pool\n"
+            )
+        })
+}
+
 /// `version` is that of Kubernetes, such as `1.29.15+k3s1`. One that cannot be parsed counts as current.
 fn is_at_least(version: &str, wanted_minor: u32) -> bool {
     let minor = version
@@ -336,12 +360,17 @@ async fn slow_failover(
     // Only memberlist tells that a node is dead.
     let is_wanted =
         config.is_none_or(|config| config.settings.dead_nodes) && !components.lacks_memberlist();
-    let Some(Component { pod, .. }) = components.controllers().next().filter(|_| is_wanted) else {
+    if !is_wanted {
         return Ok(None);
+    }
+    // The controller can be scaled to 0. The manifests and charts name its ServiceAccount like its Deployment.
+    let account = match components.controllers().next() {
+        Some(controller) => controller.pod.account.clone(),
+        None => components.workload("controller"),
     };
     for (verb, resource, outage) in TO_MARK_PODS {
         if !observer
-            .is_permitted(&pod.account, verb, resource, None)
+            .is_permitted(&account, verb, resource, None)
             .await?
         {
             let description = Description::warning(
@@ -351,7 +380,7 @@ async fn slow_failover(
                 ),
                 "apply manifests/dead-nodes.yaml",
             );
-            let about = object("ServiceAccount", &observer.namespace, &pod.account);
+            let about = object("ServiceAccount", &observer.namespace, &account);
             return Ok(Some(Finding::new(about, description)));
         }
     }

@@ -20,6 +20,7 @@ mod baseline;
 mod closed_pipe;
 mod command_line;
 mod controller_only;
+mod controllers;
 mod distributions;
 mod drain;
 mod explain;
@@ -37,6 +38,7 @@ mod preflight;
 mod products;
 mod split_configuration;
 mod stalled;
+mod switch;
 mod tenants;
 #[cfg(target_os = "linux")]
 mod terminal;

@@ -5,7 +5,7 @@ use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::view::Service;
 use serde_json::Value;
 
-use super::values::{ValuesFile, non_empty, values_differ};
+use super::values_file::{ValuesFile, non_empty, values_differ};
 use crate::commands::shared::cluster::{Assignments, ClusterSnapshot, Component, Finding};
 
 /// # Manual: `class-not-handled` (installation)
@@ -14,7 +14,7 @@ use crate::commands::shared::cluster::{Assignments, ClusterSnapshot, Component, 
 ///
 /// Fix: [let FerroLB handle the class](services.md#load-balancer-classes), in its manifest or Helm values
 pub(super) fn no_longer_handled(cluster: &ClusterSnapshot) -> Vec<Finding> {
-    if !cluster.components.controllers().any(Component::is_metallb) {
+    if !cluster.components.iter().any(Component::is_metallb) {
         return Vec::new();
     }
     others_in_pools(&cluster.assignments)

@@ -7,19 +7,20 @@ use ferrolb_compat::Format;
 use ferrolb_core::reason::MANUAL;
 use serde_json::Value;
 
-use super::owner::{Installed, Owner};
+use super::chart::Names;
+use super::owner::{Installed, OTHER_NAMESPACE, Owner};
 use super::release::Revision;
-use super::values::ValuesFile;
+use super::script::Script;
+use super::values_file::ValuesFile;
 use super::{ADMISSION_POLICIES_SINCE, WITHOUT_POD_SECURITY_POLICIES, is_at_least};
 use crate::BUILD_VERSION;
 use crate::commands::shared::cluster::backends::labels;
 use crate::commands::shared::cluster::options::ClusterOptions;
-use crate::commands::shared::cluster::{ClusterSnapshot, Components, older_election};
+use crate::commands::shared::cluster::{ClusterSnapshot, Component, Components, older_election};
 use crate::kubernetes::{DEFAULT_NAMESPACE, Observer, shell_word};
 
 const LATER_GUIDE: &str = "replace-later-metallb.md";
 const GUIDE: &str = "replace-metallb.md";
-pub(super) const OTHER_NAMESPACE: &str = "replace-metallb.md#in-another-namespace";
 
 /// Helm 4 applies a release server-side if it has installed it, or if the history is deleted. It then stops halfway at a field that was
 /// edited by hand. Helm 3 rejects the flag that prevents this.
@@ -32,195 +33,15 @@ const VALUES: &str = "values.yaml";
 /// The file in which the guide saves the announced IPs.
 const BASELINE: &str = "announced.txt";
 
-const INDENT: &str = "    ";
+/// The manifest with the CRDs, and without PodSecurityPolicies.
+const NATIVE: &str = "metallb-native.yaml";
 
 /// The minor version from which MetalLB's controller reads all Services before it assigns an IP.
 const METALLB_WITH_SAFE_START: u32 = 14;
 
-/// How a Helm release gets FerroLB's chart.
-#[derive(Clone, Copy)]
-enum HelmMethod {
-    Upgrade,
-    /// Deletes the release's history, and installs the chart over the existing objects.
-    Reinstall,
-}
-
-/// Collects the lines. Commands are indented, and have the flags with which the user has selected the cluster.
-struct Script<'a> {
-    observer: &'a Observer,
-    options: &'a ClusterOptions,
-    /// MetalLB's controller, if it has to stop before the switch: see [`controller_to_stop`].
-    controller_to_stop: Option<String>,
-    lines: Vec<String>,
-}
-
-impl<'a> Script<'a> {
-    fn new(observer: &'a Observer, options: &'a ClusterOptions) -> Self {
-        Self {
-            observer,
-            options,
-            controller_to_stop: None,
-            lines: Vec::new(),
-        }
-    }
-
-    fn say(&mut self, sentence: &str) {
-        self.lines.push(sentence.to_owned());
-    }
-
-    /// Commands that follow each other are joined with `&&`, so that a pasted block stops at the first failure.
-    fn command(&mut self, command: &str) {
-        match self.lines.last_mut() {
-            Some(previous) if previous.starts_with(INDENT) => {
-                previous.push_str(" &&");
-                self.lines.push(format!("{INDENT}  {command}"));
-            }
-            _ => self.lines.push(format!("{INDENT}{command}")),
-        }
-    }
-
-    fn kubectl(&mut self, arguments: &str) {
-        self.command(&format!("kubectl{} {arguments}", self.observer.flags));
-    }
-
-    fn helm(&mut self, arguments: &str) {
-        self.command(&format!("helm{} {arguments}", self.options.helm_flags()));
-    }
-
-    /// The option `-n` for the load balancer's namespace.
-    fn namespace(&self) -> String {
-        format!("-n {}", shell_word(&self.observer.namespace))
-    }
-
-    fn apply(&mut self, manifest: &str) {
-        self.kubectl(&format!("apply -f manifests/{manifest}"));
-    }
-
-    /// The dry run keeps a missing or invalid file from leaving the cluster without a controller.
-    fn replace_with(&mut self, manifest: &str) {
-        if self.controller_to_stop.is_some() {
-            self.kubectl(&format!(
-                "apply --dry-run=client -f manifests/{manifest} >/dev/null"
-            ));
-        }
-        self.stop_controller();
-        self.apply(manifest);
-    }
-
-    fn stop_controller(&mut self) {
-        if let Some(controller) = self.controller_to_stop.clone() {
-            self.command(&scale_to_zero(self.observer, &controller));
-            self.wait_for_rollout(&controller);
-        }
-    }
-
-    fn wait_for_rollout(&mut self, workload: &str) {
-        let (namespace, workload) = (self.namespace(), shell_word(workload));
-        self.kubectl(&format!("rollout status {namespace} {workload}"));
-    }
-
-    fn ferrolb(&mut self, arguments: &str) {
-        let namespace = match self.options.namespace {
-            Some(_) => format!(" {}", self.namespace()),
-            None => String::new(),
-        };
-        self.command(&format!(
-            "ferrolb{}{namespace} {arguments}",
-            self.observer.flags
-        ));
-    }
-
-    /// An existing file stays, because it may have corrections, or be the only copy after the release's history was deleted.
-    fn save_values(&mut self, release: &str) {
-        let (flags, namespace) = (self.options.helm_flags(), self.namespace());
-        let get = format!(
-            "helm{flags} get values {namespace} {} -o yaml",
-            shell_word(release)
-        );
-        self.command(&format!(
-            "(umask 077 && test -s {VALUES} || {get} >{VALUES})"
-        ));
-    }
-
-    fn save_config_maps(&mut self) {
-        let namespace = self.namespace();
-        self.kubectl(&format!(
-            r#"get configmaps {namespace} -o yaml >"$(mktemp configmaps.XXXXXX)""#
-        ));
-    }
-
-    fn advise_on_values(&mut self, revision: &Revision, checked: Option<&ValuesFile>) {
-        let file = shell_word(checked.map_or(VALUES, |file| &file.name));
-        let values = checked.map_or(&revision.values, |file| &file.values);
-        if ["controller", "speaker"]
-            .iter()
-            .any(|component| values[component]["image"].is_object())
-        {
-            self.say(&format!(
-                "Remove controller.image and speaker.image from {file}."
-            ));
-        }
-        self.say(&format!(
-            "Helm can overwrite changes that were made with kubectl, such as a toleration, so add those to {file}."
-        ));
-    }
-
-    fn install_chart(
-        &mut self,
-        method: HelmMethod,
-        release: &str,
-        checked: Option<&ValuesFile>,
-        waits: bool,
-    ) {
-        let (namespace, name) = (self.namespace(), shell_word(release));
-        let file = shell_word(checked.map_or(VALUES, |file| &file.name));
-        let arguments = format!("{namespace} {name} ferrolb-{BUILD_VERSION}.tgz -f {file}");
-        match checked {
-            Some(_) => self.command(&format!("test -s {file}")),
-            // An existing file can have other values than the release.
-            None => self.ferrolb(&format!("preflight --values {file}")),
-        }
-        self.command(CHOOSE_APPLY_METHOD);
-        let wait = if waits { " --wait" } else { "" };
-        match method {
-            HelmMethod::Upgrade => {
-                // A missing chart or invalid values must not leave the cluster without a controller.
-                if self.controller_to_stop.is_some() {
-                    self.helm(&format!("template {arguments} >/dev/null"));
-                }
-                self.stop_controller();
-                self.helm(&format!("upgrade {arguments} $client_side{wait}"));
-            }
-            HelmMethod::Reinstall => {
-                // Without a history, Helm's patches remove nothing, so the old chart's containers would stay beside FerroLB's. `--force`
-                // replaces the objects instead. A Helm that cannot install with that flag already fails at `template`.
-                self.helm(&format!(
-                    "template --force {arguments} $client_side >/dev/null"
-                ));
-                self.stop_controller();
-                let selector = shell_word(&format!("owner=helm,name={release}"));
-                self.kubectl(&format!("delete secret {namespace} -l {selector}"));
-                self.helm(&format!(
-                    "upgrade --install --force {arguments} $client_side{wait}"
-                ));
-            }
-        }
-    }
-
-    fn wait_for_rollouts(&mut self, components: &Components) {
-        self.wait_for_rollout(&format!("deployment/{}", components.workload("controller")));
-        self.wait_for_rollout(&format!("daemonset/{}", components.workload("speaker")));
-    }
-
-    fn delete_pods(&mut self, daemon_set: &Value) {
-        let terms: Vec<String> = labels(&daemon_set["spec"]["selector"]["matchLabels"])
-            .iter()
-            .map(|(key, value)| format!("{key}={value}"))
-            .collect();
-        let (namespace, selector) = (self.namespace(), shell_word(&terms.join(",")));
-        self.kubectl(&format!("delete pods {namespace} -l {selector}"));
-    }
-}
+/// From this minor version of Kubernetes on, CRDs have the field `x-kubernetes-validations`. Older API servers drop it, but kubectl
+/// rejects the manifest before that.
+const VALIDATION_RULES_SINCE: u32 = 23;
 
 pub(super) fn for_first_installation(
     observer: &Observer,
@@ -230,15 +51,15 @@ pub(super) fn for_first_installation(
     let mut script = Script::new(observer, options);
     script.say("To install FerroLB, run these commands in the folder dist/ of your build:");
     if is_at_least(kubernetes, WITHOUT_POD_SECURITY_POLICIES) {
-        script.apply("metallb-native.yaml");
+        apply(&mut script, NATIVE);
     } else {
-        script.apply("namespace.yaml");
-        script.apply("metallb.yaml");
+        apply(&mut script, "namespace.yaml");
+        apply(&mut script, "metallb.yaml");
     }
     if is_at_least(kubernetes, ADMISSION_POLICIES_SINCE) {
-        script.apply("dead-nodes.yaml");
+        apply(&mut script, "dead-nodes.yaml");
     }
-    script.wait_for_rollout("daemonset/speaker");
+    wait_for_rollout(&mut script, "daemonset/speaker");
     script.say(&format!(
         "Then add a pool: {MANUAL}/getting-started.md#2-give-it-a-pool"
     ));
@@ -258,125 +79,240 @@ pub(super) fn for_replacement(
     let (components, config) = (&cluster.components, cluster.assignments.config());
     let (speakers, is_later_metallb) = (&installed.speakers, installed.is_later_metallb);
     let owner = installed.owner();
-    let controller_to_stop = controller_to_stop(cluster);
-    let follow = |page: &str, why: &str| {
-        let stop = controller_to_stop.as_ref().map(|controller| {
-            let command = scale_to_zero(observer, controller);
-            warn_of_second_controller(&format!(
-                "Right before you install FerroLB's manifest or chart, run `{command}`"
-            ))
-        });
-        stop.into_iter()
-            .chain([format!(
-                "No commands are shown, because {why}. Follow {MANUAL}/{page}"
-            )])
-            .collect()
+    let mut switch = Switch {
+        script: Script::new(observer, options),
+        speakers,
+        kubernetes,
+        is_controller_first: may_have_unsafe_start(components),
+        is_at_once: older_election::is_in_use(components, config),
     };
     let has_usual_names =
         observer.namespace == DEFAULT_NAMESPACE && components.workload("speaker") == "speaker";
     if matches!(owner, Owner::Kubectl) && !has_usual_names {
-        return follow(
+        switch.refer_to(
             OTHER_NAMESPACE,
             "FerroLB's manifests have another namespace or other names, and would install a second load balancer",
         );
-    }
-    if let Some(why) = obstacle(speakers, &owner, is_later_metallb) {
-        return follow(if is_later_metallb { LATER_GUIDE } else { GUIDE }, why);
-    }
-
-    let is_at_once = older_election::is_in_use(components, config);
-    let mut script = Script::new(observer, options);
-    if controller_to_stop.is_some() {
-        script.say(&warn_of_second_controller("The commands below therefore stop MetalLB's controller first, while the speakers keep announcing all IPs"));
-    }
-    script.controller_to_stop = controller_to_stop;
-    script.say(
-        "To switch to this build of FerroLB, go to its folder dist/, and save the current state:",
-    );
-    script.ferrolb(&format!(
-        "status --ignore-applications --save-baseline {BASELINE}"
-    ));
-    let finish = |script: &mut Script<'_>| {
-        if is_at_once {
-            script.delete_pods(speakers);
-        }
-        if is_at_once || matches!(owner, Owner::Kubectl) {
-            script.wait_for_rollouts(components);
-        }
-        script.ferrolb(&format!(
-            "status --wait --ignore-applications --baseline {BASELINE}"
-        ));
-    };
-    if let Owner::Helm(release, revision) = owner {
-        script.save_config_maps();
-        if values.is_none() {
-            script.save_values(release);
-        }
-        script.advise_on_values(revision, values);
-        script.say("Then install the chart that `release/build files` makes:");
-        script.install_chart(HelmMethod::Upgrade, release, values, !is_at_once);
-        finish(&mut script);
-        if revision.has_removed_kinds(kubernetes) {
-            script.say("Only if Helm fails and names PodSecurityPolicy, go on with these commands. They delete the release's history, and discard all changes made with kubectl:");
-            script.install_chart(HelmMethod::Reinstall, release, values, !is_at_once);
-            finish(&mut script);
-        }
+    } else if let Some(why) = obstacle(speakers, &owner, is_later_metallb) {
+        switch.refer_to(if is_later_metallb { LATER_GUIDE } else { GUIDE }, why);
+    } else if let Owner::Helm(release, revision) = owner {
+        switch.with_helm(release, revision, values);
     } else {
-        script.say("If you have changed the installed manifest, make the same changes in manifests/. Then run:");
         let needs_crds =
             is_later_metallb || config.is_some_and(|config| config.format == Format::Resources);
-        if needs_crds || is_at_least(kubernetes, WITHOUT_POD_SECURITY_POLICIES) {
-            script.replace_with("metallb-native.yaml");
-        } else {
-            script.replace_with("metallb.yaml");
+        switch.with_manifests(needs_crds, needs_dead_nodes);
+    }
+    switch.script.lines
+}
+
+/// Whether a second pod of the installed controller could take an IP from a Service. Before 0.14, MetalLB's controller assigns IPs before
+/// it has read all Services. If no pod shows what is installed, the answer is yes, because the precaution harms no release.
+fn may_have_unsafe_start(components: &Components) -> bool {
+    let has_unsafe_start = |component: &Component| match component.metallb_release() {
+        Some(minor) => Some(minor < METALLB_WITH_SAFE_START),
+        None => component.is_reachable().then(|| component.is_metallb()),
+    };
+    components
+        .iter()
+        .filter_map(has_unsafe_start)
+        .reduce(|one, other| one || other)
+        .unwrap_or(true)
+}
+
+/// Writes two blocks: one saves and checks, and the other one switches and can be repeated after a failure.
+struct Switch<'a> {
+    script: Script<'a>,
+    /// The installed DaemonSet.
+    speakers: &'a Value,
+    kubernetes: &'a str,
+    /// Whether the controller is replaced first, with one replica. Kubernetes applies a changed number of replicas before a changed pod
+    /// template, so FerroLB's two replicas would start a second controller of MetalLB.
+    is_controller_first: bool,
+    /// Whether all speakers are replaced at once.
+    is_at_once: bool,
+}
+
+impl Switch<'_> {
+    fn refer_to(&mut self, page: &str, why: &str) {
+        if self.is_controller_first {
+            self.script.say(&format!(
+                "Install FerroLB with one replica of the controller at first. With two, Kubernetes starts a second controller of MetalLB, \
+                 which can give an IP in use to another Service: {MANUAL}/{GUIDE}#if-a-service-is-pending"
+            ));
         }
-        if uses_frr(speakers) {
-            script.apply("metallb-frr.yaml");
+        self.script.say(&format!(
+            "No commands are shown, because {why}. Follow {MANUAL}/{page}"
+        ));
+    }
+
+    fn with_manifests(&mut self, needs_crds: bool, needs_dead_nodes: bool) {
+        self.save_baseline();
+        let (manifest, option) = self.choose_manifest(needs_crds);
+        self.script.say("If you have changed the installed manifest, make the same changes in manifests/. Then switch with this block, which you can repeat after a failure:");
+        if self.is_controller_first {
+            let apply_input = self
+                .script
+                .kubectl_command(&format!("apply{option} -f - -l 'component!=speaker'"));
+            self.script.command(&format!(
+                "sed 's/replicas: .*/replicas: 1/' manifests/{manifest} | {apply_input}"
+            ));
+            self.wait_for_first_controller("controller");
+        }
+        self.script
+            .kubectl(&format!("apply{option} -f manifests/{manifest}"));
+        if uses_frr(self.speakers) {
+            apply(&mut self.script, "metallb-frr.yaml");
         }
         if needs_dead_nodes {
-            script.apply("dead-nodes.yaml");
+            apply(&mut self.script, "dead-nodes.yaml");
         }
-        finish(&mut script);
+        self.delete_older_speakers();
+        wait_for_rollout(&mut self.script, "deployment/controller");
+        wait_for_rollout(&mut self.script, "daemonset/speaker");
+        self.compare_with_baseline();
     }
-    script.lines
+
+    /// Returns the manifest, and the option of `kubectl apply` for it after a space.
+    fn choose_manifest(&mut self, needs_crds: bool) -> (&'static str, &'static str) {
+        if is_at_least(self.kubernetes, WITHOUT_POD_SECURITY_POLICIES) {
+            return (NATIVE, "");
+        }
+        if !needs_crds {
+            return ("metallb.yaml", "");
+        }
+        self.script.say(&format!(
+            "Custom resources need {NATIVE}, which has no PodSecurityPolicies. Do not go on if this cluster enforces those: \
+             {MANUAL}/requirements.md#custom-resources-before-kubernetes-125"
+        ));
+        if is_at_least(self.kubernetes, VALIDATION_RULES_SINCE) {
+            (NATIVE, "")
+        } else {
+            (NATIVE, " --validate=false")
+        }
+    }
+
+    /// `checked` is the file of `--values`.
+    fn with_helm(&mut self, release: &str, revision: &Revision, checked: Option<&ValuesFile>) {
+        let file = shell_word(checked.map_or(VALUES, |file| &file.name));
+        let values = checked.map_or(&revision.values, |file| &file.values);
+        let (namespace, name) = (self.script.namespace(), shell_word(release));
+
+        self.save_baseline();
+        self.script.kubectl(&format!(
+            r#"get configmaps {namespace} -o yaml >"$(mktemp configmaps.XXXXXX)""#
+        ));
+        if checked.is_none() {
+            // An existing file stays, because it may have corrections, or be the only copy after the release's history was deleted.
+            let get = self
+                .script
+                .helm_command(&format!("get values {namespace} {name} -o yaml"));
+            self.script.command(&format!(
+                "(umask 077 && test -s {VALUES} || {get} >{VALUES})"
+            ));
+        }
+        self.script.ferrolb(&format!("preflight --values {file}"));
+        self.advise_on_values(values, &file);
+
+        let chart = format!("{namespace} {name} ferrolb-{BUILD_VERSION}.tgz -f {file}");
+        let controller = Names::new(release, values).workload("controller");
+        self.script.say("Then switch to the chart that `release/build files` makes. You can repeat this block after a failure:");
+        self.script.command(&format!("test -s {file}"));
+        self.script.command(CHOOSE_APPLY_METHOD);
+        self.install_chart("upgrade", &chart, &controller);
+        if !revision.has_removed_kinds(self.kubernetes) {
+            return;
+        }
+
+        self.script.say("Only if Helm fails and names PodSecurityPolicy, go on with these commands. They delete the release's history, and discard all changes made with kubectl. They need Helm 3.11 or a later Helm 3, or Helm 4.0.5 or later:");
+        self.script.command(&format!("test -s {file}"));
+        self.script.command(CHOOSE_APPLY_METHOD);
+        // Without a history, Helm's patches remove nothing, so the old chart's containers would stay beside FerroLB's. `--force` replaces
+        // the objects instead. A Helm 3 that cannot install with that flag already fails at `template`.
+        self.script
+            .helm(&format!("template --force {chart} $client_side >/dev/null"));
+        let selector = shell_word(&format!("owner=helm,name={release}"));
+        self.script
+            .kubectl(&format!("delete secret {namespace} -l {selector}"));
+        self.install_chart("upgrade --install --force", &chart, &controller);
+    }
+
+    fn advise_on_values(&mut self, values: &Value, file: &str) {
+        if ["controller", "speaker"]
+            .iter()
+            .any(|component| values[component]["image"].is_object())
+        {
+            self.script.say(&format!(
+                "Remove controller.image and speaker.image from {file}."
+            ));
+        }
+        self.script.say(&format!(
+            "Helm can overwrite changes that were made with kubectl, such as a toleration, so add those to {file}. After each edit, run the block above again."
+        ));
+    }
+
+    /// `first_command` is the Helm command that installs the chart, and `chart` has the arguments for the release, chart and values.
+    fn install_chart(&mut self, first_command: &str, chart: &str, controller: &str) {
+        // With empty values, Helm would otherwise reuse those of the last revision, and so keep the one replica.
+        let arguments = format!("{chart} --reset-values $client_side");
+        if self.is_controller_first {
+            self.script.helm(&format!(
+                "{first_command} {arguments} --set controller.replicas=1"
+            ));
+            self.wait_for_first_controller(controller);
+            self.delete_older_speakers();
+            self.script.helm(&format!("upgrade {arguments} --wait"));
+        } else {
+            self.script
+                .helm(&format!("{first_command} {arguments} --wait"));
+        }
+        self.compare_with_baseline();
+    }
+
+    fn save_baseline(&mut self) {
+        self.script.say(
+            "To switch to this build of FerroLB, go to its folder dist/, and save the current state:",
+        );
+        self.script.ferrolb(&format!(
+            "status --ignore-applications --save-baseline {BASELINE}"
+        ));
+    }
+
+    fn compare_with_baseline(&mut self) {
+        self.script.ferrolb(&format!(
+            "status --wait --ignore-applications --baseline {BASELINE}"
+        ));
+    }
+
+    /// The timeout ends the block if the image cannot be pulled.
+    fn wait_for_first_controller(&mut self, name: &str) {
+        let namespace = self.script.namespace();
+        let deployment = shell_word(&format!("deployment/{name}"));
+        self.script.kubectl(&format!(
+            "rollout status {namespace} {deployment} --timeout=5m"
+        ));
+    }
+
+    fn delete_older_speakers(&mut self) {
+        if !self.is_at_once {
+            return;
+        }
+        let terms: Vec<String> = labels(&self.speakers["spec"]["selector"]["matchLabels"])
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect();
+        let (namespace, selector) = (self.script.namespace(), shell_word(&terms.join(",")));
+        self.script
+            .kubectl(&format!("delete pods {namespace} -l {selector}"));
+    }
 }
 
-/// The Deployment of MetalLB's controller, if the switch could take an IP from a Service while that controller runs.
-///
-/// Kubernetes applies FerroLB's two replicas before it replaces the pods, and so starts a second controller of MetalLB. Before 0.14,
-/// that controller assigns IPs before it has read all Services.
-fn controller_to_stop(cluster: &ClusterSnapshot) -> Option<String> {
-    let has_unsafe_start =
-        cluster
-            .components
-            .controllers()
-            .any(|controller| match controller.metallb_release() {
-                Some(minor) => minor < METALLB_WITH_SAFE_START,
-                None => controller.is_metallb(),
-            });
-    let services = &cluster.assignments.services;
-    let pending = services
-        .values()
-        .filter(|service| service.ingress.is_empty())
-        .count();
-    (has_unsafe_start && 0 < pending && pending < services.len())
-        .then(|| format!("deployment/{}", cluster.components.workload("controller")))
+fn apply(script: &mut Script<'_>, manifest: &str) {
+    script.kubectl(&format!("apply -f manifests/{manifest}"));
 }
 
-fn scale_to_zero(observer: &Observer, workload: &str) -> String {
-    format!(
-        "kubectl{} scale -n {} {} --replicas=0",
-        observer.flags,
-        shell_word(&observer.namespace),
-        shell_word(workload)
-    )
-}
-
-fn warn_of_second_controller(remedy: &str) -> String {
-    format!(
-        "The switch would start a second controller of MetalLB, which can give an IP in use to a pending Service. \
-         {remedy}: {MANUAL}/{GUIDE}#if-a-service-is-pending"
-    )
+fn wait_for_rollout(script: &mut Script<'_>, workload: &str) {
+    let namespace = script.namespace();
+    script.kubectl(&format!("rollout status {namespace} {workload}"));
 }
 
 /// Why the replacement needs more than the usual commands.

@@ -4,10 +4,11 @@ use ferrolb_compat::names::DEFAULT_CONFIG_MAP;
 use ferrolb_core::reason::{Code, MANUAL};
 use serde_json::Value;
 
-use super::instructions::OTHER_NAMESPACE;
 use super::release::{self, Release, Revision};
 use crate::commands::shared::cluster::{Component, Components, Finding};
 use crate::kubernetes::{DEFAULT_NAMESPACE, Observer};
+
+pub(super) const OTHER_NAMESPACE: &str = "replace-metallb.md#in-another-namespace";
 
 /// Labels and annotations with which a tool marks the objects that it would restore, and the name of that tool.
 const MARKS: [(&str, &str); 5] = [
@@ -45,8 +46,7 @@ pub(super) struct Installed {
 
 impl Installed {
     pub(super) async fn read(observer: &Observer, components: &Components) -> anyhow::Result<Self> {
-        let name = components.workload("speaker");
-        let speakers = find(observer, "apis/apps/v1", "daemonsets", &name).await?;
+        let speakers = workload(observer, "daemonsets", &components.workload("speaker")).await?;
         let config_map_name = components
             .controllers()
             .chain(components.speakers())
@@ -141,6 +141,15 @@ impl Installed {
 /// A ConfigMap in the load balancer's namespace, or `null`.
 pub(super) async fn config_map(observer: &Observer, name: &str) -> anyhow::Result<Value> {
     find(observer, "api/v1", "configmaps", name).await
+}
+
+/// A Deployment or DaemonSet in the load balancer's namespace, or `null`.
+pub(super) async fn workload(
+    observer: &Observer,
+    plural: &str,
+    name: &str,
+) -> anyhow::Result<Value> {
+    find(observer, "apis/apps/v1", plural, name).await
 }
 
 /// Uses the verb `list`, which the commands need anyway.

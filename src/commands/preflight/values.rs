@@ -2,63 +2,25 @@
 //!
 //! The rest of `preflight` judges the live ConfigMap, but Helm writes that again from the values, and so undoes every edit by hand.
 
-use std::io;
-use std::path::Path;
-
-use anyhow::Context as _;
 use ferrolb_compat::Format;
 use ferrolb_compat::names::CONFIG_KEY;
-use ferrolb_compat::yaml::{Document, emit};
+use ferrolb_compat::yaml::emit;
 use ferrolb_core::config::parse::{parse, parse_resources, parse_with_settings};
 use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::view::SETTINGS_KEY;
 use serde_json::Value;
 
+use super::chart::Names;
 use super::owner::{self, Installed};
-use super::{classes, release};
+use super::values_file::{ValuesFile, non_empty, values_differ};
+use super::{classes, release, selectors};
 use crate::commands::shared::cluster::{ClusterSnapshot, Finding, object};
-use crate::commands::shared::files::{Input, to_value};
-use crate::kubernetes::{Observer, shell_word};
+use crate::kubernetes::Observer;
 
 mod differences;
 mod settings;
 
 pub(super) const NO_RELEASE: &str = "--values is for a load balancer that was installed from a Helm chart, and none was found. Leave the option out";
-
-/// The file of `--values`.
-pub(super) struct ValuesFile {
-    pub(super) name: String,
-    pub(super) values: Value,
-}
-
-impl ValuesFile {
-    pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
-        let name = path.display().to_string();
-        let values =
-            read_values(path).with_context(|| format!("cannot read Helm values from {name}"))?;
-        Ok(Self { name, values })
-    }
-}
-
-fn read_values(path: &Path) -> anyhow::Result<Value> {
-    // The printed commands read the file again, which rules out a pipe.
-    anyhow::ensure!(path.metadata()?.is_file(), "it is not a regular file");
-    let input = Input::read(path, &mut io::empty())?;
-    let text: String = input.files().map(|file| &*file.text).collect();
-    let mut documents = Document::parse_all(&text).map_err(|error| anyhow::anyhow!("{error}"))?;
-    // `helm get values` prints `null` for a release without values.
-    documents.retain(|document| !root_value(document).is_null());
-    let values = documents.pop().as_ref().map(root_value);
-    anyhow::ensure!(
-        documents.is_empty() && values.as_ref().is_none_or(Value::is_object),
-        "it must have a single YAML mapping, as `helm get values -o yaml` prints"
-    );
-    Ok(values.unwrap_or_default())
-}
-
-fn root_value(document: &Document) -> Value {
-    document.root().map(to_value).unwrap_or_default()
-}
 
 /// What an upgrade with the values would do.
 #[derive(Default)]
@@ -95,6 +57,9 @@ pub(super) async fn compare(
         }
     };
     upgrade.findings = classes::dropped_by_values(cluster, values, file);
+    upgrade
+        .findings
+        .extend(selectors::findings(observer, &Names::new(release, values)).await);
 
     let live = Texts::of(&installed.config_map);
     let mut next = Texts::after_upgrade(observer, release, values).await?;
@@ -142,7 +107,7 @@ fn keeps_settings_key(
     kubernetes: &str,
 ) -> bool {
     let has_same_config_map = rendered(&values["configInline"]).is_some()
-        && config_map_name(release, values) == installed.config_map_name;
+        && Names::new(release, values).config_map() == installed.config_map_name;
     has_same_config_map
         && revision(installed).is_ok_and(|revision| {
             rendered(&revision.values["settings"]).is_none()
@@ -187,7 +152,8 @@ impl Texts {
         if config.is_some() {
             return Ok(Self { config, settings });
         }
-        let existing = owner::config_map(observer, &config_map_name(release, values)).await?;
+        let existing =
+            owner::config_map(observer, &Names::new(release, values).config_map()).await?;
         // Helm deletes an object that its release no longer contains.
         let is_deleted = release::name_in(&existing) == Some(release)
             && existing["metadata"]["annotations"]["helm.sh/resource-policy"] != "keep";
@@ -212,20 +178,6 @@ fn rendered(value: &Value) -> Option<String> {
     }
 }
 
-/// Follows the chart's template `ferrolb.configMapName`.
-fn config_map_name(release: &str, values: &Value) -> String {
-    let chart = non_empty(&values["nameOverride"]).unwrap_or("metallb");
-    match non_empty(&values["existingConfigMap"]).or(non_empty(&values["fullnameOverride"])) {
-        Some(name) => name.to_owned(),
-        None if release.contains(chart) => release.to_owned(),
-        None => format!("{release}-{chart}"),
-    }
-}
-
-pub(super) fn non_empty(value: &Value) -> Option<&str> {
-    value.as_str().filter(|text| !text.is_empty())
-}
-
 /// What the upgrade would do to the configuration, as the end of a sentence.
 fn config_change(live: &Texts, next: &Texts) -> Option<String> {
     // A missing or invalid configuration has a finding of its own.
@@ -242,27 +194,6 @@ fn config_change(live: &Texts, next: &Texts) -> Option<String> {
         )),
         Err(error) => Some(format!("install an invalid configuration: {error}")),
     }
-}
-
-/// # Manual: `values-differ` (installation)
-/// Cause: `ferrolb preflight` found that the Helm values have another configuration than the ConfigMap, usually after `kubectl edit`.
-/// The upgrade would overwrite the ConfigMap, which can take IPs and BGP sessions away. Or the values lack a setting that is in use, have
-/// invalid settings, or have a `loadBalancerClass` that leaves out a Service
-///
-/// Fix: in a file with your values, copy the ConfigMap's configuration to `configInline`, or correct the value that the message names.
-/// Then run `ferrolb preflight --values FILE`
-pub(super) fn values_differ(change: &str, fix: &str, file: Option<&ValuesFile>) -> Description {
-    let (source, advice) = match file {
-        Some(ValuesFile { name, .. }) => (name.as_str(), format!("in {}, {fix}", shell_word(name))),
-        None => (
-            "the values of the release",
-            format!(
-                "save the output of `helm get values -o yaml` as values.yaml. In that file, {fix}. Then run preflight with --values values.yaml"
-            ),
-        ),
-    };
-    let message = format!("a Helm upgrade with {source} would {change}");
-    Description::error(Code::ValuesDiffer, message, advice)
 }
 
 /// # Manual: `values-not-checked` (installation)

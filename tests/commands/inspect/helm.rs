@@ -86,7 +86,9 @@ fn edited_config_map_blocks_until_the_values_have_the_edit() {
             assert!(!output.contains("hunter"));
         }
         let output = preflight(&cluster, Some(&inline(&live).to_string()), 0);
-        assert!(output.contains("my values.yaml' $client_side") && !output.contains("get values"));
+        assert!(
+            output.contains("my values.yaml' --reset-values") && !output.contains("get values")
+        );
     }
 }
 

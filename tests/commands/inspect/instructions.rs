@@ -5,7 +5,6 @@ use super::*;
 
 const READY: &str = "Ready to use FerroLB";
 const STATUS: &str = "ferrolb status --wait --ignore-applications --baseline announced.txt";
-const STOP_CONTROLLER: &str = "kubectl scale -n metallb-system deployment/controller --replicas=0";
 
 /// MetalLB with this tag, installed from its manifest.
 pub(super) fn metallb(tag: &str) -> Cluster {
@@ -159,7 +158,7 @@ fn commands_select_the_cluster_that_was_checked() {
         assert!(!commands.is_empty());
         for command in commands {
             let flag = match command.split(' ').next() {
-                Some("client_side=$(helm") => continue,
+                Some("client_side=$(helm" | "test") => continue,
                 Some("helm" | "(umask") => " --kube-context=test ",
                 _ => " --context=test ",
             };
@@ -267,50 +266,4 @@ fn class_that_only_metallb_ignores_is_a_warning() {
             is_warned
         );
     }
-}
-
-fn with_pending_service(mut cluster: Cluster) -> Cluster {
-    cluster.serve("default/web", Some("192.0.2.1"));
-    let mut service = cluster.serve("default/second", None);
-    service["spec"]["loadBalancerIP"] = json!("192.0.2.1");
-    cluster.add(&service);
-    cluster
-}
-
-#[test]
-fn pending_service_stops_the_old_controller_between_a_dry_run_and_the_switch() {
-    let release = || with_release("metallb", "kind: PodSecurityPolicy");
-    for (cluster, dry_run, switch) in [
-        (metallb("v0.12.1"), "--dry-run", "kubectl apply -f"),
-        (release(), "helm template", "helm upgrade"),
-        (release(), "helm template --force", "delete secret"),
-    ] {
-        let commands = commands(&with_pending_service(cluster), &[]);
-        let first_change = commands.iter().position(|command| command.contains(switch));
-        let [.., check, stop, wait] = &commands[..first_change.unwrap()] else {
-            panic!("{commands:#?}");
-        };
-        assert!(check.contains(dry_run), "{commands:#?}");
-        assert_eq!(stop, STOP_CONTROLLER);
-        assert!(wait.contains("rollout status"), "{commands:#?}");
-    }
-}
-
-#[test]
-fn old_controller_keeps_running_if_its_start_is_safe() {
-    let mut all_assigned = metallb("v0.12.1");
-    all_assigned.serve("default/web", Some("192.0.2.1"));
-    for cluster in [all_assigned, with_pending_service(metallb("v0.14.9"))] {
-        let output = cluster.run(&["preflight"]);
-        assert_eq!(output.status.code(), Some(0));
-        assert!(!text(&output.stdout).contains("--replicas=0"));
-    }
-}
-
-#[test]
-fn cluster_without_commands_still_gets_the_advice_for_a_pending_service() {
-    let mut cluster = with_pending_service(metallb("v0.13.7"));
-    speakers(&mut cluster)["metadata"]["managedFields"] = json!([{"operation": "Apply"}]);
-    assert_eq!(commands(&cluster, &[]), [""; 0]);
-    assert!(text(&cluster.run(&["preflight"]).stdout).contains(STOP_CONTROLLER));
 }

@@ -1,5 +1,6 @@
 //! `preflight` for a second switch, after a rollback has left FerroLB's objects behind.
 
+use super::controllers::without_controller;
 use super::ip_changes::{lan, pool, resource, with_pools};
 use super::*;
 
@@ -32,6 +33,28 @@ fn blocks_only_if_other_resources_would_become_active() {
         assert_eq!(output.status.code(), Some(is_blocked.into()));
         let removes = |line: &str| line.starts_with("    kubectl") && line.contains(" --all && ");
         assert_eq!(text(&output.stdout).lines().any(removes), is_blocked);
+        assert_eq!(
+            text(&output.stdout).contains("error[leftover-config]"),
+            is_blocked
+        );
+    }
+}
+
+#[test]
+fn leftovers_also_block_while_the_controller_is_scaled_to_zero() {
+    for (range, is_blocked) in [
+        ("192.0.2.1-192.0.2.5", true),
+        ("192.0.2.1-192.0.2.9", false),
+    ] {
+        let mut cluster = without_controller(after_rollback(&[pool("default", range)], true), 0);
+        let mut speaker = pod(NAMESPACE, "speaker");
+        speaker["spec"]["containers"][0]["image"] = json!("metallb/speaker:v0.12.1");
+        cluster.add(&speaker);
+        let metrics = cluster.metrics["controller"].clone();
+        cluster.metrics.insert("speaker".to_owned(), metrics);
+        cluster.routes.clear();
+        let output = cluster.run(&["preflight"]);
+        assert_eq!(output.status.code(), Some(is_blocked.into()));
         assert_eq!(
             text(&output.stdout).contains("error[leftover-config]"),
             is_blocked

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferrolb_compat::yaml::Document;
 use serde_json::Value;
 
-use super::root_value;
+use crate::commands::preflight::values_file::root_value;
 
 /// At most this many differences are shown.
 const MAX_DIFFERENCES: usize = 10;

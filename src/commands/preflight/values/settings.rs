@@ -7,7 +7,8 @@ use ferrolb_core::config::error::ConfigError;
 use ferrolb_core::reason::{Code, Description, MANUAL};
 use serde_json::Value;
 
-use super::{Texts, ValuesFile, differences, non_empty, rendered, values_differ};
+use super::{Texts, differences, rendered};
+use crate::commands::preflight::values_file::{ValuesFile, non_empty, values_differ};
 
 #[derive(Default)]
 pub(super) struct Comparison {
