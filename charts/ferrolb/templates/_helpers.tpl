@@ -83,7 +83,7 @@ Whoever installs the chart's RBAC may list these pods, because one of its Roles 
 {{- define "ferrolb.image" -}}
 {{- $image := (index (first .).Values (last .)).image }}
 {{- $tag := $image.tag | default (first .).Chart.AppVersion | toString }}
-{{- if or (regexMatch "(^|/)metallb/(controller|speaker)$" $image.repository) (regexMatch "^v0[.]1[2-6][.]" $tag) }}
+{{- if or (regexMatch "(^|/)(metallb/|bitnami[^/]*/metallb-)(controller|speaker)$" $image.repository) (regexMatch "^v0[.]1[2-6][.]" $tag) }}
 {{- printf "%s.image is %s:%s, an image of MetalLB. If you did not set it, upgrade with --reset-then-reuse-values instead of --reuse-values, which keeps the defaults of MetalLB's chart. Otherwise set %s.image.repository and %s.image.tag to FerroLB's image." (last .) $image.repository $tag (last .) (last .) | fail }}
 {{- end }}
 {{- $image.repository }}:{{ $tag }}

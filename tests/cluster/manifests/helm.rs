@@ -238,10 +238,17 @@ fn refuses_the_images_of_metallb() {
         "speaker.image.repository=quay.io/metallb/speaker",
         "controller.image.tag=v0.12.1",
         "speaker.image.tag=v0.16.1",
+        "controller.image.repository=bitnami/metallb-controller",
+        "speaker.image.repository=docker.io/bitnamilegacy/metallb-speaker",
     ] {
         let error = template(&["--set", image]).unwrap_err();
         assert!(error.contains("--reset-then-reuse-values"), "{error}");
     }
+    template(&[
+        "--set",
+        "speaker.image.repository=example.com/team/metallb-speaker",
+    ])
+    .unwrap();
 }
 
 /// Argo CD renders each release without access to the cluster, and reports an object that two applications contain as a conflict.
