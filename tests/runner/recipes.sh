@@ -43,19 +43,34 @@ recipe_pending() {
     skip "replacement with a pending Service" "METALLB does not name a folder with MetalLB 0.12.1"
     return
   fi
-  local -x KUBERNETES=1.24.3
-  step "Kubernetes $KUBERNETES" lab/build && METALLB=$(realpath "$METALLB") in_lab 1 with_pending
+  step "Helm 3" build_helm_3 || return
+  local -x HELM_3 METALLB=$METALLB
+  HELM_3=$(build_helm_3) METALLB=$(realpath "$METALLB")
+  together "on_release 1.24.3 2 pending_with_manifests" "on_release 1.25.3 2 pending_with_helm"
 }
-with_pending() { test_modules "replacement with a pending Service" e2e --test-threads=1 --nocapture recipes::pending; }
+pending_with_manifests() { test_modules "replacement with a pending Service: manifests" e2e --test-threads=1 --nocapture recipes::pending::manifests; }
+pending_with_helm() { test_modules "replacement with a pending Service: Helm" e2e --test-threads=1 --nocapture recipes::pending::helm; }
+
+on_release() { # KUBERNETES NODES FUNCTION
+  local -x KUBERNETES=$1 PATH=$PATH
+  step "Kubernetes $KUBERNETES" lab/build || return
+  PATH=$(lab/build):$PATH
+  in_lab "$2" "$3"
+}
 
 recipe_leave() {
   if [[ ! ${METALLB_0_13:-} ]]; then
     skip "leave for MetalLB" "METALLB_0_13 does not name a folder with MetalLB 0.13.7"
     return
   fi
-  METALLB_0_13=$(realpath "$METALLB_0_13") in_lab 1 with_leave
+  step "Helm 3" build_helm_3 || return
+  local -x HELM_3 METALLB_0_13=$METALLB_0_13
+  HELM_3=$(build_helm_3) METALLB_0_13=$(realpath "$METALLB_0_13")
+  together "in_lab 1 with_leave" "on_release 1.22.4 1 leave_on_1_22" "in_lab 1 leave_with_helm"
 }
-with_leave() { test_modules "leave for MetalLB 0.13.7, and return" e2e --nocapture recipes::leave; }
+with_leave() { test_modules "leave for MetalLB 0.13.7, and return${1:-}" e2e --nocapture recipes::leave::services_keep_their_ips_from_both_formats; }
+leave_on_1_22() { with_leave " on Kubernetes 1.22"; }
+leave_with_helm() { test_modules "leave and return with Helm" e2e --nocapture recipes::leave::services_keep_their_ips_with_each_helm; }
 
 recipe_backup() {
   local -x KUBERNETES=1.24.3

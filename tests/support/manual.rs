@@ -27,6 +27,16 @@ impl Section {
             .collect()
     }
 
+    /// The last command in the row of a table that begins with this text.
+    pub(crate) fn command_in_row(&self, text: &str) -> String {
+        let row = self
+            .0
+            .lines()
+            .find(|line| line.starts_with(&format!("| {text}")));
+        let command = row.unwrap().rsplit('`').nth(1).unwrap();
+        command.replace(r"\|", "|")
+    }
+
     /// The first indented paragraph that contains this text.
     pub(crate) fn commands(&self, text: &str) -> String {
         let mut paragraphs = self.0.split("\n\n");
@@ -57,4 +67,31 @@ pub(crate) fn shell(folder: &Path, commands: &str) -> Command {
         .env("PATH", path)
         .env("KUBECONFIG", lab::kubeconfig());
     shell
+}
+
+/// Like [`run_commands`], and prints the commands and their output. Returns the output, as an error if a command fails.
+#[expect(clippy::print_stdout, reason = "the commands' output is of interest")]
+pub(crate) fn paste(folder: &Path, commands: &str) -> Result<String, String> {
+    let script = format!("exec 2>&1\n{commands}");
+    let result = shell(folder, &script).output().unwrap();
+    let output = String::from_utf8_lossy(&result.stdout).into_owned();
+    println!("{}\n{output}", commands.trim_end());
+    if result.status.success() {
+        Ok(output)
+    } else {
+        Err(output)
+    }
+}
+
+/// The blocks of commands in the output of `ferrolb preflight`.
+pub(crate) fn printed_blocks(output: &str) -> Vec<String> {
+    let lines: Vec<Option<&str>> = output
+        .split_inclusive('\n')
+        .map(|line| line.strip_prefix("    "))
+        .collect();
+    lines
+        .split(Option::is_none)
+        .filter(|block| !block.is_empty())
+        .map(|block| block.iter().flatten().copied().collect())
+        .collect()
 }

@@ -4,12 +4,14 @@ use std::path::Path;
 
 use serde_json::json;
 
-const CONFIG_MAP: &str = "apiVersion: v1
+const CONFIG_MAP: &str = "{{ if .Values.configInline }}
+apiVersion: v1
 kind: ConfigMap
 metadata: {name: metallb}
 data:
   config: |
     {{- toYaml .Values.configInline | nindent 4 }}
+{{ end }}
 ";
 
 /// A container that FerroLB's chart lacks, as in FRR mode and in Bitnami's chart. A switch has to remove it.

@@ -14,6 +14,10 @@ use super::{
 };
 use crate::lab::FERROLB;
 
+mod controller_pods;
+
+pub(crate) use controller_pods::ControllerPods;
+
 /// What the speaker's image has besides the speaker, for the other containers of the FRR mode.
 const FRR_TOOLS: [&str; 3] = ["cp-tool", "frr-metrics", "frr-reloader.sh"];
 

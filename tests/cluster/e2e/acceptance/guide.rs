@@ -19,13 +19,15 @@ use std::path::Path;
 use tempfile::TempDir;
 
 use self::metallb::{StoredRelease, install_metallb, install_metallb_0_9, uninstall};
-use self::page::{CHECK_EXIT_CODE, Method, SPECIAL_CASES, UPGRADE, blocks_of};
+use self::page::{CHECK_EXIT_CODE, Method, SPECIAL_CASES, UPGRADE, blocks_of, in_one_step};
 use super::long_lived::Load;
 use super::{echo, ips_announced_by, long_lived};
 use crate::manual::{run_commands, shell};
+use crate::metallb::ControllerPods;
 use crate::routers::{NODES, Router};
 use crate::{
-    LATER, addresses, apply, ingress, kubectl, lab, lab_command, service, stack, wait_for,
+    LATER, addresses, apply, ingress, kubectl, lab, lab_command, ready_pods, service, stack,
+    wait_for,
 };
 
 const CHECK: &str = "1. Check";
@@ -207,7 +209,12 @@ impl Journey {
             .filter_map(|line| line.strip_prefix("    "))
             .chain([CHECK_EXIT_CODE])
             .collect();
-        let saves = printed.strip_suffix(switch).expect(&output).trim_end();
+        let switch = if metallb::is_real() {
+            switch.to_owned()
+        } else {
+            in_one_step(switch)
+        };
+        let saves = printed.strip_suffix(&switch).expect(&output).trim_end();
         assert!(!saves.is_empty() && check.starts_with(saves), "{output}");
         output
     }
@@ -321,7 +328,10 @@ fn replaces_all_speakers_of_metallb_0_9_at_once() {
     let switch = journey.commands_on(SPECIAL_CASES, "From MetalLB 0.10");
     let preflight = journey.check(&switch);
     assert!(preflight.contains("warning[older-election]"), "{preflight}");
+    let mut controller_pods = ControllerPods::watch();
     journey.take(Keeps::Nothing, SWITCH, &switch);
+    controller_pods.assert_none_created();
+    assert_eq!(ready_pods("component=controller"), 2);
     applications::assert_only_broken_one_is_reported();
 }
 
@@ -368,7 +378,7 @@ fn follow_guide(method: Method) {
     journey.take(
         Keeps::Layer2,
         "after the upgrade",
-        &journey.commands(SWITCH),
+        &journey.commands_on(UPGRADE, "After"),
     );
 
     router.wait_for_next_hops(BGP_IP, LATER, &NODES);

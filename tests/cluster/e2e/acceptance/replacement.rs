@@ -8,7 +8,7 @@ use std::path::Path;
 use super::{configure, ip_announced_by, set_strict_arp, status_problems, wait_until_served};
 use crate::lab::FERROLB;
 use crate::manual::{Section, run_commands};
-use crate::metallb::load_programs;
+use crate::metallb::{ControllerPods, load_programs};
 use crate::stack::with_manifest;
 use crate::{
     LATER, addresses, apply, apply_file, ingress, kubectl, lab, owner, problems, service, stack,
@@ -113,7 +113,10 @@ fn readme_replaces_metallb_and_goes_back() {
         assert_missing_strict_arp_is_reported();
     }
 
+    let mut controller_pods = ControllerPods::watch();
     run_commands(folder.path(), &commands("--save-baseline"));
+    run_commands(folder.path(), &commands("replicas: 1"));
+    controller_pods.assert_none_created();
     assert_eq!(addresses(), before);
     assert_reported_truly("FerroLB", &services);
 

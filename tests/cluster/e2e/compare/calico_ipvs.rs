@@ -204,7 +204,7 @@ fn drain_ignores_idle_connections_that_ipvs_has_forgotten() {
     let wait = || {
         assert!(ipvs_has_connections(services));
         let output = drain(services, &["--wait=5m"]);
-        assert!(output.contains("has no open layer 2 connections"));
+        assert!(output.contains("has no open layer 2 TCP connections"));
         assert!(!ipvs_has_connections(services));
     };
     Results::of(

@@ -1,21 +1,21 @@
-//! Runs the blocks of `docs/leave.md` up to a real MetalLB 0.13.7, with a full pool and a pending Service: first from the ConfigMap, and
-//! after a return by `docs/replace-later-metallb.md` from custom resources.
-
-#![expect(clippy::print_stdout, reason = "the commands' output is of interest")]
+//! Runs the blocks of `docs/leave.md` up to a real MetalLB 0.13.7, with a full pool and a pending Service, and returns by
+//! `docs/replace-later-metallb.md`.
 
 use tempfile::TempDir;
 
-use crate::manual::{Section, shell};
-use crate::metallb::load_programs;
+use crate::manual::{Section, helm_3_folder, paste, printed_blocks};
+use crate::metallb::{ControllerPods, load_programs};
 use crate::{
-    LATER, NATIVE, addresses, apply, apply_file, curl, ingress, kubectl, lab, layer2_pool, service,
-    wait_for, wait_for_rollout,
+    LATER, NATIVE, addresses, apply, apply_file, curl, ingress, kubectl, lab, layer2_pool,
+    ready_pods, service, stack, wait_for, wait_for_rollout,
 };
 
 const LEAVE: &str = "docs/leave.md";
 const RETURN: &str = "docs/replace-later-metallb.md";
 
 const RELEASE: &str = "0.13.7";
+
+const POOL: &str = "172.30.0.128/30";
 
 /// These Services fill the pool.
 const WORKING: [&str; 4] = ["nginx", "mail", "shop", "wiki"];
@@ -31,14 +31,21 @@ fn commands(page: &str, heading: &str) -> String {
 struct Operator {
     folder: TempDir,
     addresses: Vec<Vec<String>>,
+    /// The folder of the Helm that manages the release, or `None` for manifests. An empty one means the Helm in `PATH`.
+    helm: Option<String>,
 }
 
 impl Operator {
-    fn with_full_pool() -> Self {
-        apply_file(NATIVE);
-        apply_file("manifests/dead-nodes.yaml");
-        apply(&layer2_pool("172.30.0.128/30"));
-        wait_for_rollout();
+    /// Installs FerroLB with the ConfigMap, and fills its pool.
+    fn start(helm: Option<String>) -> Self {
+        let metallb = std::env::var("METALLB_0_13").expect("METALLB_0_13: see tests/run");
+        load_programs(&metallb, "quay.io/metallb", &format!("v{RELEASE}"));
+        let mut operator = Self {
+            folder: tempfile::tempdir().unwrap(),
+            addresses: Vec::new(),
+            helm,
+        };
+        operator.install();
         apply_file("manifests/tutorial-2.yaml");
         for name in WORKING {
             apply(&service(name));
@@ -48,30 +55,47 @@ impl Operator {
         }
         // This Service stays pending.
         apply(&service("admin"));
-        let folder = tempfile::tempdir().unwrap();
-        std::os::unix::fs::symlink(
-            lab::root().join("manifests"),
-            folder.path().join("manifests"),
-        )
-        .unwrap();
-        Self {
-            folder,
-            addresses: addresses(),
+        operator.addresses = addresses();
+        operator
+    }
+
+    fn install(&self) {
+        let root = lab::root();
+        let root = root.display();
+        if self.helm.is_some() {
+            // Helm takes `metallb/metallb` for a folder if there is one.
+            self.paste(&format!(
+                r#"ln -s "$METALLB_0_13/charts" metallb
+                helm package '{root}/charts/ferrolb'
+                echo 'configInline: {{address-pools: [{{name: lan, protocol: layer2, addresses: [{POOL}]}}]}}' >first.yaml
+                helm install -n metallb-system --create-namespace metallb ferrolb-$VERSION.tgz -f first.yaml --wait
+                touch values-metallb.yaml"#
+            ))
+            .unwrap();
+            return;
         }
+        self.paste(&format!("ln -s '{root}/manifests' .")).unwrap();
+        if stack::minor_version() < 25 {
+            apply_file("manifests/namespace.yaml");
+            apply_file("manifests/metallb.yaml");
+        } else {
+            apply_file(NATIVE);
+            apply_file("manifests/dead-nodes.yaml");
+        }
+        apply(&layer2_pool(POOL));
+        wait_for_rollout();
     }
 
     /// Returns the output, as an error if the commands fail. The given folder stands in for the download of MetalLB.
     fn paste(&self, commands: &str) -> Result<String, String> {
         let git = r#"git() { ln -sfn "$METALLB_0_13" "${@: -1}"; }"#;
-        let script = format!("exec 2>&1\n{git}\nrelease={RELEASE}\n{commands}");
-        let result = shell(self.folder.path(), &script).output().unwrap();
-        let output = String::from_utf8_lossy(&result.stdout).into_owned();
-        print!("{commands}{output}");
-        if result.status.success() {
-            Ok(output)
-        } else {
-            Err(output)
-        }
+        let path = match self.helm.as_deref() {
+            None | Some("") => String::new(),
+            Some(folder) => format!("PATH='{folder}':$PATH"),
+        };
+        let version = ferrolb::VERSION;
+        let script = format!("{git}; release={RELEASE} VERSION={version} {path}\n{commands}");
+        paste(self.folder.path(), &script)
     }
 
     fn step(&self, heading: &str) -> Result<String, String> {
@@ -91,10 +115,15 @@ impl Operator {
 
     /// The steps from the verification on, which are the same for both formats.
     fn change_to_metallb(&self) {
+        let switch = if self.helm.is_some() {
+            "With Helm"
+        } else {
+            "4. Switch"
+        };
         let refusal = self.step("3. Verify").unwrap_err();
         assert!(refusal.contains("[pending-services]"), "{refusal}");
         // The later steps stop by themselves if the operator overlooks the error.
-        self.step("4. Switch").unwrap_err();
+        self.step(switch).unwrap_err();
         self.step("5. Remove").unwrap_err();
         self.assert_served_by("FerroLB");
         assert!(leftovers().contains(&"secret/ferrolb-configuration".to_owned()));
@@ -102,7 +131,7 @@ impl Operator {
         let repair = refusal.lines().find(|line| line.starts_with("    kubectl"));
         self.paste(repair.unwrap()).unwrap();
         self.step("3. Verify").unwrap();
-        let output = self.step("4. Switch").unwrap();
+        let output = self.step(switch).unwrap();
         assert!(!output.contains("[mixed-products]"), "{output}");
         kubectl(&[
             "annotate",
@@ -118,19 +147,54 @@ impl Operator {
         self.assert_served_by(&format!("MetalLB {RELEASE}"));
     }
 
-    fn return_to_ferrolb(&self) {
+    /// The guide's block, with the option that its table names. `preflight` must print the same.
+    fn return_with_manifests(&self) {
         self.paste(&commands(RETURN, "Remove a leftover")).unwrap();
         self.paste("grep address-pools configmap-before.*\n")
             .unwrap();
-        self.paste(&commands(RETURN, "Check")).unwrap();
-        self.paste(&commands(RETURN, "Stop the controller"))
-            .unwrap();
-        self.paste(&Section::of(RETURN, "With manifests").commands("kubectl apply"))
-            .unwrap();
+        let preflight = self.paste(&commands(RETURN, "Check")).unwrap();
+        let mut switch = commands(RETURN, "With manifests");
+        if stack::minor_version() < 23 {
+            let option = Section::of(RETURN, "With manifests").command_in_row("your Kubernetes");
+            switch = switch.replace("kubectl apply", &format!("kubectl apply {option}"));
+        }
+        let printed = printed_blocks(&preflight).pop().unwrap();
+        let dead_nodes = "  kubectl apply -f manifests/dead-nodes.yaml &&\n";
+        assert_eq!(printed.replace(dead_nodes, ""), switch);
+        self.paste(&printed).unwrap();
+    }
+
+    fn return_with_helm(&self) {
+        let section = Section::of(RETURN, "With Helm");
+        std::fs::write(
+            self.folder.path().join("severities.yaml"),
+            section.blocks("yaml").remove(0),
+        )
+        .unwrap();
+        for commands in [
+            commands(RETURN, "Check"),
+            Section::of(RETURN, "Turn off the conversion").commands("kubectl patch"),
+            section.commands("helm get values"),
+            section.commands("helm upgrade"),
+        ] {
+            self.paste(&commands).unwrap();
+        }
+    }
+
+    fn return_to_ferrolb(&self) {
+        let mut controller_pods = ControllerPods::watch();
+        let label = if self.helm.is_some() {
+            self.return_with_helm();
+            "app.kubernetes.io/component=controller"
+        } else {
+            self.return_with_manifests();
+            "component=controller"
+        };
         self.assert_served_by("FerroLB");
-        // Whether a second controller of MetalLB takes an IP depends on the order in which it reads the Services.
-        let starts = kubectl(&["get", "events", "-A", "--field-selector=reason=Pulled"]);
-        assert_eq!(starts.matches("metallb/controller:").count(), 1, "{starts}");
+        controller_pods.assert_none_created();
+        wait_for("two controllers are ready", LATER, || {
+            (ready_pods(label) == 2).then_some(())
+        });
         self.paste("ferrolb status | grep '^configuration *custom resources'\n")
             .unwrap();
         wait_for("the configuration is stored", LATER, || {
@@ -161,10 +225,7 @@ fn leftovers() -> Vec<String> {
 #[test]
 #[ignore = "needs the lab and METALLB_0_13: tests/run recipes leave"]
 fn services_keep_their_ips_from_both_formats() {
-    let folder = std::env::var("METALLB_0_13").expect("METALLB_0_13: see tests/run");
-    load_programs(&folder, "quay.io/metallb", &format!("v{RELEASE}"));
-    let operator = Operator::with_full_pool();
-
+    let operator = Operator::start(None);
     operator.step("1. Prepare").unwrap();
     operator.step("2. Create").unwrap();
     operator.change_to_metallb();
@@ -172,4 +233,23 @@ fn services_keep_their_ips_from_both_formats() {
     operator.return_to_ferrolb();
     operator.step("1. Prepare").unwrap();
     operator.change_to_metallb();
+}
+
+#[test]
+#[ignore = "needs the lab, Helm 3, Helm 4 and METALLB_0_13: tests/run recipes leave"]
+fn services_keep_their_ips_with_each_helm() {
+    for helm in [String::new(), helm_3_folder()] {
+        let operator = Operator::start(Some(helm));
+        operator.step("1. Prepare").unwrap();
+        operator.step("2. Create").unwrap();
+        operator.change_to_metallb();
+        operator.return_to_ferrolb();
+        operator
+            .paste(
+                "helm uninstall -n metallb-system metallb --wait
+                kubectl delete services -l '!component'
+                kubectl delete namespace/metallb-system $(kubectl get crd -o name)",
+            )
+            .unwrap();
+    }
 }

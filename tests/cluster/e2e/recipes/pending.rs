@@ -1,115 +1,162 @@
-//! Replaces a real MetalLB 0.12.1 that has a full pool and a pending Service, with the commands that `preflight` prints.
+//! Replaces a real MetalLB 0.12.1 that has a full pool and a pending Service, in each way that the manual and `preflight` offer.
 
-#![expect(clippy::print_stdout, reason = "the commands' output is of interest")]
+mod helm;
+mod manifests;
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use tempfile::TempDir;
 
 use crate::lab::FERROLB;
-use crate::manual::{run_commands, shell};
-use crate::metallb::load_programs;
-use crate::{
-    LATER, addresses, apply, apply_file, curl, ingress, kubectl, lab, layer2_pool, old_chart,
-    service, wait_for, wait_for_rollout,
-};
+use crate::manual::{Section, paste, printed_blocks};
+use crate::metallb::{ControllerPods, load_programs};
+use crate::stack::with_manifest;
+use crate::{LATER, addresses, apply, apply_file, curl, ingress, kubectl, lab, service, wait_for};
 
 const POOL: &str = "172.30.0.128/30";
 
-/// These Services fill the pool.
-const WORKING: [&str; 4] = ["nginx", "mail", "shop", "wiki"];
-
 /// In the lab, FerroLB's images also have MetalLB's usual names.
-const REGISTRY: &str = "docker.io/metallb";
+const METALLB_REGISTRY: &str = "docker.io/metallb";
 
-/// Removes what another test has installed. Returns the operator's working folder.
-fn prepare() -> TempDir {
-    let metallb = std::env::var("METALLB").expect("METALLB: see tests/run");
-    load_programs(&metallb, REGISTRY, "v0.12.1");
-    kubectl(&["delete", "services", "-l", "!component"]);
-    kubectl(&["delete", "--ignore-not-found", "namespace/metallb-system"]);
-    tempfile::tempdir().unwrap()
+const REGISTRY: &str = "ghcr.io/ferrolb";
+
+/// Nothing listens on this port.
+const WRONG_REGISTRY: &str = "127.0.0.1:1/ferrolb";
+
+fn block(page: &str, heading: &str) -> String {
+    let block = Section::of(page, heading).blocks("sh").remove(0);
+    with_manifest(&block).replace("$VERSION", ferrolb::VERSION)
 }
 
-fn wait_for_replies() {
-    for name in WORKING {
-        wait_for("the Service replies", LATER, || {
-            curl(&ingress("default", name).pop()?)
+/// The operator's checkout with a build in `dist/`, and the IPs that the Services have to keep.
+struct Operator {
+    folder: TempDir,
+    addresses: Vec<Vec<String>>,
+    /// The Service that is pending, and one that has an IP.
+    pending_and_working: [&'static str; 2],
+    controller_pods: ControllerPods,
+}
+
+impl Operator {
+    /// Removes what another test has installed. `install` runs in `dist/`, and installs MetalLB with the pool.
+    fn start(install: impl FnOnce(&std::path::Path)) -> Self {
+        let metallb = std::env::var("METALLB").expect("METALLB: see tests/run");
+        load_programs(&metallb, METALLB_REGISTRY, "v0.12.1");
+        kubectl(&["delete", "services", "-l", "!component"]);
+        kubectl(&["delete", "--ignore-not-found", "namespace/metallb-system"]);
+        let folder = tempfile::tempdir().unwrap();
+        let dist = folder.path().join("dist");
+        std::fs::create_dir_all(dist.join("amd64")).unwrap();
+        std::os::unix::fs::symlink(FERROLB, dist.join("amd64/ferrolb")).unwrap();
+        install(&dist);
+
+        apply_file("manifests/tutorial-2.yaml");
+        for name in ["nginx", "mail", "shop", "wiki"] {
+            apply(&service(name));
+            wait_for("the Service replies", LATER, || {
+                curl(&ingress("default", name).pop()?)
+            });
+        }
+        apply(&service("admin"));
+        let operator = Self {
+            folder,
+            addresses: addresses(),
+            pending_and_working: ["admin", "wiki"],
+            controller_pods: ControllerPods::watch(),
+        };
+        operator.build(REGISTRY);
+        operator
+    }
+
+    fn dist(&self) -> PathBuf {
+        self.folder.path().join("dist")
+    }
+
+    fn paste(&self, commands: &str) -> Result<String, String> {
+        paste(&self.dist(), commands)
+    }
+
+    /// Puts the manifests and the chart into `dist/`, with images from this registry.
+    fn build(&self, registry: &str) {
+        let root = lab::root();
+        let root = root.display();
+        self.paste(&format!(
+            "cp -rL '{root}/manifests' '{root}/charts/ferrolb' .
+            sed -i 's|{REGISTRY}|{registry}|' manifests/*.yaml ferrolb/values.yaml
+            helm package ferrolb"
+        ))
+        .unwrap();
+    }
+
+    /// The blocks that `preflight` prints.
+    fn printed_blocks(&self) -> Vec<String> {
+        printed_blocks(&self.paste("ferrolb preflight").unwrap())
+    }
+
+    /// The switch must fail, `status` must say why, and MetalLB's controller must keep working. Leaves a corrected build in `dist/`.
+    fn fail_with_wrong_registry(&mut self, switch: &str) {
+        self.build(WRONG_REGISTRY);
+        let output = self
+            .paste(&switch.replace("--timeout=5m", "--timeout=20s"))
+            .unwrap_err();
+        assert!(output.contains("timed out"), "{output}");
+        let status = self.paste("ferrolb status --ignore-applications");
+        let status = status.unwrap_or_else(|output| output);
+        assert!(
+            status.contains("warning[controller-cannot-start]") && status.contains(WRONG_REGISTRY),
+            "{status}"
+        );
+        assert!(!status.contains("two-controllers"), "{status}");
+        assert_eq!(
+            ready_images("controller"),
+            [format!("{METALLB_REGISTRY}/controller:v0.12.1")]
+        );
+        self.assert_served();
+        self.assert_freed_ip_is_assigned();
+        self.build(REGISTRY);
+    }
+
+    fn assert_served(&mut self) {
+        self.controller_pods.assert_none_created();
+        assert_eq!(addresses(), self.addresses);
+        for ip in self.addresses.iter().flatten() {
+            wait_for("the Service replies", LATER, || curl(ip));
+        }
+    }
+
+    /// Afterwards, the deleted Service is the pending one.
+    fn assert_freed_ip_is_assigned(&mut self) {
+        let [pending, working] = self.pending_and_working;
+        let freed = ingress("default", working);
+        kubectl(&["delete", "service", working]);
+        wait_for("the pending Service gets the free IP", LATER, || {
+            (ingress("default", pending) == freed).then_some(())
         });
+        apply(&service(working));
+        self.pending_and_working = [working, pending];
+        self.addresses = addresses();
+    }
+
+    fn assert_switched(&mut self, controllers: usize) {
+        for (component, count) in [("controller", controllers), ("speaker", 2)] {
+            let image = format!("{REGISTRY}/{component}:v{}", ferrolb::VERSION);
+            wait_for("FerroLB's pods are ready", LATER, || {
+                (ready_images(component) == vec![image.clone(); count]).then_some(())
+            });
+        }
+        self.assert_served();
     }
 }
 
-fn printed_commands() -> String {
-    let output = lab::run(FERROLB, &["preflight"]);
-    print!("{output}");
-    let commands: Vec<&str> = output
-        .lines()
-        .filter(|line| line.starts_with("    "))
-        .collect();
-    commands.join("\n")
-}
-
-/// Pastes the commands twice: into a folder without FerroLB's files, and after the shell command `provide_files`.
-fn switch_with_pending_service(folder: &Path, provide_files: &str) {
-    apply_file("manifests/tutorial-2.yaml");
-    apply(&WORKING.map(service).concat());
-    wait_for_replies();
-    // This Service stays pending.
-    apply(&service("admin"));
-    let before = addresses();
-    let commands = printed_commands();
-
-    assert!(!shell(folder, &commands).status().unwrap().success());
-    let controllers = lab::get(&["deployments", "-n", "metallb-system"]);
-    assert_eq!(controllers["items"][0]["spec"]["replicas"], 1);
-
-    run_commands(folder, provide_files);
-    run_commands(folder, &commands);
-    assert_eq!(addresses(), before);
-    wait_for_replies();
-    // Whether a second controller of MetalLB takes an IP depends on the order in which it reads the Services.
-    let starts = kubectl(&["get", "events", "-A", "--field-selector=reason=Pulled"]);
-    assert_eq!(starts.matches("metallb/controller:").count(), 1, "{starts}");
-
-    let freed = ingress("default", "wiki");
-    kubectl(&["delete", "service/wiki"]);
-    wait_for("the pending Service gets the free IP", LATER, || {
-        (ingress("default", "admin") == freed).then_some(())
-    });
-}
-
-#[test]
-#[ignore = "needs the lab and METALLB: tests/run recipes pending"]
-fn services_keep_their_ips_with_manifests() {
-    let folder = prepare();
-    run_commands(
-        folder.path(),
-        &format!(
-            r#"kubectl apply -f "$METALLB/namespace.yaml"
-            sed 's|quay.io/metallb|{REGISTRY}|' "$METALLB/metallb.yaml" | kubectl apply -f -"#
-        ),
-    );
-    apply(&layer2_pool(POOL));
-    wait_for_rollout();
-    let manifests = lab::root().join("manifests");
-    switch_with_pending_service(folder.path(), &format!("ln -s '{}' .", manifests.display()));
-}
-
-#[test]
-#[ignore = "needs the lab, Helm and METALLB: tests/run recipes pending"]
-fn services_keep_their_ips_with_helm() {
-    let folder = prepare();
-    old_chart::write(&folder.path().join("metallb"), &format!("{REGISTRY}/"));
-    let config = serde_json::json!({"address-pools": [{"name": "lan", "protocol": "layer2", "addresses": [POOL]}]});
-    run_commands(
-        folder.path(),
-        &format!(
-            "helm install -n metallb-system --create-namespace metallb ./metallb --wait --set-json 'configInline={config}'"
-        ),
-    );
-    let chart = lab::root().join("charts/ferrolb");
-    switch_with_pending_service(
-        folder.path(),
-        &format!("helm package '{}'", chart.display()),
-    );
+fn ready_images(component: &str) -> Vec<String> {
+    let pods = lab::get(&["pods", "-n", "metallb-system"]);
+    pods["items"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|pod| crate::is_ready(pod))
+        .map(|pod| &pod["spec"]["containers"][0])
+        .filter(|container| container["name"] == component)
+        .map(|container| container["image"].as_str().unwrap().to_owned())
+        .collect()
 }

@@ -37,13 +37,18 @@ impl Folder {
         folder
     }
 
-    /// Without nodes, there are no pods that `ferrolb` could read, or that Helm could wait for.
+    /// Without nodes, there are no pods that `ferrolb` could read, or that Helm and kubectl could wait for.
     fn run(&self, helm: Helm, commands: &str) {
         let path = match helm {
             Helm::V3 => format!("PATH='{}':$PATH", helm_3_folder()),
             Helm::V4 => String::new(),
         };
-        let (version, commands) = (ferrolb::VERSION, commands.replace(" --wait", ""));
+        let (version, commands) = (
+            ferrolb::VERSION,
+            commands
+                .replace(" --wait", "")
+                .replace("kubectl rollout", ":"),
+        );
         run_commands(
             self.0.path(),
             &format!("ferrolb() {{ :; }}\nVERSION={version} {path}\n{commands}"),
@@ -69,6 +74,11 @@ fn assert_installed(product: &str, pool: &str) {
         images.matches(&format!("/{product}/")).count(),
         expected.len(),
         "{images}"
+    );
+    let replicas = show("deployments", "jsonpath={..spec.replicas}");
+    assert_eq!(
+        replicas.trim(),
+        if product == "ferrolb" { "2" } else { "1" }
     );
     let names = show("clusterroles,roles,validatingadmissionpolicies", "name");
     assert_eq!(

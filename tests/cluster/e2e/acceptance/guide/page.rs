@@ -36,3 +36,21 @@ pub(super) fn blocks_of(page: &str, heading: &str, method: Method) -> Vec<String
     assert!(!blocks.is_empty(), "{page} has no commands below {heading}");
     blocks
 }
+
+/// What `preflight` prints for these blocks if FerroLB stands in for MetalLB: a switch that does not replace the controller first.
+pub(super) fn in_one_step(blocks: &str) -> String {
+    let mut lines = blocks.split_inclusive('\n');
+    let mut result = String::new();
+    while let Some(line) = lines.next() {
+        // The next line waits for the controller, and the one after it is the second step.
+        if line.starts_with("sed ") {
+            result += lines.nth(1).unwrap().trim_start();
+        } else if line.contains("controller.replicas=1") {
+            result += &line.replace("--set controller.replicas=1", "--wait");
+            lines.nth(1);
+        } else {
+            result += line;
+        }
+    }
+    result
+}

@@ -1,0 +1,139 @@
+//! MetalLB was installed from its manifest.
+
+use super::{METALLB_REGISTRY, Operator, POOL, REGISTRY, WRONG_REGISTRY, block, ready_images};
+use crate::manual::{Section, run_commands};
+use crate::stack::with_manifest;
+use crate::{LATER, apply, kubectl, layer2_pool, wait_for, wait_for_rollout};
+
+const GUIDE: &str = "docs/replace-with-manifests.md";
+
+fn start() -> Operator {
+    Operator::start(|folder| {
+        run_commands(
+            folder,
+            &format!(
+                r#"kubectl apply -f "$METALLB/namespace.yaml"
+                sed 's|quay.io/metallb|{METALLB_REGISTRY}|' "$METALLB/metallb.yaml" | kubectl apply -f -"#
+            ),
+        );
+        apply(&layer2_pool(POOL));
+        wait_for_rollout();
+    })
+}
+
+/// The README's commands that contain this text. They run in the checkout.
+fn readme(text: &str) -> String {
+    let commands = Section::of("README.md", "Replace MetalLB 0.12").commands(text);
+    format!("cd ..\n{}", with_manifest(&commands))
+}
+
+#[test]
+#[ignore = "needs the lab and METALLB: tests/run recipes pending"]
+fn readme_fails_with_a_wrong_registry_and_succeeds_after_its_correction() {
+    let mut operator = start();
+    let speakers = || {
+        kubectl(&[
+            "get",
+            "pods",
+            "-n",
+            "metallb-system",
+            "-l",
+            "component=speaker",
+            "-o",
+            "name",
+        ])
+    };
+    let before = speakers();
+    operator.paste(&readme("--save-baseline")).unwrap();
+    let switch = readme("replicas: 1");
+    operator.fail_with_wrong_registry(&switch);
+    assert_eq!((speakers(), ready_images("speaker").len()), (before, 2));
+
+    // The check can be repeated too. The baseline has a Service that the test has deleted.
+    operator.paste("rm ../announced.txt").unwrap();
+    operator.paste(&readme("--save-baseline")).unwrap();
+    for _ in 0..2 {
+        operator.paste(&switch).unwrap();
+        operator.assert_switched(2);
+    }
+    operator.assert_freed_ip_is_assigned();
+}
+
+#[test]
+#[ignore = "needs the lab and METALLB: tests/run recipes pending"]
+fn guide_and_preflight_have_the_same_commands_which_keep_all_ips() {
+    let mut operator = start();
+    let (check, switch) = (block(GUIDE, "1. Check"), block(GUIDE, "2. Switch"));
+    let printed = operator.printed_blocks();
+    assert!(check.starts_with(printed[0].trim_end()));
+    assert_eq!(printed[1..], [switch.as_str()]);
+    operator.paste(&check).unwrap();
+    operator.paste(&switch).unwrap();
+    operator.assert_switched(2);
+}
+
+#[test]
+#[ignore = "needs the lab and METALLB: tests/run recipes pending"]
+fn controller_at_zero_replicas_does_not_block_the_switch() {
+    let mut operator = start();
+    kubectl(&[
+        "scale",
+        "-n",
+        "metallb-system",
+        "deployment/controller",
+        "--replicas=0",
+    ]);
+    wait_for_rollout();
+    let status = operator.paste("ferrolb status").unwrap_err();
+    assert!(status.contains("scaled to 0"), "{status}");
+    operator.paste(&readme("--save-baseline")).unwrap();
+    operator.paste(&readme("replicas: 1")).unwrap();
+    operator.assert_switched(2);
+}
+
+#[test]
+#[ignore = "needs the lab and METALLB: tests/run recipes pending"]
+fn kustomization_keeps_all_ips_with_the_override() {
+    let mut operator = start();
+    let section = Section::of("docs/replace-metallb.md", "With Argo CD");
+    let resources = "resources: [manifests/namespace.yaml, manifests/metallb.yaml]";
+    let apply = |lines: &str| {
+        format!("echo '{resources}\n{lines}' >kustomization.yaml && kubectl apply -k .")
+    };
+    operator
+        .paste(&apply(&section.command_in_row("a kustomization")))
+        .unwrap();
+    operator
+        .paste(&section.commands("rollout status").replace(
+            "ferrolb status",
+            "ferrolb status --ignore-applications --wait",
+        ))
+        .unwrap();
+    operator.paste(&apply("")).unwrap();
+    operator.assert_switched(2);
+}
+
+/// The control for the other tests. No Service is pending, so that the second controller does no harm.
+#[test]
+#[ignore = "needs the lab and METALLB: tests/run recipes pending"]
+fn single_apply_starts_a_second_controller_which_status_reports() {
+    let mut operator = start();
+    kubectl(&["delete", "service/admin"]);
+    operator.addresses = crate::addresses();
+    operator.paste(&block(GUIDE, "1. Check")).unwrap();
+    operator.build(WRONG_REGISTRY);
+    operator
+        .paste("kubectl apply -f manifests/metallb.yaml")
+        .unwrap();
+    wait_for("two controllers of MetalLB are ready", LATER, || {
+        (ready_images("controller").len() == 2).then_some(())
+    });
+    assert_eq!(operator.controller_pods.created().len(), 1);
+    let status = operator.paste("ferrolb status").unwrap_err();
+    assert!(status.contains("warning[two-controllers]"), "{status}");
+
+    operator.controller_pods = crate::metallb::ControllerPods::watch();
+    operator.build(REGISTRY);
+    operator.paste(&block(GUIDE, "2. Switch")).unwrap();
+    operator.assert_switched(2);
+}
