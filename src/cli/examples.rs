@@ -11,6 +11,7 @@ const EXAMPLES: &[&str] = &[
     "ferrolb check --strict -o json .",
     "kubectl kustomize . | ferrolb check -",
     "kubectl apply --dry-run=server -o yaml -f web.yaml | ferrolb plan --strict -",
+    "helm template -n shop web ./chart | ferrolb plan --strict -n shop -",
     "ferrolb plan --strict config.yaml",
     "ferrolb plan --delete pool.yaml",
     "kubectl apply --dry-run=server -o yaml -k . | ferrolb plan --strict -",

@@ -31,11 +31,23 @@ mod verdict;
 const ABOUT: &str = "Show what would change in the cluster if these files were applied";
 
 const DETAILS: &str = "\
-For Services, and with -k FOLDER for kustomizations, let the API server render the objects:
+Preview Services according to the tool that applies them.
+
+With kubectl apply, use its dry run with the same options, such as -n, -k or --server-side:
 
   kubectl apply --dry-run=server -o yaml -f FILE | ferrolb plan --strict - && kubectl apply -f FILE
 
 That dry run fails in a Namespace that does not exist yet, so create the Namespace first.
+
+With Helm, Flux or Argo CD, give `plan` the rendered objects and their namespace. The dry run would keep fields that these tools remove:
+
+  helm template -n NAMESPACE RELEASE CHART -f VALUES_FILE | ferrolb plan --strict -n NAMESPACE -
+
+`plan` then misses fields that were set only in the cluster, and may not know whether the cluster has a second IP family.
+
+For FerroLB's own chart, name the values. That covers pools and settings, and no other value:
+
+  ferrolb plan --strict values.yaml
 
 `plan` also reads what `ferrolb check` reads, and changes nothing. Each object replaces the one of its name in the cluster. Absent objects \
 are assumed to stay, although Helm, Flux and Argo CD can delete them: preview that with --delete.
@@ -116,7 +128,7 @@ pub async fn run_with(
         before.speaker_nodes = before.all_nodes();
     }
 
-    let mut edit = Edit::new(&before, config_map, args.delete);
+    let mut edit = Edit::new(&before, config_map, cluster.workloads(), args.delete);
     edit.read(groups, defaults)?;
     cluster
         .add_secrets(

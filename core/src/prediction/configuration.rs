@@ -8,6 +8,7 @@ use ferrolb_compat::Format;
 use super::writes::Outcome;
 use super::{Access, Prediction, State, Subject, Unchecked};
 use crate::config::notation::format_name;
+use crate::config::pool_index::PoolIndex;
 use crate::config::{BgpType, Config};
 use crate::dry_run::DryRun;
 use crate::effects::{PASSWORD, peer_effects, pool_effects};
@@ -162,14 +163,17 @@ type Fields = BTreeMap<String, String>;
 impl Prediction {
     /// The interfaces in all changed lists that limit layer 2 announcements. No object of a cluster says which interfaces the nodes have.
     pub fn changed_interfaces(&self) -> BTreeSet<&str> {
-        let [old, new] = [&self.before, &self.after].map(|run| {
-            run.controller
-                .config()
-                .map(interface_lists)
-                .unwrap_or_default()
-        });
-        new.into_iter()
-            .filter(|(pool, interfaces)| old.get(pool) != Some(interfaces))
+        let [old, new] = [&self.before, &self.after].map(|run| run.controller.config());
+        let [old_lists, new_lists] =
+            [old, new].map(|config| config.map(interface_lists).unwrap_or_default());
+        let added = old
+            .zip(new)
+            .map(|(old, new)| added_pools_with_known_lists(old, new))
+            .unwrap_or_default();
+        new_lists
+            .into_iter()
+            .filter(|(pool, interfaces)| old_lists.get(pool) != Some(interfaces))
+            .filter(|(pool, _)| pool.is_none_or(|pool| !added.contains(pool)))
             .flat_map(|(_, interfaces)| interfaces)
             .collect()
     }
@@ -228,6 +232,30 @@ fn interface_lists(config: &Config) -> BTreeMap<Option<&str>, BTreeSet<&str>> {
         }
     }
     lists
+}
+
+/// The pools with only new addresses, whose advertisements have lists of interfaces that `old` has too. A renamed pool is not among them,
+/// because its IPs could move to the interfaces of another advertisement.
+fn added_pools_with_known_lists<'a>(old: &Config, new: &'a Config) -> BTreeSet<&'a str> {
+    let old_pools = PoolIndex::new(&old.pools);
+    let known_lists: BTreeSet<&Vec<String>> = old
+        .l2_advertisements
+        .iter()
+        .map(|advertisement| &advertisement.interfaces)
+        .collect();
+    new.pools
+        .iter()
+        .filter(|pool| {
+            pool.addresses
+                .iter()
+                .all(|cidr| old_pools.overlapping(*cidr).next().is_none())
+        })
+        .filter(|pool| {
+            new.l2_advertisements_of(pool)
+                .all(|advertisement| known_lists.contains(&advertisement.interfaces))
+        })
+        .map(|pool| &*pool.name)
+        .collect()
 }
 
 fn objects(config: &Config, mode: BgpType) -> BTreeMap<String, Fields> {

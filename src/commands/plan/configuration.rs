@@ -99,9 +99,16 @@ impl ConfigEdit {
         for source in &contents.sources {
             has_inline_config |= self.read_generated(source)?;
         }
-        if contents.has_helm_values() && !has_inline_config {
+        if has_inline_config {
+            return Ok(());
+        }
+        if let Some(settings) = contents.settings_of_values() {
+            // Without `configInline`, the chart's ConfigMap has only this key.
+            let object = json!({"kind": CONFIG_MAP, "metadata": {"name": self.key.name()}, "data": {SETTINGS_KEY: settings}});
+            self.add(&group.input.name, object)?;
+        } else if contents.has_helm_values() {
             let message = format!(
-                "{}: these Helm values have no configInline (render the chart: helm template -n NAMESPACE RELEASE CHART -f VALUES_FILE | ferrolb plan --strict -)",
+                "{}: these Helm values have neither configInline nor settings, and no other value is read (if a chart of your own makes the pools, use: helm template -n NAMESPACE RELEASE CHART -f VALUES_FILE | ferrolb plan --strict -n NAMESPACE -)",
                 group.input.name
             );
             remarks.skipped.insert(message);

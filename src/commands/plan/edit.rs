@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use ferrolb_compat::yaml::NodeRef;
 use ferrolb_core::prediction::State;
+use ferrolb_core::reason::MANUAL;
 use ferrolb_core::text::list;
 use ferrolb_core::view::{Change, ConfigSource};
 
 use super::configuration::{ConfigEdit, ConfigMapData};
 use super::namespace::DefaultNamespaces;
-use super::remarks::Remarks;
+use super::remarks::{PREVIEWS, Remarks};
 use super::services;
 use crate::commands::shared::cluster::reader::namespace;
 use crate::commands::shared::files::repository::Group;
@@ -22,17 +23,25 @@ pub(super) struct Edit {
     pub(super) source: ConfigSource,
     pub(super) deleted_secrets: BTreeSet<String>,
     config_map: ConfigMapData,
+    /// The names of the installed controller's Deployment and of the speakers' DaemonSet.
+    workloads: [String; 2],
     is_deletion: bool,
     remarks: Remarks,
 }
 
 impl Edit {
-    pub(super) fn new(before: &State, config_map: ConfigMapData, is_deletion: bool) -> Self {
+    pub(super) fn new(
+        before: &State,
+        config_map: ConfigMapData,
+        workloads: [String; 2],
+        is_deletion: bool,
+    ) -> Self {
         Self {
             state: before.clone(),
             source: before.newest_config().cloned().unwrap_or_default(),
             deleted_secrets: BTreeSet::new(),
             config_map,
+            workloads,
             is_deletion,
             remarks: Remarks::default(),
         }
@@ -65,7 +74,7 @@ impl Edit {
             self.report_problems(group, &contents);
             config.read(group, &contents, &mut self.remarks)?;
             for (file, object) in group.input.objects() {
-                has_input |= self.read_other_object(&file.name, object);
+                has_input |= self.read_other_object(&file.name, object, namespaces);
             }
         }
         has_input |= !config.is_empty()
@@ -74,12 +83,12 @@ impl Edit {
             || !self.remarks.ignored.is_empty();
         if !has_input {
             // A failed command before the pipe must not look like a safe edit.
-            let name = groups
-                .first()
-                .map_or("the input", |group| &group.input.name);
-            self.remarks
-                .errors
-                .push((name.to_owned(), Contents::not_found()));
+            let (name, error) = match groups {
+                [only] => (&*only.input.name, only.input.not_found()),
+                _ => ("the input", Contents::not_found()),
+            };
+            self.remarks.errors.push((name.to_owned(), error));
+            self.remarks.lacks_input = true;
         }
         let objects = config.object_names();
         self.remarks.has_configuration = !objects.is_empty();
@@ -100,12 +109,15 @@ impl Edit {
 
     fn report_problems(&mut self, group: &Group, contents: &Contents<'_>) {
         let render = match self.is_deletion {
-            true => "kubectl kustomize FOLDER | ferrolb plan --strict --delete -",
-            false => "kubectl apply --dry-run=server -o yaml -k FOLDER | ferrolb plan --strict -",
+            true => "use: kubectl kustomize FOLDER | ferrolb plan --strict --delete -",
+            false => {
+                "if you deploy with kubectl apply, use: kubectl apply --dry-run=server -o yaml -k FOLDER | ferrolb plan --strict -; \
+                      with Flux or Argo CD, use: kubectl kustomize FOLDER | ferrolb plan --strict -"
+            }
         };
         for (file, keys) in &group.unevaluated_keys {
             self.remarks.caveats.insert(format!(
-                "{file}: only Kustomize can evaluate {} (use: {render})",
+                "{file}: only Kustomize can evaluate {} ({render})",
                 list(keys)
             ));
         }
@@ -132,21 +144,38 @@ impl Edit {
     }
 
     /// Returns whether the object matters to the load balancer.
-    fn read_other_object(&mut self, file: &str, object: NodeRef<'_>) -> bool {
+    fn read_other_object(
+        &mut self,
+        file: &str,
+        object: NodeRef<'_>,
+        defaults: &DefaultNamespaces,
+    ) -> bool {
         let (kind, name) = (object.text(&["kind"]), object.text(&["metadata", "name"]));
-        let is_ours = object.text(&["metadata", "namespace"]) == self.source.key.namespace();
+        let (namespace, ours) = (
+            object.text(&["metadata", "namespace"]),
+            self.source.key.namespace(),
+        );
+        let mut advice = String::new();
         let matters = match kind {
             "Namespace" => {
                 self.edit_namespace(name, object);
                 return true;
             }
             "Node" => true,
-            "Deployment" | "DaemonSet" => is_ours,
+            // The charts of applications leave the namespace out too, so only the name tells FerroLB's chart from theirs.
+            "Deployment" | "DaemonSet" if namespace.is_empty() => {
+                advice = format!(
+                    " (for FerroLB's own chart, use `ferrolb plan --strict values.yaml`, which covers pools and settings: {MANUAL}/{PREVIEWS})"
+                );
+                defaults.configuration == ours
+                    && self.workloads.iter().any(|installed| installed == name)
+            }
+            "Deployment" | "DaemonSet" => namespace == ours,
             "CustomResourceDefinition" => name.ends_with(".metallb.io"),
             _ => false,
         };
         if matters {
-            let message = format!("{file}: the effect of {kind} {name} is not predicted");
+            let message = format!("{file}: the effect of {kind} {name} is not predicted{advice}");
             self.remarks.caveats.insert(message);
         }
         matters

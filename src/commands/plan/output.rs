@@ -73,6 +73,12 @@ impl Plan {
                 "note: MetalLB runs in this cluster, but this is what FerroLB would do"
             )?;
         }
+        if self.compares_only_ips {
+            writeln!(
+                out,
+                "note: the active configuration cannot be read, so the changes below are relative to the rejected one. Run `ferrolb status` after applying"
+            )?;
+        }
         for ConfigChange { object, change } in &self.config {
             writeln!(out, "{object} {change}")?;
         }
@@ -112,17 +118,27 @@ impl Plan {
             let predicate = if count == 1 { one } else { several };
             parts.push(format!("{} {predicate}", subject(count, parts.is_empty())));
         }
-        let mut summary = if self.unchecked.is_empty() {
+        let mut summary = if self.lacks_input {
+            "nothing to preview".to_owned()
+        } else if self.unchecked.is_empty() {
             let and = if parts.is_empty() { "" } else { "and " };
-            let verb = if self.unchanged == 1 { "is" } else { "are" };
+            let predicate = match (self.compares_only_ips, self.unchanged) {
+                (true, 1) => "keeps its IP",
+                (true, _) => "keep their IPs",
+                (false, 1) => "is unchanged",
+                (false, _) => "are unchanged",
+            };
             let others = subject(self.unchanged, parts.is_empty());
-            parts.push(format!("{and}{others} {verb} unchanged"));
+            parts.push(format!("{and}{others} {predicate}"));
             parts.join(", ")
         } else if parts.is_empty() {
             "partly checked: the checked part affects no Service".to_owned()
         } else {
             format!("partly checked: {}", parts.join(", "))
         };
+        if self.compares_only_ips {
+            summary += "; cannot tell whether announcements change";
+        }
         if !self.errors.is_empty() {
             summary += &format!("; {}", counted(self.errors.len(), "error"));
         }

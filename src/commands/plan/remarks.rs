@@ -8,9 +8,13 @@ use ferrolb_core::view::ObjectKey;
 
 use crate::commands::shared::files::advice_for_plan;
 
-/// The step after which nothing about a Service has to be guessed.
+/// The preview for objects that `kubectl apply` manages. Advice has to name that condition: this dry run removes only the fields that kubectl
+/// has set, and so hides the harm of an edit that Helm, Flux or Argo CD applies.
 pub(super) const SERVER_DRY_RUN: &str =
     "kubectl apply --dry-run=server -o yaml -f FILE | ferrolb plan --strict -";
+
+/// The manual's table with the preview for each tool.
+pub(super) const PREVIEWS: &str = "check.md#preview-an-edit";
 
 #[derive(Default)]
 pub(super) struct Remarks {
@@ -25,6 +29,8 @@ pub(super) struct Remarks {
     pub(super) services: BTreeSet<ObjectKey>,
     /// Whether the prediction includes a ConfigMap or a custom resource of the files.
     pub(super) has_configuration: bool,
+    /// Whether the files have nothing that concerns the load balancer.
+    pub(super) lacks_input: bool,
     /// Why the prediction lacks a Service, a request or a configuration of the files.
     pub(super) skipped: BTreeSet<String>,
     /// Why else the real result can differ from the prediction.

@@ -36,7 +36,7 @@ pub(super) fn apply(
         let (live, manifest) = (services.get(&key), found.manifest);
         let doubt = match live {
             None if !found.has_namespace && load_balancers.contains(key.name()) => {
-                Some("names no namespace, and exists only in another one (add metadata.namespace, or use the same -n as for kubectl)".to_owned())
+                Some("names no namespace, and exists only in another one (add metadata.namespace, or use the same -n as for kubectl or Helm)".to_owned())
             }
             Some(live) if live.is_load_balancer && !is_deletion => doubt(&manifest, live),
             _ => None,
@@ -51,7 +51,7 @@ pub(super) fn apply(
         } else if found.is_exact {
             if families.must_guess(&manifest, live) {
                 remarks.caveats.insert(format!(
-                    "{} asks for two IP families, and only the API server knows whether the cluster has both (use: {SERVER_DRY_RUN})",
+                    "{} asks for two IP families, and only the API server knows whether the cluster has both (if you deploy with kubectl apply, use: {SERVER_DRY_RUN}; with another tool, check the families yourself)",
                     subject()
                 ));
             }
@@ -68,7 +68,7 @@ fn doubt(manifest: &ServiceManifest<'_>, live: &Service) -> Option<String> {
     let service = &manifest.service;
     if !manifest.has_field("ports") && !manifest.has_field("externalName") {
         Some(format!(
-            "has no ports, so it is only a part of an object (use: {SERVER_DRY_RUN})"
+            "has no ports, so it is only a part of an object (give `plan` the whole rendered Service, or if you deploy with kubectl apply, use: {SERVER_DRY_RUN})"
         ))
     } else if service.is_load_balancer && service.load_balancer_class != live.load_balancer_class {
         Some(

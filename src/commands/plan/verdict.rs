@@ -4,10 +4,10 @@ use std::time::Instant;
 
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::prediction::{ConfigChange, ConfigFault, Prediction, ServiceChange, State};
-use ferrolb_core::reason::Code;
+use ferrolb_core::reason::{Code, MANUAL};
 use ferrolb_core::text::list;
 
-use super::remarks::{Remarks, SERVER_DRY_RUN, in_file};
+use super::remarks::{PREVIEWS, Remarks, in_file};
 use crate::commands::shared::cluster::reader::ClusterReader;
 
 #[derive(Default)]
@@ -16,6 +16,10 @@ pub(super) struct Plan {
     pub(super) config: Vec<ConfigChange>,
     pub(super) services: Vec<ServiceChange>,
     pub(super) unchanged: usize,
+    /// Whether the files have nothing that concerns the load balancer.
+    pub(super) lacks_input: bool,
+    /// Whether only the IPs were compared, because the edit repairs a rejected configuration and the active one cannot be read.
+    pub(super) compares_only_ips: bool,
     /// Each code with its message.
     pub(super) errors: Vec<(&'static str, String)>,
     pub(super) unchecked: Vec<String>,
@@ -55,6 +59,8 @@ impl Plan {
         let mut plan = Self {
             runs_metallb: cluster.runs_metallb(),
             config: remarks.removed_keys.clone(),
+            lacks_input: remarks.lacks_input,
+            compares_only_ips: before.has_earlier_config && knows_config,
             errors: errors(&prediction, remarks),
             unchecked: remarks
                 .skipped
@@ -75,7 +81,7 @@ impl Plan {
         }
         if remarks.has_skipped_everything() {
             plan.why_unknown = Some(format!(
-                "all its Services and configurations were skipped. Render the objects, and use: {SERVER_DRY_RUN}"
+                "all its Services and configurations were skipped. Render the objects, and preview them according to the tool that applies them: {MANUAL}/{PREVIEWS}"
             ));
         } else {
             plan.unchanged = after

@@ -110,6 +110,12 @@ impl ClusterReader {
         self.pods.iter().flatten().filter(|pod| pod.is_speaker)
     }
 
+    /// The names of the controller's Deployment and of the speakers' DaemonSet.
+    pub(crate) fn workloads(&self) -> [String; 2] {
+        ["controller", "speaker"]
+            .map(|component| Pod::workload_of(self.pods.iter().flatten(), component))
+    }
+
     /// The format that the controller uses if there is a controller, and those that it can read.
     pub(crate) async fn active_format(&self) -> (Option<Format>, Access) {
         let access = formats::access(&self.observer, &self.controllers).await;

@@ -12,7 +12,9 @@ use ferrolb_core::view::{RESOURCE_KINDS, SETTINGS_KEY};
 
 use super::source::{Form, Settings, Source};
 use super::tree::Tree;
-use super::{File, Input, Problem, SECTIONS, chart, config_map, helm, kinds, kubespray, unchecked};
+use super::{
+    File, Input, Problem, SECTIONS, chart, config_map, helm, kinds, kubespray, to_value, unchecked,
+};
 
 /// The code of the error for an input without a configuration.
 pub const NO_CONFIG: &str = "no-config";
@@ -28,6 +30,8 @@ pub struct Contents<'i> {
     pub skipped: Vec<Problem<'i>>,
     /// The values of MetalLB's chart, with or without a configuration.
     pub(super) values: Vec<Tree<'i>>,
+    /// The value `settings` of values without `configInline`.
+    settings: Option<Tree<'i>>,
     /// Values whose `configInline` is empty, as in the chart's defaults.
     pub(super) empty_values: Option<Source<'i>>,
     /// The files that were recognised, although no source has their name.
@@ -42,6 +46,7 @@ impl Input {
             errors: self.syntax_errors().collect(),
             skipped: Vec::new(),
             values: Vec::new(),
+            settings: None,
             empty_values: None,
             understood: HashSet::new(),
         };
@@ -88,6 +93,12 @@ impl Input {
 
     /// The error if there is no configuration.
     pub fn not_found(&self) -> Diagnostic {
+        let is_empty = self.objects().all(|(_, object)| to_value(object).is_null());
+        if is_empty && !self.is_folder {
+            let message = "no configuration found, because the input is empty";
+            let help = "if a command has produced it, see the error of that command";
+            return Diagnostic::new(NO_CONFIG, "", Position::default(), message).help(help);
+        }
         let keys = self.objects().flat_map(|(_, object)| object.pairs());
         let misspelt = keys.filter(|_| !self.is_folder).find_map(|(key, _)| {
             let section = similar(key, &mut SECTIONS.into_iter())?;
@@ -118,6 +129,11 @@ impl<'i> Contents<'i> {
 
     pub fn has_helm_values(&self) -> bool {
         !self.values.is_empty()
+    }
+
+    /// The text of the ConfigMap's key `ferrolb`, if Helm values have settings and no `configInline`.
+    pub fn settings_of_values(&self) -> Option<String> {
+        Some(Settings::Helm(self.settings.clone()?).text())
     }
 
     /// The warnings about Helm values that the chart does not have.
@@ -189,6 +205,7 @@ impl<'i> Contents<'i> {
 
     /// Adds the Helm value `settings` to the custom resources, unless they already have settings.
     pub(super) fn add_settings(&mut self, value: &Tree<'i>) {
+        self.settings.get_or_insert_with(|| value.clone());
         for source in &mut self.sources {
             if let Form::Resources(_, settings @ None) = &mut source.form {
                 *settings = Some(Settings::Helm(value.clone()));

@@ -67,7 +67,7 @@ pub(super) enum Settings<'i> {
 }
 
 impl<'i> Settings<'i> {
-    fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         match self {
             Self::ConfigMap(_, node) => node.text(&[]).to_owned(),
             Self::Helm(tree) => emit::to_string(&tree.to_value()),

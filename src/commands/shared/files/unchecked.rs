@@ -34,7 +34,12 @@ pub fn advice_for_plan(help: &str) -> String {
         Some((other_step, _)) => other_step.trim_end_matches(", or "),
         None => help,
     };
-    step.replace(PIPE_TO_CHECK, "| ferrolb plan --strict -")
+    let pipe = if step.contains(RENDER_CHART) {
+        "| ferrolb plan --strict -n metallb-system -"
+    } else {
+        "| ferrolb plan --strict -"
+    };
+    step.replace(PIPE_TO_CHECK, pipe)
 }
 
 fn not_checked(message: &str, help: &str) -> Diagnostic {

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::edits::{Generator, Observation, Seen, contradiction};
-use crate::manual::{Section, run_commands};
+use crate::manual::{Section, paste, run_commands};
+
+mod previews;
 
 const KINDS: &str = "ipaddresspools,l2advertisements,bgpadvertisements,bgppeers";
 
@@ -159,7 +161,11 @@ mod slow {
             .blocks("sh")
             .remove(0);
         let scene = Scene::start();
-        lab::apply(&pools(false, "dmz", &["192.0.2.70-192.0.2.79"]));
+        scene.write(
+            "pools.yaml",
+            &pools(false, "dmz", &["192.0.2.70-192.0.2.79"]),
+        );
+        scene.run("kubectl apply -n metallb-system -f pools.yaml");
         let web = "---\n{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, ports: [{port: 80}]}}\n";
         let has_ip = || lab::ingress("default", "web") == ["192.0.2.70"];
         scene.write("web.yaml", web);
@@ -189,9 +195,9 @@ mod slow {
         assert!(has_ip());
     }
 
-    /// A whole configuration, with this pool and the pool `other`.
+    /// A whole configuration, with this pool and the pool `other`. It names no namespace, as if Kustomize usually added that.
     fn pools(uses_resources: bool, name: &str, ranges: &[&str]) -> String {
-        let metadata = |name| json!({"name": name, "namespace": "metallb-system"});
+        let metadata = |name| json!({"name": name});
         let other = ["203.0.113.1/32"];
         if !uses_resources {
             let config = json!({"address-pools": [
@@ -239,7 +245,9 @@ mod slow {
             );
             keeps("192.0.2.70");
 
-            let replace = if uses_resources { &rename[1] } else { &apply };
+            // Without nodes, there are no pods that `status` could read.
+            let recreate = rename[1].replace("ferrolb status", ": status");
+            let replace = if uses_resources { &recreate } else { &apply };
             write("public", &[old]);
             // The Service still requests the old name.
             scene.run(&format!("! ({replace})"));
@@ -249,6 +257,11 @@ mod slow {
                 scene.run(&format!("{failing_export}; ! ({replace})"));
                 scene.run("sed -i s/203.0.113.1/203.0.113.2/ pools.yaml");
                 scene.run(&format!("! ({replace})"));
+                // kubectl rejects objects of another namespace, and must do so before the pool is deleted.
+                write("public", &[old]);
+                scene.run(r#"sed -i 's/"metadata":{/&"namespace":"lb",/g' pools.yaml"#);
+                scene.run(&format!("! ({replace})"));
+                scene.run("kubectl get -n metallb-system ipaddresspool/dmz");
                 write("public", &[old]);
             }
             scene.run(replace);

@@ -4,7 +4,7 @@ use super::*;
 use crate::inspect::ip_changes::store;
 
 /// The exit codes without and with `--strict`.
-fn exit_codes(cluster: &Cluster, input: &str) -> [i32; 2] {
+pub(super) fn exit_codes(cluster: &Cluster, input: &str) -> [i32; 2] {
     [&[][..], &["--strict"]].map(|flags| plan(cluster, input, flags).0)
 }
 
@@ -34,7 +34,7 @@ fn rejected_configs() -> [String; 2] {
 }
 
 /// As under MetalLB's RBAC, the active configuration is not stored.
-fn rejecting(config: &str) -> Cluster {
+pub(super) fn rejecting(config: &str) -> Cluster {
     let (mut cluster, _) = shop();
     cluster.add(&config_map(NAMESPACE, "config", config));
     cluster.report("controller", "metallb_k8s_client_config_stale_bool 1");
