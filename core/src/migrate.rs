@@ -18,6 +18,7 @@ mod pending;
 pub mod repair;
 pub mod reverse;
 pub mod services;
+pub mod stricter;
 pub mod switch;
 mod write;
 

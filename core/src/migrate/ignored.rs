@@ -13,11 +13,18 @@ use crate::reason::Code;
 use crate::text::list;
 use crate::view::Service;
 
+/// The first release with `serviceAllocation`. Earlier ones drop the field.
+pub(super) const SERVICE_ALLOCATION_SINCE: Release = Release::new(13, 8);
+
 /// The kind, the field of `spec`, and the first release whose CRD has that field. `None`: no known release has it.
 ///
 /// `dualStackAddressFamily` is left out, because the releases without it send both families anyway.
 const NEWER_FIELDS: [(&str, &str, Option<Release>); 12] = [
-    ("IPAddressPool", "serviceAllocation", since(13, 8)),
+    (
+        "IPAddressPool",
+        "serviceAllocation",
+        Some(SERVICE_ALLOCATION_SINCE),
+    ),
     ("L2Advertisement", "interfaces", since(13, 6)),
     ("L2Advertisement", "serviceSelectors", since(16, 0)),
     ("L2Advertisement", "preferredNodeSelectors", None),
@@ -46,22 +53,29 @@ pub fn check_fields(resources: &[Value], target: Release) -> Vec<MigrationProble
             }
             None => format!("keep FerroLB, unless you can do without {field}"),
         };
-        let names: Vec<&str> = resources
-            .iter()
-            .filter(|resource| resource["kind"] == kind && is_set(&resource["spec"][field]))
-            .filter_map(|resource| resource["metadata"]["name"].as_str())
-            .collect();
-        if !names.is_empty() {
-            let message = format!(
-                "MetalLB {target} silently ignores spec.{field} of {kind} {}",
-                list(&names)
-            );
+        if let Some(names) = names_where(resources, kind, |spec| is_set(&spec[field])) {
+            let message =
+                format!("MetalLB {target} silently ignores spec.{field} of {kind} {names}");
             warnings.push(
                 MigrationProblem::warning(Code::NewerField.as_str(), message).with_fix(advice),
             );
         }
     }
     warnings
+}
+
+/// The names of the resources of one kind whose `spec` has a property, or `None` if there is no such resource.
+pub(super) fn names_where(
+    resources: &[Value],
+    kind: &str,
+    applies: impl Fn(&Value) -> bool,
+) -> Option<String> {
+    let names: Vec<&str> = resources
+        .iter()
+        .filter(|resource| resource["kind"] == kind && applies(&resource["spec"]))
+        .filter_map(|resource| resource["metadata"]["name"].as_str())
+        .collect();
+    (!names.is_empty()).then(|| list(&names))
 }
 
 /// The API server fills in the defaults of the installed CRD, which are zero values for a feature that is off.

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 
 use clap::builder::PossibleValuesParser;
 use ferrolb_compat::Format;
-use ferrolb_core::config::parse;
+use ferrolb_core::config::{BgpType, parse};
 use ferrolb_core::migrate::reverse::check_peers;
 use ferrolb_core::migrate::switch::Findings;
 use ferrolb_core::migrate::{
     MigrationProblem, NOT_EQUIVALENT, Release, compare, format_name, ignored, names, nodes,
-    services,
+    services, stricter,
 };
 use ferrolb_core::prediction::{Access, Product, Subject};
 use ferrolb_core::reason::MANUAL;
@@ -56,7 +56,13 @@ pub struct VerifyArgs {
 
 fn codes() -> Vec<&'static str> {
     [
-        &[NOT_EQUIVALENT, NO_CONFIG, NO_PERMISSION, OTHER_NAMESPACE][..],
+        &[
+            NOT_EQUIVALENT,
+            NO_CONFIG,
+            NO_PERMISSION,
+            OTHER_NAMESPACE,
+            stricter::KEEPALIVE_TIME,
+        ][..],
         &services::CODES,
         &nodes::CODES,
     ]
@@ -152,25 +158,32 @@ impl Verification<'_, '_> {
         }
         self.report.add(findings.nodes);
         self.report.add(findings.services);
-        // For a known release, `warn_of_ignored` names those annotations.
+        // For a known release, `check_target` names those annotations.
         if self.args.target.is_none() {
             self.report.add(findings.newer_annotations);
         }
     }
 
-    /// Warns of the fields and annotations that the release of `--target` ignores.
-    fn warn_of_ignored(
+    /// Reports the fields and annotations that the release of `--target` ignores or rejects. `original` is the ConfigMap, if there is one.
+    fn check_target(
         &mut self,
         resources: &NamespacedConfig,
+        original: Option<&NamespacedConfig>,
         services: &[Service],
         active: Format,
     ) {
-        if let Some(release) = self.args.target {
-            self.report
-                .add(ignored::check_fields(resources.view.resources(), release));
-            self.report
-                .add(ignored::check_annotations(services, active, release));
-        }
+        let Some(release) = self.args.target else {
+            return;
+        };
+        let objects = resources.view.resources();
+        self.report.add(ignored::check_fields(objects, release));
+        self.report
+            .add(ignored::check_annotations(services, active, release));
+        self.report
+            .add(stricter::check_allocations(objects, release));
+        let is_error = original.is_some_and(works_in_native_mode);
+        self.report
+            .add(stricter::check_keepalive_times(objects, release, is_error));
     }
 
     async fn switch(&mut self) -> Result<String, Errors> {
@@ -244,8 +257,9 @@ impl Verification<'_, '_> {
             state.services.clear();
             state.speaker_nodes.clear();
         }
-        self.warn_of_ignored(
+        self.check_target(
             &resources,
+            Some(&config_map),
             &state.services,
             active_format.unwrap_or_default(),
         );
@@ -326,7 +340,7 @@ impl Verification<'_, '_> {
             "note: the custom resources were validated with FerroLB's rules, and MetalLB's are stricter: {MANUAL}/leave.md#what-changes"
         );
         let state = self.inputs.complete_state(&[&resources.config]).await?;
-        self.warn_of_ignored(&resources, &state.services, Format::Resources);
+        self.check_target(&resources, None, &state.services, Format::Resources);
         let view = &resources.view;
         self.add(predict(state, Some(view), view, product), true);
         Ok(self.ready_for(product, &resources))
@@ -369,6 +383,15 @@ impl Verification<'_, '_> {
             _ => format!("ready for {product}: {pools}"),
         }
     }
+}
+
+/// Whether MetalLB 0.12 accepts the ConfigMap without FRR.
+fn works_in_native_mode(config_map: &NamespacedConfig) -> bool {
+    config_map.view.config.as_deref().is_none_or(|text| {
+        parse::validate(text, None, Some(BgpType::Native))
+            .errors
+            .is_empty()
+    })
 }
 
 /// The running controller reads only the format `readable`, which the change would remove.

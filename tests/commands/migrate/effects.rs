@@ -54,7 +54,42 @@ fn assert_verdict(cluster: &Cluster, is_equivalent: bool) {
 #[test]
 fn keepalive_time_of_zero_is_a_third_of_the_hold_time() {
     for (time, is_equivalent) in [("0s", true), ("30s", true), ("10s", false)] {
-        assert_verdict(&with_two_peers(time, &[json!({})]), is_equivalent);
+        let (_, stdout, stderr) = with_two_peers(time, &[json!({})]).migrate(&["verify"]);
+        assert_eq!(stdout.starts_with("equivalent"), is_equivalent, "{stderr}");
+        assert_eq!(
+            stderr.contains("[not-equivalent]"),
+            !is_equivalent,
+            "{stderr}"
+        );
+    }
+    assert_verdict(&with_two_peers("0s", &[json!({})]), true);
+}
+
+#[test]
+fn keepalive_time_fails_for_metallb_only_if_it_newly_needs_frr() {
+    let written_out = with_two_peers("30s", &[json!({})]);
+    let mut needing_frr = written_out.clone();
+    let config = &mut needing_frr.0.get_mut(CONFIG_MAP).unwrap()["data"]["config"];
+    *config = json!(
+        config
+            .as_str()
+            .unwrap()
+            .replace(r#""my-asn""#, r#""keepalive-time":"30s","my-asn""#)
+    );
+    for (cluster, flags, expected, is_named) in [
+        (written_out.clone(), &[][..], 1, true),
+        (written_out.clone(), &["--allow=keepalive-time"], 0, true),
+        (written_out.failing(CONFIG_MAP, 404), &[], 0, true),
+        (needing_frr, &[], 0, true),
+        (with_two_peers("0s", &[json!({})]), &[], 0, false),
+    ] {
+        let (status, _, stderr) =
+            cluster.migrate(&[&["verify", "--target=0.13.7"], flags].concat());
+        assert_eq!(
+            (status, stderr.contains("[keepalive-time]")),
+            (expected, is_named),
+            "{stderr}"
+        );
     }
 }
 
@@ -83,6 +118,6 @@ fn advertisements_for_single_peers_are_equivalent_if_each_peer_gets_the_same_rou
         (json!({"peers": ["router2"], "nodeSelectors": rack}), false),
     ] {
         let advertisements = [json!({"peers": ["router1"]}), second];
-        assert_verdict(&with_two_peers("30s", &advertisements), is_equivalent);
+        assert_verdict(&with_two_peers("0s", &advertisements), is_equivalent);
     }
 }

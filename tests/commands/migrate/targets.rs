@@ -211,6 +211,30 @@ fn field_that_the_target_ignores_is_a_warning() {
 }
 
 #[test]
+fn allocation_that_selects_nothing_is_a_warning_before_0_15() {
+    for (allocation, is_automatic, release, is_warned) in [
+        (json!({}), true, "0.13.10", true),
+        (json!({"priority": 5, "namespaces": []}), true, "0.14", true),
+        (json!({}), true, "0.15.0", false),
+        (json!({}), true, "0.13.7", false),
+        (json!({}), false, "0.14", false),
+        (json!({"namespaces": ["shop"]}), true, "0.14", false),
+    ] {
+        let spec = json!({"addresses": ["192.0.2.0/28"], "autoAssign": is_automatic, "serviceAllocation": allocation});
+        let pools = json!({"items": [{"metadata": {"name": "lan"}, "spec": spec}]});
+        let (status, _, stderr) = with_services(&[plain("web", "192.0.2.1")])
+            .failing(CONFIG_MAP, 404)
+            .with(&format!("{RESOURCES}/ipaddresspools"), pools)
+            .migrate(&["verify", "--target", release]);
+        assert_eq!(
+            (status, stderr.contains("[empty-allocation]")),
+            (0, is_warned),
+            "{stderr}"
+        );
+    }
+}
+
+#[test]
 fn annotation_that_the_target_ignores_is_a_warning() {
     let new_prefix = json!({"metallb.io/loadBalancerIPs": "192.0.2.1"});
     let mut both_prefixes = new_prefix.clone();
