@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+mod check_advice;
 mod golden;
 mod inspect;
 mod migrate;

@@ -396,7 +396,13 @@ impl<T: Decode> Decode for Vec<T> {
     fn decode<'d>(&mut self, decoder: &mut Decoder<'d>, id: NodeId, node: &'d Node) {
         self.clear();
         let NodeValue::Sequence(items) = &node.content else {
-            let help = "write its items as `- item` lines or as `[item, item]`";
+            let misplaced = match &node.content {
+                NodeValue::Scalar(text, _) => unknown_field::section_in_text(text, decoder.format),
+                _ => None,
+            };
+            let help = misplaced
+                .as_deref()
+                .unwrap_or("write its items as `- item` lines or as `[item, item]`");
             return decoder.wrong_type(id, "a list", Some(help));
         };
         for item in items {

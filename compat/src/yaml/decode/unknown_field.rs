@@ -59,6 +59,17 @@ pub(super) fn advice(
     }
 }
 
+/// The advice for a text in place of a list, if that text begins with a section of the ConfigMap.
+pub(super) fn section_in_text(text: &str, format: Format) -> Option<String> {
+    let (key, _) = text.trim_start().split_once(':')?;
+    let [_, section, _] = ConfigFile::FIELDS
+        .iter()
+        .find(|[_, section, _]| format == Format::ConfigMap && *section == key)?;
+    Some(format!(
+        "`{section}` belongs at the top level: move it out of this text, and remove the line with the `|`"
+    ))
+}
+
 fn is_in_config_map(name: &str, fields: &[Names]) -> bool {
     fields
         .iter()

@@ -141,6 +141,11 @@ fn cause(text: &str) -> Cause {
         return (reason, Some(comments::HELP.to_owned()));
     }
     if let Some(c) = text.chars().find(|c| !is_valid(*c)) {
+        // Correcting one character would not turn a placeholder, such as `LB_RANGE`, into an address.
+        if text.contains(char::is_alphabetic) && !text.contains(['.', ':']) {
+            let help = "replace it by a CIDR or a range".to_owned();
+            return ("it is not an IP address".to_owned(), Some(help));
+        }
         let help = match c {
             ',' => "write two list items, or a range with a hyphen",
             c if is_dash(c) => "use a hyphen",

@@ -309,7 +309,15 @@ impl Rules<'_> {
                     "invalid aggregation length {length}: prefix {prefix} in pool {pool:?} is more specific than the \
                      aggregation length for addresses {addresses:?}"
                 );
-                return Err(error("aggregation-too-short", message));
+                let exclusion = match (max, self.config.format) {
+                    (32, Format::Resources) => ", with avoidBuggyIPs to leave out .0 and .255",
+                    (32, Format::ConfigMap) => ", with avoid-buggy-ips to leave out .0 and .255",
+                    _ => "",
+                };
+                let help = format!(
+                    "raise the aggregation length, or if the whole /{length} is yours, write it as one CIDR{exclusion}"
+                );
+                return Err(error("aggregation-too-short", message).help(help));
             }
         }
         Ok(u8::try_from(length.max(0)).unwrap_or(max))

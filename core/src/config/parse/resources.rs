@@ -125,11 +125,12 @@ pub(super) fn read(objects: &[NodeRef<'_>], validation: &mut Validation) {
         .iter()
         .flat_map(|advertisement| advertisement.pools.iter());
     let announced: HashSet<&str> = layer2.chain(bgp).map(String::as_str).collect();
+    // An object with an error may be the advertisement.
+    let is_complete = validation.errors.is_empty() && rules.errors.is_empty();
     let silent = all
         .pools
         .iter()
-        // An object with an error may be the advertisement.
-        .filter(|pool| validation.errors.is_empty() && !announced.contains(pool.name));
+        .filter(|pool| is_complete && !announced.contains(pool.name));
     for Resource { place, name, .. } in silent {
         let message = format!("no L2Advertisement or BGPAdvertisement selects pool {name:?}");
         let warning = place.error(Code::NoAdvertisement.as_str(), place.root.id, message);

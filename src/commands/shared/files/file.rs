@@ -100,10 +100,11 @@ impl File {
                 continue;
             };
             // In the configuration, a value that kubectl drops can be a whole pool.
-            if manifest.mappings().any(is_configuration) {
+            let is_error = manifest.mappings().any(is_configuration);
+            manifest.remove_overridden_keys();
+            if is_error {
                 syntax_error.get_or_insert(duplicate);
             } else {
-                manifest.remove_overridden_keys();
                 duplicate_keys
                     .push(duplicate.help("remove one of them; kubectl apply uses only the last"));
             }

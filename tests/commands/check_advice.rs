@@ -1,0 +1,74 @@
+//! `ferrolb check` gives the advice that repairs a file, and no other.
+
+use std::process::Command;
+
+/// The output for a file that has an error.
+fn rejection(text: &str) -> String {
+    let file = tempfile::Builder::new().suffix(".yaml").tempfile().unwrap();
+    std::fs::write(&file, text).unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_ferrolb"))
+        .arg("check")
+        .arg(file.path())
+        .output()
+        .unwrap();
+    let printed = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{printed}");
+    printed
+}
+
+#[test]
+fn hyphen_is_advised_for_a_range_and_not_for_a_placeholder() {
+    for (addresses, advice) in [
+        ("YOUR_RANGE_1", "replace it by a CIDR or a range"),
+        ("<range>", "replace it by a CIDR or a range"),
+        ("192.0.2.1_192.0.2.9", "use a hyphen"),
+    ] {
+        let output = rejection(&format!(
+            "address-pools: [{{name: lan, protocol: layer2, addresses: [{addresses}]}}]"
+        ));
+        assert!(output.contains(advice), "{output}");
+    }
+}
+
+#[test]
+fn advertisement_with_an_error_is_not_reported_as_missing() {
+    let output = rejection(
+        "apiVersion: metallb.io/v1beta1
+kind: IPAddressPool
+metadata: {name: routed}
+spec: {addresses: [198.51.100.1-198.51.100.254]}
+---
+apiVersion: metallb.io/v1beta1
+kind: BGPAdvertisement
+metadata: {name: routed}
+spec: {aggregationLength: 24}",
+    );
+    assert!(output.contains("avoidBuggyIPs"), "{output}");
+    assert!(!output.contains("no-advertisement"), "{output}");
+}
+
+#[test]
+fn last_value_of_a_repeated_key_is_checked() {
+    let pools =
+        "  config: 'address-pools: [{name: lan, protocol: layer2, addresses: [192.0.2.0/28]}]'\n";
+    let empty = "  config: 'peers: []'\n";
+    for (keys, has_pools) in [([empty, pools], true), ([pools, empty], false)] {
+        let output = rejection(&format!(
+            "apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: config}}\ndata:\n{}",
+            keys.concat()
+        ));
+        assert!(output.contains("[duplicate-key]"), "{output}");
+        assert_eq!(output.contains("[no-pools]"), !has_pools, "{output}");
+    }
+}
+
+#[test]
+fn section_that_was_pasted_as_a_text_belongs_at_the_top_level() {
+    for (text, advice) in [
+        ("address-pools: []", "belongs at the top level"),
+        ("router", "`- item` lines"),
+    ] {
+        let output = rejection(&format!("configInline:\n  peers: |\n    {text}\n"));
+        assert!(output.contains(advice), "{output}");
+    }
+}
