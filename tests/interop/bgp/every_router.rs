@@ -204,14 +204,16 @@ fn password<P: Peer>(addresses: impl Fn(&Host) -> String) {
     assert!(!router.is_established(&from));
     speaker.folder.config(&with("s3cret"), "");
     router.knows("10.80.0.1/32", &[&from]);
-    // A wrong password closes this session, instead of a missing one. After each session, BIRD listens again before it sets its key, and
-    // accepts an unsigned connection that arrives in between.
-    speaker.folder.config(&with("wr0ng"), "");
-    router.down(&from);
+    if P::LISTENS_BEFORE_SETTING_KEY {
+        // Otherwise the unsigned session could come up at once.
+        speaker.folder.config(&with("wr0ng"), "");
+        router.down(&from);
+    }
     // Without a password.
     speaker
         .folder
         .config(&config(&[peer(64512, 64513, &at, &[])]), "");
+    router.down(&from);
     speaker.logs(&[&name, "expects a password"]);
     assert!(!router.is_established(&from));
     speaker.folder.config(&with("s3cret"), "");

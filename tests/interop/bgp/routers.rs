@@ -94,6 +94,9 @@ impl Router {
 }
 
 pub(crate) trait Peer: Sized {
+    /// Whether the router listens again after each session before it sets its MD5 key, and accepts an unsigned connection in between.
+    const LISTENS_BEFORE_SETTING_KEY: bool = false;
+
     fn start(host: Host, router: &Router) -> Self;
     fn host(&self) -> &Host;
     fn is_established(&self, neighbour: &str) -> bool;

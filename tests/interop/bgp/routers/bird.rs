@@ -92,6 +92,8 @@ impl Bird {
 }
 
 impl Peer for Bird {
+    const LISTENS_BEFORE_SETTING_KEY: bool = true;
+
     fn start(host: Host, router: &Router) -> Self {
         let conf = Self::conf(router, &host);
         let mut bird = Self::with_file(host, &conf);
