@@ -38,6 +38,8 @@ pub(super) type Verdict = (Check, String);
 pub(super) struct HealthCheck {
     api_server: SocketAddr,
     etcd: [SocketAddr; 2],
+    /// The timeout of each request.
+    timeout: Duration,
     /// The certificate and its key.
     client_files: Option<[PathBuf; 2]>,
     anonymous: TlsConnector,
@@ -56,6 +58,7 @@ impl HealthCheck {
         Ok(Self {
             api_server,
             etcd: ETCD,
+            timeout: TIMEOUT,
             client_files,
             anonymous: connector(None)?,
             authenticated: None,
@@ -70,7 +73,7 @@ impl HealthCheck {
         let is_starting = self
             .last_refused
             .is_some_and(|at| at.elapsed() < LOADING_ROLES);
-        match get(self.api_server, Some(&tls), "/readyz").await {
+        match get(self.api_server, Some(&tls), "/readyz", self.timeout).await {
             Ok((200, _)) => (Check::Ready, format!("{url}: HTTP 200")),
             Ok((403, _)) if is_starting => {
                 (Check::NotReady, format!("{url}: HTTP 403 after a restart"))
@@ -127,10 +130,10 @@ impl HealthCheck {
             if self.known_etcd.is_some_and(|known| known != address) {
                 continue;
             }
-            let mut reply = get(address, None, "/readyz").await;
+            let mut reply = get(address, None, "/readyz", self.timeout).await;
             if let Ok((404, _)) = reply {
                 // etcd before 3.5.11 has no `/readyz`.
-                reply = get(address, None, "/health").await;
+                reply = get(address, None, "/health", self.timeout).await;
             }
             let failure = match reply {
                 // A process other than etcd listens on this port.
@@ -176,6 +179,7 @@ async fn get(
     address: SocketAddr,
     tls: Option<&TlsConnector>,
     path: &str,
+    limit: Duration,
 ) -> io::Result<(u16, String)> {
     let reply = async {
         let stream = TcpStream::connect(address).await?;
@@ -185,7 +189,7 @@ async fn get(
         let stream = tls.connect(address.ip().into(), stream).await?;
         http_client::request(stream, address, path).await
     };
-    timeout(TIMEOUT, reply).await?
+    timeout(limit, reply).await?
 }
 
 #[cfg(test)]
@@ -283,6 +287,8 @@ mod tests {
         let files = certificate.map(|file| [file.clone(), file]);
         HealthCheck {
             etcd: [unused; 2],
+            // A busy machine must not turn a reply into a timeout.
+            timeout: Duration::from_secs(600),
             ..HealthCheck::new(api_server.address, files).unwrap()
         }
     }
