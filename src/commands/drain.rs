@@ -4,6 +4,7 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ferrolb_compat::names::ANNOTATION_DRAIN;
 use ferrolb_core::view::DrainRequest;
 use tokio::time::{Instant, sleep};
 
@@ -13,7 +14,7 @@ use self::moves::Moves;
 use crate::commands::shared::cluster::handover::why_no_handover;
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
 use crate::commands::shared::cluster::{ClusterSnapshot, Component, Purpose, names};
-use crate::kubernetes::Observer;
+use crate::kubernetes::{Observer, shell_word};
 use crate::terminal::progress::Progress;
 
 mod connections;
@@ -39,10 +40,10 @@ pub struct Args {
     /// Let the node announce addresses again
     #[arg(long)]
     undo: bool,
-    /// Wait until the open connections through the node have ended, at most for TIMEOUT, such as 10m
+    /// Wait until the open TCP connections through the node have ended, at most for TIMEOUT, such as 10m
     #[arg(long, value_name = "TIMEOUT", num_args = 0..=1, require_equals = true, value_parser = humantime::parse_duration, conflicts_with = "undo")]
     wait: Option<Option<Duration>>,
-    /// End the open connections through the node, for example because it is broken; with --wait=TIMEOUT, those that are left by then
+    /// End the open TCP connections through the node, for example because it is broken; with --wait=TIMEOUT, those that are left by then
     #[arg(long, conflicts_with = "undo")]
     reset: bool,
     #[command(flatten)]
@@ -140,7 +141,7 @@ async fn poll(observer: &Observer, speaker: &Component) -> anyhow::Result<Compon
     let speaker = Component::read(observer, speaker.pod.clone()).await;
     anyhow::ensure!(
         speaker.is_reachable(),
-        "the speaker on {} no longer replies",
+        "the speaker on {} no longer replies. The node stays drained, by its annotation {ANNOTATION_DRAIN}",
         speaker.pod.node
     );
     Ok(speaker)
@@ -252,8 +253,11 @@ async fn drainable_speaker<'a>(
     let unreadable = nodes_where(|speaker| !speaker.is_reachable());
     anyhow::ensure!(
         unreadable.is_empty(),
-        "cannot read the speakers on {}: if they are running, open their port for metrics, TCP 7472 by default, to the API server. This account also needs the permission to get pods/proxy",
-        names(&unreadable)
+        "cannot read the speakers on {}: if they are running, open their port for metrics, TCP 7472 by default, to the API server. This account also needs the permission to get pods/proxy. \
+         To drain {node} anyway, without a check that other nodes take over its IPs: kubectl{} annotate --overwrite node {} {ANNOTATION_DRAIN}=true",
+        names(&unreadable),
+        observer.flags,
+        shell_word(node)
     );
     let unable = nodes_where(|speaker| speaker.state.is_drained.is_none());
     anyhow::ensure!(

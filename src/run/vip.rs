@@ -189,18 +189,30 @@ fn log_health(readiness: Readiness, check: &str) {
 
 fn log_problem(problem: &Problem) {
     match problem {
-        Problem::AddressConflict { .. } | Problem::AddressOnHost { .. } => tracing::warn!(
-            event = "addressConflict",
-            ?problem,
-            "another host or this node's kernel answers for the address"
-        ),
+        Problem::AddressConflict {
+            address,
+            mac,
+            interface,
+        } => log_conflict(*address, &format!("{mac} replies on {interface}")),
+        Problem::AddressOnHost { address, interface } => {
+            log_conflict(*address, &format!("it is configured on {interface}"));
+        }
         Problem::RequestsDropped { client, .. } => tracing::warn!(
             event = "requestsDropped",
             %client,
-            "rp_filter drops a client's packets: set it to 2, or correct the route"
+            "rp_filter drops a client's packets: correct the route, or set net.ipv4.conf.all.rp_filter=2, which affects every interface"
         ),
         Problem::Unavailable { .. } | Problem::StrictArpOff { .. } | Problem::NoCarrier { .. } => {}
     }
+}
+
+fn log_conflict(address: IpAddr, problem: &str) {
+    tracing::warn!(
+        event = "addressConflict",
+        %address,
+        problem,
+        "another host or this node's kernel answers for the address"
+    );
 }
 
 struct VipMember {

@@ -17,8 +17,8 @@ use crate::view::{FOREIGN_ANNOTATIONS, REQUESTS};
 /// 0.12's ConfigMap; or is `ip-allocated-from-pool`, which only reports the pool. Or it was set as a label instead of an annotation.
 /// `ferrolb explain` also finds annotations that were put by mistake on the pods, Deployment, Namespace, Ingress or Gateway
 ///
-/// Fix: remove it to keep the current IP. With the name in the Event, the request counts, so the Service can get another IP or become
-/// pending
+/// Fix: remove the annotation to keep the current IP. If you instead rename it as the Event suggests, its request takes effect, so the
+/// Service can get another IP or become pending
 const IGNORED: Classification =
     Classification::warning(Code::AnnotationIgnored, "AnnotationIgnored");
 

@@ -211,8 +211,8 @@ pub struct RequestsDropped {
 /// to that host uses another interface. A common cause is a VLAN or a second NIC without an IP. This is not detected on nodes with
 /// policy routing rules. It is an error if the connections of the reachability probes time out, too
 ///
-/// Fix: leave the interface out of the L2Advertisement or [`layer2.interfaces`](settings.md#layer2). If it is the only interface in
-/// that subnet, give it an IP; if it already has an IP, set `rp_filter` to 2
+/// Fix: if the clients need only one interface, name only that one in [`layer2.interfaces`](settings.md#layer2) or in the L2Advertisement.
+/// Otherwise give the interface an IP. If it already has one, set the sysctl `net.ipv4.conf.all.rp_filter=2`, which affects every interface
 impl Describe for RequestsDropped {
     fn classification(&self) -> Classification {
         Classification::warning(Code::RequestsDropped, "NoAnswer")
@@ -242,7 +242,7 @@ impl Describe for RequestsDropped {
 
     fn advice(&self) -> String {
         if self.has_address {
-            "set rp_filter to 2, add a route by that interface, or name only other interfaces in the L2Advertisement or the key `ferrolb`".to_owned()
+            "if the clients need only one interface, name only that one in the setting layer2.interfaces; otherwise set the sysctl net.ipv4.conf.all.rp_filter=2, which affects every interface".to_owned()
         } else {
             "if another interface is in that network, name only that one in the L2Advertisement or the key `ferrolb`; otherwise give this one an address there".to_owned()
         }

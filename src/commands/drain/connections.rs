@@ -62,11 +62,11 @@ pub(super) fn write_count(speaker: &Component, out: &mut dyn Write) -> io::Resul
     }
 }
 
-/// Reports a count of zero. A speaker counts only the connections to the layer 2 IPs that have left its node.
+/// Reports a count of zero. A speaker counts only the TCP connections to the layer 2 IPs that have left its node.
 fn write_none_left(speaker: &Component, out: &mut dyn Write) -> io::Result<()> {
     let node = &speaker.pod.node;
     if speaker.state.announced.is_empty() {
-        writeln!(out, "{node} has no open layer 2 connections")
+        writeln!(out, "{node} has no open layer 2 TCP connections")
     } else {
         writeln!(
             out,

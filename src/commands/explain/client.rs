@@ -76,7 +76,7 @@ pub(super) fn check(
 /// Fix: run the command that `explain` prints: it adds a route to this client via the router that its requests come through. If the
 /// command contains `ROUTER`, the node's routes do not reveal that router's IP, and you have to fill it in. To make the route
 /// persistent, add it to the node's network configuration, for the clients' whole subnet. If asymmetric routing is acceptable,
-/// setting `rp_filter` to 2 is enough
+/// the sysctl `net.ipv4.conf.all.rp_filter=2` is enough, which affects every interface
 #[cfg(target_os = "linux")]
 fn check_return_path(
     service: &Service,

@@ -97,7 +97,7 @@ fn drain(cluster: &Cluster, args: &[&str]) -> (i32, String) {
 fn succeeds_if_another_node_has_taken_over() {
     let (code, output) = drain(&leaving_connections(&[0]), &["node-1", "--wait"]);
     assert_eq!(code, 0);
-    for part in ["node-1 -> node-2", "no open layer 2 connections"] {
+    for part in ["node-1 -> node-2", "no open layer 2 TCP connections"] {
         assert!(output.contains(part), "{part}");
     }
 }
@@ -284,4 +284,14 @@ fn names_the_ips_that_handover_does_not_cover() {
         let (_, output) = drain(&cluster, &["node-1"]);
         assert_eq!(output.contains("may have been reset"), !outside.is_empty());
     }
+}
+
+#[test]
+fn unreachable_speaker_gets_the_command_that_sets_the_annotation() {
+    let mut cluster = announced_by("layer2", &[1]);
+    cluster.routes.remove("speaker-1/state");
+    let output = cluster.run(&["drain", "node-1", "--context=test"]);
+    assert_eq!(output.status.code(), Some(2));
+    let command = "kubectl --context=test annotate --overwrite node node-1 ferrolb.io/drain=true";
+    assert!(text(&output.stderr).contains(command));
 }

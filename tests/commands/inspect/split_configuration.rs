@@ -31,7 +31,7 @@ fn names_the_split_and_only_the_services_that_it_affects() {
             .contains("different configurations")
     );
     assert_eq!(symptom["objects"], json!(["Service shop/web"]));
-    assert!(symptom["fix"].to_string().contains("restore the range"));
+    assert!(symptom["fix"].to_string().contains("undo the edit"));
 }
 
 #[test]

@@ -102,7 +102,7 @@ fn waiting_commands() -> [(Cluster, &'static str, [&'static str; 2]); 2] {
         (
             leaving_connections(&[47, 47, 47, 47, 47, 47, 47, 5, 0]),
             "drain node-1 --wait",
-            ["47 open connections", "no open layer 2 connections"],
+            ["47 open TCP connections", "no open layer 2 TCP connections"],
         ),
         (
             stepping(recovering.into_iter()),

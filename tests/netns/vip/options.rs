@@ -77,6 +77,22 @@ fn vip_warns_when_firewalld_starts() {
 
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
+fn conflict_is_logged_with_the_address_and_the_interface() {
+    let lan = Lan::new(1, "");
+    let node = &lan.nodes[0].namespace;
+    let mut running = started(node, KEY, &["--address", VIP]);
+    node.ip(&format!("addr add {VIP}/32 dev eth0"));
+    let warning = running.logs("addressConflict", "warn");
+    assert_eq!(warning["address"], VIP);
+    let problem = warning["problem"].as_str().unwrap();
+    assert!(
+        problem.contains("eth0") && !problem.contains('{'),
+        "{problem}"
+    );
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
 fn two_clusters_in_one_subnet_do_not_complain_about_each_other() {
     let lan = Lan::new(2, "");
     let mut first = started(&lan.nodes[0].namespace, KEY, &["--address", VIP]);

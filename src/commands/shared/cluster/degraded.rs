@@ -84,8 +84,8 @@ pub(super) fn unreachable_components(
 /// # Manual: `two-announcers` (installation)
 /// Cause: several of FerroLB's speakers reply to ARP or NDP for the same IP. MetalLB's metrics cannot show this
 ///
-/// Fix: open port 7946 (TCP and UDP) between the nodes. If it is open, the secret `memberlist` was replaced: `kubectl rollout restart
-/// -n metallb-system daemonset/speaker`
+/// Fix: open port 7946 (TCP and UDP) between the nodes. If it is open, the speakers' keys differ, because the Secret `memberlist` was
+/// replaced. Then [delete all speaker pods at once](security.md#change-the-gossip-key), which resets open connections
 pub(super) fn split_brain(
     components: &Components,
     assignments: &Assignments,
@@ -105,7 +105,7 @@ pub(super) fn split_brain(
         "see in the logs of these speakers whether they reach the API server".to_owned()
     } else {
         format!(
-            "allow TCP and UDP port {port} between the nodes; if that is so, restart all speakers, because their keys may differ"
+            "allow TCP and UDP port {port} between the nodes; if that is so, delete all speaker pods at once, because their keys may differ"
         )
     };
     let mut findings = Vec::new();

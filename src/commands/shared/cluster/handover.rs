@@ -20,8 +20,8 @@ const WITHOUT_MEMBERLIST: &str = "failover        40 s or more, when Kubernetes 
 
 pub(crate) fn connections_text(count: u32) -> String {
     match count {
-        1 => "1 open connection".to_owned(),
-        _ => format!("{count} open connections"),
+        1 => "1 open TCP connection".to_owned(),
+        _ => format!("{count} open TCP connections"),
     }
 }
 

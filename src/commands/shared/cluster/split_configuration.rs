@@ -9,7 +9,7 @@ use ferrolb_core::text::list;
 
 use super::{Component, Components, Finding};
 
-const RESTORE_RANGE: &str = "restore the range of each IP in use, and correct any other error in the configuration. All components then use the same one again";
+const UNDO_EDIT: &str = "undo the edit that excludes an IP in use, such as a removed range or an added avoid-buggy-ips, and correct any other error in the configuration. All components then use the same one again";
 
 /// Rewrites the findings that follow from a rejected configuration, whose usual advice points to the network or to another program.
 pub(super) fn explain(components: &Components, findings: &mut Vec<Finding>) {
@@ -54,11 +54,11 @@ pub(super) fn explain(components: &Components, findings: &mut Vec<Finding>) {
                 "the components use different configurations: {cause}. The controller reports: {}",
                 finding.text
             );
-            RESTORE_RANGE.clone_into(&mut finding.fix);
+            UNDO_EDIT.clone_into(&mut finding.fix);
         } else if finding.is(Code::AddressOutsidePools)
             || is_unannounced && finding.is_any(&FAILED_PROBES)
         {
-            RESTORE_RANGE.clone_into(&mut finding.fix);
+            UNDO_EDIT.clone_into(&mut finding.fix);
         }
     }
 }
