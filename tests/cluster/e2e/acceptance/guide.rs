@@ -215,7 +215,12 @@ impl Journey {
             in_one_step(switch)
         };
         let saves = printed.strip_suffix(&switch).expect(&output).trim_end();
-        assert!(!saves.is_empty() && check.starts_with(saves), "{output}");
+        // With `--values`, `preflight` leaves out the command that saves the values.
+        let expected: String = check
+            .split_inclusive('\n')
+            .filter(|line| !line.contains("helm get values"))
+            .collect();
+        assert!(!saves.is_empty() && expected.starts_with(saves), "{output}");
         output
     }
 

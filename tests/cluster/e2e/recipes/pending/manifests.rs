@@ -103,12 +103,14 @@ fn kustomization_keeps_all_ips_with_the_override() {
     operator
         .paste(&apply(&section.command_in_row("a kustomization")))
         .unwrap();
-    operator
-        .paste(&section.commands("rollout status").replace(
-            "ferrolb status",
-            "ferrolb status --ignore-applications --wait",
-        ))
-        .unwrap();
+    // `status` fails for the pending Service, and only its first line matters here.
+    let output = operator
+        .paste(&section.commands("rollout status"))
+        .unwrap_err();
+    let names_ferrolb = ["controller 1/1 (FerroLB", "\nFerroLB "]
+        .iter()
+        .any(|text| output.contains(text));
+    assert!(names_ferrolb, "{output}");
     operator.paste(&apply("")).unwrap();
     operator.assert_switched(2);
 }
