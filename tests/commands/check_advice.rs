@@ -72,3 +72,17 @@ fn section_that_was_pasted_as_a_text_belongs_at_the_top_level() {
         assert!(output.contains(advice), "{output}");
     }
 }
+
+#[test]
+fn section_that_is_indented_below_another_belongs_at_the_top_level() {
+    for (line, advice) in [
+        (
+            "address-pools: []",
+            "`address-pools` belongs at the top level",
+        ),
+        ("peer-address: 10.0.0.1", "`- item` lines"),
+    ] {
+        let output = rejection(&format!("configInline:\n  peers:\n    {line}\n"));
+        assert!(output.contains(advice), "{output}");
+    }
+}

@@ -398,7 +398,10 @@ impl<T: Decode> Decode for Vec<T> {
         let NodeValue::Sequence(items) = &node.content else {
             let misplaced = match &node.content {
                 NodeValue::Scalar(text, _) => unknown_field::section_in_text(text, decoder.format),
-                _ => None,
+                _ => {
+                    let document = decoder.document;
+                    unknown_field::section_in_mapping(NodeRef { document, id }, decoder.format)
+                }
             };
             let help = misplaced
                 .as_deref()

@@ -62,12 +62,25 @@ pub(super) fn advice(
 /// The advice for a text in place of a list, if that text begins with a section of the ConfigMap.
 pub(super) fn section_in_text(text: &str, format: Format) -> Option<String> {
     let (key, _) = text.trim_start().split_once(':')?;
-    let [_, section, _] = ConfigFile::FIELDS
-        .iter()
-        .find(|[_, section, _]| format == Format::ConfigMap && *section == key)?;
+    let section = section(key, format)?;
     Some(format!(
         "`{section}` belongs at the top level: move it out of this text, and remove the line with the `|`"
     ))
+}
+
+/// The advice for a mapping in place of a list, if that mapping has a section of the ConfigMap.
+pub(super) fn section_in_mapping(mapping: NodeRef<'_>, format: Format) -> Option<String> {
+    let section = mapping.pairs().find_map(|(key, _)| section(key, format))?;
+    Some(format!(
+        "`{section}` belongs at the top level of the configuration: indent it and its items less"
+    ))
+}
+
+fn section(key: &str, format: Format) -> Option<&'static str> {
+    ConfigFile::FIELDS
+        .iter()
+        .map(|[_, section, _]| *section)
+        .find(|section| format == Format::ConfigMap && *section == key)
 }
 
 fn is_in_config_map(name: &str, fields: &[Names]) -> bool {
