@@ -205,48 +205,48 @@ impl Document {
 
     /// A duplicate key in a mapping below the root.
     pub fn duplicate_key(&self) -> Option<Diagnostic> {
-        let mut below_root = self.nodes.iter().filter(|node| node.parent.is_some());
-        below_root.find_map(|node| {
-            let NodeValue::Mapping(pairs) = &node.content else {
-                return None;
-            };
-            let mut known = BTreeMap::new();
-            pairs.iter().find_map(|(key, _)| {
-                let (text, position) = (self.text(*key)?, self.position(*key));
-                let first = known.insert(text, position.line)?;
-                let message = format!("{text:?} is there twice, first at line {first}");
-                let error = Diagnostic::new("duplicate-key", "", position, message);
-                Some(error.help("remove one of them"))
-            })
-        })
+        self.mappings()
+            .filter(|mapping| Some(mapping.id) != self.root)
+            .find_map(|mapping| mapping.duplicate_key(|_| true))
     }
 
     /// Keeps only the last value of each duplicate key below the root, as `kubectl apply` does.
     pub fn remove_overridden_keys(&mut self) {
         for id in 0..self.nodes.len() {
-            let (NodeValue::Mapping(pairs), Some(_)) =
-                (&self.nodes[id].content, self.nodes[id].parent)
-            else {
-                continue;
-            };
-            let mut later = BTreeSet::new();
-            let mut kept: Vec<(NodeId, NodeId)> = pairs
-                .iter()
-                .rev()
-                .filter(|(key, _)| self.text(*key).is_none_or(|text| later.insert(text)))
-                .copied()
-                .collect();
-            kept.reverse();
-            // Backwards, so that a node gets the index of its anchor, and not that of an alias.
-            for (index, &(key, value)) in kept.iter().enumerate().rev() {
-                for child in [key, value] {
-                    if self.nodes[child].parent == Some(id) {
-                        self.nodes[child].index = Some(index);
-                    }
+            if Some(id) != self.root {
+                self.keep_last_values(id);
+            }
+        }
+    }
+
+    /// Like [`Document::remove_overridden_keys`], for the keys of the root.
+    pub fn remove_overridden_root_keys(&mut self) {
+        if let Some(root) = self.root {
+            self.keep_last_values(root);
+        }
+    }
+
+    fn keep_last_values(&mut self, id: NodeId) {
+        let NodeValue::Mapping(pairs) = &self.nodes[id].content else {
+            return;
+        };
+        let mut later = BTreeSet::new();
+        let mut kept: Vec<(NodeId, NodeId)> = pairs
+            .iter()
+            .rev()
+            .filter(|(key, _)| self.text(*key).is_none_or(|text| later.insert(text)))
+            .copied()
+            .collect();
+        kept.reverse();
+        // Backwards, so that a node gets the index of its anchor, and not that of an alias.
+        for (index, &(key, value)) in kept.iter().enumerate().rev() {
+            for child in [key, value] {
+                if self.nodes[child].parent == Some(id) {
+                    self.nodes[child].index = Some(index);
                 }
             }
-            self.nodes[id].content = NodeValue::Mapping(kept);
         }
+        self.nodes[id].content = NodeValue::Mapping(kept);
     }
 
     /// All mappings at any depth.
@@ -386,6 +386,20 @@ impl<'d> NodeRef<'d> {
         pairs
             .iter()
             .map(move |(key, value)| (text(*key), Self { id: *value, ..self }))
+    }
+
+    /// The first key that this mapping repeats, among those that `is_read` selects.
+    pub fn duplicate_key(self, is_read: impl Fn(&str) -> bool) -> Option<Diagnostic> {
+        let Some(NodeValue::Mapping(pairs)) = self.document.content(self.id) else {
+            return None;
+        };
+        let mut known = BTreeMap::new();
+        pairs.iter().find_map(|(key, _)| {
+            let text = self.document.text(*key).filter(|text| is_read(text))?;
+            let position = self.document.position(*key);
+            let first_line = known.insert(text, position.line)?;
+            Some(Diagnostic::duplicate_key(text, position, first_line))
+        })
     }
 
     /// The items of a list.

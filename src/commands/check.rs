@@ -10,7 +10,7 @@ use ferrolb_core::text::list;
 use ferrolb_core::view::ConfigSource;
 
 use crate::commands::shared::files::repository::{self, Group};
-use crate::commands::shared::files::{Causes, Contents, NOT_CHECKED, Source};
+use crate::commands::shared::files::{Causes, Contents, NOT_CHECKED, Problem, Role, Source};
 use crate::terminal::plain::{Plain, write_json};
 
 mod backends;
@@ -139,14 +139,17 @@ struct CheckedGroup<'i> {
     configs: Vec<ValidConfig>,
     /// Whether the group has, or may have, a configuration that is not in `configs`.
     has_unknown_config: bool,
+    /// The remarks on Helm settings that are in none of the group's configurations.
+    separate_settings: Vec<Problem<'i>>,
 }
 
 /// `name` is the file or folder that the user has named.
 fn check_all<'i>(name: &'i str, groups: &'i [Group], mode: Option<BgpType>) -> Vec<Report<'i>> {
-    let checked: Vec<CheckedGroup<'_>> = groups
+    let mut checked: Vec<CheckedGroup<'_>> = groups
         .iter()
         .map(|group| check_configurations(group, mode))
         .collect();
+    report_separate_settings(&mut checked);
     let only = only_configuration(&checked);
     let reports: Vec<Report<'_>> = checked
         .into_iter()
@@ -177,6 +180,22 @@ fn check_all<'i>(name: &'i str, groups: &'i [Group], mode: Option<BgpType>) -> V
     rest.add_notes(clashes);
     reports.push(rest);
     reports
+}
+
+/// The configuration that such settings belong to can be in another group. Without any, the verdict already says that pools are missing.
+fn report_separate_settings(groups: &mut [CheckedGroup<'_>]) {
+    if !groups.iter().any(|group| group.report.has_configuration) {
+        return;
+    }
+    for group in groups {
+        for (file, remark) in std::mem::take(&mut group.separate_settings) {
+            if remark.code == NOT_CHECKED {
+                group.report.add("warning", file, remark);
+            } else {
+                group.report.add_notes([(file, remark)]);
+            }
+        }
+    }
 }
 
 /// The configuration of a repository that has exactly one, and the name of its group. Several overlays or copies may have the same.
@@ -220,8 +239,21 @@ fn check_configurations(group: &Group, mode: Option<BgpType>) -> CheckedGroup<'_
         || !contents.errors.is_empty()
         || !contents.skipped.is_empty()
         || group.is_patched;
+    let separate_settings = contents.separate_settings(None);
     for (file, warning) in contents.unknown_helm_values().chain(input.duplicate_keys()) {
         report.add("warning", file, warning);
+    }
+    let roles = [
+        Role::Service,
+        Role::Password,
+        Role::Namespace,
+        Role::Backend,
+    ];
+    for (file, warning) in input.repeated_keys(&roles) {
+        report.add("warning", file, warning);
+    }
+    for (file, warning) in &group.kustomization_warnings {
+        report.add("warning", file, warning.clone());
     }
     for (file, error) in contents
         .errors
@@ -239,6 +271,7 @@ fn check_configurations(group: &Group, mode: Option<BgpType>) -> CheckedGroup<'_
         report,
         configs,
         has_unknown_config,
+        separate_settings,
     }
 }
 

@@ -3,10 +3,13 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod check_advice;
+mod folder;
 mod golden;
 mod inspect;
 mod migrate;
 mod programs;
+mod repeated_keys;
+mod separate_settings;
 mod standalone;
 mod unreadable_files;
 mod vip_manifest;

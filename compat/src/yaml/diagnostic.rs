@@ -67,6 +67,12 @@ impl Diagnostic {
         }
     }
 
+    /// For the second occurrence of a key in a mapping.
+    pub fn duplicate_key(key: &str, position: Position, first_line: usize) -> Self {
+        let message = format!("{key:?} is there twice, first at line {first_line}");
+        Self::new("duplicate-key", "", position, message).help("remove one of them")
+    }
+
     pub fn help(mut self, help: impl Into<String>) -> Self {
         let help: String = help.into();
         self.help = Some(shorten(&help, MAX_LENGTH));

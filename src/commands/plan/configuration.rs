@@ -1,6 +1,7 @@
 //! Replaces or removes the ConfigMap, the custom resources and their Secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
 use std::sync::Arc;
 
 use anyhow::ensure;
@@ -10,10 +11,14 @@ use ferrolb_core::prediction::{ConfigChange, ConfigFault};
 use ferrolb_core::view::{ConfigSource, ObjectKey, RESOURCE_KINDS, SETTINGS_KEY};
 use serde_json::{Value, json};
 
-use super::remarks::Remarks;
+use super::remarks::{Remarks, in_file};
 use crate::commands::shared::files::repository::Group;
-use crate::commands::shared::files::{Causes, Contents, NOT_CHECKED, Origin, Source, to_value};
+use crate::commands::shared::files::{
+    Causes, Contents, NOT_CHECKED, Origin, Role, Source, to_value,
+};
 use crate::kubernetes::schema;
+use crate::terminal::output::ErrorOutput;
+use crate::terminal::plain::Plain;
 
 const CONFIG_MAP: &str = "ConfigMap";
 const SECRET: &str = "Secret";
@@ -68,6 +73,12 @@ impl ConfigEdit {
         contents: &Contents<'_>,
         remarks: &mut Remarks,
     ) -> anyhow::Result<()> {
+        for (file, warning) in group
+            .input
+            .repeated_keys(&[Role::Password, Role::Namespace])
+        {
+            remarks.caveats.insert(in_file(file, &warning));
+        }
         let mut causes = Causes::new(&group.input);
         let (placeholders, errors): (Vec<_>, Vec<_>) = contents
             .sources
@@ -99,14 +110,16 @@ impl ConfigEdit {
         for source in &contents.sources {
             has_inline_config |= self.read_generated(source)?;
         }
-        if has_inline_config {
-            return Ok(());
+        let settings = contents.settings_of_values().filter(|_| !has_inline_config);
+        if !self.is_deletion && (settings.is_some() || !self.is_empty()) {
+            report_separate_settings(contents, settings.clone(), remarks);
         }
-        if let Some(settings) = contents.settings_of_values() {
-            // Without `configInline`, the chart's ConfigMap has only this key.
-            let object = json!({"kind": CONFIG_MAP, "metadata": {"name": self.key.name()}, "data": {SETTINGS_KEY: settings}});
+        if let Some(settings) = settings {
+            let data = self.data_with_settings(settings, contents, remarks);
+            let object =
+                json!({"kind": CONFIG_MAP, "metadata": {"name": self.key.name()}, "data": data});
             self.add(&group.input.name, object)?;
-        } else if contents.has_helm_values() {
+        } else if !has_inline_config && contents.has_helm_values() {
             let message = format!(
                 "{}: these Helm values have neither configInline nor settings, and no other value is read (if a chart of your own makes the pools, use: helm template -n NAMESPACE RELEASE CHART -f VALUES_FILE | ferrolb plan --strict -n NAMESPACE -)",
                 group.input.name
@@ -114,6 +127,27 @@ impl ConfigEdit {
             remarks.skipped.insert(message);
         }
         Ok(())
+    }
+
+    /// The data of the chart's ConfigMap for values that have settings and no `configInline`.
+    fn data_with_settings(
+        &self,
+        settings: String,
+        contents: &Contents<'_>,
+        remarks: &mut Remarks,
+    ) -> Value {
+        let mut data = json!({SETTINGS_KEY: settings});
+        if !self.is_deletion
+            && let Some((file, warning)) = contents.referenced_values()
+            && let Some(config) = self
+                .live_data
+                .as_ref()
+                .and_then(|live| live.get(CONFIG_KEY))
+        {
+            data[CONFIG_KEY] = config.clone();
+            remarks.skip(file, warning);
+        }
+        data
     }
 
     /// `is_source`: whether the object is a ConfigMap with a configuration.
@@ -266,6 +300,18 @@ impl ConfigEdit {
                 (rank.unwrap_or(usize::MAX), name)
             });
             source.resources = Some(Arc::new(resources));
+        }
+    }
+}
+
+/// `used` are the settings of the prediction, if they do not come from a configuration.
+fn report_separate_settings(contents: &Contents<'_>, used: Option<String>, remarks: &mut Remarks) {
+    for (file, remark) in contents.separate_settings(used) {
+        if remark.code == NOT_CHECKED {
+            remarks.skip(file, remark);
+        } else {
+            // A note is no part of the result, and must not get into the JSON on standard output.
+            let _ = writeln!(Plain(&mut ErrorOutput), "note: {file}: {remark}");
         }
     }
 }

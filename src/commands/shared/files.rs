@@ -26,9 +26,11 @@ mod formats;
 mod helm;
 mod kinds;
 mod kubespray;
+mod repeated_keys;
 pub mod repository;
 mod requests;
 mod schemas;
+mod separate_settings;
 mod services;
 mod source;
 #[cfg(test)]
@@ -37,10 +39,12 @@ mod tree;
 mod unchecked;
 
 pub use causes::Causes;
+pub use chart::HELM_USES_LAST;
 pub use contents::{Contents, NO_CONFIG};
 use disk::read_text;
 pub(crate) use disk::{SIZE_LIMIT, manifests};
 pub use file::File;
+pub use repeated_keys::Role;
 pub use requests::IpRequest;
 pub use services::{FoundService, ServiceManifest, Services};
 pub use source::{Checked, Origin, Source};
@@ -147,7 +151,7 @@ impl Input {
         }
     }
 
-    /// The warnings about keys that occur twice in an object other than the configuration.
+    /// The warnings about nested keys that occur twice in an object other than the configuration.
     pub fn duplicate_keys(&self) -> impl Iterator<Item = Problem<'_>> {
         self.files()
             .filter(|file| !file.duplicate_keys.is_empty() && self.has_relevant_syntax(file))

@@ -8,7 +8,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use ferrolb_core::view::{self, ObjectKey};
 use serde::{Deserialize, Deserializer};
 
-use crate::commands::shared::files::{File, Input, ServiceManifest};
+use crate::commands::shared::files::{File, Input, Role, ServiceManifest};
 use crate::kubernetes::objects;
 
 /// The objects that controller and speaker need.
@@ -192,6 +192,9 @@ fn read_config(input: &Input, findings: &mut Findings) -> anyhow::Result<view::C
             let message = "ignoring this file, it has no Kubernetes objects";
             findings.warnings.push(Finding::new(&file.name, message));
         }
+    }
+    for (file, warning) in input.repeated_keys(&[Role::Service, Role::Password]) {
+        findings.warnings.push(Finding::new(file, warning));
     }
     let Some(source) = sources().next() else {
         findings

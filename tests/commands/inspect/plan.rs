@@ -4,6 +4,7 @@ use super::ip_changes::{lan, pool, resource, spare, with_pools};
 use super::*;
 
 mod previews;
+mod values;
 mod verdicts;
 
 const POOL: &str = "metallb.universe.tf/address-pool";

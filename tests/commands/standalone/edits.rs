@@ -152,3 +152,19 @@ fn follows_a_manifest_that_is_a_symbolic_link() {
     demo.running.line(&["Node first added"]);
     demo.edit("data", ["first", "second"], "Node second added");
 }
+
+#[test]
+fn repeated_top_level_key_is_reported() {
+    let mut demo = Demo::start();
+    let service = "kind: Service\nmetadata: {name: extra}\nspec: {}\nspec: {type: LoadBalancer, ports: [{port: 81}]}\n";
+    fs::write(demo.folder.path().join("extra.yaml"), service).unwrap();
+    demo.running
+        .line(&["extra.yaml", "\"spec\" is there twice"]);
+    demo.running.line(&["default/extra: assigned"]);
+
+    let path = demo.folder.path().join("config.yaml");
+    let config = fs::read_to_string(&path).unwrap();
+    fs::write(&path, config + "\ndata: {}\n").unwrap();
+    demo.running
+        .line(&["config.yaml", "\"data\" is there twice"]);
+}

@@ -1,5 +1,6 @@
 //! Values of MetalLB's and FerroLB's charts, which have the same names.
 
+use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use ferrolb_compat::yaml::Position;
@@ -12,6 +13,9 @@ use super::{File, Input, Problem};
 
 /// The Helm value that holds the configuration.
 pub(super) const INLINE: &str = "configInline";
+
+/// The advice for a repeated key in Helm values.
+pub const HELM_USES_LAST: &str = "merge the two into one; Helm uses only the last";
 
 static DEFAULTS: LazyLock<Value> = LazyLock::new(|| {
     let text = include_str!("../../../../charts/ferrolb/values.yaml");
@@ -108,9 +112,38 @@ pub(super) fn settings<'v, 'i>(
 ) -> Option<&'v Tree<'i>> {
     let mapping = |key| values.get(key).filter(|value| !value.pairs().is_empty());
     let settings = mapping("settings")?;
-    let is_ours = are_values(values, names_metallb, input)
-        || (names_metallb || !input.is_folder) && unknown(values).is_empty();
-    (is_ours && mapping(INLINE).is_none()).then_some(settings)
+    (are_ours(values, names_metallb, input) && mapping(INLINE).is_none()).then_some(settings)
+}
+
+/// Like [`are_values`], but also for values that say nothing about controller and speaker.
+fn are_ours(values: &Tree<'_>, names_metallb: bool, input: &Input) -> bool {
+    are_values(values, names_metallb, input)
+        || (names_metallb || !input.is_folder) && unknown(values).is_empty()
+}
+
+/// The error for a repeated key that decides the pools or the settings.
+pub(super) fn repeated_value<'i>(
+    values: &Tree<'i>,
+    names_metallb: bool,
+    input: &Input,
+) -> Option<Problem<'i>> {
+    // The checks below are costly, and most values repeat no key.
+    values.duplicate_key(|_| true)?;
+    // A parent chart or a Helmfile has the values below a key of its own.
+    let mut read_keys: HashSet<&str> = values
+        .pairs()
+        .iter()
+        .filter(|(key, value)| {
+            value.contains_key(INLINE) || key.text() == "metallb" && value.get("settings").is_some()
+        })
+        .map(|(key, _)| key.text())
+        .filter(|key| *key != "<<")
+        .collect();
+    if values.get(INLINE).is_some() || are_ours(values, names_metallb, input) {
+        read_keys.extend([INLINE, "settings", "existingConfigMap"]);
+    }
+    let (file, error) = values.duplicate_key(|key| read_keys.contains(key))?;
+    Some((file, error.help(HELM_USES_LAST)))
 }
 
 /// Finds values that neither MetalLB's nor FerroLB's chart has, and that Helm therefore ignores.

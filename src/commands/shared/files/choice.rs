@@ -12,7 +12,7 @@ use ferrolb_core::config::sources::is_address_pool;
 use ferrolb_core::text::list;
 
 use super::repository::{self, Group};
-use super::{Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK, Source};
+use super::{Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK, Role, Source};
 use crate::commands::shared::configuration::{Errors, NamespacedConfig, nothing_to_convert};
 
 const SEVERAL: &str = "several-configurations";
@@ -277,7 +277,8 @@ fn validate(
     warnings: &mut Vec<String>,
 ) -> Result<NamespacedConfig, Errors> {
     let checked = source.check(None);
-    let found = checked.warnings.iter();
+    let of_secrets = input.repeated_keys(&[Role::Password]);
+    let found = checked.warnings.iter().chain(&of_secrets);
     warnings.extend(found.map(|(file, warning)| format!("warning: {file}: {warning}")));
     warnings.extend(
         input

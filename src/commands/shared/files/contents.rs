@@ -13,7 +13,8 @@ use ferrolb_core::view::{RESOURCE_KINDS, SETTINGS_KEY};
 use super::source::{Form, Settings, Source};
 use super::tree::Tree;
 use super::{
-    File, Input, Problem, SECTIONS, chart, config_map, helm, kinds, kubespray, to_value, unchecked,
+    File, Input, Problem, Role, SECTIONS, chart, config_map, helm, kinds, kubespray, to_value,
+    unchecked,
 };
 
 /// The code of the error for an input without a configuration.
@@ -22,7 +23,7 @@ pub const NO_CONFIG: &str = "no-config";
 /// What an [`Input`] has.
 #[derive(Debug)]
 pub struct Contents<'i> {
-    input: &'i Input,
+    pub(super) input: &'i Input,
     pub sources: Vec<Source<'i>>,
     /// The errors in what looks like a configuration, which prevent it from being found.
     pub errors: Vec<Problem<'i>>,
@@ -30,12 +31,20 @@ pub struct Contents<'i> {
     pub skipped: Vec<Problem<'i>>,
     /// The values of MetalLB's chart, with or without a configuration.
     pub(super) values: Vec<Tree<'i>>,
-    /// The value `settings` of values without `configInline`.
-    settings: Option<Tree<'i>>,
+    /// The settings of all values without `configInline`. Only the first are used.
+    pub(super) settings: Vec<HelmSettings<'i>>,
     /// Values whose `configInline` is empty, as in the chart's defaults.
     pub(super) empty_values: Option<Source<'i>>,
     /// The files that were recognised, although no source has their name.
     pub(super) understood: HashSet<&'i str>,
+}
+
+/// The Helm value `settings`.
+#[derive(Debug)]
+pub(super) struct HelmSettings<'i> {
+    pub(super) value: Tree<'i>,
+    /// Whether the release also takes values from other files or objects, which can have the pools.
+    pub(super) has_references: bool,
 }
 
 impl Input {
@@ -46,10 +55,13 @@ impl Input {
             errors: self.syntax_errors().collect(),
             skipped: Vec::new(),
             values: Vec::new(),
-            settings: None,
+            settings: Vec::new(),
             empty_values: None,
             understood: HashSet::new(),
         };
+        contents
+            .errors
+            .extend(self.repeated_keys(&[Role::Configuration]));
         contents.find_in_objects();
         helm::find(self, &mut contents);
         kubespray::find(self, &mut contents);
@@ -133,7 +145,21 @@ impl<'i> Contents<'i> {
 
     /// The text of the ConfigMap's key `ferrolb`, if Helm values have settings and no `configInline`.
     pub fn settings_of_values(&self) -> Option<String> {
-        Some(Settings::Helm(self.settings.clone()?).text())
+        Some(Settings::Helm(self.settings.first()?.value.clone()).text())
+    }
+
+    /// The warning that the release of [`Contents::settings_of_values`] can have pools in values that are not read.
+    pub fn referenced_values(&self) -> Option<Problem<'i>> {
+        let settings = self
+            .settings
+            .first()
+            .filter(|settings| settings.has_references)?;
+        Some(
+            settings
+                .value
+                .origin
+                .problem(unchecked::referenced_values()),
+        )
     }
 
     /// The warnings about Helm values that the chart does not have.
@@ -204,8 +230,11 @@ impl<'i> Contents<'i> {
     }
 
     /// Adds the Helm value `settings` to the custom resources, unless they already have settings.
-    pub(super) fn add_settings(&mut self, value: &Tree<'i>) {
-        self.settings.get_or_insert_with(|| value.clone());
+    pub(super) fn add_settings(&mut self, value: &Tree<'i>, has_references: bool) {
+        self.settings.push(HelmSettings {
+            value: value.clone(),
+            has_references,
+        });
         for source in &mut self.sources {
             if let Form::Resources(_, settings @ None) = &mut source.form {
                 *settings = Some(Settings::Helm(value.clone()));

@@ -12,6 +12,7 @@ use regex::Regex;
 
 use super::chart::{INLINE, Publisher};
 use super::disk::{is_kustomization, is_manifest};
+use super::repeated_keys::{self, KUBECTL_USES_LAST, RepeatedKey};
 use super::{SECTIONS, STDIN, formats, unchecked};
 
 #[derive(Debug, Default)]
@@ -21,8 +22,10 @@ pub struct File {
     pub text: String,
     pub(super) documents: Vec<Document>,
     pub(super) syntax_error: Option<Diagnostic>,
-    /// The warnings about objects that are not the load balancer's configuration.
+    /// The warnings about nested keys in objects that are not the load balancer's configuration.
     pub(super) duplicate_keys: Vec<Diagnostic>,
+    /// The top-level keys that the objects repeat.
+    pub(super) repeated_keys: Vec<RepeatedKey>,
     /// Why the file or a part of it is not read, if it is a template or in another language.
     pub(super) foreign: Option<Diagnostic>,
     /// Whether the documents were taken out of a file in another language.
@@ -57,6 +60,7 @@ impl File {
         let is_meant_as_yaml = file.is_meant_as_yaml();
         if let Some(warning) = unchecked::foreign(&file.text, file.is_yaml(), is_meant_as_yaml) {
             (file.documents, file.syntax_error) = (Vec::new(), None);
+            file.repeated_keys.clear();
             file.foreign = Some(warning);
         } else if !is_meant_as_yaml {
             file.syntax_error = None;
@@ -89,34 +93,45 @@ impl File {
             // The structure is not the one that the author sees, so all other messages would mislead.
             (documents, syntax_error) = (Vec::new(), Some(error));
         }
-        // The text of a ConfigMap has checks of its own.
-        let manifests = documents.iter_mut().filter(|document| {
-            let kind = document.root().map(|root| root.text(&["kind"]));
-            kind.is_some_and(|kind| !kind.is_empty())
-        });
-        let mut duplicate_keys = Vec::new();
-        for manifest in manifests {
-            let Some(duplicate) = manifest.duplicate_key() else {
-                continue;
-            };
-            // In the configuration, a value that kubectl drops can be a whole pool.
-            let is_error = manifest.mappings().any(is_configuration);
-            manifest.remove_overridden_keys();
-            if is_error {
-                syntax_error.get_or_insert(duplicate);
-            } else {
-                duplicate_keys
-                    .push(duplicate.help("remove one of them; kubectl apply uses only the last"));
-            }
-        }
-        Self {
+        let mut file = Self {
             name,
             text,
-            documents,
             syntax_error,
-            duplicate_keys,
             ..Self::default()
+        };
+        for document in &mut documents {
+            file.resolve_duplicate_keys(document);
         }
+        Self { documents, ..file }
+    }
+
+    /// Records the duplicate keys of a document, and keeps the values that kubectl would apply.
+    fn resolve_duplicate_keys(&mut self, document: &mut Document) {
+        let mut top_level = repeated_keys::find(document);
+        // The text of a ConfigMap and Helm values have checks of their own.
+        let Some(root) = document
+            .root()
+            .filter(|root| !root.text(&["kind"]).is_empty())
+        else {
+            return self.repeated_keys.extend(top_level);
+        };
+        let is_one_object = repeated_keys::second_kind(root).is_none();
+        if let Some(duplicate) = document.duplicate_key() {
+            // The top-level keys of a List's items are nested too.
+            let is_same = |key: &RepeatedKey| key.diagnostic.position == duplicate.position;
+            // In the configuration, a value that kubectl drops can be a whole pool.
+            if document.mappings().any(is_configuration) {
+                top_level.retain(|key| !is_same(key));
+                self.syntax_error.get_or_insert(duplicate);
+            } else if !top_level.iter().any(is_same) {
+                self.duplicate_keys.push(duplicate.help(KUBECTL_USES_LAST));
+            }
+            document.remove_overridden_keys();
+        }
+        if is_one_object {
+            document.remove_overridden_root_keys();
+        }
+        self.repeated_keys.extend(top_level);
     }
 
     /// Whether the text is valid YAML whose documents are mappings or lists. Most prose is a valid scalar.
@@ -163,7 +178,7 @@ impl File {
     }
 
     /// The documents, and the items of lists.
-    pub(super) fn top_level_objects(&self) -> impl Iterator<Item = NodeRef<'_>> {
+    pub(crate) fn top_level_objects(&self) -> impl Iterator<Item = NodeRef<'_>> {
         self.documents.iter().flat_map(Document::objects)
     }
 
@@ -204,14 +219,14 @@ impl File {
 }
 
 /// Whether a mapping is a custom resource, or holds the configuration or the settings.
-fn is_configuration(mapping: NodeRef<'_>) -> bool {
+pub(super) fn is_configuration(mapping: NodeRef<'_>) -> bool {
     is_metallb_object(&mapping)
         || mapping.pairs().any(|(key, value)| {
             [INLINE, SETTINGS_KEY].contains(&key) || value.text(&[]).contains(SECTIONS[0])
         })
 }
 
-fn is_metallb_object(node: &NodeRef<'_>) -> bool {
+pub(super) fn is_metallb_object(node: &NodeRef<'_>) -> bool {
     let is_ours = match node.text(&["kind"]) {
         "ConfigMap" => node.text(&["data", CONFIG_KEY]).contains(SECTIONS[0]),
         _ => node.text(&["apiVersion"]).starts_with("metallb.io/"),

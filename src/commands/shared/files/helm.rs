@@ -17,7 +17,7 @@ const VALUES: [&str; 4] = ["valuesContent", "values", "valuesObject", "valuesInl
 /// The fields with parameters, which override all values.
 const PARAMETERS: [&str; 2] = ["parameters", "set"];
 /// The fields that refer to values in other files or objects.
-const REFERENCES: [&str; 2] = ["valueFiles", "valuesSecrets"];
+const REFERENCES: [&str; 3] = ["valueFiles", "valuesFrom", "valuesSecrets"];
 
 /// Values as a text in values as a text. Each level parses its text again, so the depth is limited.
 const MAX_NESTED_TEXTS: usize = 2;
@@ -36,7 +36,7 @@ fn may_have_values(text: &str) -> bool {
 }
 
 /// Whether a file has the `configInline` of an unrelated chart. A file that the user has named is always read.
-fn is_for_other_chart(input: &Input, file: &File) -> bool {
+pub(super) fn is_for_other_chart(input: &Input, file: &File) -> bool {
     input.is_folder
         && file.text.contains(INLINE)
         && !file.name.contains("metallb")
@@ -52,6 +52,8 @@ struct Context {
     names_metallb: bool,
     /// Whether some of the values were given as parameters.
     has_parameters: bool,
+    /// Whether the release also takes values from other files or objects.
+    has_references: bool,
     nested_texts: usize,
 }
 
@@ -115,6 +117,7 @@ impl Context {
             is_values,
             names_metallb,
             has_parameters: false,
+            has_references: false,
             nested_texts: 0,
         }
     }
@@ -122,10 +125,18 @@ impl Context {
 
 impl<'i> Finder<'i, '_> {
     fn search(&mut self, node: &Tree<'i>, context: Context) {
+        if (context.is_values || node.get(INLINE).is_some())
+            && let Some(error) = chart::repeated_value(node, context.names_metallb, self.input)
+        {
+            return self.contents.errors.push(error);
+        }
         if context.is_values
             && let Some(settings) = chart::settings(node, context.names_metallb, self.input)
         {
-            self.contents.add_settings(settings);
+            // Inline values override the referenced ones, and null removes a value.
+            let removes_pools = node.get(INLINE).is_some_and(Tree::is_null);
+            self.contents
+                .add_settings(settings, context.has_references && !removes_pools);
         }
         if let Some(inline) = node.get(INLINE) {
             return self.add_configuration(node, inline, context);
@@ -296,6 +307,7 @@ fn merge_fields<'i>(
         }
         parameters::apply(&mut values, parameters)?;
     }
+    context.has_references = has_references;
     Ok(Some((values, context)))
 }
 

@@ -9,10 +9,24 @@ use ferrolb_compat::yaml::{Document, NodeRef};
 
 use super::source::{Form, Source};
 use super::tree::{Shape, Tree};
-use super::{Contents, File, Input, to_value, unchecked};
+use super::{Contents, File, Input, Problem, to_value, unchecked};
 
 pub(super) const IP_RANGE: &str = "metallb_ip_range";
 const CONFIG: &str = "metallb_config";
+
+/// The variables that decide the configuration.
+const VARIABLES: [&str; 10] = [
+    IP_RANGE,
+    CONFIG,
+    "metallb_enabled",
+    "metallb_pool_name",
+    "metallb_protocol",
+    "metallb_auto_assign",
+    "matallb_auto_assign",
+    "metallb_avoid_buggy_ips",
+    "metallb_additional_address_pools",
+    "metallb_peers",
+];
 
 /// The aliases that Kubespray defines in the Community `well-known`.
 const WELL_KNOWN: [(&str, &str); 4] = [
@@ -39,10 +53,16 @@ pub(super) fn has_pools(variables: NodeRef<'_>) -> bool {
 /// Adds the configurations in all files to the contents. Other Ansible roles use the same names with other shapes, which are not read.
 pub(super) fn find<'i>(input: &'i Input, contents: &mut Contents<'i>) {
     // Ansible reads all files of a folder in `group_vars` together.
-    let shared: HashMap<&str, (&File, NodeRef<'_>)> = input
+    let shared_roots = input
         .files()
         .flat_map(|file| file.top_level_objects().map(move |root| (file, root)))
         .filter(|(_, root)| !has_pools(*root))
+        .collect::<Vec<_>>();
+    let mut repeated_in_shared = shared_roots
+        .iter()
+        .find_map(|(file, root)| repeated_variable(file, *root));
+    let shared: HashMap<&str, (&File, NodeRef<'_>)> = shared_roots
+        .into_iter()
         .flat_map(|(file, root)| root.pairs().map(move |(name, value)| (name, (file, value))))
         .filter(|(name, _)| name.starts_with("metallb_"))
         .collect();
@@ -63,6 +83,12 @@ pub(super) fn find<'i>(input: &'i Input, contents: &mut Contents<'i>) {
                 })
             });
             let Some(form) = form else { continue };
+            if let Some(error) = repeated_variable(file, own).or_else(|| repeated_in_shared.take())
+            {
+                contents.errors.push(error);
+                contents.understood.insert(&file.name);
+                continue;
+            }
             match own.get(&["metallb_enabled"]) {
                 Some(enabled) if to_value(enabled) == false => {
                     let origin = Tree::read(file, enabled).origin;
@@ -73,6 +99,12 @@ pub(super) fn find<'i>(input: &'i Input, contents: &mut Contents<'i>) {
             }
         }
     }
+}
+
+fn repeated_variable<'i>(file: &'i File, variables: NodeRef<'_>) -> Option<Problem<'i>> {
+    let error = variables.duplicate_key(|name| VARIABLES.contains(&name))?;
+    let help = "merge the two into one; Ansible uses only the last";
+    Some((&file.name, error.help(help)))
 }
 
 /// A field that the template writes without quotes, so that `"64512"` becomes a number.

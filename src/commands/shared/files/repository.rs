@@ -55,6 +55,8 @@ pub struct Group {
     pub namespaces: BTreeMap<String, String>,
     /// The keys whose effect only Kustomize can tell, by the name of their kustomization's file.
     pub unevaluated_keys: BTreeMap<String, Vec<String>>,
+    /// The warnings about keys that a kustomization repeats, by the name of its file.
+    pub kustomization_warnings: BTreeMap<String, Diagnostic>,
     /// The kustomizations, and all files that they refer to.
     pub(super) kustomized: BTreeSet<PathBuf>,
     /// Why the rest of the repository was not read.
@@ -70,6 +72,7 @@ impl From<Input> for Group {
             service_patches: Vec::new(),
             namespaces: BTreeMap::new(),
             unevaluated_keys: BTreeMap::new(),
+            kustomization_warnings: BTreeMap::new(),
             kustomized: BTreeSet::new(),
             unread: None,
         }
@@ -110,10 +113,17 @@ pub fn is_kustomization_of(path: &Path, folder: &Path) -> bool {
 /// # Errors
 /// A file that may have a configuration cannot be read, or is not text.
 pub fn read(path: &Path, stdin: &mut dyn Read) -> io::Result<Vec<Group>> {
+    read_one(path, stdin, |_| false)
+}
+
+/// Decides by its text whether to read a manifest in a subfolder, although it does not mention the load balancer.
+pub type Filter = fn(&str) -> bool;
+
+fn read_one(path: &Path, stdin: &mut dyn Read, also: Filter) -> io::Result<Vec<Group>> {
     if !is_repository(path) {
         return Ok(vec![Input::read(path, stdin)?.into()]);
     }
-    let (sets, selected) = read_sets(path, &mut AliasBudget::default())?;
+    let (sets, selected) = read_sets(path, &mut AliasBudget::default(), also)?;
     Ok(into_groups(sets, selected))
 }
 
@@ -122,15 +132,27 @@ pub fn read(path: &Path, stdin: &mut dyn Read) -> io::Result<Vec<Group>> {
 /// # Errors
 /// As for [`read`]. The message begins with the path.
 pub fn read_all(paths: &[PathBuf], stdin: &mut dyn Read) -> io::Result<Vec<Group>> {
+    read_all_with(paths, stdin, |_| false)
+}
+
+/// Like [`read_all`], with further manifests.
+///
+/// # Errors
+/// As for [`read_all`].
+pub fn read_all_with(
+    paths: &[PathBuf],
+    stdin: &mut dyn Read,
+    also: Filter,
+) -> io::Result<Vec<Group>> {
     if let [path] = paths {
-        return read(path, stdin).map_err(named(path));
+        return read_one(path, stdin, also).map_err(named(path));
     }
     let (mut sets, mut selected) = (Vec::<FileSet>::new(), BTreeSet::new());
     let mut aliases = AliasBudget::default();
     let (repositories, files): (Vec<_>, Vec<_>) =
         paths.iter().partition(|path| is_repository(path));
     for path in repositories {
-        let (mut found, names) = read_sets(path, &mut aliases).map_err(named(path))?;
+        let (mut found, names) = read_sets(path, &mut aliases, also).map_err(named(path))?;
         // One of the folders may contain another.
         found.retain(|new| {
             !sets
@@ -179,6 +201,7 @@ fn into_groups(sets: Vec<FileSet>, selected: BTreeSet<String>) -> Vec<Group> {
 fn read_sets(
     path: &Path,
     aliases: &mut AliasBudget,
+    also: Filter,
 ) -> io::Result<(Vec<FileSet>, BTreeSet<String>)> {
     let folder = if path.is_dir() { path } else { folder_of(path) };
     let root = folder.canonicalize()?;
@@ -187,6 +210,7 @@ fn read_sets(
         name: folder,
         left: SIZE_LIMIT,
         aliases,
+        also,
         files: BTreeMap::new(),
         whole_folders: BTreeMap::new(),
         kustomizations: BTreeMap::new(),
@@ -212,6 +236,7 @@ struct Reader<'a> {
     /// The bytes that remain of [`SIZE_LIMIT`]. Unrelated files do not count.
     left: u64,
     aliases: &'a mut AliasBudget,
+    also: Filter,
     /// `None`: the file has nothing to do with a load balancer.
     files: BTreeMap<PathBuf, Option<Arc<File>>>,
     /// The results of [`Reader::is_read_whole`].
@@ -349,7 +374,7 @@ impl Reader<'_> {
                 && kustomization.is_none_or(|found| !found.has_own_patch)
         } else {
             let is_related = lowercase.contains("metallb") || formats::is_related(&text);
-            is_checked_whole || has_configuration || is_yaml && is_related
+            is_checked_whole || has_configuration || is_yaml && (is_related || (self.also)(&text))
         };
         if !is_wanted || kubespray::is_template(&path.to_string_lossy(), &text) {
             return Ok(None);
@@ -408,6 +433,10 @@ impl Reader<'_> {
                         self.display(&kustomization.path),
                         kustomization.unevaluated_keys,
                     );
+                }
+                if let Some(warning) = kustomization.repeated_key {
+                    set.kustomization_warnings
+                        .insert(self.display(&kustomization.path), warning);
                 }
                 // An overlay's namespace replaces that of its base.
                 let namespace = namespace.or(kustomization.namespace);

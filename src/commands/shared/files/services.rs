@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::formats::regex;
 use super::repository::Group;
-use super::{File, to_value};
+use super::{File, Role, to_value};
 use crate::kubernetes::decode;
 
 /// The fields of `spec` that decide the IP families of a Service.
@@ -191,6 +191,20 @@ impl<'i> Services<'i> {
                         ServiceManifest::read(object, default_namespace),
                     );
                 }
+            }
+            let of_kustomizations = group
+                .kustomization_warnings
+                .iter()
+                .map(|(file, warning)| (file.as_str(), warning.clone()));
+            for (file, warning) in
+                of_kustomizations.chain(group.input.repeated_keys(&[Role::Service]))
+            {
+                let help = warning.help.unwrap_or_default();
+                services.skip(
+                    file,
+                    warning.position,
+                    format!("{} ({help})", warning.message),
+                );
             }
             for patch in &group.service_patches {
                 if let Some(warning) = patch.warning(&group.input) {

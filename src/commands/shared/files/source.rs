@@ -259,7 +259,7 @@ impl<'i> Source<'i> {
     }
 
     /// The texts of the ConfigMap's keys `config` and `ferrolb`.
-    fn texts(&self) -> (String, Option<String>) {
+    pub(super) fn texts(&self) -> (String, Option<String>) {
         let emit = |tree: &Tree<'_>| emit::to_string(&tree.to_value());
         match &self.form {
             Form::Text(text) => ((*text).to_owned(), None),

@@ -152,16 +152,37 @@ impl<'i> Tree<'i> {
         Some(value)
     }
 
-    /// Applies other values as Helm does: mappings are merged, and everything else is replaced.
+    /// Whether a mapping at any depth has this key.
+    pub(super) fn contains_key(&self, key: &str) -> bool {
+        let has_key = |(name, value): &(Self, Self)| name.text() == key || value.contains_key(key);
+        self.pairs().iter().any(has_key) || self.items().iter().any(|item| item.contains_key(key))
+    }
+
+    /// The first key that this mapping repeats, among those that `is_read` selects.
+    pub(super) fn duplicate_key(&self, is_read: impl Fn(&str) -> bool) -> Option<Problem<'i>> {
+        let mut known = HashMap::new();
+        self.pairs()
+            .iter()
+            .filter(|(key, _)| is_read(key.text()))
+            .find_map(|(key, _)| {
+                let position = key.origin.position;
+                let first_line = known.insert(key.text(), position.line)?;
+                let error = Diagnostic::duplicate_key(key.text(), position, first_line);
+                Some(key.origin.problem(error))
+            })
+    }
+
+    /// Applies other values as Helm does: mappings are merged, and everything else is replaced. A key that `overrides` repeats stays
+    /// repeated, so that it is reported.
     pub(super) fn merge(&mut self, overrides: Self) {
         match (&mut self.shape, overrides.shape) {
             (Shape::Mapping(pairs), Shape::Mapping(others)) => {
-                let indices: HashMap<String, usize> = (pairs.iter().enumerate())
+                let mut indices: HashMap<String, usize> = (pairs.iter().enumerate())
                     .map(|(index, (key, _))| (key.text().to_owned(), index))
                     .collect();
                 for (key, value) in others {
-                    match indices.get(key.text()) {
-                        Some(index) => pairs[*index].1.merge(value),
+                    match indices.remove(key.text()) {
+                        Some(index) => pairs[index].1.merge(value),
                         None => pairs.push((key, value)),
                     }
                 }

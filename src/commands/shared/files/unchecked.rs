@@ -146,6 +146,12 @@ pub(super) fn parameters_and_files() -> Diagnostic {
     not_checked(message, &from_cluster(""))
 }
 
+pub(super) fn referenced_values() -> Diagnostic {
+    let message = "this release also takes values from other files or objects, so its pools are assumed to stay";
+    let help = "to preview the pools too, put `configInline` and all `settings` into one values file, and name that file";
+    not_checked(message, help)
+}
+
 pub(super) fn inline_text() -> Diagnostic {
     let message = "configInline is a text here, which only some charts accept";
     let help = "for MetalLB's and FerroLB's charts, write it as a mapping, without `|` or quotes";

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use ferrolb_compat::yaml::{AliasBudget, Document, NodeRef};
+use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::RESOURCE_KINDS;
 
 use super::service_patches::{self, ServicePatch};
@@ -12,6 +13,22 @@ use crate::commands::shared::files::{SECTIONS, to_value};
 
 /// The keys that list other files and folders.
 const INCLUDING_KEYS: [&str; 3] = ["resources", "bases", "components"];
+
+/// The keys that list patches.
+const PATCHING_KEYS: [&str; 4] = [
+    "patches",
+    "patchesStrategicMerge",
+    "patchesJson6902",
+    "replacements",
+];
+
+/// The other keys whose values are read.
+const OTHER_READ_KEYS: [&str; 4] = [
+    "namespace",
+    "configMapGenerator",
+    "helmCharts",
+    "commonAnnotations",
+];
 
 /// The keys that by themselves change neither a Service nor the configuration.
 const HARMLESS_KEYS: [&str; 8] = [
@@ -38,6 +55,8 @@ pub(super) struct Kustomization {
     pub(super) service_patches: Vec<ServicePatch>,
     /// The keys whose effect only Kustomize can tell.
     pub(super) unevaluated_keys: Vec<String>,
+    /// The warning about a repeated key that can change a Service or the configuration.
+    pub(super) repeated_key: Option<Diagnostic>,
 }
 
 impl Kustomization {
@@ -50,7 +69,12 @@ impl Kustomization {
     }
 
     fn new(path: PathBuf, folder: &Path, root: NodeRef<'_>, aliases: &mut AliasBudget) -> Self {
-        let items = |key: &'static str| root.get(&[key]).into_iter().flat_map(NodeRef::items);
+        // All values of a repeated key count, because each may lead to the files for which the warning matters.
+        let items = |key: &'static str| {
+            root.pairs()
+                .filter(move |(name, _)| *name == key)
+                .flat_map(|(_, list)| list.items())
+        };
         // Keep only local paths, not URLs.
         let local = |text: &str| {
             folder
@@ -65,15 +89,7 @@ impl Kustomization {
             .filter_map(|entry| entry.text(&[]).rsplit('=').next());
         let values = items("helmCharts").map(|chart| chart.text(&["valuesFile"]));
         let resources = INCLUDING_KEYS.into_iter().flat_map(items);
-        let patches: Vec<NodeRef<'_>> = [
-            "patches",
-            "patchesStrategicMerge",
-            "patchesJson6902",
-            "replacements",
-        ]
-        .into_iter()
-        .flat_map(items)
-        .collect();
+        let patches: Vec<NodeRef<'_>> = PATCHING_KEYS.into_iter().flat_map(items).collect();
         let names_our_kind = |patch: NodeRef<'_>| {
             let text = to_value(patch).to_string();
             RESOURCE_KINDS
@@ -92,7 +108,19 @@ impl Kustomization {
             }
             _ => HARMLESS_KEYS.contains(&key),
         };
+        let is_read = |key: &str| {
+            [
+                &INCLUDING_KEYS[..],
+                &PATCHING_KEYS[..],
+                &OTHER_READ_KEYS[..],
+            ]
+            .iter()
+            .any(|keys| keys.contains(&key))
+        };
         Self {
+            repeated_key: root.duplicate_key(is_read).map(|warning| {
+                warning.help("merge the two into one; Kustomize uses only the last")
+            }),
             service_patches: service_patches::find(&path, root, &patches, aliases),
             unevaluated_keys: root
                 .pairs()

@@ -9,7 +9,7 @@ use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::RESOURCE_KINDS;
 
 use super::{Group, ServicePatch};
-use crate::commands::shared::files::{File, Input, SECTIONS, unchecked};
+use crate::commands::shared::files::{File, Input, SECTIONS, formats, unchecked};
 
 /// The files of a kustomization or of a folder.
 #[derive(Debug, Clone, Default)]
@@ -24,6 +24,8 @@ pub(super) struct FileSet {
     pub(super) namespaces: BTreeMap<String, String>,
     /// See [`Group::unevaluated_keys`].
     pub(super) unevaluated_keys: BTreeMap<String, Vec<String>>,
+    /// See [`Group::kustomization_warnings`].
+    pub(super) kustomization_warnings: BTreeMap<String, Diagnostic>,
     pub(super) is_patched: bool,
     pub(super) service_patches: Vec<ServicePatch>,
     /// Whether the user has named each file, so that none of them is skipped as unrelated.
@@ -92,6 +94,9 @@ fn attach(
             sets[other]
                 .unevaluated_keys
                 .extend(set.unevaluated_keys.clone());
+            sets[other]
+                .kustomization_warnings
+                .extend(set.kustomization_warnings.clone());
             sets[other].is_patched |= set.is_patched;
             sets[other]
                 .service_patches
@@ -118,7 +123,20 @@ impl FileSet {
         })
     }
 
-    pub(super) fn into_groups(self, selected: &Arc<BTreeSet<String>>) -> Vec<Group> {
+    /// Whether the set has a configuration or a Service of type LoadBalancer.
+    fn concerns_load_balancer(&self) -> bool {
+        self.files.values().any(|file| {
+            formats::has_configuration(&file.text)
+                || file
+                    .services()
+                    .any(|service| service.text(&["spec", "type"]) == "LoadBalancer")
+        })
+    }
+
+    pub(super) fn into_groups(mut self, selected: &Arc<BTreeSet<String>>) -> Vec<Group> {
+        if !self.kustomization_warnings.is_empty() && !self.concerns_load_balancer() {
+            self.kustomization_warnings.clear();
+        }
         let mut definers: BTreeMap<(&str, &str), usize> = BTreeMap::new();
         for object in self.files.values().flat_map(|file| definitions(file)) {
             *definers.entry(object).or_default() += 1;
@@ -140,6 +158,7 @@ impl FileSet {
             namespaces: self.namespaces.clone(),
             kustomized: self.kustomized.clone(),
             unevaluated_keys: self.unevaluated_keys.clone(),
+            kustomization_warnings: self.kustomization_warnings.clone(),
             unread: None,
         };
         if alternatives.is_empty() {
