@@ -15,7 +15,7 @@ use ferrolb_protocols::memberlist::{Metadata, PodNetwork};
 use crate::config::sources::{DELETION_DELAY, SETTLE_TIME};
 use crate::controller::{Controller, Effect};
 use crate::speaker::{Params, Replay};
-use crate::view::{Change, Kind, Node, ObjectKey, Service, StatusWrite};
+use crate::view::{Change, Endpoints, Kind, Node, ObjectKey, Service, StatusWrite};
 
 /// Announces if no node is known. This node has no Node object, so every BGP peer counts as selecting it.
 const ANY_NODE: &str = "any";
@@ -114,13 +114,14 @@ impl DryRun {
         }
     }
 
-    /// What speakers on these nodes do with the controller's configuration and IPs, if each Service has a ready endpoint on each node,
-    /// and all BGP sessions are established.
+    /// What speakers on these nodes do with the controller's configuration and IPs, if all BGP sessions are established.
+    /// Without `endpoints`, each Service has a ready endpoint on each node.
     pub(crate) fn speakers(
         &self,
         params: &Params,
         nodes: &[Node],
         services: impl Iterator<Item = Service>,
+        endpoints: Option<&[Endpoints]>,
     ) -> Replay {
         let names: Vec<Arc<str>> = match nodes {
             [] => vec![ANY_NODE.into()],
@@ -132,7 +133,7 @@ impl DryRun {
             .map(|source| Change::Config(source.clone().into()));
         let services = services.map(|service| {
             Change::Service(Box::new(Service {
-                needs_no_endpoint: true,
+                needs_no_endpoint: service.needs_no_endpoint || endpoints.is_none(),
                 ingress: self.ips(&service).iter().map(ToString::to_string).collect(),
                 ..service
             }))
@@ -140,6 +141,13 @@ impl DryRun {
         let changes = std::iter::once(Change::Speakers(Some(names.iter().cloned().collect())))
             .chain(nodes.iter().cloned().map(Change::Node))
             .chain(config)
+            .chain(
+                endpoints
+                    .into_iter()
+                    .flatten()
+                    .cloned()
+                    .map(Change::Endpoints),
+            )
             .chain(services);
         let healthy = Metadata {
             pod_network: Some(PodNetwork::Up),

@@ -1,7 +1,8 @@
 //! Compares two states of a cluster, by [dry runs](crate::dry_run) of the controller and the speakers.
 //!
 //! `ferrolb preflight`, `check`, `migrate` and `plan` build a [`State`] for now and one for afterwards, call [`predict`], and print the
-//! result. The prediction assumes ready endpoints, established BGP sessions and no IP conflicts.
+//! result. The prediction assumes ready endpoints, established BGP sessions and no IP conflicts. [`Prediction::add_pods`] adds what
+//! depends on the real endpoints.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,6 +10,7 @@ use std::time::Instant;
 
 pub use self::announcements::AnnouncementChange;
 pub use self::configuration::{ConfigChange, ConfigFault};
+pub use self::local_traffic::Workload;
 pub(crate) use self::program::Feature;
 pub use self::program::{Access, Product, Program};
 pub use self::services::{NewIps, ServiceChange};
@@ -19,6 +21,7 @@ use crate::view::{ObjectKey, Service};
 
 mod announcements;
 mod configuration;
+mod local_traffic;
 mod program;
 mod services;
 mod state;
@@ -56,8 +59,12 @@ pub fn predict(now: Instant, before: &State, after: &State) -> Prediction {
     } else {
         writes::apply(now, before, after, old.controller.stats().config_stale)
     };
-    let speakers =
-        (!before.configs.is_empty()).then(|| [before.speakers(&old), after.speakers(&outcome.run)]);
+    let speakers = (!before.configs.is_empty()).then(|| {
+        [
+            before.speakers(&old, None),
+            after.speakers(&outcome.run, None),
+        ]
+    });
     let comparison = services::Comparison {
         after,
         current: by_key(&current),

@@ -24,6 +24,8 @@ mod configuration;
 mod edit;
 mod namespace;
 mod output;
+mod pods;
+mod releases;
 mod remarks;
 mod services;
 mod verdict;
@@ -43,9 +45,11 @@ With Helm, Flux or Argo CD, give `plan` the rendered objects and their namespace
 
   helm template -n NAMESPACE RELEASE CHART -f VALUES_FILE | ferrolb plan --strict -n NAMESPACE -
 
-`plan` then misses fields that were set only in the cluster, and may not know whether the cluster has a second IP family.
+`plan` then misses fields that were set only in the cluster, and may not know whether the cluster has a second IP family. It renders no \
+HelmRelease, HelmChart or Application itself, and does not see the Services that other controllers create.
 
-For FerroLB's own chart, name the values. That covers pools and settings, and no other value:
+For FerroLB's own chart, name the values. That covers pools and settings, and `ferrolb preflight --values` also checks the \
+loadBalancerClass:
 
   ferrolb plan --strict values.yaml
 
@@ -83,8 +87,8 @@ pub struct Args {
 /// # Errors
 /// The files or the cluster cannot be read, the effect of the edit is unknown, or the output cannot be written.
 pub fn run(args: &Args, stdin: &mut dyn Read, out: &mut dyn Write) -> anyhow::Result<bool> {
-    let groups =
-        repository::read_all(&args.files, stdin).map_err(|error| anyhow!("cannot read {error}"))?;
+    let groups = repository::read_all_with(&args.files, stdin, releases::may_be_in)
+        .map_err(|error| anyhow!("cannot read {error}"))?;
     block_on(async {
         let (observer, defaults) = namespace::locate(&args.cluster).await?;
         run_with(args, &groups, observer, &defaults, out).await
@@ -139,7 +143,7 @@ pub async fn run_with(
         .await?;
     let (after, remarks) = edit.finish();
 
-    let prediction = predict(Instant::now(), &before, &after);
+    let mut prediction = predict(Instant::now(), &before, &after);
     if prediction
         .after
         .controller
@@ -148,6 +152,17 @@ pub async fn run_with(
     {
         namespaces.context("a pool selects namespaces by their labels")?;
     }
+    let workloads = match args.delete {
+        true => Vec::new(),
+        false => pods::workloads(groups, &defaults.services),
+    };
+    pods::add_to(
+        &mut prediction,
+        [&before, &after],
+        cluster.observer(),
+        &workloads,
+    )
+    .await;
     let plan = Plan::new(prediction, [&before, &after], &remarks, &cluster);
     let verdict = plan.verdict(args.strict);
     let is_safe = matches!(verdict, Verdict::Safe);

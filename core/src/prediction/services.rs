@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::writes::Outcome;
 use super::{AnnouncementChange, State, announcements, by_key};
 use crate::dry_run::{DryRun, ips_in_status};
-use crate::reason::{Code, Reason, Severity};
+use crate::reason::{Code, Problem, Reason, Severity};
 use crate::view::{ObjectKey, Service};
 
 /// The problems of a Service that would have an IP if it had come before another Service.
@@ -142,13 +142,7 @@ impl Comparison<'_> {
             .announcements
             .iter()
             .flat_map(|comparison| comparison.speakers.problems());
-        let mut problems = BTreeMap::new();
-        for problem in self.outcome.run.controller.problems().chain(of_speakers) {
-            if problem.about.kind == "Service" && problem.reason.severity() == Severity::Error {
-                problems.entry(problem.about.key).or_insert(problem.reason);
-            }
-        }
-        problems
+        first_errors(self.outcome.run.controller.problems().chain(of_speakers))
     }
 
     /// The IPs that a Service ends with, for each order of the writes.
@@ -229,6 +223,17 @@ impl Comparison<'_> {
             reason: reason.unwrap_or_default(),
         })
     }
+}
+
+/// The first error of each Service.
+pub(super) fn first_errors(problems: impl Iterator<Item = Problem>) -> BTreeMap<ObjectKey, Reason> {
+    let mut errors = BTreeMap::new();
+    for problem in problems {
+        if problem.about.kind == "Service" && problem.reason.severity() == Severity::Error {
+            errors.entry(problem.about.key).or_insert(problem.reason);
+        }
+    }
+    errors
 }
 
 /// Each IP with the Service that has it.

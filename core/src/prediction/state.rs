@@ -8,7 +8,7 @@ use crate::config::sources::SETTLE_TIME;
 use crate::controller::Controller;
 use crate::dry_run::DryRun;
 use crate::speaker::Replay;
-use crate::view::{Change, ConfigSnapshot, ConfigSource, Node, ObjectKey, Service};
+use crate::view::{Change, ConfigSnapshot, ConfigSource, Endpoints, Node, ObjectKey, Service};
 
 #[derive(Debug, Clone, Default)]
 pub struct State {
@@ -130,7 +130,8 @@ impl State {
         run
     }
 
-    pub(super) fn speakers(&self, run: &DryRun) -> Replay {
+    /// Without `endpoints`, each Service has a ready endpoint on each node.
+    pub(super) fn speakers(&self, run: &DryRun, endpoints: Option<&[Endpoints]>) -> Replay {
         let services = self
             .services
             .iter()
@@ -139,6 +140,7 @@ impl State {
             &self.program.effective_params(),
             &self.speaker_nodes,
             services,
+            endpoints,
         )
     }
 }

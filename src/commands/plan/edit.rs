@@ -12,7 +12,7 @@ use ferrolb_core::view::{Change, ConfigSource};
 use super::configuration::{ConfigEdit, ConfigMapData};
 use super::namespace::DefaultNamespaces;
 use super::remarks::{PREVIEWS, Remarks};
-use super::services;
+use super::{releases, services};
 use crate::commands::shared::cluster::reader::namespace;
 use crate::commands::shared::files::repository::Group;
 use crate::commands::shared::files::{Causes, Contents, NOT_CHECKED, Services, to_value};
@@ -81,7 +81,13 @@ impl Edit {
             || !self.remarks.skipped.is_empty()
             || !self.remarks.errors.is_empty()
             || !self.remarks.ignored.is_empty();
-        if !has_input {
+        let releases = releases::unrendered(groups);
+        if has_input {
+            self.remarks.caveats.extend(releases);
+        } else if !releases.is_empty() {
+            // With nothing else to preview, there is no verdict.
+            self.remarks.skipped.extend(releases);
+        } else {
             // A failed command before the pipe must not look like a safe edit.
             let (name, error) = match groups {
                 [only] => (&*only.input.name, only.input.not_found()),
@@ -165,7 +171,7 @@ impl Edit {
             // The charts of applications leave the namespace out too, so only the name tells FerroLB's chart from theirs.
             "Deployment" | "DaemonSet" if namespace.is_empty() => {
                 advice = format!(
-                    " (for FerroLB's own chart, use `ferrolb plan --strict values.yaml`, which covers pools and settings: {MANUAL}/{PREVIEWS})"
+                    " (for FerroLB's own chart, use `ferrolb plan --strict values.yaml`, which covers pools and settings, and `ferrolb preflight --values values.yaml` for a changed loadBalancerClass: {MANUAL}/{PREVIEWS})"
                 );
                 defaults.configuration == ours
                     && self.workloads.iter().any(|installed| installed == name)

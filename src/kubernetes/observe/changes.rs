@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ferrolb_core::classes::Classes;
-use ferrolb_core::view::ObjectKey;
+use ferrolb_core::view::{Endpoints, ObjectKey};
 use kube::Resource;
 use kube::api::ListParams;
 use serde::de::DeserializeOwned;
@@ -55,6 +55,19 @@ impl Observer {
         let mut changes = [nodes??, vec![taken], config?, endpoints??, services??].concat();
         merge_undecodable(&mut changes);
         Ok(changes)
+    }
+
+    /// The endpoints of all Services.
+    pub(crate) async fn endpoints(&self) -> anyhow::Result<Vec<Endpoints>> {
+        let changes = endpoints::list(&self.server, None).await;
+        Ok(changes
+            .map_err(cannot("list endpoints"))?
+            .into_iter()
+            .filter_map(|change| match change {
+                Change::Endpoints(endpoints) => Some(endpoints),
+                _ => None,
+            })
+            .collect())
     }
 
     /// Reads all objects at once from the API server's cache. Thousands take long to parse, so each kind has a task of its own.

@@ -3,7 +3,9 @@
 use super::ip_changes::{lan, pool, resource, spare, with_pools};
 use super::*;
 
+mod local_traffic;
 mod previews;
+mod releases;
 mod values;
 mod verdicts;
 

@@ -47,6 +47,10 @@ impl ClusterReader {
         &self.observer.namespace
     }
 
+    pub(crate) fn observer(&self) -> &Observer {
+        &self.observer
+    }
+
     pub(crate) fn flags(&self) -> &str {
         &self.observer.flags
     }
