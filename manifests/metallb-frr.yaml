@@ -1,4 +1,5 @@
-# The speakers for clusters that used MetalLB 0.12's metallb-frr.yaml. Apply it after metallb-native.yaml or metallb.yaml.
+# The speakers for clusters that used MetalLB 0.12's metallb-frr.yaml. Apply it after metallb-native.yaml or metallb.yaml, and apply those
+# with -l 'component!=speaker', so that the DaemonSet changes only once.
 # FerroLB needs no FRR. With METALLB_BGP_TYPE=frr routes have the attributes that FRR sends (ORIGIN IGP, LOCAL_PREF 100 by default),
 # and frr-metrics serves the BGP and BFD metrics on port 7473, as FRR's exporter did.
 apiVersion: apps/v1

@@ -2,7 +2,6 @@
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
-use std::ops::Range;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
@@ -19,6 +18,7 @@ use crate::commands::shared::cluster::{
     installation, names, object, permissions, text_or,
 };
 use crate::kubernetes::{DaemonSet, Observer};
+use crate::terminal::plain::Plain;
 
 mod architectures;
 mod chart;
@@ -27,10 +27,12 @@ mod first_installation;
 mod instructions;
 mod kernels;
 mod leftovers;
+mod lost_speakers;
 mod namespace;
 mod newer_fields;
 mod nodes;
 mod owner;
+mod placement;
 mod release;
 mod script;
 mod selectors;
@@ -39,6 +41,7 @@ mod values_file;
 
 pub use first_installation::FirstInstallation;
 use owner::Installed;
+use placement::Placement;
 use values_file::ValuesFile;
 
 /// Scripts look for these words, so no other line may contain them.
@@ -50,8 +53,8 @@ const WITHOUT_POD_SECURITY_POLICIES: u32 = 25;
 /// From this minor version of Kubernetes on, admission policies limit the permissions that `dead-nodes.yaml` grants.
 const ADMISSION_POLICIES_SINCE: u32 = 30;
 
-/// The minor and patch numbers of the MetalLB releases that reject custom resources which remove an IP in use.
-const METALLB_THAT_PROTECTS_IPS: Range<(u32, u32)> = (13, 0)..(14, 2);
+/// The minor number of the only MetalLB release that rejects custom resources which remove an IP in use.
+const METALLB_THAT_PROTECTS_IPS: u32 = 13;
 
 /// The permissions that the controller needs to take the pods of a dead node out of their Services, and how long that takes without each.
 const TO_MARK_PODS: [(&str, &str, &str); 3] = [
@@ -67,7 +70,7 @@ const TO_MARK_PODS: [(&str, &str, &str); 3] = [
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
     /// The Helm values with which you will upgrade. Only configInline, existingConfigMap, settings, loadBalancerClass,
-    /// watchServicesWithoutClass, nameOverride and fullnameOverride are checked [default: those of the release]
+    /// watchServicesWithoutClass, nameOverride, fullnameOverride and the values that choose the speakers' nodes are checked [default: those of the release]
     #[arg(long, value_name = "FILE")]
     values: Option<PathBuf>,
     #[command(flatten)]
@@ -79,6 +82,11 @@ pub struct Args {
 pub fn run(args: &Args, out: &mut dyn Write) -> anyhow::Result<bool> {
     let options = &args.cluster;
     let values = args.values.as_deref().map(ValuesFile::read).transpose()?;
+    if let Some(file) = &values
+        && let Some(warning) = &file.repeated_key
+    {
+        writeln!(Plain(&mut *out), "warning: {}: {warning}", file.name)?;
+    }
     block_on(async {
         let mut observer = options.connect().await?;
         if options.finds_nothing(&mut observer).await? {
@@ -201,8 +209,8 @@ impl Preflight {
                 .find(|daemon_set| daemon_set.has_speakers_in(&observer.namespace));
             speaker_summary(
                 observer,
-                components,
-                assignments.config(),
+                &cluster,
+                values::placement(&installed, values),
                 daemon_set,
                 &kubernetes,
             )
@@ -293,19 +301,17 @@ impl Preflight {
 /// The lines and findings about the speakers: their nodes, connection handover and failover.
 async fn speaker_summary(
     observer: &Observer,
-    components: &Components,
-    config: Option<&Config>,
+    cluster: &ClusterSnapshot,
+    placement: Placement<'_>,
     daemon_set: Option<&DaemonSet>,
     kubernetes: &str,
 ) -> anyhow::Result<(String, Vec<Finding>)> {
+    let (components, config) = (&cluster.components, cluster.assignments.config());
     let mut problems = Vec::new();
     problems.extend(daemon_set.and_then(|speakers| reapplied_manifest(components, speakers)));
-    let speakers = components
-        .speakers()
-        .map(|speaker| &*speaker.pod.node)
-        .collect();
     let architecture = daemon_set.and_then(|speakers| speakers.architecture.as_deref());
-    let (mut summary, of_nodes) = nodes::summary(observer, &speakers, architecture).await?;
+    let (mut summary, of_nodes) =
+        nodes::summary(observer, Some(cluster), placement, architecture).await?;
     problems.extend(of_nodes);
     let (handover, rejection) = handover::handover_summary(observer, components, config).await?;
     summary.push_str(&handover);
@@ -326,11 +332,11 @@ async fn speaker_summary(
 fn lost_protection(components: &Components) -> Option<String> {
     components
         .iter()
-        .filter_map(Component::metallb_version)
-        .any(|version| METALLB_THAT_PROTECTS_IPS.contains(&version))
+        .filter_map(Component::metallb_release)
+        .any(|minor| minor == METALLB_THAT_PROTECTS_IPS)
         .then(|| {
             format!(
-                "pool edits      MetalLB before 0.14.2 rejects custom resources that remove an IP in use. FerroLB applies them, and the \
+                "pool edits      MetalLB before 0.14 rejects custom resources that remove an IP in use. FerroLB applies them, and the \
                  Service loses that IP, so preview each edit with `ferrolb plan`: {MANUAL}/configuration.md#change-or-remove-a-pool\n"
             )
         })

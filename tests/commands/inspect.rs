@@ -36,6 +36,7 @@ mod permissions;
 mod plan;
 mod preflight;
 mod products;
+mod speaker_nodes;
 mod split_configuration;
 mod stalled;
 mod switch;

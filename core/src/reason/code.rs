@@ -110,6 +110,7 @@ codes! {
     SettingIgnored => "setting-ignored",
     SharedNamespace => "shared-namespace",
     SlowFailover => "slow-failover",
+    SpeakerLost => "speaker-lost",
     StatusRefused => "status-refused",
     StrictArpOff => "strict-arp-off",
     StuckFinalizer => "stuck-finalizer",

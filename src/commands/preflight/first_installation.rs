@@ -1,10 +1,11 @@
 //! `ferrolb preflight` on a cluster that has neither FerroLB nor MetalLB.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use ferrolb_core::reason::Severity;
 
+use super::placement::Placement;
 use super::{instructions, nodes, write_verdict};
 use crate::commands::shared::cluster::options::ClusterOptions;
 use crate::commands::shared::cluster::other_load_balancers::{possible_competitors, servicelb};
@@ -26,7 +27,8 @@ impl FirstInstallation {
     /// The API server does not respond, or rejects a request.
     pub async fn read(observer: &Observer, options: &ClusterOptions) -> anyhow::Result<Self> {
         let daemon_sets = observer.daemon_sets().await?;
-        let (summary, of_nodes) = nodes::summary(observer, &BTreeSet::new(), None).await?;
+        let (summary, of_nodes) =
+            nodes::summary(observer, None, Placement::Manifests, None).await?;
         let findings = servicelb(&daemon_sets, Severity::Error)
             .chain(of_nodes)
             .chain(possible_competitors(&daemon_sets))

@@ -36,6 +36,16 @@ const BASELINE: &str = "announced.txt";
 /// The manifest with the CRDs, and without PodSecurityPolicies.
 const NATIVE: &str = "metallb-native.yaml";
 
+/// The manifest that has only the speakers, for MetalLB's FRR mode.
+const FRR: &str = "metallb-frr.yaml";
+
+/// The option of `kubectl apply` that leaves out the DaemonSet.
+const WITHOUT_SPEAKERS: &str = "-l 'component!=speaker'";
+
+/// The values of the first Helm upgrade, which replaces only the controller. Helm must not wait for that upgrade, because it replaces no
+/// speaker.
+const ONLY_CONTROLLER: &str = "controller.replicas=1,speaker.updateStrategy.type=OnDelete";
+
 /// The minor version from which MetalLB's controller reads all Services before it assigns an IP.
 const METALLB_WITH_SAFE_START: u32 = 14;
 
@@ -120,6 +130,9 @@ fn may_have_unsafe_start(components: &Components) -> bool {
 }
 
 /// Writes two blocks: one saves and checks, and the other one switches and can be repeated after a failure.
+///
+/// The switch starts only one rollout of the speakers, and only after the controller has shown that the nodes can pull the images. If a
+/// DaemonSet changes while one of its pods is down, Kubernetes 1.21 to 1.27 also stops a healthy pod (kubernetes/kubernetes#123232).
 struct Switch<'a> {
     script: Script<'a>,
     /// The installed DaemonSet.
@@ -148,20 +161,32 @@ impl Switch<'_> {
     fn with_manifests(&mut self, needs_crds: bool, needs_dead_nodes: bool) {
         self.save_baseline();
         let (manifest, option) = self.choose_manifest(needs_crds);
-        self.script.say("If you have changed the installed manifest, make the same changes in manifests/. Then switch with this block, which you can repeat after a failure:");
+        let uses_frr = uses_frr(self.speakers);
+        let changes_of_speakers = if uses_frr {
+            format!(", those of the speakers in {FRR}")
+        } else {
+            String::new()
+        };
+        self.script.say(&format!(
+            "If you have changed the installed manifest or its objects, make the same changes in manifests/{changes_of_speakers}. Then switch with \
+             this block, which you can repeat after a failure:"
+        ));
         if self.is_controller_first {
             let apply_input = self
                 .script
-                .kubectl_command(&format!("apply{option} -f - -l 'component!=speaker'"));
+                .kubectl_command(&format!("apply{option} -f - {WITHOUT_SPEAKERS}"));
             self.script.command(&format!(
                 "sed 's/replicas: .*/replicas: 1/' manifests/{manifest} | {apply_input}"
             ));
             self.wait_for_first_controller("controller");
         }
-        self.script
-            .kubectl(&format!("apply{option} -f manifests/{manifest}"));
-        if uses_frr(self.speakers) {
-            apply(&mut self.script, "metallb-frr.yaml");
+        let apply_manifest = format!("apply{option} -f manifests/{manifest}");
+        if uses_frr {
+            self.script
+                .kubectl(&format!("{apply_manifest} {WITHOUT_SPEAKERS}"));
+            apply(&mut self.script, FRR);
+        } else {
+            self.script.kubectl(&apply_manifest);
         }
         if needs_dead_nodes {
             apply(&mut self.script, "dead-nodes.yaml");
@@ -245,6 +270,12 @@ impl Switch<'_> {
                 "Remove controller.image and speaker.image from {file}."
             ));
         }
+        if values["speaker"]["updateStrategy"]["type"] == "OnDelete" {
+            self.script.say(&format!(
+                "With speaker.updateStrategy.type OnDelete, the switch replaces no speaker. If that value is left from a failed switch, \
+                 remove it and controller.replicas from {file}."
+            ));
+        }
         self.script.say(&format!(
             "Helm can overwrite changes that were made with kubectl, such as a toleration, so add those to {file}. After each edit, run the block above again."
         ));
@@ -252,11 +283,11 @@ impl Switch<'_> {
 
     /// `first_command` is the Helm command that installs the chart, and `chart` has the arguments for the release, chart and values.
     fn install_chart(&mut self, first_command: &str, chart: &str, controller: &str) {
-        // With empty values, Helm would otherwise reuse those of the last revision, and so keep the one replica.
+        // With empty values, Helm would otherwise reuse those of the last revision, and so keep `ONLY_CONTROLLER`.
         let arguments = format!("{chart} --reset-values $client_side");
         if self.is_controller_first {
             self.script.helm(&format!(
-                "{first_command} {arguments} --set controller.replicas=1"
+                "{first_command} {arguments} --set {ONLY_CONTROLLER}"
             ));
             self.wait_for_first_controller(controller);
             self.delete_older_speakers();

@@ -1,36 +1,21 @@
-//! Which nodes run a speaker with FerroLB's manifests, compared with those that run one now.
+//! Which nodes run a speaker with FerroLB's manifests or chart, compared with those that run one now.
 
-use std::collections::BTreeSet;
-use std::fmt::Write as _;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{self, Write as _};
 
 use anyhow::Context as _;
-use ferrolb_compat::names::LABELS_CONTROL_PLANE;
 use serde_json::Value;
 
-use super::{architectures, kernels};
-use crate::commands::shared::cluster::{Finding, names};
+use super::placement::{Obstacle, Placement};
+use super::{architectures, kernels, lost_speakers};
+use crate::commands::shared::cluster::{ClusterSnapshot, Finding, names};
 use crate::kubernetes::Observer;
 
 /// With fewer speakers, a broken link looks the same as a dead node.
 const SPEAKERS_FOR_DEAD_NODES: usize = 3;
 
-/// The taints that describe a node's state. Kubernetes lets the pods of a DaemonSet tolerate them, or removes them when the node is ready.
-const STATE_TAINTS: [&str; 2] = ["node.kubernetes.io/", "node.cloudprovider.kubernetes.io/"];
-
-/// Whether a speaker of FerroLB's manifests runs on a node with this taint.
-fn is_tolerated(key: &str, effect: &str) -> bool {
-    effect == "PreferNoSchedule"
-        || effect == "NoSchedule" && LABELS_CONTROL_PLANE.contains(&key)
-        || STATE_TAINTS.iter().any(|prefix| key.starts_with(prefix))
-}
-
-/// The first taint that keeps the speaker off a node, as kubectl writes it.
-fn blocking_taint(node: &Value) -> Option<String> {
-    let mut taints = node["spec"]["taints"].as_array().into_iter().flatten();
-    taints.find_map(|taint| {
-        let (key, effect) = (taint["key"].as_str()?, taint["effect"].as_str()?);
-        (!is_tolerated(key, effect)).then(|| format!("{key}:{effect}"))
-    })
+fn name(node: &Value) -> &str {
+    node["metadata"]["name"].as_str().unwrap_or_default()
 }
 
 async fn linux_nodes(observer: &Observer) -> anyhow::Result<Vec<Value>> {
@@ -48,88 +33,96 @@ pub(super) async fn controller_summary(
     observer: &Observer,
 ) -> anyhow::Result<(String, Vec<Finding>)> {
     let nodes = linux_nodes(observer).await?;
-    let eligible = nodes.iter().filter(|node| blocking_taint(node).is_none());
+    let eligible = nodes
+        .iter()
+        .filter(|node| Placement::Manifests.obstacle(node).is_none());
     Ok(architectures::summary(eligible, None))
 }
 
-/// The lines and findings of `preflight` about architectures, kernels, and nodes that gain or lose a speaker. `current` are the nodes that
-/// have one now, and `architecture` is the one that their DaemonSet selects.
+/// The lines and findings of `preflight` about architectures, kernels, and nodes that gain or lose a speaker. `cluster` is the load
+/// balancer that runs now, and `architecture` is the one that its DaemonSet selects.
 pub(super) async fn summary(
     observer: &Observer,
-    current: &BTreeSet<&str>,
+    cluster: Option<&ClusterSnapshot>,
+    placement: Placement<'_>,
     architecture: Option<&str>,
 ) -> anyhow::Result<(String, Vec<Finding>)> {
     let nodes = linux_nodes(observer).await?;
-    let linux = nodes.iter();
-    let (mut speakers, mut blocked) = (Vec::new(), Vec::new());
-    for node in linux.clone() {
-        let name = node["metadata"]["name"].as_str().unwrap_or_default();
-        match blocking_taint(node) {
-            None => speakers.push(name),
-            Some(taint) => blocked.push((name, taint)),
-        }
-    }
-    let are_too_few = speakers.len() < SPEAKERS_FOR_DEAD_NODES;
-    // A node keeps its speaker despite a taint if only the images are replaced.
-    let with_pods = linux.clone().filter(|node| {
-        let name = node["metadata"]["name"].as_str().unwrap_or_default();
-        blocking_taint(node).is_none() || current.contains(name)
-    });
-    let (mut text, findings) = architectures::summary(with_pods, architecture);
-    text.push_str(&kernels::summary(linux));
-    speakers.retain(|name| !current.contains(name));
-    if !current.is_empty() && !speakers.is_empty() {
-        writeln!(
-            text,
-            "new speakers    {}: FerroLB's manifests run a speaker there, too. A new speaker takes over some layer 2 IPs and connects to the BGP peers. \
-             To prevent that, keep the nodeSelector, affinity and tolerations of the present DaemonSet",
-            names(&speakers)
-        )?;
-    }
-    let missed: Vec<String> = blocked
+    let current: BTreeSet<&str> = cluster
         .iter()
-        .filter(|(name, _)| are_too_few || current.contains(name))
-        .map(|(name, taint)| format!("{name} (taint {taint})"))
+        .flat_map(|cluster| cluster.components.speakers())
+        .map(|speaker| &*speaker.pod.node)
         .collect();
-    if !missed.is_empty() {
-        let effect = if are_too_few {
-            ", and detecting dead nodes needs three speakers"
-        } else {
-            ""
-        };
-        writeln!(
-            text,
-            "no speaker      {}: FerroLB's manifests run no speaker there{effect}. To run one, add a toleration to the DaemonSet",
-            names(&missed)
-        )?;
+    let blocked: BTreeMap<&str, Obstacle<'_>> = nodes
+        .iter()
+        .filter_map(|node| Some((name(node), placement.obstacle(node)?)))
+        .collect();
+    // A node keeps its speaker despite a taint if only the images are replaced. The chart's values for the speakers do not restrict the
+    // controller, which has the tolerations of the manifests.
+    let with_pods = nodes.iter().filter(|node| {
+        !blocked.contains_key(name(node))
+            || current.contains(name(node))
+            || Placement::Manifests.obstacle(node).is_none()
+    });
+    let (mut text, mut findings) = architectures::summary(with_pods, architecture);
+    text.push_str(&kernels::summary(nodes.iter()));
+
+    let are_too_few = nodes.len() - blocked.len() < SPEAKERS_FOR_DEAD_NODES;
+    let gained: Vec<&str> = nodes
+        .iter()
+        .map(name)
+        .filter(|name| !blocked.contains_key(name) && !current.contains(name))
+        .collect();
+    if !current.is_empty() && !gained.is_empty() {
+        write_new_speakers(&mut text, placement, &gained)?;
+    }
+    let (lost, unused): (BTreeMap<_, _>, BTreeMap<_, _>) = blocked
+        .into_iter()
+        .partition(|(name, _)| current.contains(name));
+    // With Helm, the user's values have chosen the nodes.
+    if are_too_few && matches!(placement, Placement::Manifests) {
+        write_tainted_nodes(&mut text, &unused)?;
+    }
+    if let Some(cluster) = cluster {
+        findings.extend(lost_speakers::findings(cluster, placement, &lost, &gained));
     }
     Ok((text, findings))
 }
 
-#[cfg(test)]
-mod tests {
-    use serde::Deserialize as _;
+fn write_new_speakers(text: &mut String, placement: Placement<'_>, nodes: &[&str]) -> fmt::Result {
+    let (source, remedy) = match placement {
+        Placement::Manifests => (
+            "manifests run",
+            "keep the nodeSelector, affinity and tolerations of the present DaemonSet",
+        ),
+        Placement::Chart(_) => (
+            "chart runs",
+            "set the value speaker.nodeSelector, speaker.affinity or speaker.tolerateMaster",
+        ),
+    };
+    writeln!(
+        text,
+        "new speakers    {}: FerroLB's {source} a speaker there, too. A new speaker takes over some layer 2 IPs and connects to the BGP peers. \
+         To prevent that, {remedy}",
+        names(nodes)
+    )
+}
 
-    use super::*;
-
-    #[test]
-    fn manifests_have_the_assumed_tolerations() {
-        for manifest in [
-            include_str!("../../../manifests/metallb.yaml"),
-            include_str!("../../../manifests/metallb-native.yaml"),
-        ] {
-            let daemon_set = serde_yaml::Deserializer::from_str(manifest)
-                .map(|document| Value::deserialize(document).unwrap())
-                .find(|object| object["kind"] == "DaemonSet")
-                .unwrap();
-            let tolerations = &daemon_set["spec"]["template"]["spec"]["tolerations"];
-            let tolerations = tolerations.as_array().unwrap();
-            assert_eq!(tolerations.len(), LABELS_CONTROL_PLANE.len());
-            for toleration in tolerations {
-                let [key, effect] =
-                    ["key", "effect"].map(|field| toleration[field].as_str().unwrap());
-                assert!(is_tolerated(key, effect), "{toleration}");
-            }
-        }
+fn write_tainted_nodes(text: &mut String, nodes: &BTreeMap<&str, Obstacle<'_>>) -> fmt::Result {
+    let tainted: Vec<String> = nodes
+        .iter()
+        .filter_map(|(name, obstacle)| match obstacle {
+            Obstacle::Taints(taints) => Some(format!("{name} (taint {})", taints.first()?)),
+            Obstacle::Value(_) => None,
+        })
+        .collect();
+    if tainted.is_empty() {
+        return Ok(());
     }
+    writeln!(
+        text,
+        "no speaker      {}: FerroLB's manifests run no speaker there, and detecting dead nodes needs three speakers. To run one, add a \
+         toleration to the DaemonSet in the manifest",
+        names(&tainted)
+    )
 }

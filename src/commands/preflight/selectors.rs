@@ -19,8 +19,8 @@ const WORKLOADS: [(&str, &str, &str); 2] = [
 /// Cause: `ferrolb preflight` found a Deployment or DaemonSet that has the same name in FerroLB's chart, but another selector, as with
 /// the chart `stable/metallb`. Helm would fail with `field is immutable`
 ///
-/// Fix: set the values that the message names, or [delete both workloads right before the switch](replace-with-helm.md#if-a-selector-changes).
-/// After that deletion, no IP is announced until FerroLB's speakers run
+/// Fix: set the values that the message names, or [delete both workloads right before the switch](replace-with-helm.md#if-a-selector-changes),
+/// once the chart has rendered with your values. After that deletion, no IP is announced until FerroLB's speakers run
 pub(super) async fn findings(observer: &Observer, names: &Names<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (component, kind, plural) in WORKLOADS {
@@ -55,7 +55,7 @@ fn advice(live: &Labels, mut next: Labels, names: &Names<'_>) -> String {
         }
     }
     format!(
-        "once no other error is left, delete the Deployment and the DaemonSet, and switch at once. No IP is announced until FerroLB's \
-         speakers run: {MANUAL}/replace-with-helm.md#if-a-selector-changes"
+        "once no other error is left, and a dry run of the Helm upgrade has rendered FerroLB's chart with your values, delete the Deployment \
+         and the DaemonSet, and switch at once. No IP is announced until FerroLB's speakers run: {MANUAL}/replace-with-helm.md#if-a-selector-changes"
     )
 }

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::chart::Names;
 use super::owner::{self, Installed};
+use super::placement::Placement;
 use super::values_file::{ValuesFile, non_empty, values_differ};
 use super::{classes, release, selectors};
 use crate::commands::shared::cluster::{ClusterSnapshot, Finding, object};
@@ -89,6 +90,22 @@ pub(super) async fn compare(
         .extend(settings.problems.into_iter().map(finding));
     upgrade.added_settings = settings.added;
     Ok(upgrade)
+}
+
+/// What chooses the speakers' nodes after the switch: `file`, or else the values of the release, or the manifests if there is no release.
+pub(super) fn placement<'a>(
+    installed: &'a Installed,
+    file: Option<&'a ValuesFile>,
+) -> Placement<'a> {
+    if installed.release_name().is_none() {
+        return Placement::Manifests;
+    }
+    let values = match (file, revision(installed)) {
+        (Some(file), _) => &file.values,
+        (None, Ok(revision)) => &revision.values,
+        (None, Err(_)) => &Value::Null,
+    };
+    Placement::Chart(&values["speaker"])
 }
 
 /// The newest revision of the release, or why it is unknown.

@@ -5,27 +5,47 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use ferrolb_compat::yaml::Document;
+use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::reason::{Code, Description};
 use serde_json::Value;
 
-use crate::commands::shared::files::{Input, to_value};
+use crate::commands::shared::files::{HELM_USES_LAST, Input, to_value};
 use crate::kubernetes::shell_word;
+
+/// The top-level values that `preflight` reads.
+const READ_VALUES: [&str; 9] = [
+    "configInline",
+    "existingConfigMap",
+    "settings",
+    "loadBalancerClass",
+    "watchServicesWithoutClass",
+    "nameOverride",
+    "fullnameOverride",
+    "controller",
+    "speaker",
+];
 
 pub(super) struct ValuesFile {
     pub(super) name: String,
     pub(super) values: Value,
+    /// Only a warning, because `preflight` checks the last value, which is the one that Helm uses.
+    pub(super) repeated_key: Option<Diagnostic>,
 }
 
 impl ValuesFile {
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         let name = path.display().to_string();
-        let values =
+        let (values, repeated_key) =
             read_values(path).with_context(|| format!("cannot read Helm values from {name}"))?;
-        Ok(Self { name, values })
+        Ok(Self {
+            name,
+            values,
+            repeated_key,
+        })
     }
 }
 
-fn read_values(path: &Path) -> anyhow::Result<Value> {
+fn read_values(path: &Path) -> anyhow::Result<(Value, Option<Diagnostic>)> {
     // The printed commands read the file again, which rules out a pipe.
     anyhow::ensure!(path.metadata()?.is_file(), "it is not a regular file");
     let input = Input::read(path, &mut io::empty())?;
@@ -33,12 +53,17 @@ fn read_values(path: &Path) -> anyhow::Result<Value> {
     let mut documents = Document::parse_all(&text).map_err(|error| anyhow::anyhow!("{error}"))?;
     // `helm get values` prints `null` for a release without values.
     documents.retain(|document| !root_value(document).is_null());
+    let repeated_key = documents
+        .iter()
+        .filter_map(Document::root)
+        .find_map(|root| root.duplicate_key(|key| READ_VALUES.contains(&key)))
+        .map(|warning| warning.help(HELM_USES_LAST));
     let values = documents.pop().as_ref().map(root_value);
     anyhow::ensure!(
         documents.is_empty() && values.as_ref().is_none_or(Value::is_object),
         "it must have a single YAML mapping, as `helm get values -o yaml` prints"
     );
-    Ok(values.unwrap_or_default())
+    Ok((values.unwrap_or_default(), repeated_key))
 }
 
 pub(super) fn root_value(document: &Document) -> Value {

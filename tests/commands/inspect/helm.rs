@@ -11,11 +11,11 @@ const DIFFER: &str = "error[values-differ]";
 const PEER: &str =
     "peers: [{peer-address: 10.0.0.1, my-asn: 4200000000, peer-asn: 2, password: hunter2}]\n";
 
-fn inline(config: &str) -> Value {
+pub(super) fn inline(config: &str) -> Value {
     json!({"configInline": serde_yaml::from_str::<Value>(config).unwrap()})
 }
 
-fn release(values: &Value) -> Value {
+pub(super) fn release(values: &Value) -> Value {
     json!({"chart": {"metadata": {"name": "metallb"}}, "config": values})
 }
 
@@ -30,7 +30,7 @@ fn add_revision(cluster: &mut Cluster, number: u32, status: &str, release: &Valu
 }
 
 /// MetalLB's release `lb`, whose ConfigMap now has the text `live`.
-fn installed(release: &Value, live: &str) -> Cluster {
+pub(super) fn installed(release: &Value, live: &str) -> Cluster {
     let mut cluster = metallb("v0.12.1");
     let mut config_map = config_map(NAMESPACE, "config", live);
     for object in [speakers(&mut cluster), &mut config_map] {
@@ -47,7 +47,7 @@ pub(super) fn with_release(chart: &str, manifest: &str) -> Cluster {
 }
 
 /// Checks the exit code, and returns the output. `values` is the text of the file for `--values`.
-fn preflight(cluster: &Cluster, values: Option<&str>, code: i32) -> String {
+pub(super) fn preflight(cluster: &Cluster, values: Option<&str>, code: i32) -> String {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("my values.yaml");
     let mut args = vec!["preflight"];
@@ -93,12 +93,18 @@ fn edited_config_map_blocks_until_the_values_have_the_edit() {
 }
 
 #[test]
-fn last_of_two_keys_counts_as_in_helm() {
+fn last_of_two_keys_counts_as_in_helm_and_is_reported() {
     let cluster = with_release("metallb", "");
     let [same, other] = [CONFIG, &CONFIG.replace("2.9", "2.8")]
         .map(|config| format!("configInline: {}\n", inline(config)["configInline"]));
-    preflight(&cluster, Some(&format!("{other}{same}")), 0);
-    preflight(&cluster, Some(&format!("{same}{other}")), 1);
+    for (values, code, is_reported) in [
+        (format!("{other}{same}"), 0, true),
+        (format!("{same}{other}"), 1, true),
+        (format!("{same}rbac: {{}}\nrbac: {{}}\n"), 0, false),
+    ] {
+        let output = preflight(&cluster, Some(&values), code);
+        assert_eq!(output.contains("[duplicate-key]"), is_reported, "{values}");
+    }
 }
 
 #[test]

@@ -45,6 +45,7 @@ fn manifests(cluster: &Cluster) -> Vec<String> {
     commands(cluster, &[])
         .iter()
         .filter_map(|command| command.strip_prefix("kubectl apply -f manifests/"))
+        .filter_map(|arguments| arguments.split(' ').next())
         .map(str::to_owned)
         .collect()
 }

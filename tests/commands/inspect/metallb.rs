@@ -86,9 +86,14 @@ fn preflight_names_the_nodes_that_get_a_speaker() {
 #[test]
 fn preflight_names_a_taint_that_costs_a_speaker() {
     let mut cluster = metallb();
-    cluster.add(&node("node-3", "CriticalAddonsOnly", "NoExecute"));
+    // Only node-3 has a speaker now.
+    for name in ["node-3", "node-4"] {
+        cluster.add(&node(name, "CriticalAddonsOnly", "NoExecute"));
+    }
+    let line = preflight_line(&cluster, "warning[speaker-lost] Node node-3");
+    assert!(line.contains("CriticalAddonsOnly:NoExecute"), "{line}");
     let line = preflight_line(&cluster, "no speaker");
-    for expected in ["node-3", "CriticalAddonsOnly:NoExecute", "three speakers"] {
+    for expected in ["node-4", "CriticalAddonsOnly:NoExecute", "three speakers"] {
         assert!(line.contains(expected), "{line}");
     }
 }

@@ -1,6 +1,6 @@
 //! The order of the steps with which `preflight` replaces MetalLB, and what it says about the older releases.
 
-use super::helm::with_release;
+use super::helm::{inline, preflight, with_release};
 use super::instructions::{commands, metallb, speakers};
 use super::*;
 
@@ -124,6 +124,49 @@ fn helm_upgrades_twice_and_forces_only_once() {
 }
 
 #[test]
+fn upgrade_with_one_replica_replaces_no_speaker_and_does_not_wait() {
+    let commands = commands(&with_release("metallb", "kind: PodSecurityPolicy"), &[]);
+    assert_eq!(count(&commands, "controller.replicas=1"), 2);
+    for upgrade in commands
+        .iter()
+        .filter(|command| command.starts_with("helm upgrade"))
+    {
+        let is_first = upgrade.contains("controller.replicas=1");
+        let leaves_speakers = upgrade.contains("speaker.updateStrategy.type=OnDelete");
+        assert_eq!(leaves_speakers, is_first, "{upgrade}");
+        assert_eq!(upgrade.contains("--wait"), !is_first, "{upgrade}");
+    }
+}
+
+/// `helm get values` has the first upgrade's values after a switch that has stalled.
+#[test]
+fn values_that_would_replace_no_speaker_are_named() {
+    for (strategy, is_named) in [("OnDelete", true), ("RollingUpdate", false)] {
+        let mut values = inline(CONFIG);
+        values["speaker"] = json!({"updateStrategy": {"type": strategy}});
+        let output = preflight(&with_release("metallb", ""), Some(&values.to_string()), 0);
+        assert_eq!(output.contains("replaces no speaker"), is_named);
+    }
+}
+
+#[test]
+fn only_one_command_applies_the_speakers() {
+    for (mode, manifest) in [
+        ("frr", "metallb-frr.yaml"),
+        ("native", "metallb-native.yaml"),
+    ] {
+        let mut cluster = metallb("v0.12.1");
+        speakers(&mut cluster)["spec"]["template"]["spec"]["containers"][0]["env"] =
+            json!([{"name": "METALLB_BGP_TYPE", "value": mode}]);
+        let mut commands = commands(&cluster, &[]);
+        commands.retain(|command| {
+            command.contains("kubectl apply") && !command.ends_with("-l 'component!=speaker'")
+        });
+        assert_eq!(commands, [format!("kubectl apply -f manifests/{manifest}")]);
+    }
+}
+
+#[test]
 fn block_that_deletes_the_history_names_the_releases_of_helm() {
     let output = with_release("metallb", "kind: PodSecurityPolicy").run(&["preflight"]);
     assert!(
@@ -194,7 +237,9 @@ fn releases_that_reject_the_removal_of_an_ip_in_use_are_told_that_ferrolb_does_n
     for (tag, is_told) in [
         ("v0.12.1", false),
         ("v0.13.7", true),
-        ("v0.14.1", true),
+        ("v0.13.12", true),
+        ("v0.14.0", false),
+        ("v0.14.1", false),
         ("v0.14.2", false),
     ] {
         let output = metallb(tag).run(&["preflight"]);
@@ -213,7 +258,11 @@ fn workload_that_keeps_its_name_must_keep_its_selector() {
     for (kind, component) in [("Deployment", "controller"), ("DaemonSet", "speaker")] {
         let stable = json!({"app": "metallb", "component": component, "release": "lb"});
         for (prefix, selector, fix) in [
-            ("lb-metallb", stable.clone(), Some("No IP is announced")),
+            (
+                "lb-metallb",
+                stable.clone(),
+                Some("has rendered FerroLB's chart with your values, delete"),
+            ),
             (
                 "lb-metallb",
                 of_chart("other", component),

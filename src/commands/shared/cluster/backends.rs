@@ -71,11 +71,11 @@ struct Workload<'a> {
     images: BTreeSet<&'a str>,
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> + Clone {
+pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> + Clone {
     list.as_array().into_iter().flatten()
 }
 
-fn text(value: &Value) -> &str {
+pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 

@@ -1,0 +1,176 @@
+//! On which nodes Kubernetes runs a speaker of FerroLB's manifests, or of its chart with given values.
+//!
+//! This follows `charts/ferrolb/templates/speaker.yaml`, and the rules of the DaemonSet controller.
+
+use std::fmt;
+
+use ferrolb_compat::names::LABELS_CONTROL_PLANE;
+use serde_json::Value;
+
+use crate::commands::shared::cluster::backends::{items, text};
+
+/// The taints that describe a node's state. Kubernetes lets the pods of a DaemonSet tolerate them, or removes them when the node is ready.
+const STATE_TAINTS: [&str; 2] = ["node.kubernetes.io/", "node.cloudprovider.kubernetes.io/"];
+
+/// What will define the DaemonSet.
+#[derive(Clone, Copy)]
+pub(super) enum Placement<'a> {
+    Manifests,
+    /// With the value `speaker`, which is `null` if the values lack it or are unknown.
+    Chart(&'a Value),
+}
+
+/// What keeps the speaker off a node.
+pub(super) enum Obstacle<'a> {
+    Taints(Vec<Taint<'a>>),
+    /// The name of the chart's value.
+    Value(&'static str),
+}
+
+pub(super) struct Taint<'a> {
+    key: &'a str,
+    value: &'a str,
+    effect: &'a str,
+}
+
+impl<'a> Taint<'a> {
+    fn read(taint: &'a Value) -> Self {
+        let [key, value, effect] = ["key", "value", "effect"].map(|field| text(&taint[field]));
+        Self { key, value, effect }
+    }
+
+    /// A toleration of this taint, as one line of YAML.
+    pub(super) fn toleration(&self) -> String {
+        format!(
+            "{{key: {:?}, operator: Exists, effect: {}}}",
+            self.key, self.effect
+        )
+    }
+
+    /// An empty key or effect of a toleration matches all taints.
+    fn is_tolerated_by(&self, toleration: &Value) -> bool {
+        let matches = |field: &str, own: &str| ["", own].contains(&text(&toleration[field]));
+        matches("key", self.key)
+            && matches("effect", self.effect)
+            && (toleration["operator"] == "Exists" || text(&toleration["value"]) == self.value)
+    }
+}
+
+impl fmt::Display for Taint<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.key, self.effect)
+    }
+}
+
+impl Placement<'_> {
+    /// `None`: the node gets a speaker.
+    pub(super) fn obstacle(self, node: &Value) -> Option<Obstacle<'_>> {
+        if let Self::Chart(speaker) = self
+            && let Some(name) = excluding_value(speaker, node)
+        {
+            return Some(Obstacle::Value(name));
+        }
+        let taints: Vec<Taint<'_>> = items(&node["spec"]["taints"])
+            .map(Taint::read)
+            .filter(|taint| !self.tolerates(taint))
+            .collect();
+        (!taints.is_empty()).then_some(Obstacle::Taints(taints))
+    }
+
+    fn tolerates(self, taint: &Taint<'_>) -> bool {
+        let Taint { key, effect, .. } = *taint;
+        if effect == "PreferNoSchedule" || STATE_TAINTS.iter().any(|prefix| key.starts_with(prefix))
+        {
+            return true;
+        }
+        let is_of_control_plane = effect == "NoSchedule" && LABELS_CONTROL_PLANE.contains(&key);
+        match self {
+            Self::Manifests => is_of_control_plane,
+            Self::Chart(speaker) => {
+                is_of_control_plane && is_on(speaker, "tolerateMaster")
+                    || items(&speaker["tolerations"])
+                        .any(|toleration| taint.is_tolerated_by(toleration))
+            }
+        }
+    }
+}
+
+/// For a value that is true by default. In Helm, `null` removes the default.
+fn is_on(speaker: &Value, name: &str) -> bool {
+    speaker.get(name).is_none_or(|value| *value == true)
+}
+
+/// The chart's value that keeps the speaker off a node, whatever its taints.
+fn excluding_value(speaker: &Value, node: &Value) -> Option<&'static str> {
+    let mut selector = speaker["nodeSelector"].as_object().into_iter().flatten();
+    let required =
+        &speaker["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+    if !is_on(speaker, "enabled") {
+        Some("speaker.enabled")
+    } else if selector.any(|(key, value)| node["metadata"]["labels"][key] != *value) {
+        Some("speaker.nodeSelector")
+    } else if required.is_object()
+        && !items(&required["nodeSelectorTerms"]).any(|term| matches_term(node, term))
+    {
+        Some("speaker.affinity")
+    } else {
+        None
+    }
+}
+
+/// A term without requirements matches no node. The only field that a term can select is `metadata.name`.
+fn matches_term(node: &Value, term: &Value) -> bool {
+    let metadata = &node["metadata"];
+    let of_labels = items(&term["matchExpressions"])
+        .map(|requirement| meets(&metadata["labels"][text(&requirement["key"])], requirement));
+    let of_name =
+        items(&term["matchFields"]).map(|requirement| meets(&metadata["name"], requirement));
+    of_labels
+        .chain(of_name)
+        .reduce(|one, other| one && other)
+        .unwrap_or(false)
+}
+
+/// `actual` is `null` if the node lacks the label.
+fn meets(actual: &Value, requirement: &Value) -> bool {
+    let is_listed = items(&requirement["values"]).any(|value| value == actual);
+    let number = |value: &Value| text(value).parse::<i64>().ok();
+    let numbers = number(actual).zip(number(&requirement["values"][0]));
+    match text(&requirement["operator"]) {
+        "In" => is_listed,
+        "NotIn" => !is_listed,
+        "Exists" => !actual.is_null(),
+        "DoesNotExist" => actual.is_null(),
+        "Gt" => numbers.is_some_and(|(actual, limit)| actual > limit),
+        "Lt" => numbers.is_some_and(|(actual, limit)| actual < limit),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize as _;
+
+    use super::*;
+
+    #[test]
+    fn manifests_have_the_assumed_tolerations() {
+        for manifest in [
+            include_str!("../../../manifests/metallb.yaml"),
+            include_str!("../../../manifests/metallb-native.yaml"),
+            include_str!("../../../manifests/metallb-frr.yaml"),
+        ] {
+            let daemon_set = serde_yaml::Deserializer::from_str(manifest)
+                .map(|document| Value::deserialize(document).unwrap())
+                .find(|object| object["kind"] == "DaemonSet")
+                .unwrap();
+            let tolerations = &daemon_set["spec"]["template"]["spec"]["tolerations"];
+            let tolerations = tolerations.as_array().unwrap();
+            assert_eq!(tolerations.len(), LABELS_CONTROL_PLANE.len());
+            for toleration in tolerations {
+                let taint = Taint::read(toleration);
+                assert!(Placement::Manifests.tolerates(&taint), "{toleration}");
+            }
+        }
+    }
+}
