@@ -24,6 +24,7 @@ mod controllers;
 mod distributions;
 mod drain;
 mod explain;
+mod frr_k8s;
 mod helm;
 mod instructions;
 mod ip_changes;

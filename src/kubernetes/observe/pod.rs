@@ -149,6 +149,19 @@ impl Pod {
 pub(super) fn is_program(container: &Value, program: &str) -> bool {
     let name = container["name"].as_str().unwrap_or_default();
     name.trim_start_matches("metallb-") == program
+        && !(program == "controller" && is_frr_k8s(container))
+}
+
+/// Whether a container named `controller` is that of frr-k8s, the BGP backend that MetalLB installs in its own namespace. A mirror can
+/// rename the image, but the container still needs the path of FRR's configuration, which no load balancer's controller has.
+fn is_frr_k8s(container: &Value) -> bool {
+    let image = container["image"].as_str().unwrap_or_default();
+    let image_name = image
+        .rsplit('/')
+        .next()
+        .and_then(|name| name.split([':', '@']).next());
+    let mut variables = container["env"].as_array().into_iter().flatten();
+    image_name == Some("frr-k8s") || variables.any(|variable| variable["name"] == "FRR_CONFIG_FILE")
 }
 
 fn cannot_start(pod: &Value) -> bool {
