@@ -14,7 +14,7 @@ pub mod convert;
 pub mod ignored;
 pub mod names;
 pub mod nodes;
-mod pending;
+pub mod pending;
 pub mod repair;
 pub mod reverse;
 pub mod services;

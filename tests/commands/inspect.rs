@@ -33,6 +33,7 @@ mod leftovers;
 mod metallb;
 mod missing_config;
 mod nodes;
+mod on_hold;
 mod permissions;
 mod plan;
 mod preflight;
@@ -1348,7 +1349,7 @@ fn explain_prints_what_the_speakers_serve() {
     let output = text(&output.stdout);
     for expected in [
         "is announced by node-1",
-        "node-7, in this order",
+        "node-7 would take over in a failover\n",
         "a new reason",
     ] {
         assert!(output.contains(expected), "{expected}");

@@ -30,7 +30,7 @@ pub fn differences(config_map: &Config, resources: &Config, mode: BgpType) -> Ve
         unpaired.remove(&*successor.name);
         if successor.name != *name {
             differences.push(format!(
-                "pool {name} is renamed to {} in the resources, which breaks Services that request it by name",
+                "pool {name} is renamed to {} in the resources, so the old name can no longer be requested",
                 successor.name
             ));
         }

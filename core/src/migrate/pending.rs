@@ -33,11 +33,9 @@ pub(super) fn check(after: &State) -> Vec<MigrationProblem> {
         .iter()
         .filter(|service| !has_ip(service) && (!has_uids || !service.uid.is_empty()))
         .filter(|service| classes.contains(&program.read_service(service)))
-        .partition(|service| requested_ips(service).starts_with(ON_HOLD));
+        .partition(|service| is_on_hold(service));
 
-    let undo = format!(
-        "remove `{ON_HOLD}` from the annotation {ANNOTATION_LOAD_BALANCER_IPS} with `kubectl edit service`"
-    );
+    let undo = how_to_release();
     let mut problems = Vec::new();
     if !pending.is_empty() {
         let message = format!(
@@ -63,6 +61,18 @@ pub(super) fn check(after: &State) -> Vec<MigrationProblem> {
         });
     }
     problems
+}
+
+/// Whether a pending Service has the patch that `ferrolb migrate verify` prints.
+pub fn is_on_hold(service: &Service) -> bool {
+    ips_in_status(service).is_empty() && requested_ips(service).starts_with(ON_HOLD)
+}
+
+/// The advice that ends the hold of a Service.
+pub fn how_to_release() -> String {
+    format!(
+        "remove `{ON_HOLD}` from the annotation {ANNOTATION_LOAD_BALANCER_IPS} with `kubectl edit service`"
+    )
 }
 
 fn names(services: &[&Service]) -> String {

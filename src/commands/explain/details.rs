@@ -312,7 +312,13 @@ fn add_election(
         lines.add(&next.remove(0), elected);
     }
     if !next.is_empty() {
-        lines.add("next", format!("{}, in this order", names(&next)));
+        let order = if next.len() > 1 {
+            ", in this order"
+        } else {
+            ""
+        };
+        let text = format!("{} would take over in a failover{order}", names(&next));
+        lines.add("next", text);
     }
     for (node, why) in decision.passed_over.iter().take(MAX_NODES) {
         lines.add(node, why.clone());

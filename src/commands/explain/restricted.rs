@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::Explanation;
 use crate::commands::shared::cluster::backends::Backends;
 use crate::commands::shared::cluster::report::Report;
-use crate::commands::shared::cluster::{Finding, parked, stalled};
+use crate::commands::shared::cluster::{Finding, on_hold, parked, stalled};
 use crate::kubernetes::{Observer, decode, objects};
 
 /// At most this many Events are shown.
@@ -130,6 +130,9 @@ async fn why_pending(
     service: &Service,
     events: &[Value],
 ) -> Option<Description> {
+    if let Some(hold) = on_hold::describe(service) {
+        return Some(hold);
+    }
     let reported = events
         .iter()
         .find(|event| event["reason"] == "AllocationFailed")

@@ -32,6 +32,7 @@ pub(crate) mod legacy;
 pub(crate) mod moves;
 mod nodes;
 pub(crate) mod older_election;
+pub(crate) mod on_hold;
 pub mod options;
 pub(crate) mod other_load_balancers;
 pub(crate) mod parked;

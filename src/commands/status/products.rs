@@ -28,6 +28,10 @@ impl Mixture {
 
 /// The image decides only for a Ready pod that cannot be read, such as MetalLB 0.16's with its protected metrics.
 fn product(component: &Component) -> Option<&'static str> {
+    // Speakers listen on their node's IP, so during a rollout MetalLB's process can reply in place of the pod that replaces it.
+    if !component.pod.is_ready && component.is_metallb() && component.has_ferrolb_tag() {
+        return None;
+    }
     if component.is_reachable() {
         return Some(if component.is_metallb() {
             METALLB
@@ -38,21 +42,15 @@ fn product(component: &Component) -> Option<&'static str> {
     if !component.pod.is_ready {
         return None;
     }
-    // A private registry can have FerroLB's images under MetalLB's names.
-    if component.pod.image.contains("ferrolb")
-        || version(component) == Some(env!("CARGO_PKG_VERSION"))
-    {
+    if component.pod.image.contains("ferrolb") || component.has_ferrolb_tag() {
         return Some(FERROLB);
     }
     component.metallb_release().map(|_| METALLB)
 }
 
 fn version(component: &Component) -> Option<&str> {
-    component.state.version.as_deref().or_else(|| {
-        let name = component.pod.image.split('@').next()?.rsplit('/').next()?;
-        let (_, tag) = name.split_once(':')?;
-        Some(tag.trim_start_matches('v'))
-    })
+    let reported = component.state.version.as_deref();
+    reported.or_else(|| component.image_version())
 }
 
 fn releases<'a>(components: impl Iterator<Item = &'a Component>) -> String {

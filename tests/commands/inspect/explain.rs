@@ -4,7 +4,7 @@ use super::applications::{application_pod, parked, without_endpoint};
 use super::*;
 
 /// What Kubernetes' role `view` in all namespaces, and `edit` in the Service's namespace, do not permit.
-const ROLES: [&[&str]; 2] = [
+pub(super) const ROLES: [&[&str]; 2] = [
     &["/nodes", "/proxy/", "/secrets"],
     &[
         "/nodes",
@@ -137,4 +137,29 @@ fn fix_of_an_invalid_request_begins_with_the_correction() {
     let explanation = cluster.read(&["explain", "shop/api"]);
     let fix = explanation["problems"][0]["fix"].as_str().unwrap();
     assert!(fix.starts_with("write 192.0.2.5;"), "{fix}");
+}
+
+#[test]
+fn next_nodes_have_an_order_only_if_there_are_several() {
+    for (candidates, expected) in [
+        (&["node-1"][..], &[][..]),
+        (
+            &["node-1", "node-2"],
+            &["node-2 would take over in a failover"],
+        ),
+        (
+            &["node-1", "node-3", "node-2"],
+            &["node-3, node-2 would take over in a failover, in this order"],
+        ),
+    ] {
+        let mut cluster = drain::announced_by("layer2", &[1]);
+        cluster.routes.insert(
+            "speaker-1/state/services/default/web".to_owned(),
+            json!({"candidates": candidates}),
+        );
+        assert_eq!(
+            details(&cluster.read(&["explain", "web"]), "next"),
+            expected
+        );
+    }
 }

@@ -1,6 +1,9 @@
 //! `status` while both FerroLB and MetalLB run.
 
+use super::instructions::metallb;
 use super::*;
+
+const FERROLB_TAG: &str = concat!("v", env!("CARGO_PKG_VERSION"), "-dev.1");
 
 fn set_image(cluster: &mut Cluster, name: &str, image: &str) {
     let mut pod = pod(NAMESPACE, name);
@@ -57,4 +60,53 @@ fn image_names_the_product_of_a_pod_that_cannot_be_read() {
         cluster.metrics.remove("speaker");
         assert_eq!(is_mixed(&cluster), expected, "{image}");
     }
+}
+
+fn first_line_of_status(cluster: &Cluster) -> String {
+    let output = cluster.run(&["status"]);
+    text(&output.stdout).lines().next().unwrap().to_owned()
+}
+
+/// A pod with FerroLB's image that is not Ready.
+fn starting_pod(component: &str) -> Value {
+    let mut pod = pod(NAMESPACE, component);
+    pod["metadata"]["name"] = json!(format!("{component}-new"));
+    pod["spec"]["containers"][0]["image"] = json!(format!("example.com/{component}:{FERROLB_TAG}"));
+    pod["status"]["conditions"] = json!([]);
+    pod
+}
+
+#[test]
+fn first_line_of_a_stalled_switch_names_the_controller_that_runs() {
+    for (image, program) in [
+        ("quay.io/metallb/controller:v0.12.1", "MetalLB 0.12.1"),
+        ("example.com:5000/controller:v0.12.1", "MetalLB 0.12.1"),
+        ("example.com:5000/controller@sha256:0123", "MetalLB"),
+    ] {
+        for is_new_pod_first in [false, true] {
+            let mut cluster = metallb("v0.12.1");
+            set_image(&mut cluster, "controller", image);
+            cluster.add(&starting_pod("controller"));
+            if is_new_pod_first {
+                cluster.objects.rotate_right(1);
+            }
+            assert_eq!(
+                first_line_of_status(&cluster),
+                format!("{program}, controller 1/2, speakers 1/1")
+            );
+        }
+    }
+}
+
+#[test]
+fn reply_of_a_replaced_speaker_does_not_get_the_version_of_the_new_image() {
+    let mut cluster = metallb("v0.12.1");
+    cluster.report("controller", "ferrolb_build_info{version=\"0.1.0\"} 1");
+    cluster.add(&starting_pod("speaker"));
+    let of_metallb = cluster.metrics["speaker"].clone();
+    cluster.metrics.insert("speaker-new".to_owned(), of_metallb);
+    assert_eq!(
+        first_line_of_status(&cluster),
+        "controller 1/1 (FerroLB 0.1.0), speakers 1/2 (MetalLB 0.12.1)"
+    );
 }

@@ -229,3 +229,24 @@ fn reverse_writes_nothing_without_a_pool() {
     assert!(status == 1 && stderr.contains("[no-config]"), "{stderr}");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "previous");
 }
+
+#[test]
+fn renamed_pool_blames_only_the_services_that_request_it() {
+    let renamed = json!({"metadata": {"name": "office"}, "spec": {"addresses": ["192.0.2.0/28"]}});
+    for (annotations, is_affected) in [
+        (json!({"metallb.universe.tf/address-pool": "lan"}), true),
+        (json!({}), false),
+    ] {
+        let cluster = with_services(&[service("web", "192.0.2.1", &annotations, json!({}))]).with(
+            &format!("{RESOURCES}/ipaddresspools"),
+            json!({"items": [renamed]}),
+        );
+        let (status, _, stderr) = cluster.migrate(&["verify"]);
+        assert_eq!(status, 1, "{stderr}");
+        assert_eq!(stderr.contains("shop/web"), is_affected, "{stderr}");
+        let difference = stderr
+            .lines()
+            .find(|line| line.contains("lan is renamed to office"));
+        assert!(!difference.unwrap().contains("Services"), "{stderr}");
+    }
+}

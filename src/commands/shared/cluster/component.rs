@@ -73,21 +73,30 @@ impl Component {
 
     /// The minor number of MetalLB's release, such as 12 for 0.12.1, if the image's tag shows it.
     pub(crate) fn metallb_release(&self) -> Option<u32> {
-        self.metallb_version().map(|(minor, _)| minor)
-    }
-
-    /// The minor and patch numbers of MetalLB's release. A tag such as `v0.14` counts as the first patch release.
-    pub(crate) fn metallb_version(&self) -> Option<(u32, u32)> {
         let image = self.pod.image.split('@').next()?;
         let (name, tag) = image.rsplit_once(':')?;
         let may_be_metallb = self.is_metallb() || !self.is_reachable() && name.contains("metallb");
-        let mut numbers = tag
+        let minor = tag
             .trim_start_matches('v')
             .strip_prefix("0.")?
             .split(|c: char| !c.is_ascii_digit())
-            .map_while(|number| number.parse().ok());
-        let minor = numbers.next().filter(|_| may_be_metallb)?;
-        Some((minor, numbers.next().unwrap_or(0)))
+            .next()?;
+        minor.parse().ok().filter(|_| may_be_metallb)
+    }
+
+    /// The tag of the image, without a leading `v`.
+    pub(crate) fn image_version(&self) -> Option<&str> {
+        let name = self.pod.image.split('@').next()?.rsplit('/').next()?;
+        let (_, tag) = name.split_once(':')?;
+        Some(tag.trim_start_matches('v'))
+    }
+
+    /// Whether the image is tagged as a build of this release. A private registry can have FerroLB's images under MetalLB's names.
+    pub(crate) fn has_ferrolb_tag(&self) -> bool {
+        let release = self
+            .image_version()
+            .and_then(|version| version.split('-').next());
+        release == Some(env!("CARGO_PKG_VERSION"))
     }
 
     pub(super) fn serves_state(&self) -> bool {

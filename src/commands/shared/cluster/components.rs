@@ -74,11 +74,19 @@ impl Components {
         if let Some(version) = versions.next() {
             return format!("FerroLB {version}");
         }
-        let image = self.0.first().map_or("", |component| &component.pod.image);
-        match image.rsplit_once(':') {
-            Some((name, version)) if name.contains("metallb") => {
-                format!("MetalLB {}", version.trim_start_matches('v'))
-            }
+        // In a stalled rollout, a pod that is not Ready has an image that does not run.
+        let Some(component) = self
+            .iter()
+            .min_by_key(|component| (!component.pod.is_ready, component.pod.is_speaker))
+        else {
+            return "unknown".to_owned();
+        };
+        let image = &component.pod.image;
+        let is_metallb =
+            !component.has_ferrolb_tag() && (component.is_metallb() || image.contains("metallb"));
+        match component.image_version() {
+            Some(version) if is_metallb => format!("MetalLB {version}"),
+            None if is_metallb => "MetalLB".to_owned(),
             _ => format!("image {image}"),
         }
     }

@@ -35,6 +35,8 @@ pub(crate) struct Finding {
     /// See [`ProblemReport::subject`].
     pub(crate) subject: String,
     pub(super) facts: Facts,
+    /// Whether the cause is MetalLB's controller at 0 replicas, which a switch to FerroLB repairs.
+    pub(super) is_stopped_metallb: bool,
 }
 
 impl From<Problem> for Finding {
@@ -58,6 +60,7 @@ impl Finding {
             command: None,
             subject: String::new(),
             facts: Facts::default(),
+            is_stopped_metallb: false,
         }
     }
 
@@ -76,6 +79,7 @@ impl Finding {
                 .facts
                 .clone()
                 .unwrap_or_else(|| facts_in_message(report)),
+            is_stopped_metallb: false,
         })
     }
 

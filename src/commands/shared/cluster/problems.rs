@@ -17,7 +17,7 @@ use super::parked::{self, Parked};
 use super::{
     Assignments, ClusterSnapshot, Component, Components, Finding, ServiceDetails, classes,
     degraded, installation, ip_changes, is_in_scope, lacks_speaker_daemon_set, nodes, object,
-    older_election, other_load_balancers, permissions, probes, reachability, routed_ips,
+    older_election, on_hold, other_load_balancers, permissions, probes, reachability, routed_ips,
     split_configuration, stalled, strict_arp, webhooks,
 };
 use crate::kubernetes::Observer;
@@ -121,6 +121,7 @@ pub(super) async fn collect(
     probes::judge_connections(observer, components, services, &mut findings).await;
     probes::confirm_dropped_requests(&mut findings);
     remove_explained(&mut findings);
+    on_hold::explain(services, &mut findings);
     split_configuration::explain(components, &mut findings);
     nodes::replace_symptoms(components, services, only, &mut findings);
     if !is_preflight {

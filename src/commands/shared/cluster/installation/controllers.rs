@@ -11,9 +11,6 @@ use crate::commands::shared::cluster::nodes::Nodes;
 use crate::commands::shared::cluster::{Component, Components, Finding, object};
 use crate::kubernetes::{Observer, shell_word};
 
-const METALLB_IS_STOPPED: &str =
-    "MetalLB's controller is scaled to 0 replicas, so no Service gets an address";
-
 const REPAIR_ROLLOUT: &str = "correct that cause, such as the image's name or the registry's credentials. If a switch or an upgrade has stopped at it, repeat those commands";
 
 pub(in crate::commands::shared::cluster) async fn findings(
@@ -33,7 +30,10 @@ pub(in crate::commands::shared::cluster) async fn findings(
         .any(|controller| controller.pod.is_ready)
     {
         let description = none_is_ready(observer, nodes, components, &deployment).await;
-        return vec![of_deployment(description)];
+        let mut finding = of_deployment(description);
+        finding.is_stopped_metallb =
+            is_scaled_to_zero(&deployment) && has_metallb_speakers(components);
+        return vec![finding];
     }
     let mut findings = failing_pods(observer, nodes, components).await;
     findings.extend(refused_pod(&deployment).map(of_deployment));
@@ -53,7 +53,7 @@ async fn none_is_ready(
     deployment: &Value,
 ) -> Description {
     let (why, advice) = match components.controllers().next() {
-        _ if deployment["spec"]["replicas"] == 0 => return scaled_to_zero(observer, components),
+        _ if is_scaled_to_zero(deployment) => return scaled_to_zero(observer, components),
         Some(controller) => why_not_ready(observer, nodes, &controller.pod, true).await,
         None => (refusal(observer, "controller").await, SEE_POD),
     };
@@ -64,15 +64,22 @@ async fn none_is_ready(
     Description::error(Code::NoController, message, advice)
 }
 
+fn is_scaled_to_zero(deployment: &Value) -> bool {
+    deployment["spec"]["replicas"] == 0
+}
+
 /// Without a controller pod, the speakers show which product is installed.
-fn scaled_to_zero(observer: &Observer, components: &Components) -> Description {
-    if components
+fn has_metallb_speakers(components: &Components) -> bool {
+    components
         .speakers()
         .any(|speaker| speaker.is_metallb() || speaker.metallb_release().is_some())
-    {
+}
+
+fn scaled_to_zero(observer: &Observer, components: &Components) -> Description {
+    if has_metallb_speakers(components) {
         return Description::error(
             Code::NoController,
-            METALLB_IS_STOPPED,
+            "MetalLB's controller is scaled to 0 replicas, so no Service gets an address",
             "switch to FerroLB with the commands that `ferrolb preflight` prints, which start FerroLB's controller. Before 0.14, scale \
              MetalLB's controller up only if no Service is pending, because it can give an IP in use to such a Service when it starts",
         );
@@ -92,7 +99,7 @@ fn scaled_to_zero(observer: &Observer, components: &Components) -> Description {
 /// For the checks before a switch, which starts FerroLB's controller whether MetalLB's runs or not.
 pub(crate) fn tolerate_stopped_metallb(findings: &mut [Finding]) {
     for finding in findings {
-        if finding.text == METALLB_IS_STOPPED {
+        if finding.is_stopped_metallb {
             finding.severity = Severity::Warning;
         }
     }
