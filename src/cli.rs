@@ -145,7 +145,7 @@ fn run_ferrolb(args: &[String]) -> ExitCode {
         Cli::Status(args) => exit_code(status::run(&args, out, stderr)),
         Cli::Explain(args) => exit_code(explain::run(&args, out, stderr)),
         Cli::Preflight(args) => exit_code(preflight::run(&args, out)),
-        Cli::Drain(args) => exit_code(drain::run(&args, out)),
+        Cli::Drain(args) => exit_code(drain::run(&args, out, stderr)),
         Cli::Rebalance(args) => exit_code(rebalance::run(&args, out)),
         Cli::Vip(args) => vip::run(*args),
         Cli::Completion { shell } => completion(shell),

@@ -60,7 +60,7 @@ fn node_name(text: &str) -> Result<String, &'static str> {
 
 /// # Errors
 /// The node cannot be drained, or the output cannot be written.
-pub fn run(args: &Args, out: &mut dyn Write) -> anyhow::Result<bool> {
+pub fn run(args: &Args, out: &mut dyn Write, stderr: &mut dyn Write) -> anyhow::Result<bool> {
     let node = &args.node;
     anyhow::ensure!(
         !args.reset || args.wait != Some(None),
@@ -77,27 +77,47 @@ pub fn run(args: &Args, out: &mut dyn Write) -> anyhow::Result<bool> {
             return undo(&observer, node, out).await;
         }
         let observer = args.cluster.find().await?;
-        let is_drained = drain(&observer, node, args.wait.is_some() || args.reset, out).await?;
-        let is_free = match args.wait {
-            Some(timeout) if is_drained || args.reset => {
-                wait(&observer, node, timeout, out).await?
-            }
-            Some(_) => return Ok(false),
-            None => !args.reset,
-        };
-        if is_free {
-            Ok(is_drained)
-        } else if args.reset {
-            Ok(reset(&observer, node, out).await? && is_drained)
-        } else {
-            let flags = &observer.flags;
-            writeln!(
-                out,
-                "To end the connections: ferrolb drain{flags} --reset {node}"
-            )?;
-            Ok(false)
+        let moves = drain(&observer, node, args.wait.is_some() || args.reset, out).await?;
+        let kept = moves.kept_ips();
+        if kept.is_empty() {
+            return end_connections(&observer, args, out).await;
         }
+        if args.reset {
+            end_connections(&observer, args, out).await?;
+        }
+        // The lines about the connections read like those of a successful drain. A closed standard error must not change the exit code.
+        let _ = writeln!(
+            stderr,
+            "error: the drain is incomplete, because {node} has kept {}. Correct the cause that is printed above, and repeat the command",
+            names(&kept)
+        );
+        Ok(false)
     })
+}
+
+/// Carries out `--wait` and `--reset`. Returns false if they have left connections open.
+async fn end_connections(
+    observer: &Observer,
+    args: &Args,
+    out: &mut dyn Write,
+) -> anyhow::Result<bool> {
+    let node = &args.node;
+    let is_free = match args.wait {
+        Some(timeout) => wait(observer, node, timeout, out).await?,
+        None => !args.reset,
+    };
+    if is_free {
+        return Ok(true);
+    }
+    if args.reset {
+        return reset(observer, node, out).await;
+    }
+    let flags = &observer.flags;
+    writeln!(
+        out,
+        "To end the connections: ferrolb drain{flags} --reset {node}"
+    )?;
+    Ok(false)
 }
 
 /// Removes the annotation of a drain.
@@ -147,17 +167,16 @@ async fn poll(observer: &Observer, speaker: &Component) -> anyhow::Result<Compon
     Ok(speaker)
 }
 
-/// Drains a node. Returns whether other nodes now get the new connections to all its IPs. `will_wait` says whether [`wait`] or [`reset`]
-/// follows.
+/// Drains a node. Returns what has become of its IPs. `will_wait` says whether [`wait`] or [`reset`] follows.
 ///
 /// # Errors
 /// There is no such node, a speaker does not support draining, an IP has lost its last announcer, or the API server rejects a request.
-pub async fn drain(
+async fn drain(
     observer: &Observer,
     node: &str,
     will_wait: bool,
     out: &mut dyn Write,
-) -> anyhow::Result<bool> {
+) -> anyhow::Result<Moves> {
     let before = read_cluster(observer).await?;
     let speaker = drainable_speaker(observer, &before, node).await?;
     observer.set_drain(node, DrainRequest::Drain).await?;
@@ -216,7 +235,7 @@ pub async fn drain(
             "{node} still announces {count} addresses. To undo: {undo}"
         )?,
     }
-    Ok(moves.is_complete())
+    Ok(moves)
 }
 
 /// The speaker of a node, if the command can drain that node and see the result.

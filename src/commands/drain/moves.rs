@@ -125,9 +125,13 @@ impl Moves {
         self.outcomes().any(|outcome| outcome == Outcome::Lost)
     }
 
-    /// Whether other nodes get the new connections to all IPs.
-    pub(super) fn is_complete(&self) -> bool {
-        self.outcomes().all(|outcome| outcome < Outcome::Stays)
+    /// The IPs whose new connections still reach the node, each with its Service.
+    pub(super) fn kept_ips(&self) -> Vec<String> {
+        self.all
+            .iter()
+            .filter(|(_, one)| one.outcome() == Outcome::Stays)
+            .map(|((ip, service), _)| format!("{ip} ({service})"))
+            .collect()
     }
 
     /// How many IPs the node still announces.

@@ -183,6 +183,27 @@ fn never_reports_no_connections_while_an_ip_stays() {
 }
 
 #[test]
+fn ends_with_an_error_line_only_if_an_ip_stays() {
+    std::thread::scope(|scope| {
+        for (announcer, stays) in [(2, false), (1, true)] {
+            for options in [&[][..], &["--wait=1s"], &["--wait=1s", "--reset"]] {
+                scope.spawn(move || {
+                    let mut after = announced_by("layer2", &[announcer]);
+                    state(&mut after, 1)["handover"] =
+                        json!({"resetsConnections": true, "moved": {IP: {"connections": 0}}});
+                    let cluster = draining(announced_by("layer2", &[1]), after);
+                    let (code, output) = drain(&cluster, &[&["node-1"], options].concat());
+                    assert_eq!(code, i32::from(stays), "{output}");
+                    let last = output.lines().last().unwrap();
+                    assert_eq!(last.starts_with("error: "), stays, "{output}");
+                    assert_eq!(last.contains("192.0.2.1 (default/web)"), stays, "{output}");
+                });
+            }
+        }
+    });
+}
+
+#[test]
 fn reset_fails_if_the_speaker_cannot_send_tickle_acks() {
     for (failed_rounds, expected) in [(3, 0), (4, 2)] {
         let drained = |handover| {
