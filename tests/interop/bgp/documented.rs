@@ -1,11 +1,14 @@
 //! The examples of `docs/routers.md` and `docs/bgp.md`, as they stand there.
 
 use std::fs;
+use std::io::Read as _;
+use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::bgp::lan::{Host, Lan, holds_for, until};
+use crate::bgp::lan::{Host, Lan, TIMEOUT, holds_for, until};
+use crate::bgp::multihop::Networks;
 use crate::bgp::routers::{Bird, Frr, Peer};
-use crate::bgp::speaker::{Folder, Service, Speaker};
+use crate::bgp::speaker::{Folder, Service, Speaker, config, peer};
 
 const NODE: &str = "192.0.2.11";
 const ROUTE: &str = "198.51.100.1/32";
@@ -181,4 +184,50 @@ fn example_for_unnumbered_frr_works() {
             || format!("{}\n{}", frr.state(), speaker.state()),
         );
     }
+}
+
+/// Without `disable-connected-check`, FRR before 9.0 treats the node as an unreachable next hop from accepting its connection until the
+/// session is established. Whether the route leaves the kernel in that time is a race, so the test stalls a handshake.
+#[test]
+#[ignore = "needs root, FRR, BIRD and GoBGP"]
+fn example_for_multihop_frr_keeps_routes_during_graceful_restart() {
+    let networks = Networks::new();
+    let (router, node) = networks.hosts();
+    let (router_ip, node_ip) = (router.ip4(), node.ip4());
+    let multihop = example("docs/bgp.md", "neighbor NODES ebgp-multihop 2");
+    let conf = format!(
+        "router bgp 64513\nno bgp ebgp-requires-policy\nneighbor NODES peer-group\nneighbor NODES remote-as 64512\n\
+         {multihop}neighbor {node_ip} peer-group NODES\nexit\n"
+    );
+    let frr = Frr::with_file(router, &conf);
+    let peers = [peer(64512, 64513, &router_ip, &["ebgp-multihop: true"])];
+    let folder = Folder::new(&config(&peers), "bgp: {graceful-restart: 120s}\n");
+    folder.service(&Service::new("web", "10.80.0.1"));
+    let mut speaker = Speaker::start(node, folder);
+    let forwards = || !frr.host().next_hops("10.80.0.1/32").is_empty();
+    until("the router forwards", forwards, || frr.state());
+
+    speaker.end(libc::SIGTERM);
+    // FRR rejects connections while it clears the old session.
+    until(
+        "the router waits for a connection",
+        || frr.neighbour(&node_ip)["bgpState"] == "Active",
+        || frr.state(),
+    );
+    let connect = || TcpStream::connect((&*router_ip, 179)).unwrap();
+    let mut stalled = speaker.host.namespace.enter(connect);
+    stalled.set_read_timeout(Some(TIMEOUT)).unwrap();
+    // The first byte of FRR's OPEN shows that FRR has accepted the connection.
+    stalled.read_exact(&mut [0]).unwrap();
+    holds_for(
+        Duration::from_secs(2),
+        "the router keeps the route",
+        forwards,
+        || frr.state(),
+    );
+
+    drop(stalled);
+    speaker.restart();
+    frr.established(&node_ip);
+    assert!(forwards(), "{}", frr.state());
 }
