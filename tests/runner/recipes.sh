@@ -46,9 +46,12 @@ recipe_pending() {
   step "Helm 3" build_helm_3 || return
   local -x HELM_3 METALLB=$METALLB
   HELM_3=$(build_helm_3) METALLB=$(realpath "$METALLB")
-  together "on_release 1.24.3 2 pending_with_manifests" "on_release 1.25.3 2 pending_with_helm"
+  together "on_release 1.24.3 2 pending_with_manifests" "on_release 1.24.3 2 speakers_keep_running" "on_release 1.25.3 2 pending_with_helm"
 }
 pending_with_manifests() { test_modules "replacement with a pending Service: manifests" e2e --test-threads=1 --nocapture recipes::pending::manifests; }
+speakers_keep_running() {
+  test_modules "replacement: stalled Helm upgrades, and taints" e2e --test-threads=1 --nocapture recipes::pending::stalled_helm recipes::pending::taints
+}
 pending_with_helm() { test_modules "replacement with a pending Service: Helm" e2e --test-threads=1 --nocapture recipes::pending::helm; }
 
 on_release() { # KUBERNETES NODES FUNCTION

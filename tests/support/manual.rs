@@ -39,9 +39,16 @@ impl Section {
 
     /// The first indented paragraph that contains this text.
     pub(crate) fn commands(&self, text: &str) -> String {
-        let mut paragraphs = self.0.split("\n\n");
-        let found = paragraphs.find(|lines| lines.starts_with("    ") && lines.contains(text));
-        format!("{}\n", found.unwrap())
+        self.all_commands(text).remove(0)
+    }
+
+    /// The indented paragraphs that contain this text.
+    pub(crate) fn all_commands(&self, text: &str) -> Vec<String> {
+        self.0
+            .split("\n\n")
+            .filter(|lines| lines.starts_with("    ") && lines.contains(text))
+            .map(|lines| format!("{lines}\n"))
+            .collect()
     }
 }
 

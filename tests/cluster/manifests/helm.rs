@@ -524,13 +524,16 @@ mod kustomize {
                 folder.path().to_str().unwrap(),
             ],
         );
+        let page = include_str!("../../../docs/install.md");
+        let (_, patches) = page.split_once("```yaml\npatches:\n").unwrap();
+        let (patches, _) = patches.split_once("```").unwrap();
         let text = "resources: [manifests, manifests/prometheus-operator.yaml]
-patches: [{path: manifests/metallb-frr.yaml}]
 namespace: lb
 images:
 - {name: ghcr.io/ferrolb/controller, newName: registry.example/controller}
 - {name: ghcr.io/ferrolb/speaker, newName: registry.example/speaker}
 ";
+        let text = format!("{text}patches:\n{patches}");
         std::fs::write(folder.path().join("kustomization.yaml"), text).unwrap();
         let objects = objects(&kubectl(&["kustomize", folder.path().to_str().unwrap()]));
         let fields = all_fields(&objects);
@@ -541,8 +544,11 @@ images:
         };
         let unchanged: Vec<_> = fields.iter().filter(unchanged).collect();
         assert!(unchanged.is_empty(), "{unchanged:#?}");
-        let containers = &objects["DaemonSet speaker"]["spec"]["template"]["spec"]["containers"];
-        assert_eq!(containers[1]["name"], "frr-metrics");
+        let pod = &objects["DaemonSet speaker"]["spec"]["template"]["spec"];
+        assert_eq!(pod["containers"][1]["name"], "frr-metrics");
+        // The user's entries follow the manifest's.
+        assert_eq!(pod["tolerations"][2]["key"], "dedicated");
+        assert_eq!(pod["containers"][0]["args"][3], "--ignore-exclude-lb");
     }
 }
 

@@ -223,7 +223,7 @@ mod slow {
             blocks("Change or remove a pool").remove(0),
             blocks("Rename a pool"),
         );
-        let request = rename[0].replace("-n shop", "-n default");
+        let request = rename[1].replace("-n shop", "-n default");
         let (old, new) = ("192.0.2.70-192.0.2.79", "198.51.100.0/28");
         for uses_resources in [false, true] {
             let scene = Scene::start();
@@ -246,7 +246,7 @@ mod slow {
             keeps("192.0.2.70");
 
             // Without nodes, there are no pods that `status` could read.
-            let recreate = rename[1].replace("ferrolb status", ": status");
+            let recreate = rename[2].replace("ferrolb status", ": status");
             let replace = if uses_resources { &recreate } else { &apply };
             write("public", &[old]);
             // The Service still requests the old name.

@@ -20,11 +20,11 @@ fn commands(text: &str) -> String {
     with_manifest(&Section::of("README.md", "Replace MetalLB 0.12").commands(text))
 }
 
-/// Makes the part of a build's folder `dist` that the commands use.
+/// Fills a folder with the part of a build's `dist/` that the commands use.
 fn link_dist(folder: &Path) {
-    std::fs::create_dir_all(folder.join("dist/amd64")).unwrap();
-    symlink(FERROLB, folder.join("dist/amd64/ferrolb")).unwrap();
-    symlink(lab::root().join("manifests"), folder.join("dist/manifests")).unwrap();
+    std::fs::create_dir(folder.join("amd64")).unwrap();
+    symlink(FERROLB, folder.join("amd64/ferrolb")).unwrap();
+    symlink(lab::root().join("manifests"), folder.join("manifests")).unwrap();
 }
 
 /// Keeps the manifest in the working folder, for the way back.
@@ -122,7 +122,6 @@ fn readme_replaces_metallb_and_goes_back() {
 
     for _ in 0..2 {
         run_commands(folder.path(), &commands("--rollback"));
-        wait_for_rollout();
         assert_eq!(addresses(), before);
         assert_reported_truly("MetalLB", &services);
     }

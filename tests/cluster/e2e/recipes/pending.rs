@@ -2,9 +2,12 @@
 
 mod helm;
 mod manifests;
+mod stalled_helm;
+mod taints;
 
 use std::path::PathBuf;
 
+use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::lab::FERROLB;
@@ -28,7 +31,7 @@ fn block(page: &str, heading: &str) -> String {
     with_manifest(&block).replace("$VERSION", ferrolb::VERSION)
 }
 
-/// The operator's checkout with a build in `dist/`, and the IPs that the Services have to keep.
+/// The operator's folder `dist/`, and the IPs that the Services have to keep.
 struct Operator {
     folder: TempDir,
     addresses: Vec<Vec<String>>,
@@ -95,11 +98,7 @@ impl Operator {
 
     /// The switch must fail, `status` must say why, and MetalLB's controller must keep working. Leaves a corrected build in `dist/`.
     fn fail_with_wrong_registry(&mut self, switch: &str) {
-        self.build(WRONG_REGISTRY);
-        let output = self
-            .paste(&switch.replace("--timeout=5m", "--timeout=20s"))
-            .unwrap_err();
-        assert!(output.contains("timed out"), "{output}");
+        self.stall(switch);
         let status = self.paste("ferrolb status --ignore-applications");
         let status = status.unwrap_or_else(|output| output);
         assert!(
@@ -114,6 +113,34 @@ impl Operator {
         self.assert_served();
         self.assert_freed_ip_is_assigned();
         self.build(REGISTRY);
+    }
+
+    /// Runs the switch with images that cannot be pulled, which must stop no speaker.
+    fn stall(&self, switch: &str) {
+        let before = ready_speakers();
+        self.build(WRONG_REGISTRY);
+        let output = self
+            .paste(&switch.replace("--timeout=5m", "--timeout=20s"))
+            .unwrap_err();
+        assert!(output.contains("timed out"), "{output}");
+        assert_eq!((before.len(), ready_speakers()), (2, before));
+    }
+
+    /// `verify --rollback` stops at a pending Service.
+    fn delete_pending_service(&mut self) {
+        kubectl(&["delete", "service", self.pending_and_working[0]]);
+        self.addresses = addresses();
+    }
+
+    fn assert_metallb_runs(&mut self) {
+        for (component, count) in [("controller", 1), ("speaker", 2)] {
+            let image = format!("{METALLB_REGISTRY}/{component}:v0.12.1");
+            wait_for("MetalLB's pods are ready", LATER, || {
+                (ready_images(component) == vec![image.clone(); count]).then_some(())
+            });
+        }
+        self.controller_pods = ControllerPods::watch();
+        self.assert_served();
     }
 
     fn assert_served(&mut self) {
@@ -148,15 +175,34 @@ impl Operator {
     }
 }
 
-fn ready_images(component: &str) -> Vec<String> {
+/// The ready pods whose first container has this name.
+fn ready_pods(component: &str) -> Vec<Value> {
     let pods = lab::get(&["pods", "-n", "metallb-system"]);
     pods["items"]
         .as_array()
         .unwrap()
         .iter()
-        .filter(|pod| crate::is_ready(pod))
-        .map(|pod| &pod["spec"]["containers"][0])
-        .filter(|container| container["name"] == component)
-        .map(|container| container["image"].as_str().unwrap().to_owned())
+        .filter(|pod| crate::is_ready(pod) && pod["spec"]["containers"][0]["name"] == component)
+        .cloned()
+        .collect()
+}
+
+fn ready_images(component: &str) -> Vec<String> {
+    ready_pods(component)
+        .iter()
+        .map(|pod| {
+            pod["spec"]["containers"][0]["image"]
+                .as_str()
+                .unwrap()
+                .to_owned()
+        })
+        .collect()
+}
+
+/// The UIDs of the pods.
+fn ready_speakers() -> Vec<Value> {
+    ready_pods("speaker")
+        .iter()
+        .map(|pod| pod["metadata"]["uid"].clone())
         .collect()
 }

@@ -143,13 +143,82 @@ fn each_helm_switches_an_edited_release_and_goes_back() {
 #[ignore = "needs the lab, Helm 3 and Helm 4: tests/run recipes replacement"]
 fn each_helm_rolls_back_as_the_guide_for_later_releases_says() {
     let section = Section::of("docs/replace-later-metallb.md", "With Helm");
-    switch_and_go_back(
-        &section.commands("helm get values"),
-        &section
-            .commands("helm upgrade")
-            .replace(" -f severities.yaml", ""),
-        &format!("revision=1\n{}", section.commands("helm rollback")),
-        "192.0.2.0/28",
+    let switches = section.all_commands("helm upgrade");
+    let [from_0_13, from_0_14] = &switches[..] else {
+        panic!("the guide has two blocks that switch");
+    };
+    // With frr-k8s, an upgrade that replaces no speaker would leave all nodes without BGP.
+    assert!(from_0_13.contains("OnDelete") && !from_0_14.contains("OnDelete"));
+    for switch in &switches {
+        switch_and_go_back(
+            &section.commands("helm get values"),
+            &switch.replace(" -f severities.yaml", ""),
+            &format!("revision=1\n{}", section.commands("helm rollback")),
+            "192.0.2.0/28",
+        );
+    }
+}
+
+/// Each change of the pod template starts a rollout of its own, which can stop a speaker while another one is down.
+#[test]
+#[ignore = "needs the lab: tests/run recipes replacement"]
+fn frr_mode_changes_the_speakers_once_for_each_build() {
+    let folder = Folder::new();
+    let build = |tag: &str| {
+        let manifests = lab::root().join("manifests");
+        let (manifests, version) = (manifests.display(), ferrolb::VERSION);
+        let commands =
+            format!("cp -r '{manifests}' . && sed -i 's/:v{version}/:{tag}/' manifests/*.yaml");
+        folder.run(Helm::V4, &commands);
+    };
+    let template_changes = |commands: &str| {
+        let generation = || {
+            let speakers = lab::get(&["daemonset/speaker", "-n", "metallb-system"]);
+            let annotation =
+                &speakers["metadata"]["annotations"]["deprecated.daemonset.template.generation"];
+            annotation.as_str().unwrap().parse::<u32>().unwrap()
+        };
+        let before = generation();
+        folder.run(
+            Helm::V4,
+            &format!("manifest=metallb-native.yaml\n{commands}"),
+        );
+        generation() - before
+    };
+    let in_frr_mode = |block: &str| {
+        let (first_line, rest) = block
+            .trim_start_matches("# Manifests\n")
+            .split_once('\n')
+            .unwrap();
+        assert!(first_line.starts_with("kubectl apply -f manifests/"));
+        Section::of("docs/install.md", "FRR mode")
+            .blocks("sh")
+            .remove(0)
+            + rest
+    };
+    let both_manifests =
+        "kubectl apply -f manifests/metallb-native.yaml -f manifests/metallb-frr.yaml";
+
+    // These manifests stand in for MetalLB's.
+    build("metallb");
+    folder.run(Helm::V4, both_manifests);
+    build("first");
+    assert_eq!(
+        template_changes(&block("docs/replace-with-manifests.md", "In FRR mode")),
+        1
+    );
+    build("second");
+    let upgrade = Section::of("docs/install.md", "Upgrade the manifests").blocks("sh");
+    assert_eq!(template_changes(&in_frr_mode(&upgrade[1])), 1);
+    let after_kubernetes = block("docs/replace-upgrade-kubernetes.md", "After the upgrade");
+    let migration = Section::of("docs/migration.md", "1. Create the custom resources").blocks("sh");
+    for commands in [&after_kubernetes, &migration[1]] {
+        assert_eq!(template_changes(&in_frr_mode(commands)), 0);
+    }
+    assert_eq!(template_changes(both_manifests), 2, "the control");
+    folder.run(
+        Helm::V4,
+        "kubectl delete -n metallb-system deployment/controller daemonset/speaker",
     );
 }
 

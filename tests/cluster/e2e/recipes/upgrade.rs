@@ -8,6 +8,7 @@ use crate::acceptance::connections::open_connections_survive;
 use crate::acceptance::echo::wait_for_handover;
 use crate::lab::{self, FERROLB};
 use crate::manual::{Section, run_commands};
+use crate::stack::with_manifest;
 use crate::{
     ADDRESS, LATER, LAYER2_CONFIG, apply_file, curl, get, ingress, kubectl, wait_for,
     wait_for_rollout,
@@ -52,6 +53,14 @@ impl Build {
         run_commands(&self.folder, &script);
     }
 
+    /// Saves the baseline that these commands compare.
+    fn upgrade(&self, commands: &str) {
+        let save = Section::of("docs/install.md", "Upgrading").blocks("sh");
+        for block in [&save[0], commands] {
+            self.run(&format!("cd dist\n{block}"));
+        }
+    }
+
     fn assert_runs(&self) {
         let tag = format!(":v{}", self.version);
         let is_ours = |pod: &serde_json::Value| {
@@ -94,7 +103,11 @@ fn with_manifests() {
     older.run(&install);
     apply_file(LAYER2_CONFIG);
     wait_for_rollout();
-    upgrade_and_go_back(&builds, || newer.run(&install), || older.run(&install));
+    let upgrade = |build: &Build| {
+        let apply = page("Upgrade the manifests").blocks("sh").remove(1);
+        build.upgrade(&with_manifest(&apply));
+    };
+    upgrade_and_go_back(&builds, || upgrade(newer), || upgrade(older));
     let function = page("Back up").blocks("sh").concat();
     older.run(&(function + &page("Uninstalling").blocks("sh")[0]));
 }
@@ -108,13 +121,12 @@ fn with_helm() {
     older.run(&page("Install the chart").commands("helm install"));
     let pools = page("Keep the pools");
     let values = pools.blocks("yaml")[0].replace("192.0.2.10-192.0.2.50", "172.30.0.128/26");
-    for build in &builds {
-        std::fs::write(build.folder.join("values.yaml"), &values).unwrap();
-    }
-    let upgrade = pools.commands("helm upgrade");
-    older.run(&upgrade);
+    std::fs::write(older.folder.join("values.yaml"), &values).unwrap();
+    older.run(&pools.commands("helm upgrade"));
+    std::fs::write(newer.folder.join("dist/values.yaml"), &values).unwrap();
+    let upgrade = Section::of("docs/install.md", "Upgrade the Helm release").blocks("sh");
     let go_back = || older.run(&format!("helm rollback {ONLY_OURS} metallb --wait"));
-    upgrade_and_go_back(&builds, || newer.run(&upgrade), go_back);
+    upgrade_and_go_back(&builds, || newer.upgrade(&upgrade[0]), go_back);
     older.run(&format!("helm uninstall {ONLY_OURS} metallb --wait"));
     kubectl(&["delete", "namespace", "metallb-system"]);
 }

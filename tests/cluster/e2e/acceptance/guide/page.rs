@@ -45,8 +45,8 @@ pub(super) fn in_one_step(blocks: &str) -> String {
         // The next line waits for the controller, and the one after it is the second step.
         if line.starts_with("sed ") {
             result += lines.nth(1).unwrap().trim_start();
-        } else if line.contains("controller.replicas=1") {
-            result += &line.replace("--set controller.replicas=1", "--wait");
+        } else if let Some((upgrade, _)) = line.split_once("--set controller.replicas=1") {
+            result += &format!("{upgrade}--wait &&\n");
             lines.nth(1);
         } else {
             result += line;

@@ -1,10 +1,10 @@
 //! MetalLB was installed from a chart. The lab has Kubernetes 1.25, which lacks PodSecurityPolicies.
 
-use super::{METALLB_REGISTRY, Operator, POOL, block};
+use super::{METALLB_REGISTRY, Operator, POOL, block, ready_speakers};
 use crate::manual::{helm_3_folder, run_commands};
 use crate::{kubectl, layer2_pool, old_chart};
 
-const GUIDE: &str = "docs/replace-with-helm.md";
+pub(super) const GUIDE: &str = "docs/replace-with-helm.md";
 
 /// Makes the release look as if it had been installed before the upgrade to Kubernetes 1.25.
 const ADD_POLICY_TO_HISTORY: &str = r#"
@@ -14,7 +14,7 @@ const ADD_POLICY_TO_HISTORY: &str = r#"
     kubectl patch $secret -p "{\"stringData\": {\"release\": \"$release\"}}""#;
 
 /// Installs a release without values, whose ConfigMap is made by hand. `edit` changes the chart in the folder `metallb`.
-fn start(edit: &str) -> Operator {
+pub(super) fn start(edit: &str) -> Operator {
     Operator::start(|folder| {
         old_chart::write(&folder.join("metallb"), &format!("{METALLB_REGISTRY}/"));
         let config_map = layer2_pool(POOL).replace("name: config", "name: metallb");
@@ -34,7 +34,7 @@ fn start(edit: &str) -> Operator {
     })
 }
 
-fn with_helm_3(commands: &str) -> String {
+pub(super) fn with_helm_3(commands: &str) -> String {
     format!("PATH='{}':$PATH\n{commands}", helm_3_folder())
 }
 
@@ -49,7 +49,6 @@ fn guide_fails_with_a_wrong_registry_and_succeeds_with_empty_values() {
         .paste("grep -xE 'null|\\{\\}' values.yaml")
         .unwrap();
     operator.fail_with_wrong_registry(&switch);
-    assert_eq!(super::ready_images("speaker").len(), 1);
 
     // The baseline has a Service that the test has deleted.
     let deleted = operator.pending_and_working[0];
@@ -113,8 +112,32 @@ fn other_selectors_block_until_the_workloads_are_deleted() {
         start("sed -i 's|app.kubernetes.io/name|app|' metallb/templates/objects.yaml");
     let output = operator.paste(&block(GUIDE, "1. Check")).unwrap_err();
     assert!(output.contains("error[selector-changes]"), "{output}");
-    for heading in ["If a selector changes", "2. Switch"] {
-        operator.paste(&block(GUIDE, heading)).unwrap();
+    let (deletion, speakers) = (block(GUIDE, "If a selector changes"), ready_speakers());
+    // FerroLB's chart rejects MetalLB's images.
+    operator
+        .paste("echo 'speaker: {image: {repository: quay.io/metallb/speaker, tag: v0.9.5}}' >values.yaml")
+        .unwrap();
+    for commands in [deletion.clone(), with_helm_3(&deletion)] {
+        operator.paste(&commands).unwrap_err();
+    }
+    assert_eq!(ready_speakers(), speakers);
+    operator.paste("echo '{}' >values.yaml").unwrap();
+    for commands in [deletion, block(GUIDE, "2. Switch")] {
+        operator.paste(&commands).unwrap();
     }
     operator.assert_switched(2);
+
+    // These values have no `configInline`. First the pending Service stops the block, and then the missing chart.
+    let back = block(GUIDE, "Going back if").replace("--rollback values.yaml", "--rollback");
+    let speakers = ready_speakers();
+    let output = operator.paste(&back).unwrap_err();
+    assert!(output.contains("pending-services"), "{output}");
+    operator.delete_pending_service();
+    operator.paste(&back).unwrap_err();
+    assert_eq!(ready_speakers(), speakers);
+    operator
+        .paste("mkdir stable && mv metallb stable/")
+        .unwrap();
+    operator.paste(&with_helm_3(&back)).unwrap();
+    operator.assert_metallb_runs();
 }

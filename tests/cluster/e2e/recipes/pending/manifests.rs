@@ -5,15 +5,16 @@ use crate::manual::{Section, run_commands};
 use crate::stack::with_manifest;
 use crate::{LATER, apply, kubectl, layer2_pool, wait_for, wait_for_rollout};
 
-const GUIDE: &str = "docs/replace-with-manifests.md";
+pub(super) const GUIDE: &str = "docs/replace-with-manifests.md";
 
-fn start() -> Operator {
+pub(super) fn start() -> Operator {
     Operator::start(|folder| {
         run_commands(
             folder,
             &format!(
                 r#"kubectl apply -f "$METALLB/namespace.yaml"
-                sed 's|quay.io/metallb|{METALLB_REGISTRY}|' "$METALLB/metallb.yaml" | kubectl apply -f -"#
+                sed 's|quay.io/metallb|{METALLB_REGISTRY}|' "$METALLB/metallb.yaml" >metallb-0.12.yaml
+                kubectl apply -f metallb-0.12.yaml"#
             ),
         );
         apply(&layer2_pool(POOL));
@@ -21,42 +22,53 @@ fn start() -> Operator {
     })
 }
 
-/// The README's commands that contain this text. They run in the checkout.
+/// The README's commands that contain this text.
 fn readme(text: &str) -> String {
     let commands = Section::of("README.md", "Replace MetalLB 0.12").commands(text);
-    format!("cd ..\n{}", with_manifest(&commands))
+    with_manifest(&commands)
 }
 
 #[test]
 #[ignore = "needs the lab and METALLB: tests/run recipes pending"]
 fn readme_fails_with_a_wrong_registry_and_succeeds_after_its_correction() {
     let mut operator = start();
-    let speakers = || {
-        kubectl(&[
-            "get",
-            "pods",
-            "-n",
-            "metallb-system",
-            "-l",
-            "component=speaker",
-            "-o",
-            "name",
-        ])
-    };
-    let before = speakers();
     operator.paste(&readme("--save-baseline")).unwrap();
     let switch = readme("replicas: 1");
     operator.fail_with_wrong_registry(&switch);
-    assert_eq!((speakers(), ready_images("speaker").len()), (before, 2));
 
     // The check can be repeated too. The baseline has a Service that the test has deleted.
-    operator.paste("rm ../announced.txt").unwrap();
+    operator.paste("rm announced.txt").unwrap();
     operator.paste(&readme("--save-baseline")).unwrap();
     for _ in 0..2 {
         operator.paste(&switch).unwrap();
         operator.assert_switched(2);
     }
     operator.assert_freed_ip_is_assigned();
+}
+
+#[test]
+#[ignore = "needs the lab and METALLB: tests/run recipes pending"]
+fn readme_goes_back_and_fails_if_that_loses_an_ip() {
+    let mut operator = start();
+    operator.paste(&readme("--save-baseline")).unwrap();
+    operator.paste(&readme("replicas: 1")).unwrap();
+    operator.assert_switched(2);
+    operator.delete_pending_service();
+    let back = readme("--rollback");
+    let output = operator.paste(&back).unwrap();
+    assert!(output.contains("\nMetalLB 0.12.1"), "{output}");
+    operator.assert_metallb_runs();
+
+    // Against the README's advice, the saved manifest has an old ConfigMap, with a smaller pool.
+    operator.paste(&readme("replicas: 1")).unwrap();
+    let old_config_map = layer2_pool("172.30.0.128/31");
+    operator
+        .paste(&format!("echo '---\n{old_config_map}' >>metallb-0.12.yaml"))
+        .unwrap();
+    let output = operator
+        .paste(&back.replace("--wait", "--wait=20s"))
+        .unwrap_err();
+    assert!(output.contains("error[no-longer-announced]"), "{output}");
 }
 
 #[test]

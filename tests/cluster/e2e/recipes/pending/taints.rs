@@ -1,0 +1,112 @@
+//! The only pod of a `Local` Service runs on a tainted node, for which the operator has patched a toleration into MetalLB's DaemonSet.
+
+use serde_json::json;
+
+use super::manifests::{GUIDE, start};
+use super::{Operator, REGISTRY, block};
+use crate::manual::Section;
+use crate::stack::with_manifest;
+use crate::{LATER, apply, curl, ingress, kubectl, service, wait_for, wait_for_rollout};
+
+const TAINT: &str = "dedicated=ingress:NoSchedule";
+
+/// Gives the IP of `wiki` to the Service `ingress`.
+fn serve_from_tainted_node(operator: &mut Operator) {
+    let toleration = json!({"key": "dedicated", "operator": "Exists"});
+    let patch =
+        json!([{"op": "add", "path": "/spec/template/spec/tolerations/-", "value": toleration}]);
+    operator
+        .paste(&format!(
+            "kubectl patch -n metallb-system daemonset/speaker --type=json -p '{patch}'
+            kubectl taint node node-2 {TAINT}
+            kubectl delete service admin wiki"
+        ))
+        .unwrap();
+    wait_for_rollout();
+    apply(&json!({
+        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "ingress", "labels": {"app": "ingress"}},
+        "spec": {"nodeName": "node-2", "tolerations": [toleration], "containers": [{"name": "nginx", "image": "nginx:1"}]},
+    }).to_string());
+    apply(&service("ingress").replace(
+        "selector: {app: nginx}",
+        "externalTrafficPolicy: Local, selector: {app: ingress}",
+    ));
+    wait_for("the Service replies", LATER, || {
+        curl(&ingress("default", "ingress").pop()?)
+    });
+    operator.addresses = crate::addresses();
+}
+
+/// `toleration` is one line of YAML.
+fn add_to_manifest(operator: &Operator, toleration: &str) {
+    operator
+        .paste(&format!(
+            r"sed -i '/^kind: DaemonSet/,/^---/s/^      tolerations:$/&\n      - {toleration}/' manifests/metallb.yaml"
+        ))
+        .unwrap();
+}
+
+#[test]
+#[ignore = "needs the lab and METALLB: tests/run recipes pending"]
+fn toleration_survives_the_switch_and_an_upgrade() {
+    let mut operator = start();
+    serve_from_tainted_node(&mut operator);
+
+    let output = operator.paste(&block(GUIDE, "1. Check")).unwrap();
+    let (_, warning) = output
+        .split_once("warning[speaker-lost] Node node-2")
+        .expect(&output);
+    assert!(
+        warning.contains("can announce default/ingress\n"),
+        "{warning}"
+    );
+    let advised = &warning[warning.find('{').unwrap()..=warning.find('}').unwrap()];
+    add_to_manifest(&operator, advised);
+    operator.paste(&block(GUIDE, "2. Switch")).unwrap();
+    operator.assert_switched(2);
+
+    // The next build lacks the toleration. In the lab, FerroLB's images also have MetalLB's names.
+    operator.build(REGISTRY);
+    operator
+        .paste("sed -i 's|image: .*/speaker:.*|image: quay.io/metallb/speaker:v0.12.1|' manifests/metallb.yaml")
+        .unwrap();
+    let page = |heading| Section::of("docs/install.md", heading);
+    let blocks = page("Upgrade the manifests").blocks("sh");
+    let [diff, upgrade] = [0, 1].map(|index| with_manifest(&blocks[index]));
+    let diff_removes_toleration = |operator: &Operator| {
+        let output = operator.paste(&diff).unwrap_err();
+        let count = |sign| {
+            output
+                .lines()
+                .filter(|line| line.starts_with(sign) && line.ends_with(" key: dedicated"))
+                .count()
+        };
+        count('-') > count('+')
+    };
+    operator
+        .paste(&block("docs/install.md", "Upgrading"))
+        .unwrap();
+    assert!(diff_removes_toleration(&operator));
+    operator
+        .paste("cp manifests/metallb.yaml unedited.yaml")
+        .unwrap();
+    let example = page("Taints").blocks("yaml").remove(0);
+    add_to_manifest(&operator, example.split_once("- ").unwrap().1.trim());
+    assert!(!diff_removes_toleration(&operator));
+    operator.paste(&upgrade).unwrap();
+    operator.assert_served();
+
+    // The control: an operator who overlooks the diff learns of the loss.
+    operator
+        .paste("mv unedited.yaml manifests/metallb.yaml")
+        .unwrap();
+    let output = operator
+        .paste(&upgrade.replace("--wait", "--wait=20s"))
+        .unwrap_err();
+    assert!(
+        output.contains("error[no-longer-announced] Service default/ingress"),
+        "{output}"
+    );
+    kubectl(&["taint", "node", "node-2", &format!("{TAINT}-")]);
+    kubectl(&["delete", "pod", "ingress", "--now"]);
+}
