@@ -12,6 +12,8 @@ crds:
   enabled:
 
 # Handles only Services with this spec.loadBalancerClass. Default: the Services without one.
+# Beside other speakers, also change prometheus.metricsPort and speaker.memberlist.mlBindPort, and if you use them,
+# prometheus.secureMetricsPort and speaker.frr.metricsPort. MetalLB 0.12 ignores classes, so a trial beside it needs another cluster.
 loadBalancerClass: ""
 # With a loadBalancerClass, also handles the Services without one, so that a class can be introduced without an outage.
 watchServicesWithoutClass: false
@@ -157,7 +159,8 @@ speaker:
   resources: {}
   nodeSelector: {}
   tolerations: []
-  # A node that runs out of memory evicts other pods first.
+  # A node that runs out of memory evicts other pods first. The speakers would also evict other speakers from their host ports, so a first
+  # installation looks for those, and stops. An empty value skips that check.
   priorityClassName: system-node-critical
   affinity: {}
   runtimeClassName: ""

@@ -110,8 +110,9 @@ mod needs_helm {
         // The test's controller reads the ConfigMap `config`.
         let values = format!("fullnameOverride: config\nconfigInline: {CONFIG}\n");
         let chart = lab::root().join("charts/ferrolb");
+        // The lab also has the speakers of the manifests, beside which the chart installs none with a priority.
         let apply = format!(
-            "helm upgrade --install -n metallb-system lb '{}' -f values.yaml --set deadNodes.enabled=false",
+            "helm upgrade --install -n metallb-system lb '{}' -f values.yaml --set deadNodes.enabled=false,speaker.priorityClassName=",
             chart.display()
         );
         scene.write("values.yaml", &values);
