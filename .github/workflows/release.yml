@@ -96,4 +96,4 @@ jobs:
         if: ${{ !github.event.repository.private }} # private repositories need GitHub Enterprise for attestations
         with:
           subject-checksums: dist/subjects
-      - run: gh release create "$GITHUB_REF_NAME" dist/ferrolb-* dist/SHA256SUMS --verify-tag --notes "See CHANGELOG.md."
+      - run: gh release create "$GITHUB_REF_NAME" dist/ferrolb-* dist/metallb-*.tgz dist/SHA256SUMS --verify-tag --notes "See CHANGELOG.md."
