@@ -44,7 +44,7 @@ pub(super) fn check(after: &State) -> Vec<MigrationProblem> {
         );
         problems.push(MigrationProblem {
             advice: Some(format!(
-                "put these Services on hold as below. Once MetalLB runs, {undo}"
+                "put these Services on hold as below. If Flux manages a Service, commit its annotation instead, because Flux would remove it. Once MetalLB runs, {undo}"
             )),
             patches: pending.into_iter().map(put_on_hold).collect(),
             ..MigrationProblem::error(PENDING, message)
