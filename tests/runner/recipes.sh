@@ -10,7 +10,7 @@ recipes() {
   prepare_lab && step "Helm" build_helm || return
   PATH=$(build_helm):$PATH
   local names
-  read -ra names <<<"${RECIPES:-install upgrade backup ansible argocd replacement pending leave}"
+  read -ra names <<<"${RECIPES:-install upgrade backup ansible argocd flux replacement pending single_node leave}"
   # A build replaces the binary that the other tests run.
   [[ " ${names[*]} " != *" upgrade "* ]] || step "builds of two commits" build_two_commits || return
   together "${names[@]/#/recipe_}"
@@ -46,13 +46,26 @@ recipe_pending() {
   step "Helm 3" build_helm_3 || return
   local -x HELM_3 METALLB=$METALLB
   HELM_3=$(build_helm_3) METALLB=$(realpath "$METALLB")
-  together "on_release 1.24.3 2 pending_with_manifests" "on_release 1.24.3 2 speakers_keep_running" "on_release 1.25.3 2 pending_with_helm"
+  together "on_release 1.24.3 2 pending_with_manifests" "on_release 1.24.3 2 speakers_keep_running" "on_release 1.25.3 2 pending_with_helm" \
+    "on_release 1.24.3 2 second_speakers"
 }
 pending_with_manifests() { test_modules "replacement with a pending Service: manifests" e2e --test-threads=1 --nocapture recipes::pending::manifests; }
 speakers_keep_running() {
   test_modules "replacement: stalled Helm upgrades, and taints" e2e --test-threads=1 --nocapture recipes::pending::stalled_helm recipes::pending::taints
 }
 pending_with_helm() { test_modules "replacement with a pending Service: Helm" e2e --test-threads=1 --nocapture recipes::pending::helm; }
+second_speakers() { test_modules "replacement: no second set of speakers" e2e --test-threads=1 --nocapture recipes::pending::second_speakers; }
+
+recipe_single_node() {
+  if [[ ! ${METALLB:-} ]]; then
+    skip "replacement on a single node" "METALLB does not name a folder with MetalLB 0.12.1"
+    return
+  fi
+  local -x METALLB=$METALLB
+  METALLB=$(realpath "$METALLB")
+  on_release 1.24.3 1 with_single_node
+}
+with_single_node() { test_modules "replacement on a single node whose IP is the pool" e2e --nocapture recipes::single_node; }
 
 on_release() { # KUBERNETES NODES FUNCTION
   local -x KUBERNETES=$1 PATH=$PATH
@@ -102,4 +115,25 @@ with_argocd() {
   fi
   step "Argo CD: start" lab/argocd start || return
   test_modules "the recipes for Argo CD" e2e --test-threads=1 --nocapture recipes::argocd "${without[@]}"
+}
+
+recipe_flux() {
+  if [[ ! ${FLUX:-} ]]; then
+    skip "Flux" "FLUX does not name a folder with Flux's controllers"
+    return
+  fi
+  local -x METALLB=${METALLB:+$(realpath "$METALLB")} METALLB_NATIVE=${METALLB_NATIVE:+$(realpath "$METALLB_NATIVE")}
+  step "registry" install docker-registry && in_lab 2 with_flux
+}
+with_flux() {
+  local without=()
+  if [[ ! -d $METALLB/chart ]]; then
+    without+=(-recipes::flux::helm_release -recipes::flux::kustomization)
+    skip "Flux: replace MetalLB" "METALLB does not name a folder with MetalLB 0.12.1 and its chart"
+  elif [[ ! -d $METALLB_NATIVE/chart ]]; then
+    without+=(-::needs_later_metallb)
+    skip "Flux: replace a later MetalLB" "METALLB_NATIVE does not name a folder with MetalLB's programs and chart"
+  fi
+  step "Flux: start" lab/flux || return
+  test_modules "the recipes for Flux" e2e --test-threads=1 --nocapture recipes::flux "${without[@]}"
 }

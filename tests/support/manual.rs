@@ -52,6 +52,12 @@ impl Section {
     }
 }
 
+/// All shell blocks and indented paragraphs of a page.
+pub(crate) fn code_blocks(page: &str) -> Vec<String> {
+    let page = Section(std::fs::read_to_string(lab::root().join(page)).unwrap());
+    [page.blocks("sh"), page.all_commands("")].concat()
+}
+
 /// The folder of Helm 3. `PATH` has Helm 4.
 pub(crate) fn helm_3_folder() -> String {
     std::env::var("HELM_3").expect("HELM_3: the folder of Helm 3")

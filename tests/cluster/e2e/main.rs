@@ -18,6 +18,7 @@ mod kernel;
 mod lab;
 #[path = "../../support/latency.rs"]
 mod latency;
+#[expect(dead_code, reason = "shared with other tests")]
 #[path = "../../support/manual.rs"]
 mod manual;
 mod metallb;
@@ -29,6 +30,8 @@ mod old_chart;
 mod outages;
 mod problems;
 mod recipes;
+#[path = "../../support/renamed_chart.rs"]
+mod renamed_chart;
 mod routers;
 mod services;
 mod stack;

@@ -219,7 +219,7 @@ mod from_later_chart {
                 before = assign_addresses(10);
             }
             assert_served(&before);
-            // As docs/helm.md describes it.
+            // As docs/replace-later-metallb.md describes it.
             for kind in ["bgppeers", "addresspools"] {
                 let patch = r#"[{"op": "replace", "path": "/spec/conversion", "value": {"strategy": "None"}}]"#;
                 let definition = format!("customresourcedefinition/{kind}.metallb.io");

@@ -3,8 +3,11 @@
 mod ansible;
 mod argocd;
 mod backup;
+mod flux;
 mod install;
 mod leave;
+mod operator;
 mod pending;
 mod replacement;
+mod single_node;
 mod upgrade;

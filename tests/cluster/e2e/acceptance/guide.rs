@@ -145,6 +145,8 @@ impl Journey {
 
     fn blocks_for_going_back(&self) -> Vec<String> {
         let mut blocks = blocks_of(self.method.guide(), BACK, self.method);
+        // The operator only reads the diff, whose exit code is 1.
+        blocks.retain(|block| !block.starts_with("kubectl diff"));
         if stack::minor_version() >= 25 {
             blocks[0] = blocks[0].replace("helm upgrade", "helm upgrade --set psp.create=false");
         }

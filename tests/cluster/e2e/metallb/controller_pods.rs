@@ -18,7 +18,7 @@ pub(crate) struct ControllerPods {
 
 impl ControllerPods {
     pub(crate) fn watch() -> Self {
-        let pods = ["get", "pods", "-n", "metallb-system"];
+        let pods = ["get", "pods", "--all-namespaces"];
         let existing = kubectl(&pods);
         let log = NamedTempFile::new().unwrap();
         let watch = Command::new("kubectl")

@@ -1,4 +1,4 @@
-//! The recipes of `docs/helm.md` for Argo CD, whose servers and registry `lab/argocd` has started.
+//! The manual's recipes for Argo CD, whose servers and registry `lab/argocd` has started.
 
 use std::thread;
 use std::time::Duration;
@@ -7,9 +7,13 @@ use serde_json::{Value, json};
 
 use crate::lab::{self, FERROLB};
 use crate::manual::{Section, run_commands};
-use crate::{ADDRESS, LATER, apply, apply_file, apply_resources, curl, get, kubectl, wait_for};
+use crate::{
+    ADDRESS, LATER, apply, apply_file, apply_resources, curl, get, kubectl, renamed_chart, wait_for,
+};
 
 const APPLICATION: [&str; 2] = ["--namespace=argocd", "application/metallb"];
+
+const GUIDE: &str = "docs/replace-with-other-tools.md";
 
 fn recipe() -> Section {
     Section::of("docs/helm.md", "Argo CD and Flux")
@@ -19,7 +23,7 @@ fn recipe() -> Section {
 fn run_with_registry(commands: &str) {
     let folder = tempfile::tempdir().unwrap();
     let commands = commands.replace("registry.example.com", "localhost:5000");
-    let certificate = lab::run_dir().join("argocd/tls.crt");
+    let certificate = lab::run_dir().join("registry/tls.crt");
     let variables = format!(
         "export SSL_CERT_FILE={} VERSION={}",
         certificate.display(),
@@ -144,9 +148,17 @@ fn push_metallb_chart() -> Value {
     serde_yaml::from_str::<Value>(&chart).unwrap()["version"].take()
 }
 
+fn push_renamed_chart() {
+    let folder = tempfile::tempdir().unwrap();
+    let chart = folder.path().join("metallb");
+    renamed_chart::write(&chart);
+    let push = Section::of(GUIDE, "Keep the chart's name").commands("helm push");
+    run_with_registry(&format!("helm package {}\n{push}", chart.display()));
+}
+
 /// The lab lacks the images of this MetalLB, so the test does what its controller does when it starts.
 fn write_ca_bundle() {
-    let certificate = lab::run_dir().join("argocd/tls.crt");
+    let certificate = lab::run_dir().join("registry/tls.crt");
     let bundle = lab::run("base64", &["-w0", certificate.to_str().unwrap()]);
     let patch =
         json!({"spec": {"conversion": {"webhook": {"clientConfig": {"caBundle": bundle}}}}});
@@ -165,7 +177,7 @@ mod needs_metallb_chart {
     #[test]
     #[ignore = "needs the lab, Argo CD and METALLB_NATIVE: tests/run recipes argocd"]
     fn replaces_a_managed_metallb_in_each_setup() {
-        push_chart();
+        push_renamed_chart();
         let metallb_version = push_metallb_chart();
         // MetalLB's users recommend this to each other, because its controller changes the CRD.
         let ca_bundle = json!([{
@@ -187,17 +199,15 @@ mod needs_metallb_chart {
             ours["spec"]["syncPolicy"] =
                 json!({"automated": {"prune": true}, "syncOptions": options});
             ours["spec"]["ignoreDifferences"] = ignored;
+            ours["spec"]["source"]["chart"] = json!("metallb");
             let mut theirs = ours.clone();
             theirs["spec"]["syncPolicy"]["automated"]["prune"] = json!(has_pruning);
-            theirs["spec"]["source"]["chart"] = json!("metallb");
             theirs["spec"]["source"]["targetRevision"] = metallb_version.clone();
             deploy(&theirs);
             write_ca_bundle();
 
-            if options != json!([]) {
-                let steps = Section::of("docs/helm.md", "If they manage MetalLB");
-                run_commands(&lab::root(), &steps.commands("kubectl patch"));
-            }
+            let patch = Section::of(GUIDE, "2. Turn off").commands("kubectl patch");
+            run_commands(&lab::root(), &patch);
             // Argo CD computes its patches from a cache of the cluster's objects.
             objects_out_of_sync();
             deploy(&ours);

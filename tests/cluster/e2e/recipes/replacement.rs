@@ -186,15 +186,15 @@ fn frr_mode_changes_the_speakers_once_for_each_build() {
         generation() - before
     };
     let in_frr_mode = |block: &str| {
-        let (first_line, rest) = block
+        let lines: Vec<&str> = block
             .trim_start_matches("# Manifests\n")
-            .split_once('\n')
-            .unwrap();
-        assert!(first_line.starts_with("kubectl apply -f manifests/"));
+            .splitn(3, '\n')
+            .collect();
+        assert!(lines[1].starts_with("  kubectl apply -f manifests/"));
         Section::of("docs/install.md", "FRR mode")
             .blocks("sh")
             .remove(0)
-            + rest
+            + lines[2]
     };
     let both_manifests =
         "kubectl apply -f manifests/metallb-native.yaml -f manifests/metallb-frr.yaml";

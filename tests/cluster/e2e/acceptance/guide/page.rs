@@ -43,8 +43,8 @@ pub(super) fn in_one_step(blocks: &str) -> String {
     let mut result = String::new();
     while let Some(line) = lines.next() {
         // The next line waits for the controller, and the one after it is the second step.
-        if line.starts_with("sed ") {
-            result += lines.nth(1).unwrap().trim_start();
+        if line.starts_with("  sed ") {
+            result += lines.nth(1).unwrap();
         } else if let Some((upgrade, _)) = line.split_once("--set controller.replicas=1") {
             result += &format!("{upgrade}--wait &&\n");
             lines.nth(1);

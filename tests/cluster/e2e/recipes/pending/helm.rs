@@ -1,7 +1,7 @@
 //! MetalLB was installed from a chart. The lab has Kubernetes 1.25, which lacks PodSecurityPolicies.
 
-use super::{METALLB_REGISTRY, Operator, POOL, block, ready_speakers};
 use crate::manual::{helm_3_folder, run_commands};
+use crate::recipes::operator::{METALLB_REGISTRY, Operator, POOL, block, ready_speakers};
 use crate::{kubectl, layer2_pool, old_chart};
 
 pub(super) const GUIDE: &str = "docs/replace-with-helm.md";
@@ -14,7 +14,7 @@ const ADD_POLICY_TO_HISTORY: &str = r#"
     kubectl patch $secret -p "{\"stringData\": {\"release\": \"$release\"}}""#;
 
 /// Installs a release without values, whose ConfigMap is made by hand. `edit` changes the chart in the folder `metallb`.
-pub(super) fn start(edit: &str) -> Operator {
+fn start(edit: &str) -> Operator {
     Operator::start(|folder| {
         old_chart::write(&folder.join("metallb"), &format!("{METALLB_REGISTRY}/"));
         let config_map = layer2_pool(POOL).replace("name: config", "name: metallb");
@@ -32,6 +32,16 @@ pub(super) fn start(edit: &str) -> Operator {
             ),
         );
     })
+}
+
+/// Uses MetalLB's own chart if the folder METALLB has it, and otherwise the stand-in.
+pub(super) fn start_with_real_chart() -> Operator {
+    start(&format!(
+        r#"if [ -d "$METALLB/chart" ]; then
+          rm -r metallb && cp -r "$METALLB/chart" metallb
+          sed -i 's|quay.io/metallb|{METALLB_REGISTRY}|' metallb/values.yaml
+        fi"#
+    ))
 }
 
 pub(super) fn with_helm_3(commands: &str) -> String {

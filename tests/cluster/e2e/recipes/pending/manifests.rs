@@ -1,31 +1,15 @@
 //! MetalLB was installed from its manifest.
 
-use super::{METALLB_REGISTRY, Operator, POOL, REGISTRY, WRONG_REGISTRY, block, ready_images};
-use crate::manual::{Section, run_commands};
-use crate::stack::with_manifest;
-use crate::{LATER, apply, kubectl, layer2_pool, wait_for, wait_for_rollout};
+use crate::manual::Section;
+use crate::recipes::operator::{
+    Operator, POOL, REGISTRY, WRONG_REGISTRY, block, install_metallb, readme, ready_images,
+};
+use crate::{LATER, kubectl, layer2_pool, wait_for, wait_for_rollout};
 
 pub(super) const GUIDE: &str = "docs/replace-with-manifests.md";
 
 pub(super) fn start() -> Operator {
-    Operator::start(|folder| {
-        run_commands(
-            folder,
-            &format!(
-                r#"kubectl apply -f "$METALLB/namespace.yaml"
-                sed 's|quay.io/metallb|{METALLB_REGISTRY}|' "$METALLB/metallb.yaml" >metallb-0.12.yaml
-                kubectl apply -f metallb-0.12.yaml"#
-            ),
-        );
-        apply(&layer2_pool(POOL));
-        wait_for_rollout();
-    })
-}
-
-/// The README's commands that contain this text.
-fn readme(text: &str) -> String {
-    let commands = Section::of("README.md", "Replace MetalLB 0.12").commands(text);
-    with_manifest(&commands)
+    Operator::start(|dist| install_metallb(dist, POOL))
 }
 
 #[test]
@@ -107,18 +91,26 @@ fn controller_at_zero_replicas_does_not_block_the_switch() {
 #[ignore = "needs the lab and METALLB: tests/run recipes pending"]
 fn kustomization_keeps_all_ips_with_the_override() {
     let mut operator = start();
-    let section = Section::of("docs/replace-metallb.md", "With Argo CD");
+    let section = |heading| Section::of("docs/replace-with-other-tools.md", heading);
     let resources = "resources: [manifests/namespace.yaml, manifests/metallb.yaml]";
     let apply = |lines: &str| {
         format!("echo '{resources}\n{lines}' >kustomization.yaml && kubectl apply -k .")
     };
+    let first_change = section("With manifests");
+    let guard = format!(
+        "{} && kubectl apply",
+        first_change.commands("--dry-run").trim()
+    );
     operator
-        .paste(&apply(&section.command_in_row("a kustomization")))
+        .paste(
+            &apply(&first_change.command_in_row("a kustomization"))
+                .replace("kubectl apply", &guard),
+        )
         .unwrap();
-    // `status` fails for the pending Service, and only its first line matters here.
+    // The speakers' rollout has not ended, and only the first line of `status` matters here.
     let output = operator
-        .paste(&section.commands("rollout status"))
-        .unwrap_err();
+        .paste(&section("4. Make the second change").commands("rollout status"))
+        .unwrap_or_else(|output| output);
     let names_ferrolb = ["controller 1/1 (FerroLB", "\nFerroLB "]
         .iter()
         .any(|text| output.contains(text));

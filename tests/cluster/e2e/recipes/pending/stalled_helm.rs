@@ -1,8 +1,8 @@
 //! The switch with Helm fails repeatedly. The lab has Kubernetes 1.24, where each change of a stalled DaemonSet stops another pod.
 
-use super::helm::{GUIDE, start, with_helm_3};
-use super::{METALLB_REGISTRY, Operator, REGISTRY, block, ready_speakers};
+use super::helm::{GUIDE, start_with_real_chart, with_helm_3};
 use crate::lab;
+use crate::recipes::operator::{Operator, REGISTRY, block, ready_speakers};
 
 fn update_strategy() -> serde_json::Value {
     let speakers = lab::get(&["daemonset/metallb-speaker", "-n", "metallb-system"]);
@@ -22,12 +22,7 @@ fn stall_twice(operator: &mut Operator, switch: &str) {
 }
 
 fn stall_go_back_and_switch(with_helm: fn(&str) -> String) {
-    let mut operator = start(&format!(
-        r#"if [ -d "$METALLB/chart" ]; then
-          rm -r metallb && cp -r "$METALLB/chart" metallb
-          sed -i 's|quay.io/metallb|{METALLB_REGISTRY}|' metallb/values.yaml
-        fi"#
-    ));
+    let mut operator = start_with_real_chart();
     operator.paste(&block(GUIDE, "1. Check")).unwrap();
     let switch = with_helm(&block(GUIDE, "2. Switch"));
     let speakers = ready_speakers();

@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::manifests::{GUIDE, start};
-use super::{Operator, REGISTRY, block};
 use crate::manual::Section;
+use crate::recipes::operator::{Operator, REGISTRY, block};
 use crate::stack::with_manifest;
 use crate::{LATER, apply, curl, ingress, kubectl, service, wait_for, wait_for_rollout};
 
@@ -73,8 +73,8 @@ fn toleration_survives_the_switch_and_an_upgrade() {
     let page = |heading| Section::of("docs/install.md", heading);
     let blocks = page("Upgrade the manifests").blocks("sh");
     let [diff, upgrade] = [0, 1].map(|index| with_manifest(&blocks[index]));
-    let diff_removes_toleration = |operator: &Operator| {
-        let output = operator.paste(&diff).unwrap_err();
+    let removes_toleration = |operator: &Operator, diff: &str| {
+        let output = operator.paste(diff).unwrap_err();
         let count = |sign| {
             output
                 .lines()
@@ -86,15 +86,18 @@ fn toleration_survives_the_switch_and_an_upgrade() {
     operator
         .paste(&block("docs/install.md", "Upgrading"))
         .unwrap();
-    assert!(diff_removes_toleration(&operator));
+    assert!(removes_toleration(&operator, &diff));
     operator
         .paste("cp manifests/metallb.yaml unedited.yaml")
         .unwrap();
     let example = page("Taints").blocks("yaml").remove(0);
     add_to_manifest(&operator, example.split_once("- ").unwrap().1.trim());
-    assert!(!diff_removes_toleration(&operator));
+    assert!(!removes_toleration(&operator, &diff));
     operator.paste(&upgrade).unwrap();
     operator.assert_served();
+
+    // The way back would remove the toleration too, because `metallb-0.12.yaml` lacks it.
+    assert!(removes_toleration(&operator, &block(GUIDE, "Going back")));
 
     // The control: an operator who overlooks the diff learns of the loss.
     operator
