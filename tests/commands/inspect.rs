@@ -32,6 +32,7 @@ mod k3s;
 mod leftovers;
 mod metallb;
 mod missing_config;
+mod node_ips;
 mod nodes;
 mod on_hold;
 mod permissions;

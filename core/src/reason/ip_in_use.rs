@@ -14,7 +14,8 @@ const CONFLICT: &str = "AddressConflict";
 
 /// # Manual: `address-on-host` (reachability)
 /// Cause: a node has the address on one of its interfaces, and another node announces it or is eligible to. Or IPVS hides the IP of a
-/// node or API server from the other nodes. The commands only warn about a [routed IP](troubleshooting.md#a-floating-ip-is-routed-to-a-node)
+/// node or API server from the other nodes. The commands only warn about a [routed IP](troubleshooting.md#a-floating-ip-is-routed-to-a-node).
+/// A Service may use the IP of the only node that has a speaker; `ferrolb preflight` counts the nodes that will have one after the switch
 ///
 /// Fix: remove the address from that node, or request another IP for each Service that has this one, then exclude it from the pools
 const ON_HOST: Classification = Classification::error(Code::AddressOnHost, "AddressOnHost");

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
 
 use anyhow::Context as _;
+use ferrolb_core::reason::Code;
 use serde_json::Value;
 
 use super::placement::{Obstacle, Placement};
 use super::{architectures, kernels, lost_speakers};
-use crate::commands::shared::cluster::{ClusterSnapshot, Finding, names};
+use crate::commands::shared::cluster::{ClusterSnapshot, Finding, names, node_ips};
 use crate::kubernetes::Observer;
 
 /// With fewer speakers, a broken link looks the same as a dead node.
@@ -67,12 +68,13 @@ pub(super) async fn summary(
     let (mut text, mut findings) = architectures::summary(with_pods, architecture);
     text.push_str(&kernels::summary(nodes.iter()));
 
-    let are_too_few = nodes.len() - blocked.len() < SPEAKERS_FOR_DEAD_NODES;
-    let gained: Vec<&str> = nodes
+    let future: BTreeSet<&str> = nodes
         .iter()
         .map(name)
-        .filter(|name| !blocked.contains_key(name) && !current.contains(name))
+        .filter(|name| !blocked.contains_key(name))
         .collect();
+    let are_too_few = future.len() < SPEAKERS_FOR_DEAD_NODES;
+    let gained: Vec<&str> = future.difference(&current).copied().collect();
     if !current.is_empty() && !gained.is_empty() {
         write_new_speakers(&mut text, placement, &gained)?;
     }
@@ -85,8 +87,25 @@ pub(super) async fn summary(
     }
     if let Some(cluster) = cluster {
         findings.extend(lost_speakers::findings(cluster, placement, &lost, &gained));
+        findings.extend(services_with_node_ips(cluster, &future));
     }
     Ok((text, findings))
+}
+
+/// `future` are the nodes that have a speaker after the switch. This leaves out the errors that FerroLB's speakers already report.
+fn services_with_node_ips(cluster: &ClusterSnapshot, future: &BTreeSet<&str>) -> Vec<Finding> {
+    let reported: BTreeSet<_> = cluster
+        .findings
+        .iter()
+        .filter(|finding| finding.is(Code::AddressOnHost) && finding.is_error())
+        .map(|finding| &finding.about.key)
+        .collect();
+    let mut findings = node_ips::findings(&cluster.components, &cluster.assignments, future);
+    findings.retain(|finding| !reported.contains(&finding.about.key));
+    for finding in &mut findings {
+        finding.text.push_str(" after the switch");
+    }
+    findings
 }
 
 fn write_new_speakers(text: &mut String, placement: Placement<'_>, nodes: &[&str]) -> fmt::Result {

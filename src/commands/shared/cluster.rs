@@ -30,6 +30,7 @@ pub(crate) mod installation;
 mod ip_changes;
 pub(crate) mod legacy;
 pub(crate) mod moves;
+pub(crate) mod node_ips;
 mod nodes;
 pub(crate) mod older_election;
 pub(crate) mod on_hold;

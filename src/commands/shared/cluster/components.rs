@@ -120,6 +120,16 @@ impl Components {
             .collect()
     }
 
+    /// The nodes whose speaker takes part in the election.
+    pub(super) fn live_speaker_nodes(&self) -> BTreeSet<&str> {
+        let down = self.nodes_down();
+        self.speakers()
+            .filter(|speaker| speaker.pod.is_ready || speaker.is_running())
+            .map(|speaker| &*speaker.pod.node)
+            .filter(|node| !down.contains(node))
+            .collect()
+    }
+
     /// Whether the state of all speakers is known.
     pub(crate) fn knows_announcers(&self) -> bool {
         let down = self.nodes_down();

@@ -1,13 +1,10 @@
 //! Collects the findings about a cluster: what the components report, and what only a view of the whole cluster shows.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
-use std::sync::Arc;
 
 use ferrolb_core::config::parse;
 use ferrolb_core::controller::Controller;
 use ferrolb_core::controller::allocator::IncompatiblePools;
-use ferrolb_core::reason::advice::EXCLUDE_IP;
 use ferrolb_core::reason::causes::remove_symptoms;
 use ferrolb_core::reason::{self, Code, Description, Problem, Reason};
 use ferrolb_core::view::{ObjectKey, ObjectReference, Service};
@@ -16,9 +13,9 @@ use super::legacy::Replay;
 use super::parked::{self, Parked};
 use super::{
     Assignments, ClusterSnapshot, Component, Components, Finding, ServiceDetails, classes,
-    degraded, installation, ip_changes, is_in_scope, lacks_speaker_daemon_set, nodes, object,
-    older_election, on_hold, other_load_balancers, permissions, probes, reachability, routed_ips,
-    split_configuration, stalled, strict_arp, webhooks,
+    degraded, installation, ip_changes, is_in_scope, lacks_speaker_daemon_set, node_ips, nodes,
+    object, older_election, on_hold, other_load_balancers, permissions, probes, reachability,
+    routed_ips, split_configuration, stalled, strict_arp, webhooks,
 };
 use crate::kubernetes::Observer;
 
@@ -69,7 +66,11 @@ pub(super) async fn collect(
         assignments,
         has_other_load_balancer,
     ));
-    findings.extend(services_with_node_ips(components, assignments));
+    // `preflight` adds these findings itself, once it knows which nodes will have a speaker.
+    if !is_preflight {
+        let live_nodes = components.live_speaker_nodes();
+        findings.extend(node_ips::findings(components, assignments, &live_nodes));
+    }
     findings.extend(other_load_balancers::findings(
         observer,
         daemon_sets,
@@ -306,31 +307,6 @@ fn unreported_rejection(
     };
     let reason = Reason::new(reason::ConfigRefused { error, result });
     Some(Problem { about, reason })
-}
-
-/// The speakers use the host network, so their pod IPs are the nodes' IPs.
-fn services_with_node_ips(
-    components: &Components,
-    assignments: &Assignments,
-) -> impl Iterator<Item = Finding> {
-    let nodes: BTreeMap<IpAddr, &Arc<str>> = components
-        .speakers()
-        .filter_map(|speaker| Some((speaker.pod.address.parse().ok()?, &speaker.pod.node)))
-        // Other load balancers write the IPs of nodes, too.
-        .filter(|(ip, _)| !assignments.has_earlier_config && assignments.is_in_pool(*ip))
-        .collect();
-    assignments.services.values().filter_map(move |service| {
-        let (ip, node) = service
-            .ingress
-            .iter()
-            .find_map(|ip| nodes.get_key_value(&ip.parse().ok()?))?;
-        let description = Description::error(
-            Code::AddressOnHost,
-            format!("{ip} is the address of node {node}"),
-            EXCLUDE_IP,
-        );
-        Some(Finding::new(service.reference(), description))
-    })
 }
 
 /// The problems that the components report, except those that are `known`.
