@@ -25,7 +25,7 @@ pub struct Args {
     /// The output format
     #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t)]
     output: Format,
-    /// Wait until there is no error, no node is down and all BGP sessions are up, at most for TIMEOUT, which is 5m if it is left out
+    /// Wait until there is no error, no node is down, no speaker is being deleted and all BGP sessions are up, at most for TIMEOUT, which is 5m if it is left out
     #[arg(long, value_name = "TIMEOUT", num_args = 0..=1, require_equals = true, default_missing_value = "5m", value_parser = humantime::parse_duration)]
     wait: Option<Duration>,
     /// Report the faults of applications as warnings, such as pods that are not ready or a request for an IP that is in use
@@ -45,7 +45,11 @@ pub struct Args {
 }
 
 enum Status {
-    LoadBalancer(Box<ClusterSnapshot>),
+    LoadBalancer {
+        cluster: Box<ClusterSnapshot>,
+        /// The reason to wait for a speaker that is being deleted. It is not part of the output.
+        terminating_speaker: Option<String>,
+    },
     /// The cluster runs only `ferrolb vip`.
     Vips(Vips),
 }
@@ -76,19 +80,29 @@ impl Status {
             .findings
             .extend(products::finding(&cluster.components, &observer.namespace));
         cluster.findings.sort_by_key(Finding::weight);
-        Ok(Self::LoadBalancer(Box::new(cluster)))
+        Ok(Self::LoadBalancer {
+            terminating_speaker: wait::terminating_speaker(observer, &cluster, &args.ignore_nodes)
+                .await,
+            cluster: Box::new(cluster),
+        })
     }
 
     fn save_baseline(&self, args: &Args, stderr: &mut dyn Write) -> anyhow::Result<()> {
         match (self, &args.save_baseline) {
-            (Self::LoadBalancer(cluster), Some(path)) => baseline::save(cluster, path, stderr),
+            (Self::LoadBalancer { cluster, .. }, Some(path)) => {
+                baseline::save(cluster, path, stderr)
+            }
             _ => Ok(()),
         }
     }
 
     fn reason_to_wait(&self, args: &Args) -> Option<String> {
         match self {
-            Self::LoadBalancer(cluster) => wait::reason_to_wait(cluster, &args.ignore_nodes),
+            Self::LoadBalancer {
+                cluster,
+                terminating_speaker,
+            } => wait::reason_to_wait(cluster, &args.ignore_nodes)
+                .or_else(|| terminating_speaker.clone()),
             Self::Vips(_) => None,
         }
     }
@@ -98,12 +112,14 @@ impl Status {
         match (self, format) {
             (Self::Vips(vips), Format::Json) => write_json(out, &vips.status_json()).map(|()| true),
             (Self::Vips(vips), _) => vips.write_status(out).map(|()| true),
-            (Self::LoadBalancer(cluster), Format::Json) => {
+            (Self::LoadBalancer { cluster, .. }, Format::Json) => {
                 let status = status_json(cluster);
                 write_json(out, &status)?;
                 Ok(status["healthy"] == true)
             }
-            (Self::LoadBalancer(cluster), _) => write_status(cluster, out, format == Format::Wide),
+            (Self::LoadBalancer { cluster, .. }, _) => {
+                write_status(cluster, out, format == Format::Wide)
+            }
         }
     }
 }

@@ -109,6 +109,12 @@ impl Observer {
         Some((object, now))
     }
 
+    /// The current time by the API server's clock, or by this machine's if the API server does not tell.
+    pub(crate) async fn now(&self) -> Timestamp {
+        let response = self.get_with_time("/version").await;
+        response.map_or_else(Timestamp::now, |(_, now)| now)
+    }
+
     /// The Lease of the controllers with this class, as [`Observer::get_with_time`] returns it.
     pub(crate) async fn lease(&self, class: Option<&str>) -> Option<(Value, Timestamp)> {
         let namespace = &self.namespace;

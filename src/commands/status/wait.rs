@@ -3,15 +3,19 @@
 use std::time::Duration;
 
 use ferrolb_core::reason::Code;
+use jiff::SignedDuration;
 use tokio::time::{sleep, timeout};
 
 use super::{Args, Status};
 use crate::commands::shared::cluster::{ClusterSnapshot, Components, stalled};
-use crate::kubernetes::ServerUnavailable;
+use crate::kubernetes::{Observer, ServerUnavailable};
 use crate::terminal::progress::Progress;
 
 /// The delay between two readings. Each of them lists all Services and queries every pod.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a pod may outlast its `deletionTimestamp` and still be waited for. A finalizer or a stuck kubelet can keep a pod forever.
+const MAX_DELETION_DELAY: SignedDuration = SignedDuration::from_mins(1);
 
 /// Returns the first status that gives no reason to wait, or the last result within `limit`.
 ///
@@ -111,4 +115,30 @@ fn node_down(snapshot: &ClusterSnapshot, ignored_nodes: &[String]) -> Option<Str
                 .all(|node| node != warning.about.key.name())
         })
         .map(|warning| format!("{}: {}", warning.about, warning.text))
+}
+
+/// A speaker whose pod is being deleted still announces, and may get no successor. That happens if the new DaemonSet does not tolerate the
+/// node's taint. The DaemonSet then no longer counts that node, so `kubectl rollout status` has not waited for the pod either.
+///
+/// The pods of a node that is off remain until the node returns.
+pub(super) async fn terminating_speaker(
+    observer: &Observer,
+    snapshot: &ClusterSnapshot,
+    ignored_nodes: &[String],
+) -> Option<String> {
+    let (deletion_timestamp, pod) = snapshot
+        .components
+        .speakers()
+        .map(|speaker| &speaker.pod)
+        .filter(|pod| !snapshot.nodes.is_not_ready(&pod.node))
+        .filter(|pod| ignored_nodes.iter().all(|node| **node != *pod.node))
+        .filter_map(|pod| Some((pod.deletion_timestamp?, pod)))
+        .max_by_key(|(deletion_timestamp, _)| *deletion_timestamp)?;
+    let delay = observer.now().await.duration_since(deletion_timestamp);
+    (delay <= MAX_DELETION_DELAY).then(|| {
+        format!(
+            "the speaker's pod {} on {} is being deleted",
+            pod.name, pod.node
+        )
+    })
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ferrolb_compat::names::DEFAULT_CONFIG_MAP;
 use ferrolb_core::config::BgpType;
 use ferrolb_core::view::Labels;
+use jiff::Timestamp;
 use serde_json::Value;
 
 /// A pod of the controller or of a speaker, of any release.
@@ -18,6 +19,8 @@ pub struct Pod {
     pub why_not_ready: Option<String>,
     /// Whether the pod fails to start, unlike one that is only not ready yet.
     pub cannot_start: bool,
+    /// The end of the grace period of a pod that is being deleted. Such a pod can still be Ready.
+    pub deletion_timestamp: Option<Timestamp>,
     pub image: String,
     pub labels: Labels,
     pub args: Vec<String>,
@@ -55,6 +58,7 @@ impl Pod {
             is_ready: why_not_ready.is_none(),
             why_not_ready,
             cannot_start: cannot_start(pod),
+            deletion_timestamp: text(&pod["metadata"]["deletionTimestamp"]).parse().ok(),
             container: text(&container["name"]),
             labels: serde_json::from_value(pod["metadata"]["labels"].clone()).unwrap_or_default(),
             image: text(&container["image"]),

@@ -124,3 +124,44 @@ fn ignores_only_the_named_nodes_and_only_while_they_are_off() {
     cluster.add(&nodes::node("node-3", "True", "192.0.2.103"));
     assert_eq!(code(&cluster, &["--ignore-nodes=node-3"]), Some(1));
 }
+
+/// node-1 announces a Service. The Ready speaker of node-2 is being deleted, with a grace period that ends at this time of the day.
+fn with_terminating_speaker(time: &str) -> Cluster {
+    let mut cluster = drain::announced_by("layer2", &[1]);
+    let speaker = cluster
+        .objects
+        .iter_mut()
+        .find(|object| object["metadata"]["name"] == "speaker-2");
+    speaker.unwrap()["metadata"]["deletionTimestamp"] = json!(format!("2001-01-01T{time}Z"));
+    cluster
+}
+
+#[test]
+fn waits_for_a_speaker_that_is_being_deleted() {
+    // The API server's clock shows 12:00:00.
+    for time in ["12:00:02", "11:59:01"] {
+        let cluster = with_terminating_speaker(time);
+        assert_eq!(cluster.run(&["status"]).status.code(), Some(0));
+        let output = cluster.run(&["status", "--wait=5s"]);
+        assert_eq!(output.status.code(), Some(1), "{time}");
+        assert!(text(&output.stderr).contains("speaker-2 on node-2"));
+    }
+
+    let mut cluster = with_terminating_speaker("12:00:02");
+    let replaced = drain::announced_by("layer2", &[1]);
+    cluster.change_after("/mutatingwebhookconfigurations", replaced);
+    assert_eq!(cluster.run(&["status", "--wait=1m"]).status.code(), Some(0));
+}
+
+#[test]
+fn does_not_wait_for_a_deletion_that_may_never_end() {
+    let overdue = with_terminating_speaker("11:58:59");
+    assert_eq!(overdue.run(&["status", "--wait=1m"]).status.code(), Some(0));
+
+    let mut cluster = with_terminating_speaker("12:00:02");
+    let output = cluster.run(&["status", "--wait=1m", "--ignore-nodes=node-2"]);
+    assert_eq!(output.status.code(), Some(0));
+
+    cluster.add(&nodes::node("node-2", "Unknown", "192.0.2.102"));
+    assert_eq!(cluster.run(&["status", "--wait=1m"]).status.code(), Some(0));
+}

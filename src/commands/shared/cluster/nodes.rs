@@ -33,7 +33,7 @@ impl Nodes {
     }
 
     /// False for a Node that does not exist.
-    pub(super) fn is_not_ready(&self, name: &str) -> bool {
+    pub(crate) fn is_not_ready(&self, name: &str) -> bool {
         self.0.get(name).is_some_and(|node| !node.ready)
     }
 
