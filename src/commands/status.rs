@@ -79,6 +79,7 @@ impl Status {
         cluster
             .findings
             .extend(products::finding(&cluster.components, &observer.namespace));
+        cluster.port_conflicts.correct_advice(&mut cluster.findings);
         cluster.findings.sort_by_key(Finding::weight);
         Ok(Self::LoadBalancer {
             terminating_speaker: wait::terminating_speaker(observer, &cluster, &args.ignore_nodes)

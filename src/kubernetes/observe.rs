@@ -34,7 +34,7 @@ mod pod;
 pub use daemon_set::DaemonSet;
 pub use dry_run::DryRun;
 pub use pod::Pod;
-pub(crate) use pod::why_not_ready;
+pub(crate) use pod::{HostPorts, why_not_ready};
 
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -137,9 +137,14 @@ impl Observer {
     /// # Errors
     /// The API server rejects the request.
     pub async fn pods(&self) -> anyhow::Result<Vec<Pod>> {
-        let path = format!("/api/v1/namespaces/{}/pods", self.namespace);
+        self.pods_in(&self.namespace).await
+    }
+
+    /// The controllers and speakers in any namespace.
+    pub(crate) async fn pods_in(&self, namespace: &str) -> anyhow::Result<Vec<Pod>> {
+        let path = format!("/api/v1/namespaces/{namespace}/pods");
         let pods = self.list(&path).await;
-        let pods = pods.with_context(|| format!("cannot list the pods in {}", self.namespace))?;
+        let pods = pods.with_context(|| format!("cannot list the pods in {namespace}"))?;
         Ok(pods.iter().filter_map(Pod::read).collect())
     }
 

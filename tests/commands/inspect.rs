@@ -37,6 +37,7 @@ mod nodes;
 mod on_hold;
 mod permissions;
 mod plan;
+mod port_conflicts;
 mod preflight;
 mod products;
 mod speaker_nodes;

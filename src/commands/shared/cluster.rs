@@ -38,6 +38,7 @@ pub mod options;
 pub(crate) mod other_load_balancers;
 pub(crate) mod parked;
 pub(crate) mod permissions;
+mod port_conflicts;
 pub(crate) mod probes;
 mod problems;
 pub(crate) mod reachability;
@@ -60,6 +61,7 @@ pub(crate) use finding::Finding;
 use legacy::Replay;
 use nodes::Nodes;
 use parked::Parked;
+use port_conflicts::PortConflicts;
 use replacement::Replacement;
 use report::Report;
 use vip::Vips;
@@ -95,6 +97,8 @@ pub struct ClusterSnapshot {
     pub(crate) nodes: Nodes,
     /// `None` if this account may not list them.
     daemon_sets: Option<Vec<DaemonSet>>,
+    /// Empty for [`Purpose::Drain`].
+    pub(crate) port_conflicts: PortConflicts,
     pub(crate) vips: Vips,
     /// The Service that `explain` is about. Other Services then have no findings.
     pub(crate) service: Option<ServiceDetails>,
@@ -196,6 +200,7 @@ impl ClusterSnapshot {
             replacement,
             nodes,
             daemon_sets,
+            port_conflicts: PortConflicts::default(),
             vips,
             service: None,
             findings,
@@ -212,6 +217,9 @@ impl ClusterSnapshot {
                 backends,
             });
         }
+        let daemon_sets = snapshot.daemon_sets.as_deref().unwrap_or_default();
+        snapshot.port_conflicts =
+            PortConflicts::read(observer, &snapshot.components, daemon_sets).await;
         let config_map = object("ConfigMap", &observer.namespace, &config_map);
         (snapshot.findings, snapshot.parked) =
             problems::collect(observer, &snapshot, config_map, with_our_manifest).await;

@@ -23,6 +23,7 @@ pub struct DaemonSet {
     pub addon: Option<String>,
     /// The only architecture that the nodeSelector of its pods admits.
     pub architecture: Option<String>,
+    pub(crate) host_ports: pod::HostPorts,
 }
 
 impl DaemonSet {
@@ -49,6 +50,7 @@ impl DaemonSet {
             architecture: spec["nodeSelector"]["kubernetes.io/arch"]
                 .as_str()
                 .map(str::to_owned),
+            host_ports: pod::host_ports(spec),
         }
     }
 

@@ -1,5 +1,6 @@
 //! The pods of the load balancer, and why a pod is not ready.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ferrolb_compat::names::DEFAULT_CONFIG_MAP;
@@ -8,12 +9,22 @@ use ferrolb_core::view::Labels;
 use jiff::Timestamp;
 use serde_json::Value;
 
+/// The number and the protocol of each port that a pod reserves on its node.
+pub(crate) type HostPorts = BTreeSet<(u64, String)>;
+
 /// A pod of the controller or of a speaker, of any release.
 #[derive(Debug, Clone, Default)]
 pub struct Pod {
-    pub(super) namespace: String,
+    pub(crate) namespace: String,
     pub name: String,
+    /// Empty until the pod is scheduled.
     pub node: Arc<str>,
+    /// The node for which a DaemonSet has created this pod.
+    pub target_node: Option<String>,
+    /// The name of the DaemonSet that owns this pod.
+    pub daemon_set: Option<String>,
+    /// Empty once the pod has ended.
+    pub(crate) host_ports: HostPorts,
     pub is_speaker: bool,
     pub is_ready: bool,
     pub why_not_ready: Option<String>,
@@ -50,10 +61,21 @@ impl Pod {
         // `metricshttps` is the name in the manifests of MetalLB 0.16, whose own speaker protects that port.
         let port =
             ports.find(|port| port["name"] == "monitoring" || port["name"] == "metricshttps");
+        let has_ended = pod["status"]["phase"] == "Failed" || pod["status"]["phase"] == "Succeeded";
         Some(Self {
             namespace: text(&pod["metadata"]["namespace"]),
             name: text(&pod["metadata"]["name"]),
             node: text(&pod["spec"]["nodeName"]).into(),
+            target_node: target_node(&pod["spec"]),
+            daemon_set: list(&pod["metadata"]["ownerReferences"])
+                .iter()
+                .find(|owner| owner["kind"] == "DaemonSet")
+                .map(|owner| text(&owner["name"])),
+            host_ports: if has_ended {
+                HostPorts::new()
+            } else {
+                host_ports(&pod["spec"])
+            },
             is_speaker: name == "speaker",
             is_ready: why_not_ready.is_none(),
             why_not_ready,
@@ -147,6 +169,30 @@ impl Pod {
         });
         format!("{}{component}", prefix.map_or("", |(prefix, _)| prefix))
     }
+}
+
+/// The DaemonSet controller binds each pod to its node with an affinity for the node's name, which replaces the terms of the template.
+fn target_node(pod_spec: &Value) -> Option<String> {
+    let required =
+        &pod_spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+    let name = &required["nodeSelectorTerms"][0]["matchFields"][0]["values"][0];
+    name.as_str().map(str::to_owned)
+}
+
+/// In the host's network, the scheduler reserves each declared port. The result is empty for other pods, which cannot be speakers.
+pub(super) fn host_ports(pod_spec: &Value) -> HostPorts {
+    if pod_spec["hostNetwork"] != true {
+        return HostPorts::new();
+    }
+    let containers = pod_spec["containers"].as_array().into_iter().flatten();
+    containers
+        .filter_map(|container| container["ports"].as_array())
+        .flatten()
+        .filter_map(|port| {
+            let protocol = port["protocol"].as_str().unwrap_or("TCP");
+            Some((port["containerPort"].as_u64()?, protocol.to_owned()))
+        })
+        .collect()
 }
 
 /// Whether a container runs the component `program`. Bitnami's chart adds a prefix to the name, as in `metallb-speaker`.

@@ -66,9 +66,11 @@ async fn why_not_ready(
 /// # Manual: `no-speaker` (installation)
 /// Cause: the speaker of a node is not ready or cannot be created, or no speaker runs; the message has the cause from the Node, from the
 /// pod's status or log, or why Kubernetes rejects the pods. While other speakers run, a refused pod can go unnoticed: that of a new node
-/// before Kubernetes 1.26, and before 1.32 one whose Event was dropped after many others
+/// before Kubernetes 1.26, and before 1.32 one whose Event was dropped after many others. If the speakers of another DaemonSet have the
+/// host ports, the message names both DaemonSets
 ///
-/// Fix: see the pod's Events and log, or the Events of the DaemonSet. If you need no speakers,
+/// Fix: see the pod's Events and log, or the Events of the DaemonSet. With two DaemonSets,
+/// [remove the second installation](troubleshooting.md#two-sets-of-speakers). If you need no speakers,
 /// [set `controller-only`](install.md#without-speakers)
 pub(super) async fn unready_speakers(
     observer: &Observer,
@@ -83,7 +85,12 @@ pub(super) async fn unready_speakers(
     let mut findings = Vec::new();
     for (index, Component { pod, .. }) in unready.enumerate() {
         let (why, advice) = why_not_ready(observer, nodes, pod, index < MAX_NAMES).await;
-        let message = format!("the speaker on {} is not ready{}", pod.node, suffix(&why));
+        let state = match (&*pod.node, &pod.target_node) {
+            ("", Some(node)) => format!("the speaker for {node} is not scheduled"),
+            ("", None) => "the speaker is not scheduled on any node".to_owned(),
+            (node, _) => format!("the speaker on {node} is not ready"),
+        };
+        let message = format!("{state}{}", suffix(&why));
         let about = object("Pod", &observer.namespace, &pod.name);
         findings.push(Finding::new(
             about,

@@ -148,6 +148,7 @@ pub(super) async fn collect(
     });
     // Several components can report the same problem.
     findings.dedup();
+    snapshot.port_conflicts.explain(&mut findings);
     (findings, parked)
 }
 
