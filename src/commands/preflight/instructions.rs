@@ -39,6 +39,9 @@ const NATIVE: &str = "metallb-native.yaml";
 /// The manifest that has only the speakers, for MetalLB's FRR mode.
 const FRR: &str = "metallb-frr.yaml";
 
+/// The file in which the guide saves MetalLB's manifest.
+const SAVED_MANIFEST: &str = "metallb-0.12.yaml";
+
 /// The option of `kubectl apply` that leaves out the DaemonSet.
 const WITHOUT_SPEAKERS: &str = "-l 'component!=speaker'";
 
@@ -167,10 +170,19 @@ impl Switch<'_> {
         } else {
             String::new()
         };
+        // Only MetalLB 0.12 and older, which have no custom resources, are restored from that file.
+        let for_way_back = if needs_crds {
+            String::new()
+        } else {
+            format!(
+                " For the way back, your tolerations and selectors also belong in {SAVED_MANIFEST}, your copy of MetalLB's manifest."
+            )
+        };
         self.script.say(&format!(
-            "If you have changed the installed manifest or its objects, make the same changes in manifests/{changes_of_speakers}. Then switch with \
-             this block, which you can repeat after a failure:"
+            "If you have changed the installed manifest or its objects, make the same changes in manifests/{changes_of_speakers}.{for_way_back} \
+             Then switch with this block, which you can repeat after a failure:"
         ));
+        self.require_installed_controller(manifest, option);
         if self.is_controller_first {
             let apply_input = self
                 .script
@@ -195,6 +207,15 @@ impl Switch<'_> {
         wait_for_rollout(&mut self.script, "deployment/controller");
         wait_for_rollout(&mut self.script, "daemonset/speaker");
         self.compare_with_baseline();
+    }
+
+    /// Stops the block unless the manifest's Deployment exists. A manifest with another namespace or other names would add speakers, which
+    /// evict the running ones. `kubectl create` validates the whole manifest, so it needs the same `option` as `kubectl apply`.
+    fn require_installed_controller(&mut self, manifest: &str, option: &str) {
+        let get = self.script.kubectl_command("get -f -");
+        self.script.kubectl(&format!(
+            "create{option} --dry-run=client -f manifests/{manifest} -l component=controller -o yaml | {get}"
+        ));
     }
 
     /// Returns the manifest, and the option of `kubectl apply` for it after a space.

@@ -100,7 +100,8 @@ fn cause_and_advice(placement: Placement<'_>, obstacle: &Obstacle<'_>) -> (Strin
             format!("FerroLB's manifests do not tolerate the taint {taints}"),
             format!(
                 "add {tolerations} to the tolerations of the DaemonSet in the manifest that you will apply, which in FRR mode is \
-                 metallb-frr.yaml. preflight cannot see an edited manifest, so this warning stays and is no error: {MANUAL}/install.md#taints"
+                 metallb-frr.yaml. For the way back, add it to your copy of MetalLB's manifest too, such as metallb-0.12.yaml. preflight \
+                 cannot see an edited manifest, so this warning stays and is no error: {MANUAL}/install.md#taints"
             ),
         ),
         Placement::Chart(_) => (

@@ -127,7 +127,7 @@ fn pasted_commands_delete_nothing_after_a_failure() {
     let failing_tools = r#"ferrolb() { :; }; helm() { echo helm; false; }; kubectl() { echo "kubectl $1"; false; }"#;
     for (cluster, expected_calls) in [
         (with_release("metallb", "kind: PodSecurityPolicy"), "helm\n"),
-        (metallb("v0.9.6"), "kubectl apply\n"),
+        (metallb("v0.9.6"), "kubectl get\n"),
     ] {
         let folder = tempfile::tempdir().unwrap();
         let values = folder.path().join("values.yaml");

@@ -285,3 +285,52 @@ fn workload_that_keeps_its_name_must_keep_its_selector() {
         }
     }
 }
+
+#[test]
+fn block_with_manifests_first_requires_the_deployment_of_its_manifest() {
+    let mut with_frr = metallb("v0.12.1");
+    speakers(&mut with_frr)["spec"]["template"]["spec"]["containers"][0]["env"] =
+        json!([{"name": "METALLB_BGP_TYPE", "value": "frr"}]);
+    let native = "--dry-run=client -f manifests/metallb-native.yaml";
+    for (mut cluster, kubernetes, arguments) in [
+        (metallb("v0.12.1"), "v1.30.0", native),
+        (with_frr, "v1.30.0", native),
+        (Cluster::new(NAMESPACE), "v1.30.0", native),
+        (
+            metallb("v0.12.1"),
+            "v1.24.3",
+            "--dry-run=client -f manifests/metallb.yaml",
+        ),
+        (
+            metallb("v0.13.7"),
+            "v1.22.4",
+            &format!("--validate=false {native}"),
+        ),
+    ] {
+        cluster.version = kubernetes;
+        let guard = format!(
+            ":\n    kubectl create {arguments} -l component=controller -o yaml | kubectl get -f - &&\n"
+        );
+        let output = preflight(&cluster, None, 0);
+        let (before, _) = output.split_once(&guard).expect(&guard);
+        assert!(!before.contains("kubectl apply"));
+    }
+}
+
+#[test]
+fn first_installation_is_offered_only_without_any_speakers() {
+    let is_offered = |cluster: &Cluster| preflight(cluster, None, 0).contains("To install FerroLB");
+    let mut cluster = Cluster::new("lb");
+    assert!(!is_offered(&cluster));
+    cluster.objects.clear();
+    assert!(is_offered(&cluster));
+    assert_eq!(count(&commands(&cluster, &[]), "--dry-run"), 0);
+}
+
+#[test]
+fn changes_of_the_manifest_also_belong_in_the_one_for_the_way_back() {
+    for (tag, is_named) in [("v0.12.1", true), ("v0.14.9", false)] {
+        let output = preflight(&metallb(tag), None, 0);
+        assert_eq!(output.contains("metallb-0.12.yaml"), is_named, "{tag}");
+    }
+}
