@@ -24,6 +24,7 @@ mod architectures;
 mod chart;
 mod classes;
 mod first_installation;
+mod installed_chart;
 mod instructions;
 mod kernels;
 mod leftovers;
@@ -188,6 +189,7 @@ impl Preflight {
                 .as_ref()
                 .and_then(|release| release.failure(&observer.namespace)),
         );
+        problems.extend(installed_chart::name_must_stay(&installed, components));
         let upgrade = values::compare(observer, &cluster, &installed, values, &kubernetes).await?;
         problems.extend(upgrade.findings);
         if !installed.is_later_metallb {

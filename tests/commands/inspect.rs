@@ -35,6 +35,7 @@ mod missing_config;
 mod node_ips;
 mod nodes;
 mod on_hold;
+mod other_tools;
 mod permissions;
 mod plan;
 mod port_conflicts;

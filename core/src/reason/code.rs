@@ -42,6 +42,7 @@ codes! {
     BfdSessionDown => "bfd-session-down",
     BgpSessionDown => "bgp-session-down",
     CapabilityRejected => "capability-rejected",
+    ChartName => "chart-name",
     ClassNotHandled => "class-not-handled",
     ClientNotAllowed => "client-not-allowed",
     ConfigIgnored => "config-ignored",

@@ -8,7 +8,7 @@ use ferrolb_core::reason::MANUAL;
 use serde_json::Value;
 
 use super::chart::Names;
-use super::owner::{Installed, OTHER_NAMESPACE, Owner};
+use super::owner::{Installed, OTHER_NAMESPACE, OTHER_TOOLS, Owner};
 use super::release::Revision;
 use super::script::Script;
 use super::values_file::ValuesFile;
@@ -106,6 +106,8 @@ pub(super) fn for_replacement(
             OTHER_NAMESPACE,
             "FerroLB's manifests have another namespace or other names, and would install a second load balancer",
         );
+    } else if let Owner::Tool(why) = &owner {
+        switch.refer_to_other_tools(why, is_later_metallb);
     } else if let Some(why) = obstacle(speakers, &owner, is_later_metallb) {
         switch.refer_to(if is_later_metallb { LATER_GUIDE } else { GUIDE }, why);
     } else if let Owner::Helm(release, revision) = owner {
@@ -159,6 +161,15 @@ impl Switch<'_> {
         self.script.say(&format!(
             "No commands are shown, because {why}. Follow {MANUAL}/{page}"
         ));
+    }
+
+    fn refer_to_other_tools(&mut self, why: &str, is_later_metallb: bool) {
+        if is_later_metallb {
+            self.script.say(&format!(
+                "MetalLB 0.13 and later needs further steps with every tool: {MANUAL}/{LATER_GUIDE}"
+            ));
+        }
+        self.refer_to(OTHER_TOOLS, why);
     }
 
     fn with_manifests(&mut self, needs_crds: bool, needs_dead_nodes: bool) {
@@ -375,7 +386,7 @@ fn obstacle<'a>(speakers: &Value, owner: &'a Owner<'_>, is_later_metallb: bool) 
         .as_array()
         .is_some_and(|entries| entries.iter().any(|entry| entry["operation"] == "Apply"));
     match owner {
-        Owner::Other(why) => Some(why),
+        Owner::Tool(why) | Owner::Other(why) => Some(why),
         Owner::Helm(..) if has_container("metallb-speaker") => {
             Some("Bitnami's chart has other values than FerroLB's")
         }

@@ -4,17 +4,23 @@ use ferrolb_compat::names::DEFAULT_CONFIG_MAP;
 use ferrolb_core::reason::{Code, MANUAL};
 use serde_json::Value;
 
+use super::installed_chart::InstalledChart;
 use super::release::{self, Release, Revision};
 use crate::commands::shared::cluster::{Component, Components, Finding};
 use crate::kubernetes::{DEFAULT_NAMESPACE, Observer};
 
 pub(super) const OTHER_NAMESPACE: &str = "replace-metallb.md#in-another-namespace";
 
+pub(super) const OTHER_TOOLS: &str = "replace-with-other-tools.md";
+
+/// Flux sets this label to the name of the HelmRelease.
+pub(super) const FLUX_RELEASE: &str = "helm.toolkit.fluxcd.io/name";
+
 /// Labels and annotations with which a tool marks the objects that it would restore, and the name of that tool.
 const MARKS: [(&str, &str); 5] = [
     ("argocd.argoproj.io/instance", "Argo CD"),
     ("argocd.argoproj.io/tracking-id", "Argo CD"),
-    ("helm.toolkit.fluxcd.io/name", "Flux"),
+    (FLUX_RELEASE, "Flux"),
     ("kustomize.toolkit.fluxcd.io/name", "Flux"),
     ("objectset.rio.cattle.io/owner-name", "k3s or Rancher"),
 ];
@@ -29,6 +35,8 @@ pub(super) enum Owner<'a> {
     Kubectl,
     /// With the name of the release.
     Helm(&'a str, &'a Revision),
+    /// A tool of the page [`OTHER_TOOLS`], with a clause that names it.
+    Tool(String),
     /// Why FerroLB's manifests or chart cannot simply be applied.
     Other(String),
 }
@@ -40,6 +48,7 @@ pub(super) struct Installed {
     pub(super) config_map_name: String,
     pub(super) config_map: Value,
     pub(super) release: Option<Release>,
+    pub(super) chart: InstalledChart,
     /// Whether MetalLB 0.13 or later runs.
     pub(super) is_later_metallb: bool,
 }
@@ -58,8 +67,9 @@ impl Installed {
         } else {
             &speakers
         };
+        let chart = InstalledChart::of(marked);
         let release = match release::name_in(marked) {
-            Some(name) => Some(Release::read(observer, name).await),
+            Some(name) => Some(Release::read(observer, name, &chart).await),
             None => None,
         };
         Ok(Self {
@@ -67,6 +77,7 @@ impl Installed {
             config_map_name: config_map_name.to_owned(),
             config_map,
             release,
+            chart,
             is_later_metallb: components
                 .iter()
                 .filter_map(Component::metallb_release)
@@ -74,7 +85,7 @@ impl Installed {
         })
     }
 
-    fn mark(&self, key: &str) -> Option<&str> {
+    pub(super) fn mark(&self, key: &str) -> Option<&str> {
         ["labels", "annotations"]
             .into_iter()
             .find_map(|map| self.speakers["metadata"][map][key].as_str())
@@ -88,24 +99,32 @@ impl Installed {
         }
     }
 
+    /// Without a readable release, as with Argo CD, only an alias shows that there is a parent chart.
+    pub(super) fn has_parent_chart(&self) -> bool {
+        self.chart.is_alias() || self.release.as_ref().is_some_and(Release::has_parent_chart)
+    }
+
     pub(super) fn owner(&self) -> Owner<'_> {
         if self.speakers.is_null() {
             return Owner::Other("there is no DaemonSet of speakers".to_owned());
         }
         if let Some((_, tool)) = MARKS.iter().find(|(key, _)| self.mark(key).is_some()) {
-            return Owner::Other(format!("{tool} manages the load balancer"));
+            return Owner::Tool(format!("{tool} manages the load balancer"));
         }
         if let Some(kind) = self.speakers["metadata"]["ownerReferences"][0]["kind"].as_str() {
             return Owner::Other(format!(
                 "an operator manages the load balancer, through an object of kind {kind}"
             ));
         }
+        if self.has_parent_chart() {
+            return Owner::Tool("the load balancer is part of another Helm chart".to_owned());
+        }
         match &self.release {
             Some(Release { name, revision }) => match revision {
                 Ok(revision) => Owner::Helm(name, revision),
                 Err(why) => Owner::Other(why.to_string()),
             },
-            None if self.mark(INSTANCE).is_some() => Owner::Other(
+            None if self.mark(INSTANCE).is_some() => Owner::Tool(
                 "a tool such as Argo CD has applied the load balancer, without a Helm release"
                     .to_owned(),
             ),

@@ -9,7 +9,9 @@ use ferrolb_core::reason::{Code, Description};
 use flate2::read::GzDecoder;
 use serde_json::Value;
 
+use super::installed_chart::{InstalledChart, OWN_CHARTS};
 use super::{WITHOUT_POD_SECURITY_POLICIES, is_at_least};
+use crate::commands::shared::cluster::backends::{items, text};
 use crate::commands::shared::cluster::{Finding, object};
 use crate::kubernetes::Observer;
 
@@ -23,6 +25,11 @@ pub(super) struct Release {
     /// The newest revision, or why it is unknown.
     pub(super) revision: anyhow::Result<Revision>,
 }
+
+/// Why a release has no [`Revision`]: a parent chart has other values, and an upgrade to FerroLB's chart would delete its other objects.
+#[derive(Debug, thiserror::Error)]
+#[error("the load balancer is part of the Helm chart {0}")]
+struct ParentChart(String);
 
 pub(super) struct Revision {
     secret: String,
@@ -39,11 +46,16 @@ pub(super) fn name_in(object: &Value) -> Option<&str> {
 }
 
 impl Release {
-    pub(super) async fn read(observer: &Observer, name: &str) -> Self {
+    pub(super) async fn read(observer: &Observer, name: &str, chart: &InstalledChart) -> Self {
         Self {
             name: name.to_owned(),
-            revision: Revision::read_newest(observer, name).await,
+            revision: Revision::read_newest(observer, name, chart).await,
         }
+    }
+
+    pub(super) fn has_parent_chart(&self) -> bool {
+        let error = self.revision.as_ref().err();
+        error.is_some_and(|error| error.is::<ParentChart>())
     }
 
     /// # Manual: `release-failed` (installation)
@@ -72,7 +84,11 @@ impl Release {
 }
 
 impl Revision {
-    async fn read_newest(observer: &Observer, name: &str) -> anyhow::Result<Self> {
+    async fn read_newest(
+        observer: &Observer,
+        name: &str,
+        chart: &InstalledChart,
+    ) -> anyhow::Result<Self> {
         let unreadable = || format!("the Secret of the Helm release {name} cannot be read");
         let path = format!(
             "/api/v1/namespaces/{}/secrets?labelSelector=owner%3Dhelm%2Cstatus%21%3Dsuperseded",
@@ -85,12 +101,10 @@ impl Revision {
             .last()
             .with_context(|| format!("no Secret has the Helm release {name}"))?;
         let release = decode(newest).with_context(unreadable)?;
-        // An umbrella chart has other values, and an upgrade to FerroLB's chart would delete its other applications.
-        let chart = text(&release["chart"]["metadata"]["name"]);
-        anyhow::ensure!(
-            ["metallb", "ferrolb"].contains(&chart),
-            "the load balancer is part of the Helm chart {chart}"
-        );
+        if chart.is_alias() || is_of_parent_chart(&release) {
+            let parent = text(&release["chart"]["metadata"]["name"]);
+            return Err(ParentChart(parent.to_owned()).into());
+        }
         // Helm upgrades from the deployed revision, and from a failed one only if there is no other.
         let deployed = secrets
             .iter()
@@ -115,8 +129,15 @@ impl Revision {
     }
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
+/// A parent chart often has the name of its only dependency. Helm names the source of each rendered object, which also shows a subchart
+/// that `Chart.yaml` does not list.
+fn is_of_parent_chart(release: &Value) -> bool {
+    let metadata = &release["chart"]["metadata"];
+    let has_subchart = |name: &&str| {
+        items(&metadata["dependencies"]).any(|dependency| dependency["name"] == *name)
+            || text(&release["manifest"]).contains(&format!("/charts/{name}/templates/"))
+    };
+    !OWN_CHARTS.contains(&text(&metadata["name"])) || OWN_CHARTS.iter().any(has_subchart)
 }
 
 fn label<'a>(secret: &'a Value, key: &str) -> &'a str {

@@ -177,14 +177,17 @@ fn no_commands_are_printed_where_they_would_do_harm() {
     with_hidden_release
         .objects
         .retain(|object| object["kind"] != "Secret");
-    for cluster in [
-        with_flux,
-        with_hidden_release,
-        with_release("platform", ""),
-        Cluster::new("kube-system"),
+    for (cluster, page) in [
+        (with_flux, "replace-with-other-tools.md"),
+        (with_hidden_release, "replace-metallb.md"),
+        (with_release("platform", ""), "replace-with-other-tools.md"),
+        (Cluster::new("kube-system"), "replace-metallb.md"),
     ] {
         assert_eq!(commands(&cluster, &[]), [""; 0]);
-        assert!(text(&cluster.run(&["preflight"]).stdout).contains("replace-metallb.md"));
+        let output = cluster.run(&["preflight"]);
+        let mut lines = text(&output.stdout).lines();
+        let reference = lines.find(|line| line.starts_with("No commands")).unwrap();
+        assert!(reference.contains(page), "{reference}");
     }
 }
 
