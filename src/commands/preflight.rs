@@ -70,7 +70,7 @@ const TO_MARK_PODS: [(&str, &str, &str); 3] = [
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// The Helm values with which you will upgrade. Only configInline, existingConfigMap, settings, loadBalancerClass,
+    /// The Helm values with which you will upgrade, also inside a HelmRelease, HelmChart, Application or the values of a parent chart. Only configInline, existingConfigMap, settings, loadBalancerClass,
     /// watchServicesWithoutClass, nameOverride, fullnameOverride and the values that choose the speakers' nodes are checked [default: those of the release]
     #[arg(long, value_name = "FILE")]
     values: Option<PathBuf>,
@@ -96,7 +96,7 @@ pub fn run(args: &Args, out: &mut dyn Write) -> anyhow::Result<bool> {
                 .await?
                 .write(out)?);
         }
-        Ok(Preflight::read(&observer, options, values.as_ref())
+        Ok(Preflight::read(&observer, options, values)
             .await?
             .write(out)?)
     })
@@ -155,7 +155,7 @@ impl Preflight {
     async fn read(
         observer: &Observer,
         options: &ClusterOptions,
-        values: Option<&ValuesFile>,
+        values: Option<ValuesFile>,
     ) -> anyhow::Result<Self> {
         let mut cluster = ClusterSnapshot::read_for(observer, None, Purpose::Preflight).await?;
         cluster.ensure_resource_access(observer).await?;
@@ -183,6 +183,8 @@ impl Preflight {
         problems.extend(namespace::other_applications(observer, &pods).await?);
         problems.extend(newer_fields::findings(observer).await);
         let installed = Installed::read(observer, components).await?;
+        let values = values.map(|file| file.for_chart(&installed)).transpose()?;
+        let values = values.as_ref();
         problems.extend(
             installed
                 .release

@@ -50,6 +50,7 @@ mod tenants;
 mod terminal;
 mod verdicts;
 mod waiting;
+mod wrapped_values;
 
 const NAMESPACE: &str = "metallb-system";
 

@@ -108,6 +108,10 @@ pub(super) fn for_replacement(
         );
     } else if let Owner::Tool(why) = &owner {
         switch.refer_to_other_tools(why, is_later_metallb);
+    } else if let Some(release) = values.and_then(|file| file.release.as_ref()) {
+        // The controller of k3s leaves no mark on the speakers, so only the file shows it.
+        let why = format!("the values are those of {release}");
+        switch.refer_to_other_tools(&why, is_later_metallb);
     } else if let Some(why) = obstacle(speakers, &owner, is_later_metallb) {
         switch.refer_to(if is_later_metallb { LATER_GUIDE } else { GUIDE }, why);
     } else if let Owner::Helm(release, revision) = owner {

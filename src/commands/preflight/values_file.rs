@@ -9,8 +9,14 @@ use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::reason::{Code, Description};
 use serde_json::Value;
 
+use super::owner::Installed;
 use crate::commands::shared::files::{HELM_USES_LAST, Input, to_value};
 use crate::kubernetes::shell_word;
+
+mod parent;
+mod releases;
+
+use releases::Release;
 
 /// The top-level values that `preflight` reads.
 const READ_VALUES: [&str; 9] = [
@@ -28,42 +34,64 @@ const READ_VALUES: [&str; 9] = [
 pub(super) struct ValuesFile {
     pub(super) name: String,
     pub(super) values: Value,
+    /// The object that has the values, such as `the HelmRelease metallb`. Helm itself would read such a file as empty.
+    pub(super) release: Option<String>,
     /// Only a warning, because `preflight` checks the last value, which is the one that Helm uses.
     pub(super) repeated_key: Option<Diagnostic>,
 }
 
 impl ValuesFile {
+    /// The values may still be those of a parent chart, which [`ValuesFile::for_chart`] can tell once the cluster has been read.
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
-        let name = path.display().to_string();
-        let (values, repeated_key) =
-            read_values(path).with_context(|| format!("cannot read Helm values from {name}"))?;
-        Ok(Self {
-            name,
-            values,
-            repeated_key,
-        })
+        read_values(path).with_context(|| unreadable(&path.display().to_string()))
+    }
+
+    /// Keeps only the values that the installed chart would get.
+    pub(super) fn for_chart(self, installed: &Installed) -> anyhow::Result<Self> {
+        let values = parent::values_of_chart(&self, installed)
+            .with_context(|| unreadable(&self.name))?
+            .clone();
+        Ok(Self { values, ..self })
     }
 }
 
-fn read_values(path: &Path) -> anyhow::Result<(Value, Option<Diagnostic>)> {
+fn unreadable(name: &str) -> String {
+    format!("cannot read Helm values from {name}")
+}
+
+fn read_values(path: &Path) -> anyhow::Result<ValuesFile> {
     // The printed commands read the file again, which rules out a pipe.
     anyhow::ensure!(path.metadata()?.is_file(), "it is not a regular file");
     let input = Input::read(path, &mut io::empty())?;
     let text: String = input.files().map(|file| &*file.text).collect();
-    let mut documents = Document::parse_all(&text).map_err(|error| anyhow::anyhow!("{error}"))?;
-    // `helm get values` prints `null` for a release without values.
-    documents.retain(|document| !root_value(document).is_null());
+    let documents = Document::parse_all(&text).map_err(|error| anyhow::anyhow!("{error}"))?;
     let repeated_key = documents
         .iter()
         .filter_map(Document::root)
         .find_map(|root| root.duplicate_key(|key| READ_VALUES.contains(&key)))
         .map(|warning| warning.help(HELM_USES_LAST));
-    let values = documents.pop().as_ref().map(root_value);
-    anyhow::ensure!(
-        documents.is_empty() && values.as_ref().is_none_or(Value::is_object),
-        "it must have a single YAML mapping, as `helm get values -o yaml` prints"
-    );
-    Ok((values.unwrap_or_default(), repeated_key))
+    // `helm get values` prints `null` for a release without values.
+    let mut roots: Vec<Value> = documents
+        .iter()
+        .map(root_value)
+        .filter(|root| !root.is_null())
+        .collect();
+    let (values, release) = if roots.iter().any(releases::is_other_than_values) {
+        let release = Release::find(&roots)?;
+        (release.values()?, Some(release.title()))
+    } else {
+        anyhow::ensure!(
+            roots.len() <= 1 && roots.iter().all(Value::is_object),
+            "it must have a single YAML mapping, as `helm get values -o yaml` prints"
+        );
+        (roots.pop().unwrap_or_default(), None)
+    };
+    Ok(ValuesFile {
+        name: path.display().to_string(),
+        values,
+        release,
+        repeated_key,
+    })
 }
 
 pub(super) fn root_value(document: &Document) -> Value {
