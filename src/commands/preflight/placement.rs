@@ -9,8 +9,30 @@ use serde_json::Value;
 
 use crate::commands::shared::cluster::backends::{items, text};
 
-/// The taints that describe a node's state. Kubernetes lets the pods of a DaemonSet tolerate them, or removes them when the node is ready.
-const STATE_TAINTS: [&str; 2] = ["node.kubernetes.io/", "node.cloudprovider.kubernetes.io/"];
+/// The keys and effects of the tolerations that Kubernetes adds to the pods of a DaemonSet in the host's network
+/// (`AddOrUpdateDaemonPodTolerations`).
+const ADDED_TOLERATIONS: [(&str, &str); 7] = [
+    ("node.kubernetes.io/not-ready", "NoExecute"),
+    ("node.kubernetes.io/unreachable", "NoExecute"),
+    ("node.kubernetes.io/disk-pressure", "NoSchedule"),
+    ("node.kubernetes.io/memory-pressure", "NoSchedule"),
+    ("node.kubernetes.io/pid-pressure", "NoSchedule"),
+    ("node.kubernetes.io/unschedulable", "NoSchedule"),
+    ("node.kubernetes.io/network-unavailable", "NoSchedule"),
+];
+
+/// Kubernetes removes these taints as soon as the node is Ready, and the node then gets its speaker.
+const READINESS_TAINTS: [&str; 2] = [
+    "node.kubernetes.io/not-ready",
+    "node.kubernetes.io/unreachable",
+];
+
+/// The taints of a node that is starting or down. On a Ready node they may last, for example if no cloud controller runs.
+const TAINTS_WHILE_NOT_READY: [&str; 3] = [
+    "node.kubernetes.io/out-of-service",
+    "node.cloudprovider.kubernetes.io/shutdown",
+    "node.cloudprovider.kubernetes.io/uninitialized",
+];
 
 /// What will define the DaemonSet.
 #[derive(Clone, Copy)]
@@ -47,6 +69,14 @@ impl<'a> Taint<'a> {
         )
     }
 
+    /// Whether this taint only says that the node is starting or down.
+    fn is_temporary_on(&self, node: &Value) -> bool {
+        let is_ready = items(&node["status"]["conditions"])
+            .any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
+        READINESS_TAINTS.contains(&self.key)
+            || !is_ready && TAINTS_WHILE_NOT_READY.contains(&self.key)
+    }
+
     /// An empty key or effect of a toleration matches all taints.
     fn is_tolerated_by(&self, toleration: &Value) -> bool {
         let matches = |field: &str, own: &str| ["", own].contains(&text(&toleration[field]));
@@ -72,15 +102,14 @@ impl Placement<'_> {
         }
         let taints: Vec<Taint<'_>> = items(&node["spec"]["taints"])
             .map(Taint::read)
-            .filter(|taint| !self.tolerates(taint))
+            .filter(|taint| !self.tolerates(taint) && !taint.is_temporary_on(node))
             .collect();
         (!taints.is_empty()).then_some(Obstacle::Taints(taints))
     }
 
     fn tolerates(self, taint: &Taint<'_>) -> bool {
         let Taint { key, effect, .. } = *taint;
-        if effect == "PreferNoSchedule" || STATE_TAINTS.iter().any(|prefix| key.starts_with(prefix))
-        {
+        if effect == "PreferNoSchedule" || ADDED_TOLERATIONS.contains(&(key, effect)) {
             return true;
         }
         let is_of_control_plane = effect == "NoSchedule" && LABELS_CONTROL_PLANE.contains(&key);

@@ -112,6 +112,68 @@ fn taint_that_the_manifests_tolerate_costs_no_speaker() {
 }
 
 #[test]
+fn only_the_taints_that_kubernetes_tolerates_or_removes_cost_no_speaker() {
+    let uninitialized = "node.cloudprovider.kubernetes.io/uninitialized";
+    for (key, effect, ready, is_lost) in [
+        ("node.kubernetes.io/role", "NoSchedule", "True", true),
+        ("node.kubernetes.io/role", "NoSchedule", "False", true),
+        (
+            "node.kubernetes.io/unschedulable",
+            "NoExecute",
+            "True",
+            true,
+        ),
+        (uninitialized, "NoSchedule", "True", true),
+        (uninitialized, "NoSchedule", "False", false),
+        (
+            "node.kubernetes.io/unschedulable",
+            "NoSchedule",
+            "True",
+            false,
+        ),
+        (
+            "node.kubernetes.io/disk-pressure",
+            "NoSchedule",
+            "True",
+            false,
+        ),
+        (
+            "node.kubernetes.io/network-unavailable",
+            "NoSchedule",
+            "True",
+            false,
+        ),
+        ("node.kubernetes.io/not-ready", "NoSchedule", "False", false),
+        (
+            "node.kubernetes.io/unreachable",
+            "NoSchedule",
+            "Unknown",
+            false,
+        ),
+        (
+            "node.kubernetes.io/unreachable",
+            "NoExecute",
+            "Unknown",
+            false,
+        ),
+        (
+            "node.kubernetes.io/out-of-service",
+            "NoExecute",
+            "Unknown",
+            false,
+        ),
+    ] {
+        let mut cluster = metallb("v0.12.1");
+        add_edge(&mut cluster, None);
+        let mut edge = nodes::node("edge", ready, "192.0.2.101");
+        edge["spec"] = json!({"taints": [{"key": key, "effect": effect}]});
+        cluster.add(&edge);
+        let output = preflight(&cluster, None, 0);
+        assert_eq!(output.contains(LOST), is_lost, "{key}:{effect}");
+    }
+}
+
+#[test]
 fn helm_values_decide_whether_a_tainted_node_keeps_its_speaker() {
     let control_plane = "node-role.kubernetes.io/control-plane";
     for (taint, speaker, is_lost) in [
