@@ -306,12 +306,6 @@ impl Switch<'_> {
                 "Remove controller.image and speaker.image from {file}."
             ));
         }
-        if values["speaker"]["updateStrategy"]["type"] == "OnDelete" {
-            self.script.say(&format!(
-                "With speaker.updateStrategy.type OnDelete, the switch replaces no speaker. If that value is left from a failed switch, \
-                 remove it and controller.replicas from {file}."
-            ));
-        }
         self.script.say(&format!(
             "Helm can overwrite changes that were made with kubectl, such as a toleration, so add those to {file}. After each edit, run the block above again."
         ));

@@ -6,7 +6,7 @@ use ferrolb_compat::Format;
 use ferrolb_compat::names::CONFIG_KEY;
 use ferrolb_compat::yaml::emit;
 use ferrolb_core::config::parse::{parse, parse_resources, parse_with_settings};
-use ferrolb_core::reason::{Code, Description};
+use ferrolb_core::reason::{Code, Description, Severity};
 use ferrolb_core::view::SETTINGS_KEY;
 use serde_json::Value;
 
@@ -61,6 +61,15 @@ pub(super) async fn compare(
     upgrade
         .findings
         .extend(selectors::findings(observer, &Names::new(release, values)).await);
+    upgrade
+        .findings
+        .extend(without_rollout(values, file).map(|description| {
+            let speakers = cluster.components.workload("speaker");
+            Finding::new(
+                object("DaemonSet", &observer.namespace, &speakers),
+                description,
+            )
+        }));
 
     let live = Texts::of(&installed.config_map);
     let mut next = Texts::after_upgrade(observer, release, values).await?;
@@ -90,6 +99,19 @@ pub(super) async fn compare(
         .extend(settings.problems.into_iter().map(finding));
     upgrade.added_settings = settings.added;
     Ok(upgrade)
+}
+
+/// After a switch that has stalled, `helm get values` prints the overrides of its first upgrade. This is no error, because some users
+/// replace their speakers by hand.
+fn without_rollout(values: &Value, file: Option<&ValuesFile>) -> Option<Description> {
+    (values["speaker"]["updateStrategy"]["type"] == "OnDelete").then(|| Description {
+        severity: Severity::Warning,
+        ..values_differ(
+            "replace no speaker, because speaker.updateStrategy.type is OnDelete",
+            "remove that value and controller.replicas, if they are left from a failed switch",
+            file,
+        )
+    })
 }
 
 /// What chooses the speakers' nodes after the switch: `file`, or else the values of the release, or the manifests if there is no release.

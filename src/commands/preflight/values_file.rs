@@ -105,7 +105,8 @@ pub(super) fn non_empty(value: &Value) -> Option<&str> {
 /// # Manual: `values-differ` (installation)
 /// Cause: `ferrolb preflight` found that the Helm values have another configuration than the ConfigMap, usually after `kubectl edit`.
 /// The upgrade would overwrite the ConfigMap, which can take IPs and BGP sessions away. Or the values lack a setting that is in use, have
-/// invalid settings, or have a `loadBalancerClass` that leaves out a Service
+/// invalid settings, or have a `loadBalancerClass` that leaves out a Service. It is a warning if they have the update strategy `OnDelete`,
+/// with which the upgrade replaces no speaker
 ///
 /// Fix: in a file with your values, copy the ConfigMap's configuration to `configInline`, or correct the value that the message names.
 /// Then run `ferrolb preflight --values FILE`

@@ -145,7 +145,8 @@ fn values_that_would_replace_no_speaker_are_named() {
         let mut values = inline(CONFIG);
         values["speaker"] = json!({"updateStrategy": {"type": strategy}});
         let output = preflight(&with_release("metallb", ""), Some(&values.to_string()), 0);
-        assert_eq!(output.contains("replaces no speaker"), is_named);
+        assert_eq!(output.contains("warning[values-differ]"), is_named);
+        assert_eq!(output.contains("replace no speaker"), is_named);
     }
 }
 
