@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use ferrolb_core::config::Config;
 use ferrolb_core::reason::{Code, Description, MANUAL, REMOVE_EXCLUDE_LABEL, Severity};
 use ferrolb_core::text::counted;
-use ferrolb_core::view::ObjectKey;
+use ferrolb_core::view::{ObjectKey, Service, StatusWrite};
 
 use crate::commands::shared::cluster::legacy::Replay;
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
@@ -232,12 +232,16 @@ impl Preflight {
         installed.adapt_advice(&mut problems, &observer.namespace);
         cluster.findings.extend(problems);
         installation::tolerate_stopped_metallb(&mut cluster.findings);
-        let faulty_services = applications::tolerate_faults(&mut cluster.findings);
-        if faulty_services > 0 {
+        let mut faulty_services = applications::tolerate_faults(&mut cluster.findings);
+        // A Service that works now and would lose its IP is affected by the replacement, whatever the cause.
+        for (service, _) in changed_services(&cluster) {
+            faulty_services.remove(&service.key);
+        }
+        if !faulty_services.is_empty() {
             writeln!(
                 summary,
                 "applications    the warnings below list faults of {}, which the replacement does not change",
-                counted(faulty_services, "Service")
+                counted(faulty_services.len(), "Service")
             )?;
         }
         if !cluster.parked.is_empty() {
@@ -273,13 +277,7 @@ impl Preflight {
         let cluster = &self.cluster;
         let assigned = cluster.assignments.services.values();
         let assigned = assigned.filter(|service| !service.ingress.is_empty());
-        let changed: Vec<_> = cluster
-            .replacement
-            .iter()
-            .flat_map(|replacement| replacement.prediction.after.writes())
-            .filter_map(|write| Some((cluster.assignments.services.get(&write.key)?, write)))
-            .filter(|(service, _)| !service.ingress.is_empty())
-            .collect();
+        let changed = changed_services(cluster);
         let count = assigned.count();
         writeln!(
             out,
@@ -300,6 +298,17 @@ impl Preflight {
         let errors = report.count(Severity::Error);
         write_verdict(out, errors, changed.len(), &self.instructions)
     }
+}
+
+/// The Services whose IPs the replacement would change, each with its new status.
+fn changed_services(cluster: &ClusterSnapshot) -> Vec<(&Service, StatusWrite)> {
+    cluster
+        .replacement
+        .iter()
+        .flat_map(|replacement| replacement.prediction.after.writes())
+        .filter_map(|write| Some((cluster.assignments.services.get(&write.key)?, write)))
+        .filter(|(service, _)| !service.ingress.is_empty())
+        .collect()
 }
 
 /// The lines and findings about the speakers: their nodes, connection handover and failover.

@@ -42,3 +42,16 @@ fn warns_that_the_crds_would_drop_a_field_of_a_newer_metallb() {
         assert_eq!(output.contains("spec.asPathPrepend"), is_dropped);
     }
 }
+
+#[test]
+fn fault_that_costs_a_service_its_ip_is_not_called_unchanged() {
+    for (address, code) in [(Some("192.0.2.1"), 1), (None, 0)] {
+        let mut cluster = instructions::metallb("v0.11.0");
+        let mut service = cluster.serve("default/web", address);
+        service["spec"]["loadBalancerIP"] = json!("198.51.100.7");
+        cluster.add(&service);
+        let output = helm::preflight(&cluster, None, code);
+        assert!(output.contains("warning[address-not-allowed] Service default/web"));
+        assert_eq!(output.contains("does not change"), address.is_none());
+    }
+}

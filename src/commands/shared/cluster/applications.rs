@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use ferrolb_core::reason::{Code, ProbeFailure, Severity};
+use ferrolb_core::view::ObjectKey;
 
 use super::Finding;
 
@@ -29,8 +30,8 @@ fn is_refused_probe(finding: &Finding) -> bool {
     finding.is_probe_failure(ProbeFailure::ConnectionRefused)
 }
 
-/// Turns the errors of applications into warnings. Returns how many Services have such errors.
-pub(crate) fn tolerate_faults(findings: &mut [Finding]) -> usize {
+/// Turns the errors of applications into warnings. Returns the Services that have such errors.
+pub(crate) fn tolerate_faults(findings: &mut [Finding]) -> BTreeSet<ObjectKey> {
     let mut services = BTreeSet::new();
     for finding in findings.iter_mut() {
         if finding.is_error() && (finding.is_any(&FAULTS) || is_refused_probe(finding)) {
@@ -39,5 +40,5 @@ pub(crate) fn tolerate_faults(findings: &mut [Finding]) -> usize {
         }
     }
     findings.sort_by_key(Finding::weight);
-    services.len()
+    services
 }
