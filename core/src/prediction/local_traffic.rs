@@ -14,6 +14,7 @@ use super::{
 use crate::dry_run::ips_in_status;
 use crate::reason::Reason;
 use crate::speaker::{Forecast, Replay};
+use crate::text::list;
 use crate::view::{Endpoints, Labels, ObjectKey, Service};
 
 /// A workload among the edit's objects. Applying it can move its pods to other nodes.
@@ -201,9 +202,8 @@ impl Prediction {
             if let Some(cause) = service.why_pods_may_move(&workloads) {
                 let nodes = eligible_nodes();
                 if is_withdrawn || service.is_affected(&nodes) && nodes[1].len() < node_count {
-                    unchecked.push(service.unchecked(&format!(
-                        "the edit {cause} (apply that part separately beforehand, or check where the pods will run)"
-                    )));
+                    let outlook = outlook_of_present_pods(is_withdrawn, &nodes[1]);
+                    unchecked.push(service.unchecked(&format!("the edit {cause}. {outlook}")));
                 }
             } else if is_withdrawn {
                 let withdrawn = announced
@@ -247,6 +247,18 @@ impl Prediction {
             })
             .collect()
     }
+}
+
+/// What happens to a Service if its pods stay where they are, and the next step. That step needs no separate edit of the workload, because
+/// Helm always applies a workload together with its Service.
+fn outlook_of_present_pods(is_withdrawn: bool, eligible_nodes: &BTreeSet<Arc<str>>) -> String {
+    if !is_withdrawn {
+        return "A node of its present pods could announce it (if the pods stay on their nodes, repeat the command without --strict)".to_owned();
+    }
+    let nodes = list(&Vec::from_iter(eligible_nodes));
+    format!(
+        "No node of its present pods could announce it, so the Service becomes unreachable unless a pod moves (schedule a pod on one of the nodes {nodes}, for example with a nodeSelector in the workload or its Helm values, or use externalTrafficPolicy Cluster)"
+    )
 }
 
 /// The speakers ignore the policy of a Service that needs no endpoint.

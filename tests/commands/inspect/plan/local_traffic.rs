@@ -137,6 +137,31 @@ fn service_is_not_checked_if_the_edit_can_move_its_pods() {
 }
 
 #[test]
+fn message_says_whether_the_nodes_of_the_present_pods_could_announce() {
+    for (node, outlook, advice) in [
+        (
+            "node-2",
+            "A node of its present pods could",
+            "without --strict",
+        ),
+        (
+            "node-3",
+            "No node of its present pods could",
+            "node-1,node-2",
+        ),
+    ] {
+        let (cluster, edit) = setting_local(&[node]);
+        let (status, json) = plan(&cluster, &(edit + &deployment("default", "web")), &[]);
+        let message = json["unchecked"][0].as_str().unwrap();
+        assert_eq!(status, 0);
+        assert!(
+            message.contains(outlook) && message.contains(advice),
+            "{message}"
+        );
+    }
+}
+
+#[test]
 fn workload_passes_if_all_nodes_can_announce_or_the_service_stays_as_it_is() {
     let (mut cluster, edit) = setting_local(&["node-2"]);
     let edit = edit + &deployment("default", "web");
