@@ -176,6 +176,8 @@ fn endpoints_line(decision: &ServiceDecision) -> String {
         "Local: only pods on the announcing node get requests (to use all: Cluster, or BGP)"
     } else if decision.is_local {
         "Local: only pods on the announcing nodes get requests"
+    } else if decision.uses_bgp {
+        "Cluster: nodes without a pod advertise the route too, and pods see addresses of nodes instead of clients (to advertise only from nodes with a ready pod: Local)"
     } else {
         "Cluster: pods see addresses of nodes instead of clients"
     };

@@ -163,3 +163,24 @@ fn next_nodes_have_an_order_only_if_there_are_several() {
         );
     }
 }
+
+#[test]
+fn policy_cluster_is_named_as_the_cause_of_routes_from_nodes_without_a_pod() {
+    for (uses_bgp, is_local, expected) in [
+        (false, false, false),
+        (true, true, false),
+        (true, false, true),
+    ] {
+        let mut cluster = drain::announced_by(if uses_bgp { "bgp" } else { "layer2" }, &[1]);
+        cluster.routes.insert(
+            "speaker-1/state/services/default/web".to_owned(),
+            json!({"usesBgp": uses_bgp, "isLocal": is_local, "hasEndpoint": true, "endpointNodes": ["node-1"]}),
+        );
+        let line = details(&cluster.read(&["explain", "web"]), "endpoints").concat();
+        assert_eq!(
+            line.contains("nodes without a pod advertise"),
+            expected,
+            "{line}"
+        );
+    }
+}
