@@ -263,7 +263,12 @@ fn check_configurations(group: &Group, mode: Option<BgpType>) -> CheckedGroup<'_
         report.add("error", file, error);
     }
     let doubt = group.doubt.clone().map(|doubt| (&*input.name, doubt));
-    for (file, warning) in contents.skipped.into_iter().chain(doubt) {
+    for (file, warning) in contents
+        .skipped
+        .into_iter()
+        .chain(input.unread_values())
+        .chain(doubt)
+    {
         report.add("warning", file, warning);
     }
     CheckedGroup {

@@ -16,12 +16,14 @@ use self::verdict::{Plan, Verdict};
 use crate::commands::check::Format;
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
 use crate::commands::shared::cluster::reader::{ClusterReader, Wanted};
+use crate::commands::shared::files::NamedPaths;
 use crate::commands::shared::files::repository::{self, Group};
 use crate::kubernetes::Observer;
 use crate::terminal::plain::write_json;
 
 mod configuration;
 mod edit;
+mod flux;
 mod namespace;
 mod output;
 mod pods;
@@ -45,8 +47,12 @@ With Helm, Flux or Argo CD, give `plan` the rendered objects and their namespace
 
   helm template -n NAMESPACE RELEASE CHART -f VALUES_FILE | ferrolb plan --strict -n NAMESPACE -
 
+For a Kustomization of Flux, include its patches and its targetNamespace:
+
+  flux build kustomization NAME --path FOLDER --kustomization-file FILE | ferrolb plan --strict -
+
 `plan` then misses fields that were set only in the cluster, and may not know whether the cluster has a second IP family. It renders no \
-HelmRelease, HelmChart or Application itself, and does not see the Services that other controllers create.
+HelmRelease, HelmChart, Application or ApplicationSet itself, and does not see the Services that other controllers create.
 
 For FerroLB's own chart, name the values. That covers pools and settings, and `ferrolb preflight --values` also checks the \
 loadBalancerClass:
@@ -133,7 +139,7 @@ pub async fn run_with(
     }
 
     let mut edit = Edit::new(&before, config_map, cluster.workloads(), args.delete);
-    edit.read(groups, defaults)?;
+    edit.read(groups, &NamedPaths::new(&args.files), defaults)?;
     cluster
         .add_secrets(
             &mut edit.source,

@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use crate::folder::Folder;
+
 /// The output for a file that has an error.
 fn rejection(text: &str) -> String {
     let file = tempfile::Builder::new().suffix(".yaml").tempfile().unwrap();
@@ -84,5 +86,24 @@ fn section_that_is_indented_below_another_belongs_at_the_top_level() {
     ] {
         let output = rejection(&format!("configInline:\n  peers:\n    {line}\n"));
         assert!(output.contains(advice), "{output}");
+    }
+}
+
+#[test]
+fn patch_of_the_config_map_is_checked_through_a_dry_run() {
+    let pools = "'address-pools: [{name: lan, protocol: layer2, addresses: [192.0.2.0/28]}]'";
+    for (text, advice) in [
+        (format!("pools: {pools}"), "kubectl get"),
+        (
+            format!("data: {{config: {pools}}}"),
+            "--type=merge --patch-file FILE --dry-run=server",
+        ),
+        (
+            format!("- {{op: replace, path: /data/config, value: {pools}}}"),
+            "--type=json --patch-file FILE --dry-run=server",
+        ),
+    ] {
+        let (code, output) = Folder::new(&[("config.patch", &text)]).run("check config.patch");
+        assert!(code == 0 && output.contains("[not-checked]") && output.contains(advice));
     }
 }

@@ -3,10 +3,12 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod check_advice;
+mod encrypted_secrets;
 mod folder;
 mod golden;
 mod inspect;
 mod migrate;
+mod own_release;
 mod programs;
 mod repeated_keys;
 mod separate_settings;

@@ -108,7 +108,7 @@ pub(super) fn check_schemas<'i>(input: &'i Input, report: &mut Report<'i>) {
     let mut known: BTreeSet<_> = errors
         .map(|problem| (problem.file, problem.diagnostic.position.line))
         .collect();
-    for (file, error) in input.schema_errors() {
+    for (file, error) in input.schema_errors(&input.password_secrets()) {
         if known.insert((file, error.position.line)) {
             report.add("error", file, error);
         }

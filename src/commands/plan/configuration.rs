@@ -115,11 +115,14 @@ impl ConfigEdit {
             report_separate_settings(contents, settings.clone(), remarks);
         }
         if let Some(settings) = settings {
-            let data = self.data_with_settings(settings, contents, remarks);
+            let data = self.data_with_settings(settings, group, contents, remarks);
             let object =
                 json!({"kind": CONFIG_MAP, "metadata": {"name": self.key.name()}, "data": data});
             self.add(&group.input.name, object)?;
-        } else if !has_inline_config && contents.has_helm_values() {
+        } else if !has_inline_config
+            && contents.has_helm_values()
+            && !self.keeps_config_map(group, contents)
+        {
             let message = format!(
                 "{}: these Helm values have neither configInline nor settings, and no other value is read (if a chart of your own makes the pools, use: helm template -n NAMESPACE RELEASE CHART -f VALUES_FILE | ferrolb plan --strict -n NAMESPACE -)",
                 group.input.name
@@ -129,10 +132,18 @@ impl ConfigEdit {
         Ok(())
     }
 
+    /// Whether values without `configInline` and `settings` are known to leave the configuration as it is: they are those of the load
+    /// balancer's own release, and the chart has no ConfigMap to remove.
+    fn keeps_config_map(&self, group: &Group, contents: &Contents<'_>) -> bool {
+        group.input.has_referenced_values()
+            && (self.live_data.is_none() || contents.has_existing_config_map(self.key.name()))
+    }
+
     /// The data of the chart's ConfigMap for values that have settings and no `configInline`.
     fn data_with_settings(
         &self,
         settings: String,
+        group: &Group,
         contents: &Contents<'_>,
         remarks: &mut Remarks,
     ) -> Value {
@@ -145,7 +156,10 @@ impl ConfigEdit {
                 .and_then(|live| live.get(CONFIG_KEY))
         {
             data[CONFIG_KEY] = config.clone();
-            remarks.skip(file, warning);
+            // The load balancer's own release gets a warning for each reference instead.
+            if group.input.unread_values().next().is_none() {
+                remarks.skip(file, warning);
+            }
         }
         data
     }

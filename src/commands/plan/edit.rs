@@ -15,7 +15,9 @@ use super::remarks::{PREVIEWS, Remarks};
 use super::{releases, services};
 use crate::commands::shared::cluster::reader::namespace;
 use crate::commands::shared::files::repository::Group;
-use crate::commands::shared::files::{Causes, Contents, NOT_CHECKED, Services, to_value};
+use crate::commands::shared::files::{
+    Causes, Contents, FLUX_BUILD, NOT_CHECKED, NamedPaths, Services, to_value,
+};
 
 pub(super) struct Edit {
     pub(super) state: State,
@@ -52,6 +54,7 @@ impl Edit {
     pub(super) fn read(
         &mut self,
         groups: &[Group],
+        named_paths: &NamedPaths,
         namespaces: &DefaultNamespaces,
     ) -> anyhow::Result<()> {
         let services = Services::read(groups, &namespaces.services);
@@ -69,9 +72,10 @@ impl Edit {
             self.config_map.take(),
             self.is_deletion,
         );
+        let password_secrets = self.password_secrets(groups);
         for group in groups {
             let contents = group.input.contents();
-            self.report_problems(group, &contents);
+            self.report_problems(group, &contents, &password_secrets);
             config.read(group, &contents, &mut self.remarks)?;
             for (file, object) in group.input.objects() {
                 has_input |= self.read_other_object(&file.name, object, namespaces);
@@ -81,7 +85,7 @@ impl Edit {
             || !self.remarks.skipped.is_empty()
             || !self.remarks.errors.is_empty()
             || !self.remarks.ignored.is_empty();
-        let releases = releases::unrendered(groups);
+        let releases = releases::unchecked(groups, named_paths);
         if has_input {
             self.remarks.caveats.extend(releases);
         } else if !releases.is_empty() {
@@ -113,13 +117,36 @@ impl Edit {
         (self.state, self.remarks)
     }
 
-    fn report_problems(&mut self, group: &Group, contents: &Contents<'_>) {
+    /// The names of the Secrets that a BGPPeer of the cluster or of the files takes its password from.
+    fn password_secrets(&self, groups: &[Group]) -> BTreeSet<String> {
+        let of_files = groups
+            .iter()
+            .flat_map(|group| group.input.password_secrets());
+        self.source
+            .resources()
+            .iter()
+            .filter_map(|resource| resource["spec"]["passwordSecret"]["name"].as_str())
+            .map(str::to_owned)
+            .chain(of_files)
+            .collect()
+    }
+
+    fn report_problems(
+        &mut self,
+        group: &Group,
+        contents: &Contents<'_>,
+        password_secrets: &BTreeSet<String>,
+    ) {
         let render = match self.is_deletion {
-            true => "use: kubectl kustomize FOLDER | ferrolb plan --strict --delete -",
-            false => {
+            true => format!(
+                "use: kubectl kustomize FOLDER | ferrolb plan --strict --delete -; \
+                 with Flux, use: {FLUX_BUILD} | ferrolb plan --strict --delete -"
+            ),
+            false => format!(
                 "if you deploy with kubectl apply, use: kubectl apply --dry-run=server -o yaml -k FOLDER | ferrolb plan --strict -; \
-                      with Flux or Argo CD, use: kubectl kustomize FOLDER | ferrolb plan --strict -"
-            }
+                 with Flux, use: {FLUX_BUILD} | ferrolb plan --strict -; \
+                 with Argo CD, use: kubectl kustomize FOLDER | ferrolb plan --strict -"
+            ),
         };
         for (file, keys) in &group.unevaluated_keys {
             self.remarks.caveats.insert(format!(
@@ -137,7 +164,11 @@ impl Edit {
         problems.extend(patches);
         // A deletion needs only the names, and a patch can complete an object.
         if !self.is_deletion && !group.is_patched {
-            problems.extend(input.config_map_versions().chain(input.schema_errors()));
+            problems.extend(
+                input
+                    .config_map_versions()
+                    .chain(input.schema_errors(password_secrets)),
+            );
         }
         let mut causes = Causes::new(input);
         for (file, problem) in problems {

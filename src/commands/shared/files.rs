@@ -26,6 +26,9 @@ mod formats;
 mod helm;
 mod kinds;
 mod kubespray;
+mod named_paths;
+mod referenced_values;
+mod releases;
 mod repeated_keys;
 pub mod repository;
 mod requests;
@@ -44,11 +47,14 @@ pub use contents::{Contents, NO_CONFIG};
 use disk::read_text;
 pub(crate) use disk::{SIZE_LIMIT, manifests};
 pub use file::File;
+pub use named_paths::NamedPaths;
+use referenced_values::ReferencedValues;
+pub use releases::is_own as is_own_release;
 pub use repeated_keys::Role;
 pub use requests::IpRequest;
 pub use services::{FoundService, ServiceManifest, Services};
 pub use source::{Checked, Origin, Source};
-pub use unchecked::{NOT_CHECKED, PIPE_TO_CHECK, advice_for_plan};
+pub use unchecked::{FLUX_BUILD, NOT_CHECKED, PIPE_TO_CHECK, advice_for_plan};
 
 /// The configuration's own fields.
 const SECTIONS: [&str; 4] = ["address-pools", "peers", "bgp-communities", "bfd-profiles"];
@@ -65,6 +71,7 @@ pub struct Input {
     pub is_folder: bool,
     /// The names of the ConfigMaps that workloads or Helm values select, also in files around this input.
     selected: Arc<BTreeSet<String>>,
+    referenced: ReferencedValues,
 }
 
 /// An error or a warning, and the name of its file.
@@ -117,6 +124,7 @@ impl Input {
             files,
             is_folder,
             selected: Arc::new(selected),
+            referenced: ReferencedValues::default(),
         })
     }
 
@@ -186,6 +194,11 @@ impl Input {
             .filter_map(|(file, error)| Some(format!("{file}: {}", causes.explain(file, error)?)))
             .collect()
     }
+}
+
+/// Whether a value is null, or an empty text, list or mapping.
+pub(crate) fn is_empty(value: NodeRef<'_>) -> bool {
+    value.text(&[]).is_empty() && value.items().next().is_none() && value.pairs().next().is_none()
 }
 
 /// The JSON value that Kubernetes and Helm read.

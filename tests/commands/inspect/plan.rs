@@ -3,7 +3,9 @@
 use super::ip_changes::{lan, pool, resource, spare, with_pools};
 use super::*;
 
+mod flux;
 mod local_traffic;
+mod own_release;
 mod previews;
 mod releases;
 mod values;

@@ -36,7 +36,12 @@ pub struct Causes<'i> {
 impl<'i> Causes<'i> {
     pub fn new(input: &'i Input) -> Self {
         Self {
-            files: input.files().map(|file| (&*file.name, file)).collect(),
+            files: input
+                .referenced
+                .files()
+                .chain(input.files())
+                .map(|file| (&*file.name, file))
+                .collect(),
             reported: HashSet::new(),
         }
     }

@@ -8,11 +8,15 @@ use ferrolb_compat::yaml::decode::similar;
 use ferrolb_core::config::error::Diagnostic;
 use serde_json::Value;
 
+use super::releases::OWN_CHARTS;
 use super::tree::Tree;
 use super::{File, Input, Problem};
 
 /// The Helm value that holds the configuration.
 pub(super) const INLINE: &str = "configInline";
+
+/// The Helm values that decide the pools and the settings.
+pub(super) const DECIDING_VALUES: [&str; 3] = [INLINE, "settings", "existingConfigMap"];
 
 /// The advice for a repeated key in Helm values.
 pub const HELM_USES_LAST: &str = "merge the two into one; Helm uses only the last";
@@ -107,25 +111,32 @@ pub(super) fn are_values(values: &Tree<'_>, names_metallb: bool, input: &Input) 
 /// The value `settings`, if these are values of FerroLB's chart without pools. Other charts and programs also have this key.
 pub(super) fn settings<'v, 'i>(
     values: &'v Tree<'i>,
-    names_metallb: bool,
-    input: &Input,
+    are_ours: impl FnOnce() -> bool,
 ) -> Option<&'v Tree<'i>> {
     let mapping = |key| values.get(key).filter(|value| !value.pairs().is_empty());
     let settings = mapping("settings")?;
-    (are_ours(values, names_metallb, input) && mapping(INLINE).is_none()).then_some(settings)
+    (are_ours() && mapping(INLINE).is_none()).then_some(settings)
 }
 
 /// Like [`are_values`], but also for values that say nothing about controller and speaker.
-fn are_ours(values: &Tree<'_>, names_metallb: bool, input: &Input) -> bool {
+pub(super) fn are_ours(values: &Tree<'_>, names_metallb: bool, input: &Input) -> bool {
     are_values(values, names_metallb, input)
         || (names_metallb || !input.is_folder) && unknown(values).is_empty()
+}
+
+/// Whether a values file that the user has named may be meant for the load balancer's chart, even with a value that the chart lacks.
+pub(super) fn may_be_ours(values: &Tree<'_>) -> bool {
+    let mut own_keys = DECIDING_VALUES
+        .iter()
+        .chain(&OWN_CHARTS)
+        .chain(&["speaker"]);
+    own_keys.any(|key| values.get(key).is_some()) || unknown(values).is_empty()
 }
 
 /// The error for a repeated key that decides the pools or the settings.
 pub(super) fn repeated_value<'i>(
     values: &Tree<'i>,
-    names_metallb: bool,
-    input: &Input,
+    are_ours: impl FnOnce() -> bool,
 ) -> Option<Problem<'i>> {
     // The checks below are costly, and most values repeat no key.
     values.duplicate_key(|_| true)?;
@@ -134,13 +145,14 @@ pub(super) fn repeated_value<'i>(
         .pairs()
         .iter()
         .filter(|(key, value)| {
-            value.contains_key(INLINE) || key.text() == "metallb" && value.get("settings").is_some()
+            value.contains_key(INLINE)
+                || OWN_CHARTS.contains(&key.text()) && value.get("settings").is_some()
         })
         .map(|(key, _)| key.text())
         .filter(|key| *key != "<<")
         .collect();
-    if values.get(INLINE).is_some() || are_ours(values, names_metallb, input) {
-        read_keys.extend([INLINE, "settings", "existingConfigMap"]);
+    if values.get(INLINE).is_some() || are_ours() {
+        read_keys.extend(DECIDING_VALUES);
     }
     let (file, error) = values.duplicate_key(|key| read_keys.contains(key))?;
     Some((file, error.help(HELM_USES_LAST)))

@@ -143,6 +143,14 @@ impl<'i> Contents<'i> {
         !self.values.is_empty()
     }
 
+    /// Whether Helm values make the load balancer read this ConfigMap, which then is no part of the release.
+    pub fn has_existing_config_map(&self, name: &str) -> bool {
+        self.values
+            .iter()
+            .filter_map(|values| values.get("existingConfigMap"))
+            .any(|existing| existing.text() == name)
+    }
+
     /// The text of the ConfigMap's key `ferrolb`, if Helm values have settings and no `configInline`.
     pub fn settings_of_values(&self) -> Option<String> {
         Some(Settings::Helm(self.settings.first()?.value.clone()).text())
@@ -301,7 +309,9 @@ impl<'i> Contents<'i> {
         let Some(file) = self.input.files().next() else {
             return;
         };
-        if file.is_beside_chart && !file.has_objects() && !file.documents.is_empty() {
+        let is_unmerged = |root| !self.input.referenced.is_merged(file, root);
+        if file.is_beside_chart && !file.has_objects() && file.top_level_objects().any(is_unmerged)
+        {
             let warning = unchecked::values_of_chart();
             self.skipped.push((&file.name, warning));
         } else if let Some(name) = existing {

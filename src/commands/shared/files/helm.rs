@@ -1,11 +1,13 @@
 //! Finds the values of MetalLB's chart, and puts them together as Helm would: from a file with values, or from the fields of a Flux
 //! HelmRelease, an Argo CD Application, a k3s HelmChart, a Helmfile or an Ansible task.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 
 use ferrolb_compat::yaml::NodeRef;
 
 use super::chart::{INLINE, Publisher};
+use super::releases::{self, OWN_CHARTS};
 use super::source::{Form, Source};
 use super::tree::{Origin, Shape, Tree};
 use super::{Contents, File, Input, Problem, chart, formats, unchecked};
@@ -17,7 +19,7 @@ const VALUES: [&str; 4] = ["valuesContent", "values", "valuesObject", "valuesInl
 /// The fields with parameters, which override all values.
 const PARAMETERS: [&str; 2] = ["parameters", "set"];
 /// The fields that refer to values in other files or objects.
-const REFERENCES: [&str; 3] = ["valueFiles", "valuesFrom", "valuesSecrets"];
+pub(super) const REFERENCES: [&str; 3] = ["valueFiles", "valuesFrom", "valuesSecrets"];
 
 /// Values as a text in values as a text. Each level parses its text again, so the depth is limited.
 const MAX_NESTED_TEXTS: usize = 2;
@@ -50,11 +52,22 @@ struct Context {
     is_values: bool,
     /// Whether a name says that the chart is MetalLB's.
     names_metallb: bool,
+    /// Whether the chart is known to be the load balancer's, so that the values count whatever other keys they have.
+    is_own_release: bool,
     /// Whether some of the values were given as parameters.
     has_parameters: bool,
     /// Whether the release also takes values from other files or objects.
     has_references: bool,
     nested_texts: usize,
+}
+
+/// The objects of k3s that have one name.
+#[derive(Default)]
+struct K3sRelease<'i> {
+    /// The `spec` of each HelmChart, and of each HelmChartConfig.
+    specs: [Vec<Tree<'i>>; 2],
+    names_metallb: bool,
+    is_own: bool,
 }
 
 struct Finder<'i, 'c> {
@@ -72,26 +85,39 @@ pub(super) fn find<'i>(input: &'i Input, contents: &mut Contents<'i>) {
         found: HashSet::new(),
     };
     // The HelmCharts and HelmChartConfigs of k3s, by name.
-    let mut k3s: BTreeMap<&str, [Vec<Tree<'i>>; 2]> = BTreeMap::new();
-    let files = input.files().filter(|file| may_have_values(&file.text));
+    let mut k3s: BTreeMap<&str, K3sRelease<'i>> = BTreeMap::new();
+    let files = input
+        .files()
+        .filter(|file| may_have_values(&file.text) || releases::may_have_own(&file.text));
     for file in files.filter(|file| !is_for_other_chart(input, file)) {
         for object in file.top_level_objects() {
             let (kind, name) = (object.text(&["kind"]), object.text(&["metadata", "name"]));
+            let context = Context {
+                is_own_release: releases::is_own(object),
+                ..Context::new(kind.is_empty(), names_metallb(file, object))
+            };
             match (kind, object.get(&["spec"])) {
+                _ if input.referenced.is_merged(file, object) => {
+                    finder.contents.understood.insert(&file.name);
+                }
                 ("HelmChart" | "HelmChartConfig", Some(spec)) => {
+                    let release = k3s.entry(name).or_default();
+                    release.names_metallb |= context.names_metallb;
+                    release.is_own |= context.is_own_release;
                     let index = usize::from(kind == "HelmChartConfig");
-                    k3s.entry(name).or_default()[index].push(Tree::read(file, spec));
+                    release.specs[index].push(Tree::read(file, spec));
                 }
                 ("CustomResourceDefinition" | "Service", _) => {}
-                _ => {
-                    let context = Context::new(kind.is_empty(), names_metallb(file, object));
-                    finder.search(&Tree::read(file, object), context);
-                }
+                _ => finder.search(&Tree::read(file, object), context),
             }
         }
     }
-    for (name, [charts, overrides]) in &k3s {
-        let context = Context::new(false, name.contains("metallb"));
+    for release in k3s.values() {
+        let [charts, overrides] = &release.specs;
+        let context = Context {
+            is_own_release: release.is_own,
+            ..Context::new(false, release.names_metallb)
+        };
         match (&charts[..], &overrides[..]) {
             ([chart], [overrides]) => finder.search_release(&[chart, overrides], context),
             // Without a single pair, the files are alternatives.
@@ -107,7 +133,7 @@ pub(super) fn find<'i>(input: &'i Input, contents: &mut Contents<'i>) {
 fn names_metallb(file: &File, object: NodeRef<'_>) -> bool {
     match object.text(&["kind"]) {
         "" => file.name.contains("metallb"),
-        _ => object.text(&["metadata", "name"]).contains("metallb"),
+        _ => releases::may_have_own_values(object),
     }
 }
 
@@ -116,6 +142,7 @@ impl Context {
         Self {
             is_values,
             names_metallb,
+            is_own_release: false,
             has_parameters: false,
             has_references: false,
             nested_texts: 0,
@@ -125,13 +152,19 @@ impl Context {
 
 impl<'i> Finder<'i, '_> {
     fn search(&mut self, node: &Tree<'i>, context: Context) {
+        let input = self.input;
+        let are_ours = || {
+            let is_of_parent_chart = OWN_CHARTS.iter().any(|name| node.get(name).is_some());
+            context.is_own_release && !is_of_parent_chart
+                || chart::are_ours(node, context.names_metallb, input)
+        };
         if (context.is_values || node.get(INLINE).is_some())
-            && let Some(error) = chart::repeated_value(node, context.names_metallb, self.input)
+            && let Some(error) = chart::repeated_value(node, are_ours)
         {
             return self.contents.errors.push(error);
         }
         if context.is_values
-            && let Some(settings) = chart::settings(node, context.names_metallb, self.input)
+            && let Some(settings) = chart::settings(node, are_ours)
         {
             // Inline values override the referenced ones, and null removes a value.
             let removes_pools = node.get(INLINE).is_some_and(Tree::is_null);
@@ -165,6 +198,8 @@ impl<'i> Finder<'i, '_> {
         }
         let below = Context {
             is_values: false,
+            // Values can contain the release of another chart, as in `extraObjects`.
+            is_own_release: context.is_own_release && !context.is_values,
             ..context
         };
         self.search_release(&[node], below);
@@ -173,8 +208,8 @@ impl<'i> Finder<'i, '_> {
         }
         for (key, value) in node.pairs() {
             match key.text() {
-                // A chart that depends on MetalLB's has its values below this key.
-                "metallb" if context.is_values => {
+                // A chart that depends on the load balancer's has those values below the name of the dependency.
+                key if context.is_values && OWN_CHARTS.contains(&key) => {
                     let names_metallb = true;
                     let context = Context {
                         names_metallb,
@@ -195,7 +230,13 @@ impl<'i> Finder<'i, '_> {
             is_values: true,
             ..context
         };
-        match merge_fields(holders, context) {
+        let referenced = &self.input.referenced;
+        let layers: Vec<Cow<'_, Tree<'i>>> = holders
+            .iter()
+            .flat_map(|holder| referenced.expand(holder))
+            .collect();
+        let layers: Vec<&Tree<'i>> = layers.iter().map(Cow::as_ref).collect();
+        match merge_fields(&layers, context) {
             Ok(Some((values, context))) => {
                 self.search(&values, context);
                 // A file whose values are all overridden has been read too.
@@ -287,7 +328,9 @@ fn merge_fields<'i>(
                 context.nested_texts += 1;
                 match field.parse_text() {
                     Ok(parsed) => values.merge(parsed),
-                    Err(error) if text.contains("configInline:") => return Err(error),
+                    Err(error) if context.is_own_release || text.contains("configInline:") => {
+                        return Err(error);
+                    }
                     Err(_) => {}
                 }
             }

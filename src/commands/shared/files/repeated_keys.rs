@@ -10,12 +10,9 @@ use ferrolb_compat::yaml::{Document, NodeRef};
 use ferrolb_core::config::error::Diagnostic;
 
 use super::file::{is_configuration, is_metallb_object};
-use super::{Input, Problem, helm};
+use super::{Input, Problem, helm, releases};
 
 pub(super) const KUBECTL_USES_LAST: &str = "remove one of them; kubectl apply uses only the last";
-
-/// The kinds with the Helm values of a release.
-const RELEASES: [&str; 4] = ["HelmRelease", "HelmChart", "HelmChartConfig", "Application"];
 
 /// What the object with a repeated key is to the load balancer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -123,7 +120,7 @@ fn is_load_balancer(object: NodeRef<'_>) -> bool {
 /// Whether the document of this root has pools, peers or settings, or is the load balancer's Helm release.
 fn has_configuration(root: NodeRef<'_>) -> bool {
     let has_peers = |mapping: NodeRef<'_>| mapping.text(&[CONFIG_KEY]).contains("peer-address");
-    RELEASES.contains(&root.text(&["kind"])) && root.text(&["metadata", "name"]).contains("metallb")
+    releases::KINDS.contains(&root.text(&["kind"])) && releases::may_have_own_values(root)
         || root
             .document
             .mappings()

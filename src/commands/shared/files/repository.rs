@@ -17,13 +17,13 @@ use ferrolb_compat::yaml::{AliasBudget, NodeRef};
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::text::list;
 
-use self::kustomization::Kustomization;
+use self::kustomization::{GeneratedFiles, Kustomization};
 pub use self::service_patches::ServicePatch;
 use self::sets::FileSet;
 use super::disk::{
     MAX_OTHER_FILE, SIZE_LIMIT, folder_of, is_kustomization, is_manifest, read_text, small_text,
 };
-use super::{File, Input, config_map, formats, kubespray, requests};
+use super::{File, Input, config_map, formats, kubespray, referenced_values, releases, requests};
 
 mod flux;
 mod kustomization;
@@ -59,6 +59,8 @@ pub struct Group {
     pub kustomization_warnings: BTreeMap<String, Diagnostic>,
     /// The kustomizations, and all files that they refer to.
     pub(super) kustomized: BTreeSet<PathBuf>,
+    /// The files from which the kustomizations generate ConfigMaps and Secrets.
+    pub(super) generated: GeneratedFiles,
     /// Why the rest of the repository was not read.
     pub(super) unread: Option<String>,
 }
@@ -74,6 +76,7 @@ impl From<Input> for Group {
             unevaluated_keys: BTreeMap::new(),
             kustomization_warnings: BTreeMap::new(),
             kustomized: BTreeSet::new(),
+            generated: GeneratedFiles::new(),
             unread: None,
         }
     }
@@ -144,9 +147,15 @@ pub fn read_all_with(
     stdin: &mut dyn Read,
     also: Filter,
 ) -> io::Result<Vec<Group>> {
-    if let [path] = paths {
-        return read_one(path, stdin, also).map_err(named(path));
-    }
+    let mut groups = match paths {
+        [path] => read_one(path, stdin, also).map_err(named(path))?,
+        _ => read_several(paths, stdin, also)?,
+    };
+    referenced_values::resolve(&mut groups, paths);
+    Ok(groups)
+}
+
+fn read_several(paths: &[PathBuf], stdin: &mut dyn Read, also: Filter) -> io::Result<Vec<Group>> {
     let (mut sets, mut selected) = (Vec::<FileSet>::new(), BTreeSet::new());
     let mut aliases = AliasBudget::default();
     let (repositories, files): (Vec<_>, Vec<_>) =
@@ -373,7 +382,9 @@ impl Reader<'_> {
             (has_configuration || has_request)
                 && kustomization.is_none_or(|found| !found.has_own_patch)
         } else {
-            let is_related = lowercase.contains("metallb") || formats::is_related(&text);
+            let is_related = lowercase.contains("metallb")
+                || formats::is_related(&text)
+                || releases::may_have_own(&text);
             is_checked_whole || has_configuration || is_yaml && (is_related || (self.also)(&text))
         };
         if !is_wanted || kubespray::is_template(&path.to_string_lossy(), &text) {
@@ -437,6 +448,10 @@ impl Reader<'_> {
                 if let Some(warning) = kustomization.repeated_key {
                     set.kustomization_warnings
                         .insert(self.display(&kustomization.path), warning);
+                }
+                // An overlay comes before its base, whose generated keys it replaces.
+                for (id, file) in kustomization.generated {
+                    set.generated.entry(id).or_insert(file);
                 }
                 // An overlay's namespace replaces that of its base.
                 let namespace = namespace.or(kustomization.namespace);

@@ -1,5 +1,7 @@
 //! Finds what Kubernetes rejects in the objects of an input.
 
+use std::collections::BTreeSet;
+
 use ferrolb_compat::yaml::NodeRef;
 use ferrolb_core::config::error::Diagnostic;
 
@@ -7,23 +9,44 @@ use super::{Input, Problem, to_value};
 use crate::kubernetes::schema::{self, Violation};
 
 impl Input {
-    pub fn schema_errors(&self) -> impl Iterator<Item = Problem<'_>> {
-        self.objects().flat_map(|(file, object)| {
-            let mut value = to_value(object);
-            // The API server ignores the status of a new object. Generators write an empty one.
-            value.as_object_mut().map(|fields| fields.remove("status"));
-            schema::admit(&mut value)
-                .into_iter()
-                .flatten()
-                // Kustomize has keys such as `$patch`.
-                .filter(|violation| {
-                    !violation
-                        .path
-                        .last()
-                        .is_some_and(|key| key.starts_with('$'))
-                })
-                .map(move |violation| (&*file.name, locate(object, violation)))
-        })
+    /// The names of the Secrets that the BGPPeers in these files take their passwords from.
+    pub fn password_secrets(&self) -> BTreeSet<String> {
+        self.objects()
+            .filter(|(_, object)| object.text(&["kind"]) == "BGPPeer")
+            .filter_map(|(_, peer)| peer.get(&["spec", "passwordSecret", "name"]))
+            .map(|name| name.text(&[]).to_owned())
+            .collect()
+    }
+
+    /// Kubernetes never gets a Secret in the form in which SOPS has encrypted it. Such a Secret belongs to an application and is left out,
+    /// unless its name is among `password_secrets`.
+    pub fn schema_errors<'i>(
+        &'i self,
+        password_secrets: &BTreeSet<String>,
+    ) -> impl Iterator<Item = Problem<'i>> {
+        let is_encrypted_for_application = |object: NodeRef<'_>| {
+            object.text(&["kind"]) == "Secret"
+                && object.get(&["sops"]).is_some()
+                && !password_secrets.contains(object.text(&["metadata", "name"]))
+        };
+        self.objects()
+            .filter(move |(_, object)| !is_encrypted_for_application(*object))
+            .flat_map(|(file, object)| {
+                let mut value = to_value(object);
+                // The API server ignores the status of a new object. Generators write an empty one.
+                value.as_object_mut().map(|fields| fields.remove("status"));
+                schema::admit(&mut value)
+                    .into_iter()
+                    .flatten()
+                    // Kustomize has keys such as `$patch`.
+                    .filter(|violation| {
+                        !violation
+                            .path
+                            .last()
+                            .is_some_and(|key| key.starts_with('$'))
+                    })
+                    .map(move |violation| (&*file.name, locate(object, violation)))
+            })
     }
 }
 

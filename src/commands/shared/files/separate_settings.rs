@@ -1,6 +1,7 @@
 //! Finds the Helm value `settings` in other values than those that are checked.
 //!
-//! Helm merges all values files of a release. `ferrolb check` and `ferrolb plan` do not, and report such settings instead.
+//! Helm merges all values files of a release. `ferrolb check` and `ferrolb plan` merge only those that the load balancer's own release
+//! refers to, and report the settings of other files instead.
 
 use ferrolb_compat::yaml::Position;
 use ferrolb_core::config::error::Diagnostic;
@@ -52,6 +53,7 @@ impl<'i> Contents<'i> {
         self.input
             .objects()
             .filter(|(_, root)| root.get(&["kind"]).is_none())
+            .filter(|(file, root)| !self.input.referenced.is_merged(file, *root))
             // A file with an error has not been read at all.
             .filter(|(file, _)| self.errors.iter().all(|(name, _)| *name != file.name))
             .filter_map(|(file, root)| Some(Tree::read(file, root.get(&["settings"])?)))

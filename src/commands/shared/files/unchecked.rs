@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use ferrolb_compat::names::CONFIG_KEY;
 use ferrolb_compat::yaml::{Document, NodeRef, Position};
 use ferrolb_core::config::error::Diagnostic;
 use regex::Regex;
@@ -16,6 +17,10 @@ pub const NOT_CHECKED: &str = "not-checked";
 
 /// The end of each command in the advice. `ferrolb migrate` replaces it with its own name.
 pub const PIPE_TO_CHECK: &str = "| ferrolb check";
+
+/// Renders a Kustomization of Flux. Unlike `kubectl kustomize`, this includes the fields of Flux's own object, such as `patches`.
+pub const FLUX_BUILD: &str =
+    "flux build kustomization NAME --path FOLDER --kustomization-file FILE";
 
 /// The speakers' DaemonSet says which ConfigMap they read.
 const APPLIED_CONFIG_MAP: &str = "kubectl get -n metallb-system configmaps,daemonsets -o yaml";
@@ -39,7 +44,12 @@ pub fn advice_for_plan(help: &str) -> String {
     } else {
         "| ferrolb plan --strict -"
     };
-    step.replace(PIPE_TO_CHECK, pipe)
+    let advice = step.replace(PIPE_TO_CHECK, pipe);
+    if step.contains("kubectl kustomize") {
+        format!("{advice}; with Flux, use: {FLUX_BUILD} {pipe}")
+    } else {
+        advice
+    }
 }
 
 fn not_checked(message: &str, help: &str) -> Diagnostic {
@@ -152,6 +162,47 @@ pub(super) fn referenced_values() -> Diagnostic {
     not_checked(message, help)
 }
 
+/// `source` is the file or the object that the load balancer's own release refers to.
+pub(super) fn unread_values(source: &str) -> Diagnostic {
+    let message =
+        format!("the load balancer's release takes values from {source}, which was not read");
+    let help = "name the file with these values too; if that file is encrypted, decrypt it first";
+    not_checked(&message, help)
+}
+
+/// `path` is the `targetPath` of a reference in the load balancer's own release.
+pub(super) fn unread_value(path: &str) -> Diagnostic {
+    let message = format!(
+        "the load balancer's release takes the value {path} from another object, which was not read"
+    );
+    let help = "put all values of the release into one values file, and name that file instead of the release";
+    not_checked(&message, help)
+}
+
+/// The warning for a document that is a patch of the ConfigMap's pools, in one of the forms of `kubectl patch`.
+fn config_map_patch(root: NodeRef<'_>) -> Option<Diagnostic> {
+    let is_merge_patch = root.get(&["data", CONFIG_KEY]).is_some()
+        && root
+            .pairs()
+            .all(|(key, _)| ["data", "metadata"].contains(&key));
+    let is_json_patch = root.items().any(|operation| {
+        operation.get(&["op"]).is_some()
+            && ["/data", "/data/config"].contains(&operation.text(&["path"]))
+    });
+    let patch_type = match (is_merge_patch, is_json_patch) {
+        (true, _) => "merge",
+        (_, true) => "json",
+        _ => return None,
+    };
+    let help = format!(
+        "use the result of a dry run: kubectl patch -n metallb-system configmap config --type={patch_type} --patch-file FILE --dry-run=server -o yaml {PIPE_TO_CHECK}"
+    );
+    Some(not_checked(
+        "this file is a patch for the ConfigMap, and was not applied",
+        &help,
+    ))
+}
+
 pub(super) fn inline_text() -> Diagnostic {
     let message = "configInline is a text here, which only some charts accept";
     let help = "for MetalLB's and FerroLB's charts, write it as a mapping, without `|` or quotes";
@@ -215,6 +266,8 @@ impl File {
         } else if self.is_kustomization() {
             let help = patches().help.unwrap_or_default();
             not_checked("this kustomization generates the configuration", &help)
+        } else if let Some(warning) = node.document.root().and_then(config_map_patch) {
+            warning
         } else {
             let message = "this file has keys of MetalLB in a form that is not read";
             not_checked(message, &from_cluster(&self.text))

@@ -2,16 +2,19 @@
 
 use super::verdicts::exit_codes;
 use super::*;
+use crate::folder::Folder;
+use crate::own_release::release;
 
-const NAMESPACE_OBJECT: &str = "---\n{apiVersion: v1, kind: Namespace, metadata: {name: shop}}\n";
+pub(super) const NAMESPACE_OBJECT: &str =
+    "---\n{apiVersion: v1, kind: Namespace, metadata: {name: shop}}\n";
 
-fn release(kind: &str, name: &str, spec: &str) -> String {
-    let version = match kind {
-        "HelmRelease" => "helm.toolkit.fluxcd.io/v2",
-        "Application" => "argoproj.io/v1alpha1",
-        _ => "helm.cattle.io/v1",
-    };
-    format!("---\napiVersion: {version}\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {spec}\n")
+/// The exit codes without and with `--strict`, for these paths in the folder.
+pub(super) fn exit_codes_in(cluster: &Cluster, folder: &Folder, names: &[&str]) -> [i32; 2] {
+    let paths: Vec<String> = names.iter().map(|name| folder.path(name)).collect();
+    [None, Some("--strict")].map(|flag| {
+        let rest: Vec<&str> = paths[1..].iter().map(String::as_str).chain(flag).collect();
+        plan_path(cluster, paths[0].as_ref(), &rest).0
+    })
 }
 
 fn mail() -> String {
@@ -87,6 +90,20 @@ fn values_of_the_own_release_are_still_checked() {
         );
         let input = release("HelmRelease", "lb", &spec);
         assert_eq!(exit_codes(&cluster, &input), expected);
+    }
+}
+
+#[test]
+fn application_set_is_not_checked_with_any_chart() {
+    let (cluster, _) = shop();
+    for chart in ["mail", "ferrolb"] {
+        let spec = format!(
+            "{{generators: [{{clusters: {{}}}}], template: {{spec: {{source: {{chart: {chart}}}}}}}}}"
+        );
+        let input = release("ApplicationSet", chart, &spec) + NAMESPACE_OBJECT;
+        let of_other_project = input.replace("argoproj.io", "example.com");
+        assert_eq!(exit_codes(&cluster, &of_other_project), [0, 0]);
+        assert_eq!(exit_codes(&cluster, &input), [0, 1]);
     }
 }
 

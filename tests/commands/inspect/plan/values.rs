@@ -6,7 +6,7 @@ use crate::folder::Folder;
 
 const SETTINGS: &str = "settings: {layer2.ping: false}\n";
 
-fn values() -> String {
+pub(super) fn values() -> String {
     format!("configInline:\n  {}\n", CONFIG.replace('\n', "\n  "))
 }
 

@@ -1,6 +1,7 @@
 //! `ferrolb plan` approves only what it has checked.
 
 use super::*;
+use crate::encrypted_secrets::ENCRYPTED_SECRET;
 use crate::inspect::ip_changes::store;
 
 /// The exit codes without and with `--strict`.
@@ -165,6 +166,22 @@ fn kustomization_is_partly_checked_unless_its_keys_are_harmless() {
         );
         write("base/web.yaml", &web.replace("default", "typo"));
         assert_eq!(status(&[]), 1, "{line}");
+    }
+}
+
+#[test]
+fn encrypted_secret_is_not_checked_only_if_a_peer_of_the_cluster_names_it() {
+    let input = new_service(json!({})) + ENCRYPTED_SECRET;
+    for (secret, expected) in [("admin", [0, 1]), ("router", [0, 0])] {
+        let spec = json!({"myASN": 1, "peerASN": 2, "peerAddress": "192.0.2.99", "passwordSecret": {"name": secret}});
+        let mut peer = resource("BGPPeer", "router", &spec);
+        peer["apiVersion"] = json!("metallb.io/v1beta2");
+        let mut cluster = with_pools(&[lan(), spare(), peer]);
+        cluster.add(&json!({
+            "kind": "Secret", "metadata": {"namespace": NAMESPACE, "name": secret},
+            "type": "kubernetes.io/basic-auth", "data": {"password": "ZXhhbXBsZQ=="},
+        }));
+        assert_eq!(exit_codes(&cluster, &input), expected, "{secret}");
     }
 }
 

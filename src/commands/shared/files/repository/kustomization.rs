@@ -1,5 +1,6 @@
 //! Reads which local files a `kustomization.yaml` uses.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use ferrolb_compat::yaml::{AliasBudget, Document, NodeRef};
@@ -9,7 +10,7 @@ use ferrolb_core::view::RESOURCE_KINDS;
 use super::service_patches::{self, ServicePatch};
 use crate::commands::shared::files::chart::INLINE;
 use crate::commands::shared::files::disk::{KUSTOMIZATIONS, small_text};
-use crate::commands::shared::files::{SECTIONS, to_value};
+use crate::commands::shared::files::{SECTIONS, is_empty, to_value};
 
 /// The keys that list other files and folders.
 const INCLUDING_KEYS: [&str; 3] = ["resources", "bases", "components"];
@@ -42,6 +43,15 @@ const HARMLESS_KEYS: [&str; 8] = [
     "sortOptions",
 ];
 
+/// The keys that generate objects from files, with the kind of those objects.
+const GENERATORS: [(&str, &str); 2] = [
+    ("configMapGenerator", "ConfigMap"),
+    ("secretGenerator", "Secret"),
+];
+
+/// The file for each key of a generated object, by the object's kind and name, and that key.
+pub(in crate::commands::shared::files) type GeneratedFiles = BTreeMap<[String; 3], PathBuf>;
+
 /// What a `kustomization.yaml` refers to on this machine.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Kustomization {
@@ -50,6 +60,7 @@ pub(super) struct Kustomization {
     /// Files and folders.
     pub(super) resources: Vec<PathBuf>,
     pub(super) patches: Vec<PathBuf>,
+    pub(super) generated: GeneratedFiles,
     /// Whether a patch or a replacement in the file itself names a kind or a key of MetalLB.
     pub(super) has_own_patch: bool,
     pub(super) service_patches: Vec<ServicePatch>,
@@ -128,6 +139,7 @@ impl Kustomization {
                 .map(|(key, _)| key.to_owned())
                 .collect(),
             path,
+            generated: generated_files(root, local),
             namespace: namespace.map(str::to_owned),
             resources: resources
                 .map(|entry| entry.text(&[]))
@@ -146,6 +158,24 @@ impl Kustomization {
     }
 }
 
-fn is_empty(value: NodeRef<'_>) -> bool {
-    value.text(&[]).is_empty() && value.items().next().is_none() && value.pairs().next().is_none()
+/// The files from which a kustomization generates ConfigMaps and Secrets. `local` finds the path of a file.
+fn generated_files(root: NodeRef<'_>, local: impl Fn(&str) -> Option<PathBuf>) -> GeneratedFiles {
+    let mut generated = GeneratedFiles::new();
+    for (field, kind) in GENERATORS {
+        for generator in root.get(&[field]).into_iter().flat_map(NodeRef::items) {
+            for entry in generator
+                .get(&["files"])
+                .into_iter()
+                .flat_map(NodeRef::items)
+            {
+                // An entry is `KEY=PATH`, or a path whose file name is the key.
+                let entry = entry.text(&[]);
+                let file_name = entry.rsplit('/').next().unwrap_or(entry);
+                let (key, path) = entry.split_once('=').unwrap_or((file_name, entry));
+                let id = [kind, generator.text(&["name"]), key].map(str::to_owned);
+                generated.extend(local(path).map(|path| (id, path)));
+            }
+        }
+    }
+    generated
 }

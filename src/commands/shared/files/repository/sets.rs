@@ -8,8 +8,11 @@ use ferrolb_compat::yaml::Position;
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::RESOURCE_KINDS;
 
+use super::kustomization::GeneratedFiles;
 use super::{Group, ServicePatch};
-use crate::commands::shared::files::{File, Input, SECTIONS, formats, unchecked};
+use crate::commands::shared::files::{
+    File, Input, ReferencedValues, SECTIONS, formats, releases, unchecked,
+};
 
 /// The files of a kustomization or of a folder.
 #[derive(Debug, Clone, Default)]
@@ -20,6 +23,8 @@ pub(super) struct FileSet {
     pub(super) files: BTreeMap<PathBuf, Arc<File>>,
     /// See [`Group::kustomized`]. Its patches are not in `files`: they are fragments of objects, and cannot be checked by themselves.
     pub(super) kustomized: BTreeSet<PathBuf>,
+    /// See [`Group::generated`].
+    pub(super) generated: GeneratedFiles,
     /// See [`Group::namespaces`].
     pub(super) namespaces: BTreeMap<String, String>,
     /// See [`Group::unevaluated_keys`].
@@ -90,6 +95,7 @@ fn attach(
         for other in nearest {
             sets[other].files.extend(set.files.clone());
             sets[other].kustomized.extend(set.kustomized.clone());
+            sets[other].generated.extend(set.generated.clone());
             sets[other].namespaces.extend(set.namespaces.clone());
             sets[other]
                 .unevaluated_keys
@@ -118,9 +124,8 @@ impl FileSet {
             .files
             .values()
             .flat_map(|file| file.top_level_objects());
-        objects.any(|object| {
-            object.text(&["kind"]) == kind && object.text(&["metadata", "name"]).contains("metallb")
-        })
+        objects
+            .any(|object| object.text(&["kind"]) == kind && releases::may_have_own_values(object))
     }
 
     /// Whether the set has a configuration or a Service of type LoadBalancer.
@@ -151,12 +156,14 @@ impl FileSet {
                 files,
                 is_folder: !self.is_explicit,
                 selected: selected.clone(),
+                referenced: ReferencedValues::default(),
             },
             doubt: self.is_patched.then(unchecked::patches).or(doubt),
             is_patched: self.is_patched,
             service_patches: self.service_patches.clone(),
             namespaces: self.namespaces.clone(),
             kustomized: self.kustomized.clone(),
+            generated: self.generated.clone(),
             unevaluated_keys: self.unevaluated_keys.clone(),
             kustomization_warnings: self.kustomization_warnings.clone(),
             unread: None,

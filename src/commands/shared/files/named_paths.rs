@@ -1,0 +1,59 @@
+//! Finds the file or folder that an object of Flux or Argo CD refers to, if the user has given it to the command.
+//!
+//! Such a reference starts at the root of a Git repository, which is assumed to be the repository that has the object.
+
+use std::collections::BTreeSet;
+use std::env;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::File;
+use super::disk::KUSTOMIZATIONS;
+
+/// The canonical paths of the files and folders on the command line.
+pub struct NamedPaths(BTreeSet<PathBuf>);
+
+impl NamedPaths {
+    pub fn new(paths: &[PathBuf]) -> Self {
+        Self(
+            paths
+                .iter()
+                .filter_map(|path| path.canonicalize().ok())
+                .collect(),
+        )
+    }
+
+    /// The canonical form of a path that an object in this file has. `None`: the path does not exist, or the command does not read it.
+    pub fn locate(&self, file: &File, path: &str) -> Option<PathBuf> {
+        in_repository_of(file, path).filter(|found| self.covers(found))
+    }
+
+    fn covers(&self, path: &Path) -> bool {
+        // The commands skip hidden files and folders, unless the user names them.
+        let is_hidden = |path: &Path| {
+            path.file_name()
+                .is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
+        };
+        let is_in_named_path = path
+            .ancestors()
+            .find(|above| self.0.contains(*above) || is_hidden(above))
+            .is_some_and(|above| self.0.contains(above));
+        is_in_named_path
+            || KUSTOMIZATIONS
+                .iter()
+                .any(|name| self.0.contains(&path.join(name)))
+    }
+}
+
+fn in_repository_of(file: &File, path: &str) -> Option<PathBuf> {
+    // Standard input and pipes are in no folder.
+    let start = fs::canonicalize(&file.name)
+        .or_else(|_| env::current_dir())
+        .ok()?;
+    let below = |root: &Path| root.join(path.trim_start_matches('/')).canonicalize().ok();
+    match start.ancestors().find(|root| root.join(".git").exists()) {
+        Some(root) => below(root),
+        // An exported repository has no `.git`. The outermost match counts, because `clusters/home/apps` must not pass for `apps`.
+        None => start.ancestors().filter_map(below).last(),
+    }
+}

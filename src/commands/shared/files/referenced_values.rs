@@ -1,0 +1,206 @@
+//! The Helm values that the load balancer's own release takes from other files or objects, as with `valuesFrom` or `valueFiles`.
+//!
+//! For `ferrolb check` and `ferrolb plan`, [`resolve`] finds these values after all files have been read. [`super::helm`] then merges them
+//! with the inline values of the release. The other commands follow no references.
+
+use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ferrolb_compat::yaml::{Document, NodeRef, Position, Style};
+use ferrolb_core::config::error::Diagnostic;
+
+use super::helm::REFERENCES;
+use super::tree::{Origin, Shape, Tree};
+use super::{File, Input, Problem};
+
+mod references;
+mod resolver;
+
+pub(super) use resolver::resolve;
+
+/// The name of a file, and the line and the column of a node in it.
+type Place = (String, usize, usize);
+
+fn place(file: &File, position: Position) -> Place {
+    (file.name.clone(), position.line, position.column)
+}
+
+fn position(node: NodeRef<'_>) -> Position {
+    node.document.position(node.id)
+}
+
+/// What the references of the own releases in one [`Input`] lead to.
+#[derive(Debug, Default)]
+pub(super) struct ReferencedValues {
+    /// By the place of the mapping that has the inline values of the release.
+    releases: HashMap<Place, Layers>,
+    /// The warnings about references whose values were not found, each with the name of its file.
+    unread: Vec<(String, Diagnostic)>,
+    /// The documents and objects that are merged into a release of any input. They are not read a second time by themselves.
+    merged: Arc<HashSet<Place>>,
+}
+
+/// The referenced values of one release. Later ones override earlier ones.
+#[derive(Debug, Default)]
+struct Layers {
+    before_inline: Vec<Values>,
+    after_inline: Vec<Values>,
+    has_unread: bool,
+}
+
+/// Helm values that can be read: a whole file, or one key of a ConfigMap or Secret.
+#[derive(Debug, Clone)]
+struct Values {
+    file: Arc<File>,
+    embedded: Option<Arc<EmbeddedText>>,
+}
+
+#[derive(Debug)]
+struct EmbeddedText {
+    object: Position,
+    position: Position,
+    text: Box<str>,
+    style: Style,
+}
+
+impl Values {
+    fn of_file(file: &Arc<File>) -> Option<Self> {
+        let is_plain_yaml = file.syntax_error.is_none()
+            && file.foreign.is_none()
+            && !file.is_embedded
+            && !file.is_kustomization();
+        let values = Self {
+            file: file.clone(),
+            embedded: None,
+        };
+        (is_plain_yaml && values.are_readable()).then_some(values)
+    }
+
+    fn of_object(file: &Arc<File>, object: NodeRef<'_>, key: &str) -> Option<Self> {
+        let string_data = object.get(&["stringData", key]);
+        let node = string_data.or(object.get(&["data", key]))?;
+        let Shape::Scalar(mut text, mut style) = Tree::read(file, node).shape else {
+            return None;
+        };
+        if object.text(&["kind"]) == "Secret" && string_data.is_none() {
+            // Kustomize breaks a long value into lines.
+            let encoded: String = text.split_whitespace().collect();
+            text = String::from_utf8(STANDARD.decode(encoded).ok()?)
+                .ok()?
+                .into();
+            style = Style::DoubleQuoted;
+        }
+        let values = Self {
+            file: file.clone(),
+            embedded: Some(Arc::new(EmbeddedText {
+                object: position(object),
+                position: position(node),
+                text,
+                style,
+            })),
+        };
+        values.are_readable().then_some(values)
+    }
+
+    /// Kubernetes objects are no values, and neither is what SOPS has encrypted.
+    fn are_readable(&self) -> bool {
+        self.documents().is_some_and(|documents| {
+            documents.iter().all(|root| {
+                matches!(root.shape, Shape::Mapping(_))
+                    && ["kind", "sops"].iter().all(|key| root.get(key).is_none())
+            })
+        })
+    }
+
+    /// The YAML documents that are not empty. `None` after a syntax error.
+    fn documents(&self) -> Option<Vec<Tree<'_>>> {
+        let file = &*self.file;
+        let mut documents: Vec<Tree<'_>> = match &self.embedded {
+            Some(embedded) => {
+                let position = embedded.position;
+                let text = Shape::Scalar(embedded.text.clone(), embedded.style);
+                vec![Origin { file, position }.tree(text).parse_text().ok()?]
+            }
+            None => file
+                .documents
+                .iter()
+                .filter_map(Document::root)
+                .map(|root| Tree::read(file, root))
+                .collect(),
+        };
+        documents.retain(|root| !root.is_null());
+        Some(documents)
+    }
+
+    /// The places of the top-level objects that hold these values.
+    fn places(&self) -> Vec<Place> {
+        match &self.embedded {
+            Some(embedded) => vec![place(&self.file, embedded.object)],
+            None => self
+                .file
+                .top_level_objects()
+                .map(|root| place(&self.file, position(root)))
+                .collect(),
+        }
+    }
+}
+
+impl ReferencedValues {
+    /// For a mapping with the inline values of a release, returns mappings that have all its values inline, in Helm's order. Any other
+    /// node is returned as it is.
+    pub(super) fn expand<'t, 'i>(&'i self, holder: &'t Tree<'i>) -> Vec<Cow<'t, Tree<'i>>> {
+        let origin = holder.origin;
+        if self.releases.is_empty() || holder.pairs().is_empty() {
+            return vec![Cow::Borrowed(holder)];
+        }
+        let Some(layers) = self.releases.get(&place(origin.file, origin.position)) else {
+            return vec![Cow::Borrowed(holder)];
+        };
+        let inline = |values: &'i [Values]| {
+            let documents = values.iter().filter_map(Values::documents).flatten();
+            origin.mapping([("values", Some(origin.list(documents)))])
+        };
+        let own_fields = holder
+            .pairs()
+            .iter()
+            .filter(|(key, _)| layers.has_unread || !REFERENCES.contains(&key.text()))
+            .cloned()
+            .collect();
+        vec![
+            Cow::Owned(inline(&layers.before_inline)),
+            Cow::Owned(origin.tree(Shape::Mapping(own_fields))),
+            Cow::Owned(inline(&layers.after_inline)),
+        ]
+    }
+
+    /// Whether a document or a top-level object holds values that are merged into a release.
+    pub(super) fn is_merged(&self, file: &File, object: NodeRef<'_>) -> bool {
+        !self.merged.is_empty() && self.merged.contains(&place(file, position(object)))
+    }
+
+    /// The files of the referenced values. They can belong to another input, or to none.
+    pub(super) fn files(&self) -> impl Iterator<Item = &File> {
+        self.releases
+            .values()
+            .flat_map(|layers| layers.before_inline.iter().chain(&layers.after_inline))
+            .map(|values| &*values.file)
+    }
+}
+
+impl Input {
+    /// The warnings about values that the load balancer's own release refers to, and that were not read.
+    pub fn unread_values(&self) -> impl Iterator<Item = Problem<'_>> {
+        self.referenced
+            .unread
+            .iter()
+            .map(|(file, warning)| (file.as_str(), warning.clone()))
+    }
+
+    /// Whether the load balancer's own release refers to values that were read.
+    pub fn has_referenced_values(&self) -> bool {
+        self.referenced.files().next().is_some()
+    }
+}
