@@ -226,10 +226,11 @@ impl Switch<'_> {
 
     /// Stops the block unless the manifest's Deployment exists. A manifest with another namespace or other names would add speakers, which
     /// evict the running ones. `kubectl create` validates the whole manifest, so it needs the same `option` as `kubectl apply`.
+    /// `kubectl get` succeeds with an empty input, so `grep` has to notice that `kubectl create` has failed.
     fn require_installed_controller(&mut self, manifest: &str, option: &str) {
-        let get = self.script.kubectl_command("get -f -");
+        let get = self.script.kubectl_command("get -f - -o name");
         self.script.kubectl(&format!(
-            "create{option} --dry-run=client -f manifests/{manifest} -l component=controller -o yaml | {get}"
+            "create{option} --dry-run=client -f manifests/{manifest} -l component=controller -o yaml | {get} | grep deployment"
         ));
     }
 

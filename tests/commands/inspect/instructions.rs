@@ -123,11 +123,12 @@ fn helm_forgets_only_a_release_that_it_cannot_upgrade() {
 
 #[test]
 fn pasted_commands_delete_nothing_after_a_failure() {
-    // Helm finds neither the release nor the chart, and kubectl does not find the manifest.
-    let failing_tools = r#"ferrolb() { :; }; helm() { echo helm; false; }; kubectl() { echo "kubectl $1"; false; }"#;
+    // Helm finds neither the release nor the chart, and kubectl does not find the manifest. `kubectl get` accepts an empty input.
+    let failing_tools = r#"exec 3>&1; ferrolb() { :; }; helm() { echo helm; false; }
+        kubectl() { [ "$1" = get ] || { echo "kubectl $1" >&3; false; }; }"#;
     for (cluster, expected_calls) in [
         (with_release("metallb", "kind: PodSecurityPolicy"), "helm\n"),
-        (metallb("v0.9.6"), "kubectl get\n"),
+        (metallb("v0.9.6"), "kubectl create\n"),
     ] {
         let folder = tempfile::tempdir().unwrap();
         let values = folder.path().join("values.yaml");

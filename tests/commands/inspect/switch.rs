@@ -310,7 +310,7 @@ fn block_with_manifests_first_requires_the_deployment_of_its_manifest() {
     ] {
         cluster.version = kubernetes;
         let guard = format!(
-            ":\n    kubectl create {arguments} -l component=controller -o yaml | kubectl get -f - &&\n"
+            ":\n    kubectl create {arguments} -l component=controller -o yaml | kubectl get -f - -o name | grep deployment &&\n"
         );
         let output = preflight(&cluster, None, 0);
         let (before, _) = output.split_once(&guard).expect(&guard);
