@@ -7,9 +7,7 @@ use super::chart::NAME_LABEL;
 use super::owner::{FLUX_RELEASE, Installed, OTHER_TOOLS};
 use crate::commands::shared::cluster::backends::text;
 use crate::commands::shared::cluster::{Components, Finding, object};
-
-/// The names of MetalLB's and FerroLB's charts. FerroLB's is packed under both.
-pub(super) const OWN_CHARTS: [&str; 2] = ["metallb", "ferrolb"];
+use crate::commands::shared::files::OWN_CHARTS;
 
 pub(super) struct InstalledChart {
     /// A parent chart has the values below this key. If its dependency has an alias, Helm uses that as the chart's name.
@@ -48,7 +46,7 @@ impl InstalledChart {
 }
 
 /// Splits a text such as `metallb-0.12.1` or `lb-2-0.1.0-dev.1`. The version is empty if there is none.
-pub(super) fn split_version(chart: &str) -> (&str, &str) {
+fn split_version(chart: &str) -> (&str, &str) {
     let is_version = |text: &str| {
         let major = text.trim_start_matches('v').split_once('.');
         major.is_some_and(|(major, _)| major.parse::<u64>().is_ok())

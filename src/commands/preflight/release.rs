@@ -9,10 +9,11 @@ use ferrolb_core::reason::{Code, Description};
 use flate2::read::GzDecoder;
 use serde_json::Value;
 
-use super::installed_chart::{InstalledChart, OWN_CHARTS};
+use super::installed_chart::InstalledChart;
 use super::{WITHOUT_POD_SECURITY_POLICIES, is_at_least};
 use crate::commands::shared::cluster::backends::{items, text};
 use crate::commands::shared::cluster::{Finding, object};
+use crate::commands::shared::files::OWN_CHARTS;
 use crate::kubernetes::Observer;
 
 /// Helm's releases fit into a Secret of 1 MiB, which holds about ten times as much before compression.

@@ -49,7 +49,7 @@ pub(crate) use disk::{SIZE_LIMIT, manifests};
 pub use file::File;
 pub use named_paths::NamedPaths;
 use referenced_values::ReferencedValues;
-pub use releases::is_own as is_own_release;
+pub use releases::{OWN_CHARTS, is_own as is_own_release, is_own_chart, mentions_own_chart};
 pub use repeated_keys::Role;
 pub use requests::IpRequest;
 pub use services::{FoundService, ServiceManifest, Services};

@@ -7,8 +7,8 @@ use ferrolb_compat::yaml::Document;
 use serde_json::{Value, json};
 
 use super::{READ_VALUES, root_value};
-use crate::commands::preflight::installed_chart::{OWN_CHARTS, split_version};
 use crate::commands::shared::cluster::backends::{items, text};
+use crate::commands::shared::files::{is_own_chart, mentions_own_chart};
 
 /// Top-level keys that the chart's values never have: those of an object or a `Chart.yaml`, a kustomization, Fleet and helmfile.
 const KEYS_OF_OTHER_FILES: [&str; 5] = ["kind", "apiVersion", "helmCharts", "helm", "releases"];
@@ -128,22 +128,22 @@ fn own_charts<'a>(object: &'a Value, all: &[&'a Value]) -> Vec<Vec<&'a Value>> {
             let is_from_folder =
                 ["GitRepository", "Bucket"].contains(&text(&chart["sourceRef"]["kind"]));
             let names = [name(object), text(&spec["chartRef"]["name"])];
-            let is_own = is_own_chart(text(&chart["chart"]), &names) && !is_from_folder;
+            let is_own = installs_own_chart(text(&chart["chart"]), &names) && !is_from_folder;
             (is_own, vec![chart, spec])
         }
         ("helm.cattle.io", "HelmChart") => {
             let overrides = partner("HelmChartConfig").map(|config| &config["spec"]);
-            let is_own = is_own_chart(text(&spec["chart"]), &[name(object)]);
+            let is_own = installs_own_chart(text(&spec["chart"]), &[name(object)]);
             (is_own, std::iter::once(spec).chain(overrides).collect())
         }
         ("helm.cattle.io", "HelmChartConfig") => {
-            let is_own = partner("HelmChart").is_none() && is_own_chart("", &[name(object)]);
+            let is_own = partner("HelmChart").is_none() && mentions_own_chart(name(object));
             (is_own, vec![spec])
         }
         ("argoproj.io", "Application") => {
             return items(&spec["sources"])
                 .chain(spec.get("source"))
-                .filter(|source| is_own_chart(chart_of_source(source), &[]))
+                .filter(|source| is_own_chart(chart_of_source(source)))
                 .map(|source| vec![&source["helm"]])
                 .collect();
         }
@@ -161,15 +161,11 @@ fn chart_of_source(source: &Value) -> &str {
 }
 
 /// `chart` is a name or a URL. If it is empty because another object has it, the `names` of the objects decide.
-fn is_own_chart(chart: &str, names: &[&str]) -> bool {
-    if chart.is_empty() {
-        return names
-            .iter()
-            .any(|name| OWN_CHARTS.iter().any(|own| name.contains(own)));
+fn installs_own_chart(chart: &str, names: &[&str]) -> bool {
+    match chart {
+        "" => names.iter().copied().any(mentions_own_chart),
+        _ => is_own_chart(chart),
     }
-    let last_segment = chart.rsplit('/').next().unwrap_or(chart);
-    let (name, _) = split_version(last_segment);
-    OWN_CHARTS.contains(&name)
 }
 
 /// The first reference, or the first parameter for a value that `preflight` checks.

@@ -9,7 +9,7 @@ use ferrolb_compat::yaml::NodeRef;
 pub(super) const KINDS: [&str; 4] = ["HelmRelease", "HelmChart", "HelmChartConfig", "Application"];
 
 /// The names of the load balancer's charts. FerroLB's chart is published under both.
-pub(super) const OWN_CHARTS: [&str; 2] = ["ferrolb", "metallb"];
+pub const OWN_CHARTS: [&str; 2] = ["ferrolb", "metallb"];
 
 /// Whether the text of a file may have an object for which [`is_own`] holds.
 pub(super) fn may_have_own(text: &str) -> bool {
@@ -48,7 +48,7 @@ pub(super) fn sources(spec: NodeRef<'_>) -> impl Iterator<Item = NodeRef<'_>> {
         .chain(spec.get(&["source"]))
 }
 
-fn mentions_own_chart(text: &str) -> bool {
+pub fn mentions_own_chart(text: &str) -> bool {
     OWN_CHARTS.iter().any(|name| text.contains(name))
 }
 
@@ -84,7 +84,7 @@ fn chart_of_source(source: NodeRef<'_>) -> Option<&str> {
 }
 
 /// Such as `ferrolb`, `oci://registry.example.com/team/ferrolb` or `https://example.com/ferrolb-0.1.0.tgz`.
-fn is_own_chart(chart: &str) -> bool {
+pub fn is_own_chart(chart: &str) -> bool {
     let path = chart.trim_end_matches('/');
     let name = path.rsplit('/').next().unwrap_or(path);
     let is_version = |text: &str| text.starts_with(|first: char| first.is_ascii_digit());
