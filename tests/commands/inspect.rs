@@ -288,10 +288,19 @@ impl Cluster {
                 json!({"groups": groups.collect::<Value>()}).to_string(),
             );
         }
-        if path == "/apis/metallb.io/v1beta1" && self.has_crds() {
-            let resources = ["ipaddresspools", "l2advertisements", "bgpadvertisements"]
-                .map(|name| json!({"name": name, "singularName": "", "kind": "", "namespaced": true, "verbs": []}));
-            let list = json!({"groupVersion": "metallb.io/v1beta1", "resources": resources});
+        if let Some(version @ ("v1beta1" | "v1beta2")) = path.strip_prefix("/apis/metallb.io/")
+            && self.has_crds()
+        {
+            let names: &[&str] = match version {
+                "v1beta1" => &["ipaddresspools", "l2advertisements", "bgpadvertisements"],
+                _ => &["bgppeers"],
+            };
+            let resources: Value = names
+                .iter()
+                .map(|name| json!({"name": name, "singularName": "", "kind": "", "namespaced": true, "verbs": []}))
+                .collect();
+            let list =
+                json!({"groupVersion": format!("metallb.io/{version}"), "resources": resources});
             return (200, list.to_string());
         }
         if path.ends_with("/subjectaccessreviews") {
@@ -342,6 +351,7 @@ impl Cluster {
             Some("leases") => "Lease",
             Some("events") => "Event",
             Some("ipaddresspools") if self.has_crds() => "IPAddressPool",
+            Some("bgppeers") if self.has_crds() => "BGPPeer",
             Some("l2advertisements") if self.has_crds() => "L2Advertisement",
             Some("bgpadvertisements") if self.has_crds() => "BGPAdvertisement",
             Some("ingresses") => "Ingress",

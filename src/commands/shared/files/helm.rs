@@ -231,9 +231,13 @@ impl<'i> Finder<'i, '_> {
             ..context
         };
         let referenced = &self.input.referenced;
+        // The merged values have the position of their release, so they must not be expanded again.
         let layers: Vec<Cow<'_, Tree<'i>>> = holders
             .iter()
-            .flat_map(|holder| referenced.expand(holder))
+            .flat_map(|&holder| match context.is_own_release {
+                true => referenced.expand(holder),
+                false => vec![Cow::Borrowed(holder)],
+            })
             .collect();
         let layers: Vec<&Tree<'i>> = layers.iter().map(Cow::as_ref).collect();
         match merge_fields(&layers, context) {

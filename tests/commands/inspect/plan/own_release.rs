@@ -74,8 +74,13 @@ fn referenced_pools_are_merged_with_inline_settings() {
 fn referenced_values_without_pools_pass_only_if_the_config_map_is_no_part_of_the_release() {
     let (cluster, web) = shop();
     let (kind, spec) = REFERRING[0];
-    for (inline, expected) in [("", [0, 1]), ("existingConfigMap: config", [0, 0])] {
-        let input = release(kind, "lb", &spec.replace("INLINE", inline)) + &manifest(web.clone());
+    let pools = manifest(config_map(NAMESPACE, "config", CONFIG));
+    for (inline, other_objects, expected) in [
+        ("", manifest(web.clone()), [0, 1]),
+        ("existingConfigMap: config", manifest(web), [0, 1]),
+        ("existingConfigMap: config", pools, [0, 0]),
+    ] {
+        let input = release(kind, "lb", &spec.replace("INLINE", inline)) + &other_objects;
         let folder = Folder::new(&[("release.yaml", &input), ("site.yaml", LOG_LEVEL)]);
         assert_eq!(
             exit_codes_in(&cluster, &folder, &["release.yaml", "site.yaml"]),
