@@ -49,7 +49,13 @@ impl Dist {
     fn assert_stops(&self, block: &str) {
         let versions = || {
             let kinds = "deployments,daemonsets,serviceaccounts,clusterrolebindings,crd";
-            kubectl(&["get", kinds, "-A", "-o", "jsonpath={..resourceVersion}"])
+            kubectl(&[
+                "get",
+                kinds,
+                "-A",
+                "-o",
+                "jsonpath={.items[*].metadata.resourceVersion}",
+            ])
         };
         let before = versions();
         self.paste(block).unwrap_err();

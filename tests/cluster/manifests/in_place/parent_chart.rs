@@ -34,6 +34,8 @@ impl Parent {
     /// Installs MetalLB's own chart if the folder METALLB has it, and otherwise a stand-in.
     fn with_metallb(alias: Option<&'static str>) -> Self {
         delete_workloads();
+        // Helm cannot adopt those that another test has applied with kubectl.
+        kubectl(&["delete", "crd", "--all"]);
         ensure_namespace("infra");
         let folder = tempfile::tempdir().unwrap();
         old_chart::write(&folder.path().join("old"), "quay.io/metallb/");

@@ -28,7 +28,12 @@ fn start_in_another_namespace() -> Operator {
 fn assert_stops(operator: &mut Operator, commands: &str) -> String {
     let state = || {
         let kinds = "clusterroles,clusterrolebindings";
-        let versions = crate::kubectl(&["get", kinds, "-o", "jsonpath={..resourceVersion}"]);
+        let versions = crate::kubectl(&[
+            "get",
+            kinds,
+            "-o",
+            "jsonpath={.items[*].metadata.resourceVersion}",
+        ]);
         (ready_speakers(), versions)
     };
     let before = state();
