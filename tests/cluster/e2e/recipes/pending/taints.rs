@@ -46,6 +46,17 @@ fn add_to_manifest(operator: &Operator, toleration: &str) {
         .unwrap();
 }
 
+/// `commands` end with the comparison of the baseline.
+fn assert_reports_lost_ip(operator: &Operator, commands: &str) {
+    let output = operator
+        .paste(&commands.replace("status --wait", "status --wait=20s"))
+        .unwrap_err();
+    assert!(
+        output.contains("error[no-longer-announced] Service default/ingress"),
+        "{output}"
+    );
+}
+
 #[test]
 #[ignore = "needs the lab and METALLB: tests/run recipes pending"]
 fn toleration_survives_the_switch_and_an_upgrade() {
@@ -91,7 +102,8 @@ fn toleration_survives_the_switch_and_an_upgrade() {
         .paste("cp manifests/metallb.yaml unedited.yaml")
         .unwrap();
     let example = page("Taints").blocks("yaml").remove(0);
-    add_to_manifest(&operator, example.split_once("- ").unwrap().1.trim());
+    let toleration = example.split_once("- ").unwrap().1.trim();
+    add_to_manifest(&operator, toleration);
     assert!(!removes_toleration(&operator, &diff));
     operator.paste(&upgrade).unwrap();
     operator.assert_served();
@@ -103,12 +115,20 @@ fn toleration_survives_the_switch_and_an_upgrade() {
     operator
         .paste("mv unedited.yaml manifests/metallb.yaml")
         .unwrap();
-    let output = operator
-        .paste(&upgrade.replace("--wait", "--wait=20s"))
-        .unwrap_err();
-    assert!(
-        output.contains("error[no-longer-announced] Service default/ingress"),
-        "{output}"
+    assert_reports_lost_ip(&operator, &upgrade);
+
+    // If the node's speaker is the last to be deleted, the check starts while that pod is still Ready.
+    add_to_manifest(&operator, toleration);
+    operator.paste(&upgrade).unwrap();
+    let patch = json!({"spec": {"updateStrategy": {"type": "OnDelete"}, "template": {"spec": {"tolerations": []}}}});
+    let check = upgrade.lines().last().unwrap();
+    assert_reports_lost_ip(
+        &operator,
+        &format!(
+            "kubectl patch -n metallb-system daemonset/speaker -p '{patch}'
+            kubectl delete -n metallb-system pods -l component=speaker --field-selector spec.nodeName=node-2 --wait=false
+            {check}"
+        ),
     );
     kubectl(&["taint", "node", "node-2", &format!("{TAINT}-")]);
     kubectl(&["delete", "pod", "ingress", "--now"]);
