@@ -101,8 +101,11 @@ fn collect(lookups: Vec<Lookup<'_>>, merged: &Arc<HashSet<Place>>) -> Referenced
     referenced
 }
 
+/// A top-level object, and its file.
+type ObjectInFile<'i> = (&'i Arc<File>, NodeRef<'i>);
+
 /// Top-level objects by their kind, their name and their namespace. Of several, the last one counts, as with kubectl.
-struct Objects<'i>(HashMap<[&'i str; 2], HashMap<&'i str, (&'i Arc<File>, NodeRef<'i>)>>);
+struct Objects<'i>(HashMap<[&'i str; 2], HashMap<&'i str, ObjectInFile<'i>>>);
 
 impl<'i> Objects<'i> {
     fn new(files: impl IntoIterator<Item = &'i Arc<File>>) -> Self {
