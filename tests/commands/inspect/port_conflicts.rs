@@ -85,8 +85,12 @@ fn no_finding_advises_to_go_on_with_the_switch() {
     let mut failing = pod(NAMESPACE, "controller");
     failing["metadata"]["name"] = json!("controller-2");
     cluster.add(&pending(failing, "node-1", "1 Insufficient cpu."));
+    cluster.not_permitted = "update services/status";
     let status = cluster.read(&["status"]);
-    assert_eq!(codes(&status), ["no-speaker", "controller-cannot-start"]);
+    assert_eq!(
+        codes(&status),
+        ["no-speaker", "no-permission", "controller-cannot-start"]
+    );
     for problem in status["problems"].as_array().unwrap() {
         let fix = problem["fix"].as_str().unwrap();
         assert!(fix.ends_with(WAY_OUT) && !fix.contains("repeat"), "{fix}");

@@ -19,8 +19,13 @@ const NO_FREE_PORTS: &str = "free ports";
 /// Findings that take the pods of two installations for a switch that has not ended yet.
 const SIGNS_OF_A_ROLLOUT: [Code; 2] = [Code::MixedProducts, Code::OlderElection];
 
-/// Findings that are still true, but whose advice is to go on with the switch.
-const ADVISE_THE_SWITCH: [Code; 2] = [Code::ControllerCannotStart, Code::TwoControllers];
+/// Findings that are still true, but whose advice is to go on with the switch. Permissions are missing if the second installation has
+/// overwritten the ClusterRoleBindings of the first.
+const ADVISE_THE_SWITCH: [Code; 3] = [
+    Code::ControllerCannotStart,
+    Code::NoPermission,
+    Code::TwoControllers,
+];
 
 /// The DaemonSet whose pods are pending, and the one whose pods have the ports.
 type Rivals = (ObjectReference, ObjectReference);
