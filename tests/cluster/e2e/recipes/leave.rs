@@ -156,7 +156,9 @@ impl Operator {
         let mut switch = commands(RETURN, "With manifests");
         if stack::minor_version() < 23 {
             let option = Section::of(RETURN, "With manifests").command_in_row("your Kubernetes");
-            switch = switch.replace("kubectl apply", &format!("kubectl apply {option}"));
+            for command in ["kubectl create", "kubectl apply"] {
+                switch = switch.replace(command, &format!("{command} {option}"));
+            }
         }
         let printed = printed_blocks(&preflight).pop().unwrap();
         let dead_nodes = "  kubectl apply -f manifests/dead-nodes.yaml &&\n";
