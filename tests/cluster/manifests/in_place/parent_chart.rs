@@ -11,7 +11,7 @@ use crate::{old_chart, renamed_chart};
 /// Makes the stand-in name its objects as MetalLB's chart does: after the release, and after the chart or its alias.
 const DERIVE_NAMES: &str = r"sed -i -E 's#(kubernetes.io/name: )metallb#\1{{ .Chart.Name }}#
     s#(kubernetes.io/instance: )metallb#\1{{ .Release.Name }}#
-    s#\bname: metallb\b#name: {{ .Release.Name }}-{{ .Chart.Name }}#' old/templates/*";
+    s#\b(name: \W?)metallb\b#\1{{ .Release.Name }}-{{ .Chart.Name }}#' old/templates/*";
 
 /// The manual's dependency, and its values for the alias `lb`.
 fn recipe() -> [Value; 2] {
