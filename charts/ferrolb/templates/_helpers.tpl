@@ -1,4 +1,5 @@
 {{- /* Names and labels are those of MetalLB's chart 0.12: Kubernetes does not allow to change selectors. */ -}}
+{{- /* Helm removes a value that is set to null, also its default. `merge` and `ternary` fail for a missing value, so they need `default`. */ -}}
 
 {{- define "ferrolb.name" -}}
 {{ .Values.nameOverride | default "metallb" | trunc 63 | trimSuffix "-" }}
@@ -76,17 +77,18 @@ Whoever installs the chart's RBAC may list these pods, because one of its Roles 
 
 {{- define "ferrolb.serviceAccountName" -}}
 {{- $account := (index (first .).Values (last .)).serviceAccount }}
-{{- $default := $account.create | ternary (printf "%s-%s" (include "ferrolb.fullname" (first .)) (last .)) "default" }}
+{{- $default := $account.create | default false | ternary (printf "%s-%s" (include "ferrolb.fullname" (first .)) (last .)) "default" }}
 {{- $account.name | default $default }}
 {{- end }}
 
 {{- define "ferrolb.image" -}}
 {{- $image := (index (first .).Values (last .)).image }}
+{{- $repository := $image.repository | required (printf "%s.image.repository is empty. Remove it from your values to get FerroLB's image." (last .)) }}
 {{- $tag := $image.tag | default (first .).Chart.AppVersion | toString }}
-{{- if or (regexMatch "(^|/)(metallb/|bitnami[^/]*/metallb-)(controller|speaker)$" $image.repository) (regexMatch "^v0[.]1[2-6][.]" $tag) }}
-{{- printf "%s.image is %s:%s, an image of MetalLB. If you did not set it, upgrade with --reset-then-reuse-values instead of --reuse-values, which keeps the defaults of MetalLB's chart. Otherwise set %s.image.repository and %s.image.tag to FerroLB's image." (last .) $image.repository $tag (last .) (last .) | fail }}
+{{- if or (regexMatch "(^|/)(metallb/|bitnami[^/]*/metallb-)(controller|speaker)$" $repository) (regexMatch "^v0[.]1[2-6][.]" $tag) }}
+{{- printf "%s.image is %s:%s, an image of MetalLB. If you did not set it, upgrade with --reset-then-reuse-values instead of --reuse-values, which keeps the defaults of MetalLB's chart. Otherwise set %s.image.repository and %s.image.tag to FerroLB's image." (last .) $repository $tag (last .) (last .) | fail }}
 {{- end }}
-{{- $image.repository }}:{{ $tag }}
+{{- $repository }}:{{ $tag }}
 {{- end }}
 
 {{- define "ferrolb.podMetadata" -}}
@@ -98,7 +100,7 @@ Whoever installs the chart's RBAC may list these pods, because one of its Roles 
 labels:
   {{- include "ferrolb.selectorLabels" $root | nindent 2 }}
   {{- include "ferrolb.componentLabels" . | nindent 2 }}
-{{- with merge dict (index $root.Values (last .)).podAnnotations $annotations }}
+{{- with merge dict ((index $root.Values (last .)).podAnnotations | default dict) $annotations }}
 annotations:
   {{- toYaml . | nindent 2 }}
 {{- end }}
@@ -115,7 +117,7 @@ app.kubernetes.io/component: {{ last . }}
 {{- $values := index (first .).Values (last .) -}}
 serviceAccountName: {{ include "ferrolb.serviceAccountName" . }}
 nodeSelector:
-  {{- merge dict $values.nodeSelector (dict "kubernetes.io/os" "linux") | toYaml | nindent 2 }}
+  {{- merge dict ($values.nodeSelector | default dict) (dict "kubernetes.io/os" "linux") | toYaml | nindent 2 }}
 {{- with (first .).Values.imagePullSecrets }}
 imagePullSecrets:
   {{- toYaml . | nindent 2 }}

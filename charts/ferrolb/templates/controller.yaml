@@ -11,7 +11,7 @@ metadata:
     {{- include "ferrolb.componentLabels" (list . "controller") | nindent 4 }}
 spec:
   {{- /* Without a Lease, only one may run. */}}
-  replicas: {{ .Values.controller.replicas | default (.Values.rbac.create | ternary 2 1) }}
+  replicas: {{ .Values.controller.replicas | default (.Values.rbac.create | default false | ternary 2 1) }}
   {{- with .Values.controller.strategy }}
   strategy:
     {{- toYaml . | nindent 4 }}

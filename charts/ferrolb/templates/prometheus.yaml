@@ -1,4 +1,4 @@
-{{- /* Several controllers report the same pools, and only one of them the addresses in use. */ -}}
+{{- /* A leader that has lost the API server keeps exporting the pools, so two controllers can report the same pool. */ -}}
 {{- define "ferrolb.usedAddresses" -}}
 max by (namespace, pool) (metallb_allocator_addresses_in_use_total{{ with . }}{pool!~{{ quote . }}}{{ end }})
 {{- end }}
@@ -115,7 +115,7 @@ spec:
 {{- end }}
 {{- end }}
 {{- with .Values.prometheus }}
-{{- if and .rbacPrometheus (or .podMonitor.enabled .serviceMonitor.enabled) }}
+{{- if and .rbacPrometheus (or .podMonitor.enabled (.serviceMonitor).enabled) }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -123,9 +123,9 @@ metadata:
   name: {{ $fullname }}-prometheus
 rules:
 - apiGroups: [""]
-  resources: [pods{{ if .serviceMonitor.enabled }}, services, endpoints{{ end }}]
+  resources: [pods{{ if (.serviceMonitor).enabled }}, services, endpoints{{ end }}]
   verbs: [get, list, watch]
-{{- if .serviceMonitor.enabled }}
+{{- if (.serviceMonitor).enabled }}
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [get, list, watch]
@@ -167,7 +167,7 @@ spec:
     rules:
     {{- $job := printf "{job=%q}" (include "ferrolb.name" $) }}
     {{- /* Only the monitors guarantee these labels. With another scrape configuration, a healthy release could look absent. */}}
-    {{- $hasMonitor := or $.Values.prometheus.podMonitor.enabled $.Values.prometheus.serviceMonitor.enabled }}
+    {{- $hasMonitor := or $.Values.prometheus.podMonitor.enabled ($.Values.prometheus.serviceMonitor).enabled }}
     {{- /* Kubernetes keeps 58 characters of a workload's name in the names of its pods. */}}
     {{- $pods := printf `namespace=%q, pod=~"%%.58s.+", container!="frr-metrics"` $.Release.Namespace }}
     {{- $speakers := printf $pods (print $fullname "-speaker-") }}
@@ -193,7 +193,7 @@ spec:
       labels: {{ toJson .noController.labels }}
       {{- include "ferrolb.alertTexts" (list "No controller can assign IPs" "no controller is up and holds the leadership, so new Services get no IP, see ferrolb status") | nindent 6 }}
     {{- end }}
-    {{- if .problem.enabled }}
+    {{- if (.problem).enabled }}
     - alert: FerroLBProblem
       expr: max by (code, object) (ferrolb_problem) == 1
       for: 5m

@@ -1,6 +1,6 @@
 {{- if .Values.speaker.enabled }}
 {{- /* The interfaces that MetalLB 0.13.10 and later do not use for layer 2. Changes in the cluster are kept. */ -}}
-{{- $excluded := .Values.speaker.excludeInterfaces.enabled }}
+{{- $excluded := (.Values.speaker.excludeInterfaces).enabled }}
 {{- $running := lookup "v1" "ConfigMap" .Release.Namespace "metallb-excludel2" }}
 {{- if kindIs "bool" $excluded | ternary $excluded (not (empty $running)) }}
 apiVersion: v1
@@ -38,7 +38,7 @@ spec:
       hostNetwork: true
       terminationGracePeriodSeconds: 2
       securityContext:
-        {{- merge dict .Values.speaker.securityContext (dict "seccompProfile" (dict "type" "RuntimeDefault")) | toYaml | nindent 8 }}
+        {{- merge dict (.Values.speaker.securityContext | default dict) (dict "seccompProfile" (dict "type" "RuntimeDefault")) | toYaml | nindent 8 }}
       {{- if or .Values.speaker.tolerateMaster .Values.speaker.tolerations }}
       tolerations:
       {{- if .Values.speaker.tolerateMaster }}

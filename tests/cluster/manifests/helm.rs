@@ -10,6 +10,8 @@ use crate::lab;
 use crate::lab::{apply, client, get, kubectl, root, run, try_run, wait_for};
 use crate::old_chart;
 
+mod nulls;
+
 const LATER: Duration = Duration::from_secs(120);
 
 /// Objects by kind and name.
