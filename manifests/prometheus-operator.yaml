@@ -118,7 +118,7 @@ spec:
         description: '{{ $labels.pod }} has never loaded a configuration'
         message: '{{ $labels.pod }} has never loaded a configuration'
     - alert: MetalLBAddressPoolExhausted
-      # Several controllers report the same pools, and only one of them the addresses in use.
+      # A leader that has lost the API server keeps exporting the pools, so two controllers can report the same pool.
       expr: max by (namespace, pool) (metallb_allocator_addresses_in_use_total) >= max by (namespace, pool) (metallb_allocator_addresses_total)
       for: 1m
       labels: {severity: alert}

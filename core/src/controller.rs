@@ -68,6 +68,8 @@ pub struct Stats {
     /// The newest ConfigMap is invalid, deleted, or cannot be applied until addresses are released.
     pub config_stale: bool,
     pub is_controller_only: bool,
+    /// Another controller is the leader. A follower assigns nothing, so its `pools` have no addresses in use.
+    pub is_follower: bool,
     pub updates: u64,
     pub update_errors: u64,
 }
@@ -269,6 +271,7 @@ impl Controller {
             config_loaded: self.config.loaded(),
             config_stale: self.config.error().is_some(),
             is_controller_only: self.is_controller_only(),
+            is_follower: self.is_follower,
             updates: self.updates,
             update_errors: self.config.errors,
         }

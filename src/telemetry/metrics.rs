@@ -284,7 +284,9 @@ impl Controller {
             /// 1 if the setting `controller-only` is on, so that no speakers are expected.
             Gauge "ferrolb_controller_only" => stats.is_controller_only;
         }
-        for pool in &stats.pools {
+        // Rules for MetalLB expect one series for each pool: `on (pool)` fails with two, and `sum` counts the pool twice.
+        let exported_pools = stats.pools.iter().filter(|_| !stats.is_follower);
+        for pool in exported_pools {
             let labels = [("pool", &*pool.name)];
             samples! { out, &labels,
                 /// Number of addresses in the pool.

@@ -542,6 +542,37 @@ async fn followers_write_nothing_and_take_over_with_the_statuses_of_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_follower_exports_no_pools() {
+    let (fake, changes) = Fake::new(None);
+    let (sender, role) = value::channel(Role::Follower);
+    let driven = driven_as(&fake, changes, role);
+    fake.start("192.0.2.0/29").await;
+    fake.put(service("web")).await;
+    let leader = |until| Role::Leader { term: 1, until };
+    for (role, exports_pools) in [
+        (Role::Follower, false),
+        (leader(None), true),
+        // The Lease has run out, as in an outage of the API server.
+        (leader(Some(Instant::now())), true),
+        (Role::Follower, false),
+        (Role::ALONE, true),
+    ] {
+        sender.send_replace(role);
+        settle().await;
+        let page = driven.page();
+        if exports_pools {
+            let line = "metallb_allocator_addresses_in_use_total{pool=\"default\"} 1\n";
+            assert!(page.contains(line), "{role:?}: {page}");
+        } else {
+            assert!(!page.contains("metallb_allocator_"), "{page}");
+        }
+        assert!(page.contains("metallb_k8s_client_config_loaded_bool 1\n"));
+        assert!(driven.registry().state().contains(r#""default":"#));
+    }
+    driven.end().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn writes_in_the_order_of_decisions() {
     let (fake, changes) = Fake::new(Some(0));
     let driven = driven(&fake, changes);

@@ -30,6 +30,7 @@ fn controller_metrics_match_0_12() {
     let metrics = Controller::default();
     metrics.publish(controller::Stats {
         is_controller_only: false,
+        is_follower: false,
         pools: [("default", 11, 2), ("a\"b\\\n", i64::MAX, 0)]
             .map(|(name, capacity, in_use)| PoolUsage {
                 name: name.to_owned(),

@@ -178,24 +178,33 @@ fn change_firewall(action: &str) {
     }
 }
 
+fn helm(command: &str, options: &[&str]) -> String {
+    let release = [command, "metallb", "charts/ferrolb", NAMESPACE];
+    lab::run("helm", &[&release, options].concat())
+}
+
+/// Installs the chart in place of an earlier test's release, with the tutorial's Service.
+fn install_chart(pool: &str) {
+    let uninstall = [
+        "uninstall",
+        "metallb",
+        NAMESPACE,
+        "--ignore-not-found",
+        "--wait",
+    ];
+    lab::run("helm", &uninstall);
+    let config =
+        json!({"address-pools": [{"name": "lan", "protocol": "layer2", "addresses": [pool]}]});
+    let config = format!("--set-json=configInline={config}");
+    helm("install", &["--create-namespace", "--wait", &config]);
+    apply_file("manifests/tutorial-2.yaml");
+    lab::run(FERROLB, &["status", "--wait"]);
+}
+
 #[test]
 #[ignore = "needs a lab of its own, helm and prometheus: tests/run cluster alerts"]
 fn alerts_fire_for_their_faults_and_clear_after_the_repair() {
-    let chart = lab::root().join("charts/ferrolb");
-    let helm = |command, options: &[&str]| {
-        lab::run(
-            "helm",
-            &[
-                &[command, "metallb", chart.to_str().unwrap(), NAMESPACE],
-                options,
-            ]
-            .concat(),
-        )
-    };
-    let config = r#"configInline={"address-pools": [{"name": "lan", "protocol": "layer2", "addresses": ["172.30.0.128/26"]}]}"#;
-    helm("install", &["--create-namespace", "--set-json", config]);
-    apply_file("manifests/tutorial-2.yaml");
-    lab::run(FERROLB, &["status", "--wait"]);
+    install_chart("172.30.0.128/26");
     let monitoring = "prometheus.prometheusRule.enabled=true,prometheus.podMonitor.enabled=true,prometheus.rbacPrometheus=false";
     let prometheus = Prometheus::start(&[
         rule_group("chart", &helm("template", &["--set", monitoring])),
@@ -233,4 +242,54 @@ fn alerts_fire_for_their_faults_and_clear_after_the_repair() {
     kubectl(&["rollout", "undo", NAMESPACE, SPEAKERS]);
     prometheus.wait_until_quiet();
     lab::run(FERROLB, &["status", "--wait"]);
+}
+
+/// The pod that holds the Lease.
+fn leader() -> Option<String> {
+    let lease = get(&["lease/ferrolb-controller", NAMESPACE]);
+    let (pod, _) = lease["spec"]["holderIdentity"].as_str()?.rsplit_once('_')?;
+    Some(pod.to_owned())
+}
+
+/// Waits until both controllers are scraped, and an evaluation of the rules after that has fired the alert.
+fn wait_for_full_pool(prometheus: &Prometheus, leader: &str) {
+    let both_are_scraped = format!(
+        "count(metallb_k8s_client_config_loaded_bool{{container='controller'}} == 1) == 2
+         and on () metallb_allocator_addresses_in_use_total{{pod='{leader}'}} == 1"
+    );
+    let scraped = wait_for("both controllers are scraped", LATER, || {
+        prometheus.query(&both_are_scraped)?.pop()
+    });
+    // An evaluation that fails leaves the former sample of the alert in place.
+    let fires = format!(
+        "timestamp(ALERTS{{alertstate='firing', pool='lan'}}) > {}",
+        scraped["value"][0]
+    );
+    wait_for("the alert fires", LATER, || prometheus.query(&fires)?.pop());
+    let size = prometheus.query("sum(metallb_allocator_addresses_total)");
+    assert_eq!(size.unwrap()[0]["value"][1], "1");
+    println!("the alert fires with the leader {leader}");
+}
+
+#[test]
+#[ignore = "needs a lab of its own, helm and prometheus: tests/run cluster alerts"]
+fn rule_for_metallb_fires_for_a_full_pool_with_each_leader() {
+    install_chart("172.30.0.128/32");
+    let rule = json!({
+        "alert": "MetalLBAddressPoolExhausted", "for": "10s",
+        "expr": "metallb_allocator_addresses_in_use_total >= on(pool) metallb_allocator_addresses_total",
+    });
+    let prometheus = Prometheus::start(&[json!({"name": "own", "rules": [rule]})]);
+    let first = wait_for("a controller leads", LATER, leader);
+    wait_for_full_pool(&prometheus, &first);
+
+    kubectl(&["delete", "pod", NAMESPACE, &first]);
+    let second = wait_for("the standby leads", LATER, || {
+        leader().filter(|pod| *pod != first)
+    });
+    wait_for("the former leader is no longer scraped", LATER, || {
+        let query = format!("absent(metallb_k8s_client_config_loaded_bool{{pod='{first}'}})");
+        prometheus.query(&query)?.pop()
+    });
+    wait_for_full_pool(&prometheus, &second);
 }

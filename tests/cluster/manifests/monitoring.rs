@@ -102,12 +102,12 @@ fn missing_speakers_are_no_alert_with_controller_only() {
     promtool(&["test", "rules", "test.yaml"], &files);
 }
 
-/// Each of two controllers exports the pools, but only the leader knows which addresses are in use. All addresses of `excluded` are.
+/// Two controllers export the pools, and the former leader has outdated figures. All addresses of `excluded` are in use.
 fn reports_only_the_full_pool(alerts: &Value, excluded: Option<&str>) {
     let mut series = Vec::new();
     let pools = [("full", "4x5"), ("free", "1x5")];
     for (pool, used) in pools.into_iter().chain(excluded.map(|pool| (pool, "4x5"))) {
-        for (pod, used) in [("leader", used), ("follower", "0x5")] {
+        for (pod, used) in [("leader", used), ("former-leader", "0x5")] {
             for (metric, values) in [("total", "4x5"), ("in_use_total", used)] {
                 let metric = format!("metallb_allocator_addresses_{metric}");
                 let name = format!("{metric}{{namespace='lb', pod='{pod}', pool='{pool}'}}");
