@@ -105,6 +105,14 @@ impl Pod {
         })
     }
 
+    /// Whether the kubelet has failed to pull one of the pod's images. It alternates between these two reasons while it retries.
+    pub fn cannot_pull_image(&self) -> bool {
+        let why = self.why_not_ready.as_deref().unwrap_or_default();
+        ["ErrImagePull", "ImagePullBackOff"]
+            .iter()
+            .any(|reason| why.contains(reason))
+    }
+
     /// The value of a flag. Empty if it has none.
     pub fn flag(&self, name: &str) -> Option<&str> {
         self.args.iter().enumerate().find_map(|(index, argument)| {

@@ -98,6 +98,39 @@ fn pod_that_cannot_start_is_a_warning_with_its_cause() {
 }
 
 #[test]
+fn only_a_pod_that_cannot_pull_its_image_has_to_be_deleted() {
+    let stalled_switch = second_controller("registry.example.com/controller:v0.1.0");
+    for (pod, code) in [
+        (stalled_switch, "controller-cannot-start"),
+        (pod(NAMESPACE, "controller"), "no-controller"),
+        (pod(NAMESPACE, "speaker"), "no-speaker"),
+    ] {
+        for (reason, is_deleted) in [
+            ("ErrImagePull", true),
+            ("ImagePullBackOff", true),
+            ("CrashLoopBackOff", false),
+        ] {
+            let mut pod = pod.clone();
+            let container = json!({"name": "main", "state": {"waiting": {"reason": reason}}});
+            pod["status"] = json!({"containerStatuses": [container]});
+            let mut cluster = metallb("v0.12.1");
+            cluster.add(&pod);
+            let report = cluster.read(&["status"]);
+            let mut problems = report["problems"].as_array().unwrap().iter();
+            let problem = problems.find(|problem| problem["code"] == code).unwrap();
+            let fix = problem["fix"].as_str().unwrap();
+            let name = pod["metadata"]["name"].as_str().unwrap();
+            for advice in [
+                &format!(" delete pod -n {NAMESPACE} {name}`"),
+                "install.md#a-private-registry",
+            ] {
+                assert_eq!(fix.contains(advice), is_deleted, "{reason}: {fix}");
+            }
+        }
+    }
+}
+
+#[test]
 fn refused_pod_is_a_warning_with_its_cause() {
     let mut cluster = metallb("v0.12.1");
     cluster.add(&deployment(

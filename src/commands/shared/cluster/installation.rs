@@ -7,7 +7,7 @@ use ferrolb_core::view::SETTINGS_KEY;
 
 use super::nodes::Nodes;
 use super::{Component, Components, Finding, object};
-use crate::kubernetes::{Observer, Pod};
+use crate::kubernetes::{Observer, Pod, shell_word};
 
 mod controllers;
 mod refused_pods;
@@ -42,25 +42,41 @@ async fn why_not_ready(
     nodes: &Nodes,
     pod: &Pod,
     reads_log: bool,
-) -> (String, &'static str) {
+) -> (String, String) {
     let mut causes: Vec<String> = pod
         .why_not_ready
         .iter()
         .filter(|why| !why.is_empty())
         .cloned()
         .collect();
-    let mut advice = SEE_POD;
+    let mut advice = if pod.cannot_pull_image() {
+        repair_image_pull(observer, pod)
+    } else {
+        SEE_POD.to_owned()
+    };
     if nodes.is_not_ready(&pod.node) {
         causes.insert(0, format!("Node {} is NotReady", pod.node));
-        advice = CHECK_KUBELET;
+        CHECK_KUBELET.clone_into(&mut advice);
     }
     if reads_log && let Some(error) = observer.last_error(pod).await {
         causes.push(format!("its log has the error: {}", error.text));
         if error.is_about_api_server {
-            advice = CHECK_API_ACCESS;
+            CHECK_API_ACCESS.clone_into(&mut advice);
         }
     }
     (causes.join("; "), advice)
+}
+
+/// Kubernetes copies the pull Secrets of a ServiceAccount into a pod only when it creates the pod, and applying the same manifest again
+/// creates no pod.
+fn repair_image_pull(observer: &Observer, pod: &Pod) -> String {
+    format!(
+        "correct the image's name, or push the image. If the registry needs a login, add its credentials \
+         ({MANUAL}/install.md#a-private-registry), and then run `kubectl{} delete pod -n {} {}`, because only a new pod gets them",
+        observer.flags,
+        shell_word(&pod.namespace),
+        shell_word(&pod.name)
+    )
 }
 
 /// # Manual: `no-speaker` (installation)

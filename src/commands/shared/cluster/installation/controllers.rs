@@ -6,12 +6,13 @@ use ferrolb_core::reason::{Code, Description, Severity};
 use ferrolb_core::text::{list, suffix};
 use serde_json::Value;
 
-use super::{SEE_POD, refusal, why_not_ready};
+use super::{SEE_POD, refusal, repair_image_pull, why_not_ready};
 use crate::commands::shared::cluster::nodes::Nodes;
 use crate::commands::shared::cluster::{Component, Components, Finding, object};
 use crate::kubernetes::{Observer, shell_word};
 
-const REPAIR_ROLLOUT: &str = "correct that cause, such as the image's name or the registry's credentials. If a switch or an upgrade has stopped at it, repeat those commands";
+const REPEAT_ROLLOUT: &str =
+    "If a switch or an upgrade has stopped at this pod, repeat those commands";
 
 pub(in crate::commands::shared::cluster) async fn findings(
     observer: &Observer,
@@ -55,7 +56,7 @@ async fn none_is_ready(
     let (why, advice) = match components.controllers().next() {
         _ if is_scaled_to_zero(deployment) => return scaled_to_zero(observer, components),
         Some(controller) => why_not_ready(observer, nodes, &controller.pod, true).await,
-        None => (refusal(observer, "controller").await, SEE_POD),
+        None => (refusal(observer, "controller").await, SEE_POD.to_owned()),
     };
     let message = format!(
         "no controller is ready, so no Service gets an address{}",
@@ -109,12 +110,18 @@ pub(crate) fn tolerate_stopped_metallb(findings: &mut [Finding]) {
 /// Cause: a controller is ready, but another controller pod cannot be created, scheduled or started, for example because its image
 /// cannot be pulled. A rollout does not get past that pod
 ///
-/// Fix: correct the cause that the message names, and repeat the commands of the switch or the upgrade
+/// Fix: correct the cause that the message names, and repeat the commands of the switch or the upgrade. If you add
+/// [a registry's credentials](install.md#a-private-registry), first delete the waiting pod, because only a new pod gets them
 async fn failing_pods(observer: &Observer, nodes: &Nodes, components: &Components) -> Vec<Finding> {
     let mut findings = Vec::new();
     for Component { pod, .. } in components.controllers() {
         if pod.cannot_start {
             let (why, _) = why_not_ready(observer, nodes, pod, true).await;
+            let repair = if pod.cannot_pull_image() {
+                repair_image_pull(observer, pod)
+            } else {
+                "correct that cause".to_owned()
+            };
             let description = Description::warning(
                 Code::ControllerCannotStart,
                 format!(
@@ -122,7 +129,7 @@ async fn failing_pods(observer: &Observer, nodes: &Nodes, components: &Component
                     pod.image,
                     suffix(&why)
                 ),
-                REPAIR_ROLLOUT,
+                format!("{repair}. {REPEAT_ROLLOUT}"),
             );
             let about = object("Pod", &observer.namespace, &pod.name);
             findings.push(Finding::new(about, description));
