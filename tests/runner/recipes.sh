@@ -43,7 +43,7 @@ recipe_pending() {
     skip "replacement with a pending Service" "METALLB does not name a folder with MetalLB 0.12.1"
     return
   fi
-  step "Helm 3" build_helm_3 || return
+  step "Helm 3" build_helm_3 && step "registry" install docker-registry || return
   local -x HELM_3 METALLB=$METALLB
   HELM_3=$(build_helm_3) METALLB=$(realpath "$METALLB")
   together "on_release 1.24.3 2 pending_with_manifests" "on_release 1.24.3 2 speakers_keep_running" "on_release 1.25.3 2 pending_with_helm" \
@@ -54,7 +54,10 @@ speakers_keep_running() {
   test_modules "replacement: stalled Helm upgrades, and taints" e2e --test-threads=1 --nocapture recipes::pending::stalled_helm recipes::pending::taints
 }
 pending_with_helm() { test_modules "replacement with a pending Service: Helm" e2e --test-threads=1 --nocapture recipes::pending::helm; }
-second_speakers() { test_modules "replacement: no second set of speakers" e2e --test-threads=1 --nocapture recipes::pending::second_speakers; }
+second_speakers() {
+  test_modules "replacement: no second set of speakers" e2e --test-threads=1 --nocapture recipes::pending::second_speakers
+  test_modules "replacement: a registry with a login" e2e --nocapture recipes::pending::private_registry
+}
 
 recipe_single_node() {
   if [[ ! ${METALLB:-} ]]; then
@@ -105,10 +108,22 @@ recipe_argocd() {
     skip "Argo CD" "needs micromamba"
     return
   fi
-  step "Argo CD" lab/argocd build && in_lab 2 with_argocd
+  step "Argo CD" lab/argocd build || return
+  in_lab 2 with_argocd
+  if [[ ! ${METALLB:-} ]]; then
+    skip "Argo CD: replace MetalLB's manifests" "METALLB does not name a folder with MetalLB 0.12.1"
+    return
+  fi
+  local -x METALLB=$METALLB
+  METALLB=$(realpath "$METALLB")
+  on_release 1.24.3 2 argocd_with_a_folder
+}
+argocd_with_a_folder() {
+  step "Argo CD: start" lab/argocd start || return
+  test_modules "Argo CD with a folder of manifests" e2e --test-threads=1 --nocapture recipes::argocd::folder
 }
 with_argocd() {
-  local without=()
+  local without=(-recipes::argocd::folder)
   if [[ ! -d ${METALLB_NATIVE:-}/chart ]]; then
     without+=(-::needs_metallb_chart)
     skip "Argo CD: replace MetalLB" "METALLB_NATIVE does not name a folder with MetalLB's chart"

@@ -3,6 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+mod blocks;
 mod helm;
 mod in_place;
 #[expect(dead_code, reason = "shared with other tests")]

@@ -1,5 +1,7 @@
 //! The manual's recipes for Argo CD, whose servers and registry `lab/argocd` has started.
 
+mod folder;
+
 use std::thread;
 use std::time::Duration;
 

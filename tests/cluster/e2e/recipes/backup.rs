@@ -114,9 +114,7 @@ impl Operator {
     fn uninstall_anyway(&self) {
         self.run(&format!("{OVERRIDE}\n{}", self.uninstall));
         assert!(!is_installed());
-        self.run(&format!(
-            "grep {OTHER_POOL} ferrolb-backup/configuration.yaml"
-        ));
+        self.run(&format!("grep {OTHER_POOL} ferrolb-backup/configmaps.yaml"));
         kubectl(&["delete", "service", "web"]);
     }
 }
@@ -133,7 +131,7 @@ fn with_manifests() {
     assert!(!kubectl(&["get", "clusterroles"]).contains("dead-nodes"));
 
     operator.run(&format!(
-        "ferrolb_backup copy && grep {POOL} copy/configuration.yaml"
+        "ferrolb_backup copy && grep {POOL} copy/configmaps.yaml"
     ));
     assert!(is_installed());
     operator.run("ferrolb() { return 2; }; ! ferrolb_backup unchecked");

@@ -113,6 +113,44 @@ impl Operator {
         }
     }
 
+    /// Runs the command that `verify` has printed for the pending Service.
+    fn put_on_hold(&self, refusal: &str) {
+        assert!(refusal.contains("[pending-services]"), "{refusal}");
+        let repair = refusal.lines().find(|line| line.starts_with("    kubectl"));
+        self.paste(repair.unwrap()).unwrap();
+    }
+
+    /// A way back of the guide for later releases, which has to stop while the Service is pending.
+    fn go_back(&self, commands: &str) {
+        let refusal = self.paste(commands).unwrap_err();
+        self.assert_served_by("FerroLB");
+        self.put_on_hold(&refusal);
+        self.paste(commands).unwrap();
+        self.paste(
+            "kubectl get -n metallb-system deployments,daemonsets -o name | xargs -n 1 kubectl rollout status -n metallb-system
+            ferrolb status --wait --ignore-applications --baseline announced.txt",
+        )
+        .unwrap();
+        end_hold();
+        self.assert_served_by(&format!("MetalLB {RELEASE}"));
+    }
+
+    fn replace_only_the_images_and_go_back(&self) {
+        let section = Section::of(RETURN, "Only the images");
+        let blocks = Section::of("docs/replace-metallb.md", "Alternative").blocks("sh");
+        self.paste(&section.commands("kubectl delete")).unwrap();
+        self.paste(&blocks[..2].concat()).unwrap();
+        self.paste("cp metallb-$release/config/manifests/metallb-native.yaml metallb-before.yaml")
+            .unwrap();
+        self.go_back(&section.commands("kubectl apply"));
+    }
+
+    fn roll_back_with_helm(&self) {
+        let revision = r#"revision=$(helm history -n metallb-system metallb | awk '/ *metallb-0/ { last = $1 } END { print last }')"#;
+        let rollback = Section::of(RETURN, "Going back with Helm").commands("helm rollback");
+        self.go_back(&format!("{revision}\n{rollback}"));
+    }
+
     /// The steps from the verification on, which are the same for both formats.
     fn change_to_metallb(&self) {
         let switch = if self.helm.is_some() {
@@ -121,23 +159,17 @@ impl Operator {
             "4. Switch"
         };
         let refusal = self.step("3. Verify").unwrap_err();
-        assert!(refusal.contains("[pending-services]"), "{refusal}");
         // The later steps stop by themselves if the operator overlooks the error.
         self.step(switch).unwrap_err();
         self.step("5. Remove").unwrap_err();
         self.assert_served_by("FerroLB");
         assert!(leftovers().contains(&"secret/ferrolb-configuration".to_owned()));
 
-        let repair = refusal.lines().find(|line| line.starts_with("    kubectl"));
-        self.paste(repair.unwrap()).unwrap();
+        self.put_on_hold(&refusal);
         self.step("3. Verify").unwrap();
         let output = self.step(switch).unwrap();
         assert!(!output.contains("[mixed-products]"), "{output}");
-        kubectl(&[
-            "annotate",
-            "service/admin",
-            "metallb.universe.tf/loadBalancerIPs-",
-        ]);
+        end_hold();
 
         let configuration = || names("configmaps,ipaddresspools,l2advertisements");
         let before = configuration();
@@ -207,6 +239,11 @@ impl Operator {
     }
 }
 
+fn end_hold() {
+    let annotation = "metallb.universe.tf/loadBalancerIPs-";
+    kubectl(&["annotate", "service/admin", annotation]);
+}
+
 fn names(kinds: &str) -> String {
     kubectl(&["get", "-n", "metallb-system", kinds, "-o", "name"])
 }
@@ -235,6 +272,7 @@ fn services_keep_their_ips_from_both_formats() {
     operator.return_to_ferrolb();
     operator.step("1. Prepare").unwrap();
     operator.change_to_metallb();
+    operator.replace_only_the_images_and_go_back();
 }
 
 #[test]
@@ -246,6 +284,7 @@ fn services_keep_their_ips_with_each_helm() {
         operator.step("2. Create").unwrap();
         operator.change_to_metallb();
         operator.return_to_ferrolb();
+        operator.roll_back_with_helm();
         operator
             .paste(
                 "helm uninstall -n metallb-system metallb --wait

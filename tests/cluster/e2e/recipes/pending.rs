@@ -2,6 +2,7 @@
 
 mod helm;
 mod manifests;
+mod private_registry;
 mod second_speakers;
 mod stalled_helm;
 mod taints;

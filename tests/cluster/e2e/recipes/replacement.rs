@@ -149,11 +149,13 @@ fn each_helm_rolls_back_as_the_guide_for_later_releases_says() {
     };
     // With frr-k8s, an upgrade that replaces no speaker would leave all nodes without BGP.
     assert!(from_0_13.contains("OnDelete") && !from_0_14.contains("OnDelete"));
+    let back = Section::of("docs/replace-later-metallb.md", "Going back with Helm");
+    let back = back.commands("helm rollback");
     for switch in &switches {
         switch_and_go_back(
             &section.commands("helm get values"),
             &switch.replace(" -f severities.yaml", ""),
-            &format!("revision=1\n{}", section.commands("helm rollback")),
+            &format!("revision=1 release=0.14.9\n{back}"),
             "192.0.2.0/28",
         );
     }

@@ -52,6 +52,11 @@ fn helm_install() -> String {
     format!("set +e\n{commands}")
 }
 
+fn getting_started() -> String {
+    let commands = Section::of("docs/getting-started.md", "1. Install").commands("kubectl apply");
+    commands.replace("dist/", "")
+}
+
 /// Starts from FerroLB's speakers beside MetalLB's in the namespace `lb`. `method` is the comment above the block that removes them.
 fn take_the_way_out(operator: &mut Operator, method: &str) {
     wait_for("`status` names both DaemonSets", LATER, || {
@@ -83,6 +88,9 @@ fn readme_stops_after_an_installation_with_helm() {
     operator.paste(&readme("--save-baseline")).unwrap();
     let output = assert_stops(&mut operator, &readme("replicas: 1"));
     assert!(output.contains("NotFound"), "{output}");
+
+    let output = assert_stops(&mut operator, &getting_started());
+    assert!(output.contains("metallb-speaker"), "{output}");
 }
 
 #[test]
@@ -105,7 +113,10 @@ fn another_namespace_stops_the_readme_and_has_a_way_out() {
     let output = assert_stops(&mut operator, &readme("replicas: 1"));
     assert!(output.contains("NotFound"), "{output}");
 
-    // The chart does not look into this namespace, and the recipe for manifests has no check.
+    let output = assert_stops(&mut operator, &getting_started());
+    assert!(output.contains("daemonset.apps/speaker"), "{output}");
+
+    // The chart does not look into this namespace, and a plain `kubectl apply` has no check.
     operator.paste(&helm_install()).ok();
     take_the_way_out(&mut operator, "# Helm");
     operator
