@@ -15,6 +15,7 @@ use crate::terminal::plain::{Plain, write_json};
 
 mod backends;
 mod clashes;
+mod classes;
 mod indirect;
 mod manifest;
 mod objects;

@@ -8,6 +8,7 @@ mod folder;
 mod golden;
 mod inspect;
 mod migrate;
+mod other_class;
 mod own_release;
 mod programs;
 mod repeated_keys;

@@ -7,6 +7,7 @@ use ferrolb_core::config::Pool;
 use ferrolb_core::view::Change;
 
 use super::backends::Workloads;
+use super::classes::Class;
 use super::manifest::Manifest;
 use super::{Report, ValidConfig, services};
 use crate::commands::shared::files::Input;
@@ -38,6 +39,14 @@ pub(super) fn check<'i>(
             "Service" => {
                 if object.text(&["spec", "type"]) == "LoadBalancer" {
                     load_balancers += 1;
+                    match place.class(&pools) {
+                        Class::None => {}
+                        Class::MayBeOurs(warning) => report.add("warning", &file.name, warning),
+                        Class::Other(note) => {
+                            report.add_notes([(&*file.name, note)]);
+                            continue;
+                        }
+                    }
                     for (severity, problem) in place.check_annotations(ignores_new) {
                         report.add(severity, &file.name, problem);
                     }

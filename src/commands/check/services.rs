@@ -303,14 +303,6 @@ impl Manifest<'_> {
                 ));
             }
         }
-        if let Some(node) = self.object.get(&["spec", "loadBalancerClass"]) {
-            let class = node.text(&[]);
-            let message =
-                format!("FerroLB handles this Service only if it runs with --lb-class={class}");
-            let problem = self.problem("other-class", node, message);
-            let help = "add --watch-services-without-class if other Services have no class; otherwise create the Service again without loadBalancerClass, and request its IP to keep it";
-            problems.push(("warning", problem.help(help)));
-        }
         problems
     }
 }

@@ -1,0 +1,65 @@
+//! Tells the Services of another load balancer, such as Tailscale's operator, from those with a `loadBalancerClass` that may be ours.
+//!
+//! The controller's flags are not in the files, so a Service's requests decide.
+
+use ferrolb_compat::yaml::NodeRef;
+use ferrolb_core::config::Pool;
+use ferrolb_core::config::error::Diagnostic;
+use ferrolb_core::view::{FOREIGN_ANNOTATIONS, is_for_us};
+
+use super::manifest::Manifest;
+use crate::commands::shared::files::OWN_CHARTS;
+
+const OTHER_CLASS: &str = "other-class";
+
+pub(super) enum Class {
+    /// The Service has no class.
+    None,
+    /// The Service is meant for FerroLB, and is checked like one without a class. With the warning.
+    MayBeOurs(Diagnostic),
+    /// The Service is not checked. With the note.
+    Other(Diagnostic),
+}
+
+impl Manifest<'_> {
+    pub(super) fn class(&self, pools: &[&Pool]) -> Class {
+        let Some(node) = self.object.get(&["spec", "loadBalancerClass"]) else {
+            return Class::None;
+        };
+        let class = node.text(&[]);
+        let message =
+            format!("FerroLB handles this Service only if it runs with --lb-class={class}");
+        let problem = self.problem(OTHER_CLASS, node, message);
+        let names_us = OWN_CHARTS.iter().any(|name| class.contains(name));
+        if names_us || self.requests_from(pools) {
+            let help = "add --watch-services-without-class if other Services have no class; otherwise create the Service again without loadBalancerClass, and request its IP to keep it";
+            Class::MayBeOurs(problem.help(help))
+        } else {
+            let help = "it requests none of FerroLB's IPs or pools, so it counts as another load balancer's, and was not checked";
+            Class::Other(problem.help(help))
+        }
+    }
+
+    /// Whether the Service has one of our annotations, or requests or has an IP of these pools.
+    fn requests_from(&self, pools: &[&Pool]) -> bool {
+        let annotations = || {
+            let annotations = self.object.get(&["metadata", "annotations"]);
+            annotations.into_iter().flat_map(NodeRef::pairs)
+        };
+        let of_other_annotations = annotations()
+            .filter(|(key, _)| FOREIGN_ANNOTATIONS.iter().any(|(known, _)| known == key))
+            .flat_map(|(_, ips)| ips.text(&[]).split(','));
+        let of_status = self
+            .object
+            .get(&["status", "loadBalancer", "ingress"])
+            .into_iter()
+            .flat_map(NodeRef::items)
+            .map(|entry| entry.text(&["ip"]));
+        annotations().any(|(key, _)| is_for_us(key))
+            || of_other_annotations
+                .chain(of_status)
+                .chain([self.object.text(&["spec", "loadBalancerIP"])])
+                .filter_map(|ip| ip.trim().parse().ok())
+                .any(|ip| pools.iter().any(|pool| pool.contains(ip)))
+    }
+}
