@@ -12,6 +12,7 @@ use ferrolb_core::prediction::{Subject, predict};
 
 use self::edit::Edit;
 pub use self::namespace::DefaultNamespaces;
+use self::removed_config::Removal;
 use self::verdict::{Plan, Verdict};
 use crate::commands::check::Format;
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
@@ -29,6 +30,7 @@ mod output;
 mod pods;
 mod releases;
 mod remarks;
+mod removed_config;
 mod services;
 mod verdict;
 
@@ -58,6 +60,8 @@ For FerroLB's own chart, name the values. That covers pools and settings, and `f
 loadBalancerClass:
 
   ferrolb plan --strict values.yaml
+
+If a parent chart's own templates make the pools, render only those, with the option --show-only of `helm template`.
 
 `plan` also reads what `ferrolb check` reads, and changes nothing. Each object replaces the one of its name in the cluster. Absent objects \
 are assumed to stay, although Helm, Flux and Argo CD can delete them: preview that with --delete.
@@ -138,8 +142,14 @@ pub async fn run_with(
         before.speaker_nodes = before.all_nodes();
     }
 
+    let removal = match args.delete {
+        true => Removal::None,
+        false => removed_config::find(groups, &cluster, &before)
+            .await
+            .context("cannot read the configuration")?,
+    };
     let mut edit = Edit::new(&before, config_map, cluster.workloads(), args.delete);
-    edit.read(groups, &NamedPaths::new(&args.files), defaults)?;
+    edit.read(groups, &NamedPaths::new(&args.files), defaults, removal)?;
     cluster
         .add_secrets(
             &mut edit.source,

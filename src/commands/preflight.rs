@@ -8,20 +8,22 @@ use anyhow::Context as _;
 use ferrolb_core::config::Config;
 use ferrolb_core::reason::{Code, Description, MANUAL, REMOVE_EXCLUDE_LABEL, Severity};
 use ferrolb_core::text::counted;
-use ferrolb_core::view::{ObjectKey, Service, StatusWrite};
+use ferrolb_core::view::ObjectKey;
 
 use crate::commands::shared::cluster::legacy::Replay;
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
 use crate::commands::shared::cluster::other_load_balancers::possible_competitors;
 use crate::commands::shared::cluster::{
     Assignments, ClusterSnapshot, Component, Components, Finding, Purpose, applications, handover,
-    installation, names, object, permissions, text_or,
+    installation, names, object, permissions,
 };
 use crate::kubernetes::{DaemonSet, Observer};
 use crate::terminal::plain::Plain;
 
 mod architectures;
+mod changed_ips;
 mod chart;
+mod chart_name;
 mod classes;
 mod first_installation;
 mod installed_chart;
@@ -185,13 +187,12 @@ impl Preflight {
         let installed = Installed::read(observer, components).await?;
         let values = values.map(|file| file.for_chart(&installed)).transpose()?;
         let values = values.as_ref();
-        problems.extend(
-            installed
-                .release
-                .as_ref()
-                .and_then(|release| release.failure(&observer.namespace)),
-        );
-        problems.extend(installed_chart::name_must_stay(&installed, components));
+        if let Some(release) = &installed.release {
+            let namespace = &observer.namespace;
+            problems.extend(release.failure(namespace));
+            problems.extend(release.removed_kinds(namespace, &kubernetes, &options.helm_flags()));
+        }
+        problems.extend(chart_name::findings(&installed, components, values));
         let upgrade = values::compare(observer, &cluster, &installed, values, &kubernetes).await?;
         problems.extend(upgrade.findings);
         if !installed.is_later_metallb {
@@ -234,8 +235,8 @@ impl Preflight {
         installation::tolerate_stopped_metallb(&mut cluster.findings);
         let mut faulty_services = applications::tolerate_faults(&mut cluster.findings);
         // A Service that works now and would lose its IP is affected by the replacement, whatever the cause.
-        for (service, _) in changed_services(&cluster) {
-            faulty_services.remove(&service.key);
+        for change in changed_ips::find(&cluster) {
+            faulty_services.remove(&change.service.key);
         }
         if !faulty_services.is_empty() {
             writeln!(
@@ -277,7 +278,7 @@ impl Preflight {
         let cluster = &self.cluster;
         let assigned = cluster.assignments.services.values();
         let assigned = assigned.filter(|service| !service.ingress.is_empty());
-        let changed = changed_services(cluster);
+        let changed = changed_ips::find(cluster);
         let count = assigned.count();
         writeln!(
             out,
@@ -286,11 +287,8 @@ impl Preflight {
             self.kubernetes,
             count - changed.len().min(count),
         )?;
-        for (service, write) in &changed {
-            let addresses: Vec<String> = write.addresses.iter().map(ToString::to_string).collect();
-            let new = text_or(addresses.join(" and "), "no address");
-            let old = service.ingress.join(" and ");
-            writeln!(out, "  {}: {old} -> {new}", write.key)?;
+        for change in &changed {
+            change.write(out)?;
         }
         out.write_all(self.summary.as_bytes())?;
         let report = cluster.report();
@@ -298,17 +296,6 @@ impl Preflight {
         let errors = report.count(Severity::Error);
         write_verdict(out, errors, changed.len(), &self.instructions)
     }
-}
-
-/// The Services whose IPs the replacement would change, each with its new status.
-fn changed_services(cluster: &ClusterSnapshot) -> Vec<(&Service, StatusWrite)> {
-    cluster
-        .replacement
-        .iter()
-        .flat_map(|replacement| replacement.prediction.after.writes())
-        .filter_map(|write| Some((cluster.assignments.services.get(&write.key)?, write)))
-        .filter(|(service, _)| !service.ingress.is_empty())
-        .collect()
 }
 
 /// The lines and findings about the speakers: their nodes, connection handover and failover.

@@ -5,6 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::folder::Folder;
 
+mod advice;
+mod overlays;
+
 const RESOURCES: &str = "apiVersion: metallb.io/v1beta1
 kind: L2Advertisement
 metadata: {name: lan}

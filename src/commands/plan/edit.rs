@@ -12,6 +12,7 @@ use ferrolb_core::view::{Change, ConfigSource};
 use super::configuration::{ConfigEdit, ConfigMapData};
 use super::namespace::DefaultNamespaces;
 use super::remarks::{PREVIEWS, Remarks};
+use super::removed_config::Removal;
 use super::{releases, services};
 use crate::commands::shared::cluster::reader::namespace;
 use crate::commands::shared::files::repository::Group;
@@ -56,6 +57,7 @@ impl Edit {
         groups: &[Group],
         named_paths: &NamedPaths,
         namespaces: &DefaultNamespaces,
+        removal: Removal,
     ) -> anyhow::Result<()> {
         let services = Services::read(groups, &namespaces.services);
         let mut has_input = !services.found.is_empty();
@@ -72,6 +74,12 @@ impl Edit {
             self.config_map.take(),
             self.is_deletion,
         );
+        config.is_removed_by_helm = removal.is_certain();
+        match removal {
+            Removal::Lost(file, error) => self.remarks.errors.push((file, error)),
+            Removal::Possible(message) => _ = self.remarks.caveats.insert(message),
+            Removal::None | Removal::Replaced => {}
+        }
         let password_secrets = self.password_secrets(groups);
         for group in groups {
             let contents = group.input.contents();
@@ -81,6 +89,7 @@ impl Edit {
                 has_input |= self.read_other_object(&file.name, object, namespaces);
             }
         }
+        config.finish_removal();
         has_input |= !config.is_empty()
             || !self.remarks.skipped.is_empty()
             || !self.remarks.errors.is_empty()
@@ -202,7 +211,7 @@ impl Edit {
             // The charts of applications leave the namespace out too, so only the name tells FerroLB's chart from theirs.
             "Deployment" | "DaemonSet" if namespace.is_empty() => {
                 advice = format!(
-                    " (for FerroLB's own chart, use `ferrolb plan --strict values.yaml`, which covers pools and settings, and `ferrolb preflight --values values.yaml` for a changed loadBalancerClass: {MANUAL}/{PREVIEWS})"
+                    " (for FerroLB's own chart, use `ferrolb plan --strict values.yaml`, which covers pools and settings, and `ferrolb preflight --values values.yaml` for a changed loadBalancerClass; if a parent chart's templates make the pools, render only those, with `helm template --show-only`: {MANUAL}/{PREVIEWS})"
                 );
                 defaults.configuration == ours
                     && self.workloads.iter().any(|installed| installed == name)

@@ -31,6 +31,23 @@ const HARMLESS_FIELDS: [&str; 18] = [
     "wait",
 ];
 
+/// The fields of `spec` with which a Kustomization can add values to a release.
+const PATCHING_FIELDS: [&str; 4] = [
+    "components",
+    "patches",
+    "patchesJson6902",
+    "patchesStrategicMerge",
+];
+
+/// Whether an object is a Kustomization that patches its objects.
+pub(super) fn has_patches(object: NodeRef<'_>) -> bool {
+    object.text(&["kind"]) == KIND
+        && PATCHING_FIELDS
+            .iter()
+            .filter_map(|field| object.get(&["spec", field]))
+            .any(|value| !is_empty(value))
+}
+
 pub(super) struct Kustomizations<'a> {
     named_paths: &'a NamedPaths,
     /// Whether the Kustomizations of the input take their files from more than one repository.

@@ -117,9 +117,15 @@ fn errors(prediction: &Prediction, remarks: &Remarks) -> Vec<(&'static str, Stri
         .errors
         .iter()
         .map(|(file, error)| (error.code, in_file(file, error)));
+    // The error about a release's values has the cause of the missing configuration.
+    let is_explained = |fault: &ConfigFault| {
+        let has_same_code = |(_, error): &(String, Diagnostic)| error.code == fault.code().as_str();
+        *fault == ConfigFault::Missing && remarks.errors.iter().any(has_same_code)
+    };
     let of_config = prediction
         .config_faults
         .iter()
+        .filter(|fault| !is_explained(fault))
         .chain(&remarks.ignored)
         .map(|fault| {
             (

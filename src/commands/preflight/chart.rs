@@ -3,10 +3,17 @@
 use ferrolb_core::view::Labels;
 use serde_json::Value;
 
-use super::values_file::non_empty;
-
 /// The label that has the value `nameOverride`.
 pub(super) const NAME_LABEL: &str = "app.kubernetes.io/name";
+
+pub(super) fn non_empty(value: &Value) -> Option<&str> {
+    value.as_str().filter(|text| !text.is_empty())
+}
+
+/// The value of [`NAME_LABEL`].
+pub(super) fn name(values: &Value) -> &str {
+    non_empty(&values["nameOverride"]).unwrap_or("metallb")
+}
 
 pub(super) struct Names<'a> {
     release: &'a str,
@@ -18,13 +25,9 @@ impl<'a> Names<'a> {
         Self { release, values }
     }
 
-    fn name(&self) -> &str {
-        non_empty(&self.values["nameOverride"]).unwrap_or("metallb")
-    }
-
     /// The prefix of the objects' names.
     pub(super) fn full_name(&self) -> String {
-        let (release, name) = (self.release, self.name());
+        let (release, name) = (self.release, name(self.values));
         match non_empty(&self.values["fullnameOverride"]) {
             Some(full_name) => full_name.to_owned(),
             None if release.contains(name) => release.to_owned(),
@@ -43,7 +46,7 @@ impl<'a> Names<'a> {
 
     pub(super) fn selector(&self, component: &str) -> Labels {
         [
-            (NAME_LABEL, self.name()),
+            (NAME_LABEL, name(self.values)),
             ("app.kubernetes.io/instance", self.release),
             ("app.kubernetes.io/component", component),
         ]

@@ -5,7 +5,8 @@ use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::view::Service;
 use serde_json::Value;
 
-use super::values_file::{ValuesFile, non_empty, values_differ};
+use super::chart::non_empty;
+use super::values_file::{ValuesFile, values_differ};
 use crate::commands::shared::cluster::{Assignments, ClusterSnapshot, Component, Finding};
 
 /// # Manual: `class-not-handled` (installation)

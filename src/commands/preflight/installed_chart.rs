@@ -1,12 +1,8 @@
-//! The chart that has rendered the running speakers, and the warning for tools that need its name to stay the same.
+//! The chart that has rendered the running speakers.
 
-use ferrolb_core::reason::{Code, Description, MANUAL};
 use serde_json::Value;
 
-use super::chart::NAME_LABEL;
-use super::owner::{FLUX_RELEASE, Installed, OTHER_TOOLS};
-use crate::commands::shared::cluster::backends::text;
-use crate::commands::shared::cluster::{Components, Finding, object};
+use crate::commands::shared::cluster::Components;
 use crate::commands::shared::files::OWN_CHARTS;
 
 pub(super) struct InstalledChart {
@@ -35,7 +31,7 @@ impl InstalledChart {
 
     /// Under another name, only its version shows that the chart is FerroLB's. The pods do not, because MetalLB's chart can run FerroLB's
     /// images.
-    fn is_ferrolb(&self, components: &Components) -> bool {
+    pub(super) fn is_ferrolb(&self, components: &Components) -> bool {
         let mut versions = components
             .iter()
             .filter_map(|component| component.state.version.as_deref())
@@ -61,51 +57,4 @@ fn split_version(chart: &str) -> (&str, &str) {
 /// A version without its suffix. In a label, Helm writes `_` for `+`.
 fn release_of(version: &str) -> &str {
     version.split(['-', '+', '_']).next().unwrap_or(version)
-}
-
-/// # Manual: `chart-name` (installation)
-/// Cause: `ferrolb preflight` found that a HelmRelease of Flux or a parent chart has installed MetalLB's chart. If the chart's name
-/// changes, Flux 2.2 and later uninstalls the release, and a parent chart loses its values. The command cannot see which chart you will
-/// use, so this is always a warning
-///
-/// Fix: [use FerroLB's chart under the name `metallb`](replace-with-other-tools.md#keep-the-charts-name). If the dependency has an alias,
-/// keep it, and set `nameOverride` to it
-pub(super) fn name_must_stay(installed: &Installed, components: &Components) -> Option<Finding> {
-    let (chart, metadata) = (&installed.chart, &installed.speakers["metadata"]);
-    if installed.speakers.is_null() || chart.is_ferrolb(components) {
-        return None;
-    }
-    let key = &chart.name;
-    // Flux sees only the name of a parent chart, which does not change.
-    let message = if installed.has_parent_chart() {
-        format!(
-            "a parent chart has installed MetalLB's chart, which must keep its name. Otherwise Helm ignores all values below the key {key}, \
-             including the pools"
-        )
-    } else {
-        let release = installed.mark(FLUX_RELEASE)?;
-        format!(
-            "Flux's HelmRelease {release} has installed MetalLB's chart, which must keep its name. Otherwise Flux 2.2 and later uninstalls \
-             the release, which stops all speakers, and from MetalLB 0.13 on deletes the pools"
-        )
-    };
-    let for_alias = if chart.is_alias() {
-        let name = metadata["labels"][NAME_LABEL].as_str().unwrap_or(key);
-        format!(". Keep the alias {key}, and set the value {key}.nameOverride to {name:?}")
-    } else {
-        String::new()
-    };
-    let advice = format!(
-        "use FerroLB's chart under the name metallb, which `release/build files` packs as metallb-{}.tgz{for_alias}: \
-         {MANUAL}/{OTHER_TOOLS}#keep-the-charts-name",
-        crate::BUILD_VERSION
-    );
-    Some(Finding::new(
-        object(
-            "DaemonSet",
-            text(&metadata["namespace"]),
-            text(&metadata["name"]),
-        ),
-        Description::warning(Code::ChartName, message, advice),
-    ))
 }

@@ -110,12 +110,13 @@ pub(super) fn for_replacement(
         switch.refer_to_other_tools(why, is_later_metallb);
     } else if let Some(release) = values.and_then(|file| file.release.as_ref()) {
         // The controller of k3s leaves no mark on the speakers, so only the file shows it.
-        let why = format!("the values are those of {release}");
+        let why = format!("the values are those of {}", release.title);
         switch.refer_to_other_tools(&why, is_later_metallb);
     } else if let Some(why) = obstacle(speakers, &owner, is_later_metallb) {
         switch.refer_to(if is_later_metallb { LATER_GUIDE } else { GUIDE }, why);
     } else if let Owner::Helm(release, revision) = owner {
-        switch.with_helm(release, revision, values);
+        let has_removed_kinds = installed.has_removed_kinds(kubernetes);
+        switch.with_helm(release, revision, values, has_removed_kinds);
     } else {
         let needs_crds =
             is_later_metallb || config.is_some_and(|config| config.format == Format::Resources);
@@ -254,7 +255,13 @@ impl Switch<'_> {
     }
 
     /// `checked` is the file of `--values`.
-    fn with_helm(&mut self, release: &str, revision: &Revision, checked: Option<&ValuesFile>) {
+    fn with_helm(
+        &mut self,
+        release: &str,
+        revision: &Revision,
+        checked: Option<&ValuesFile>,
+        has_removed_kinds: bool,
+    ) {
         let file = shell_word(checked.map_or(VALUES, |file| &file.name));
         let values = checked.map_or(&revision.values, |file| &file.values);
         let (namespace, name) = (self.script.namespace(), shell_word(release));
@@ -281,7 +288,7 @@ impl Switch<'_> {
         self.script.command(&format!("test -s {file}"));
         self.script.command(CHOOSE_APPLY_METHOD);
         self.install_chart("upgrade", &chart, &controller);
-        if !revision.has_removed_kinds(self.kubernetes) {
+        if !has_removed_kinds {
             return;
         }
 

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::installed_chart::InstalledChart;
 use super::release::{self, Release, Revision};
-use crate::commands::shared::cluster::{Component, Components, Finding};
+use crate::commands::shared::cluster::{Component, Components, Finding, by_name};
 use crate::kubernetes::{DEFAULT_NAMESPACE, Observer};
 
 pub(super) const OTHER_NAMESPACE: &str = "replace-metallb.md#in-another-namespace";
@@ -55,13 +55,14 @@ pub(super) struct Installed {
 
 impl Installed {
     pub(super) async fn read(observer: &Observer, components: &Components) -> anyhow::Result<Self> {
-        let speakers = workload(observer, "daemonsets", &components.workload("speaker")).await?;
+        let speakers =
+            by_name::workload(observer, "daemonsets", &components.workload("speaker")).await?;
         let config_map_name = components
             .controllers()
             .chain(components.speakers())
             .next()
             .map_or(DEFAULT_CONFIG_MAP, |component| component.pod.config_map());
-        let config_map = config_map(observer, config_map_name).await?;
+        let config_map = by_name::config_map(observer, config_map_name).await?;
         let marked = if speakers.is_null() {
             &config_map
         } else {
@@ -99,9 +100,24 @@ impl Installed {
         }
     }
 
+    /// The name of the release's chart. If the release cannot be read, that is the name in the speakers' label.
+    pub(super) fn chart_name(&self) -> &str {
+        let release = self.release.as_ref();
+        match release.and_then(|release| release.revision.as_ref().ok()) {
+            Some(revision) => &revision.chart,
+            None => &self.chart.name,
+        }
+    }
+
     /// Without a readable release, as with Argo CD, only an alias shows that there is a parent chart.
     pub(super) fn has_parent_chart(&self) -> bool {
         self.chart.is_alias() || self.release.as_ref().is_some_and(Release::has_parent_chart)
+    }
+
+    pub(super) fn has_removed_kinds(&self, kubernetes: &str) -> bool {
+        self.release
+            .as_ref()
+            .is_some_and(|release| release.has_removed_kinds(kubernetes))
     }
 
     pub(super) fn owner(&self) -> Owner<'_> {
@@ -120,7 +136,7 @@ impl Installed {
             return Owner::Tool("the load balancer is part of another Helm chart".to_owned());
         }
         match &self.release {
-            Some(Release { name, revision }) => match revision {
+            Some(Release { name, revision, .. }) => match revision {
                 Ok(revision) => Owner::Helm(name, revision),
                 Err(why) => Owner::Other(why.to_string()),
             },
@@ -155,33 +171,4 @@ impl Installed {
             }
         }
     }
-}
-
-/// A ConfigMap in the load balancer's namespace, or `null`.
-pub(super) async fn config_map(observer: &Observer, name: &str) -> anyhow::Result<Value> {
-    find(observer, "api/v1", "configmaps", name).await
-}
-
-/// A Deployment or DaemonSet in the load balancer's namespace, or `null`.
-pub(super) async fn workload(
-    observer: &Observer,
-    plural: &str,
-    name: &str,
-) -> anyhow::Result<Value> {
-    find(observer, "apis/apps/v1", plural, name).await
-}
-
-/// Uses the verb `list`, which the commands need anyway.
-async fn find(observer: &Observer, api: &str, plural: &str, name: &str) -> anyhow::Result<Value> {
-    // The name can come from a file, and no object has one that would need escaping.
-    if !name
-        .chars()
-        .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
-    {
-        return Ok(Value::Null);
-    }
-    let namespace = &observer.namespace;
-    let path =
-        format!("/{api}/namespaces/{namespace}/{plural}?fieldSelector=metadata.name%3D{name}");
-    Ok(observer.list(&path).await?.pop().unwrap_or_default())
 }

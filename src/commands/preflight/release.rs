@@ -5,7 +5,7 @@ use std::io::Read as _;
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ferrolb_core::reason::{Code, Description};
+use ferrolb_core::reason::{Code, Description, MANUAL};
 use flate2::read::GzDecoder;
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ use super::{WITHOUT_POD_SECURITY_POLICIES, is_at_least};
 use crate::commands::shared::cluster::backends::{items, text};
 use crate::commands::shared::cluster::{Finding, object};
 use crate::commands::shared::files::OWN_CHARTS;
-use crate::kubernetes::Observer;
+use crate::kubernetes::{Observer, shell_word};
 
 /// Helm's releases fit into a Secret of 1 MiB, which holds about ten times as much before compression.
 const MAX_RELEASE_SIZE: u64 = 64 << 20;
@@ -25,6 +25,8 @@ pub(super) struct Release {
     pub(super) name: String,
     /// The newest revision, or why it is unknown.
     pub(super) revision: anyhow::Result<Revision>,
+    /// The Secret of the revision from which Helm would upgrade, if that has PodSecurityPolicies. Also known for a parent chart.
+    secret_with_policies: Option<String>,
 }
 
 /// Why a release has no [`Revision`]: a parent chart has other values, and an upgrade to FerroLB's chart would delete its other objects.
@@ -38,7 +40,8 @@ pub(super) struct Revision {
     status: String,
     /// What `helm get values` prints.
     pub(super) values: Value,
-    has_pod_security_policies: bool,
+    /// The name of the chart.
+    pub(super) chart: String,
 }
 
 /// The name of the release that an object belongs to.
@@ -48,10 +51,18 @@ pub(super) fn name_in(object: &Value) -> Option<&str> {
 
 impl Release {
     pub(super) async fn read(observer: &Observer, name: &str, chart: &InstalledChart) -> Self {
+        let secrets = read_secrets(observer, name).await;
         Self {
             name: name.to_owned(),
-            revision: Revision::read_newest(observer, name, chart).await,
+            secret_with_policies: secrets.as_deref().ok().and_then(secret_with_policies),
+            revision: secrets.and_then(|secrets| Revision::newest(name, &secrets, chart)),
         }
+    }
+
+    /// Helm cannot upgrade a release with kinds of objects that this version of Kubernetes has removed.
+    pub(super) fn has_removed_kinds(&self, kubernetes: &str) -> bool {
+        self.secret_with_policies.is_some()
+            && is_at_least(kubernetes, WITHOUT_POD_SECURITY_POLICIES)
     }
 
     pub(super) fn has_parent_chart(&self) -> bool {
@@ -60,10 +71,11 @@ impl Release {
     }
 
     /// # Manual: `release-failed` (installation)
-    /// Cause: `ferrolb preflight` found that the last Helm command for the load balancer's release has failed, or has not ended
+    /// Cause: `ferrolb preflight` found that the last Helm command for the load balancer's release has failed, or has not ended. Or the next
+    /// upgrade will fail, because the release has PodSecurityPolicies, which Kubernetes 1.25 has removed
     ///
     /// Fix: after a failure, correct the cause that `helm history` shows, and upgrade again. If Helm was killed, first delete the Secret
-    /// of the pending revision
+    /// of the pending revision. Remove PodSecurityPolicies from the release with Helm's plugin `mapkubeapis`
     pub(super) fn failure(&self, namespace: &str) -> Option<Finding> {
         let (name, revision) = (&self.name, self.revision.as_ref().ok()?);
         let description = match &*revision.status {
@@ -82,47 +94,86 @@ impl Release {
         let secret = object("Secret", namespace, &revision.secret);
         Some(Finding::new(secret, description))
     }
+
+    /// The warning for [`Release::has_removed_kinds`]. Its advice suits every tool: Flux and others may uninstall the load balancer if the
+    /// release's history is deleted. `helm_flags` select the cluster.
+    pub(super) fn removed_kinds(
+        &self,
+        namespace: &str,
+        kubernetes: &str,
+        helm_flags: &str,
+    ) -> Option<Finding> {
+        let name = &self.name;
+        let secret = self
+            .secret_with_policies
+            .as_ref()
+            .filter(|_| self.has_removed_kinds(kubernetes))?;
+        let description = Description::warning(
+            Code::ReleaseFailed,
+            format!(
+                "the Helm release {name} has PodSecurityPolicies, which this version of Kubernetes has removed, so the upgrade will fail \
+                 with `no matches for kind \"PodSecurityPolicy\"`"
+            ),
+            format!(
+                "install Helm's plugin mapkubeapis, and run `helm mapkubeapis{helm_flags} -n {} {}`, which changes only the stored release. \
+                 Do not uninstall the release: {MANUAL}/replace-with-other-tools.md#if-a-change-stalls",
+                shell_word(namespace),
+                shell_word(name)
+            ),
+        );
+        Some(Finding::new(
+            object("Secret", namespace, secret),
+            description,
+        ))
+    }
+}
+
+fn unreadable(name: &str) -> String {
+    format!("the Secret of the Helm release {name} cannot be read")
+}
+
+/// The Secrets of the revisions that are not superseded, the oldest first.
+async fn read_secrets(observer: &Observer, name: &str) -> anyhow::Result<Vec<Value>> {
+    let path = format!(
+        "/api/v1/namespaces/{}/secrets?labelSelector=owner%3Dhelm%2Cstatus%21%3Dsuperseded",
+        observer.namespace
+    );
+    let mut secrets = observer
+        .list(&path)
+        .await
+        .with_context(|| unreadable(name))?;
+    secrets.retain(|secret| label(secret, "name") == name);
+    secrets.sort_by_key(|secret| label(secret, "version").parse::<u64>().ok());
+    Ok(secrets)
+}
+
+/// Helm upgrades from the deployed revision, and from a failed one only if there is no other.
+fn secret_with_policies(secrets: &[Value]) -> Option<String> {
+    let secret = secrets
+        .iter()
+        .rfind(|secret| label(secret, "status") == DEPLOYED)
+        .or(secrets.last())?;
+    text(&decode(secret)?["manifest"])
+        .contains("kind: PodSecurityPolicy")
+        .then(|| text(&secret["metadata"]["name"]).to_owned())
 }
 
 impl Revision {
-    async fn read_newest(
-        observer: &Observer,
-        name: &str,
-        chart: &InstalledChart,
-    ) -> anyhow::Result<Self> {
-        let unreadable = || format!("the Secret of the Helm release {name} cannot be read");
-        let path = format!(
-            "/api/v1/namespaces/{}/secrets?labelSelector=owner%3Dhelm%2Cstatus%21%3Dsuperseded",
-            observer.namespace
-        );
-        let mut secrets = observer.list(&path).await.with_context(unreadable)?;
-        secrets.retain(|secret| label(secret, "name") == name);
-        secrets.sort_by_key(|secret| label(secret, "version").parse::<u64>().ok());
+    fn newest(name: &str, secrets: &[Value], chart: &InstalledChart) -> anyhow::Result<Self> {
         let newest = secrets
             .last()
             .with_context(|| format!("no Secret has the Helm release {name}"))?;
-        let release = decode(newest).with_context(unreadable)?;
+        let release = decode(newest).with_context(|| unreadable(name))?;
+        let chart_name = text(&release["chart"]["metadata"]["name"]).to_owned();
         if chart.is_alias() || is_of_parent_chart(&release) {
-            let parent = text(&release["chart"]["metadata"]["name"]);
-            return Err(ParentChart(parent.to_owned()).into());
+            return Err(ParentChart(chart_name).into());
         }
-        // Helm upgrades from the deployed revision, and from a failed one only if there is no other.
-        let deployed = secrets
-            .iter()
-            .rfind(|secret| label(secret, "status") == DEPLOYED)
-            .and_then(decode);
-        let manifest = text(&deployed.as_ref().unwrap_or(&release)["manifest"]);
         Ok(Self {
             secret: text(&newest["metadata"]["name"]).to_owned(),
             status: label(newest, "status").to_owned(),
             values: release["config"].clone(),
-            has_pod_security_policies: manifest.contains("kind: PodSecurityPolicy"),
+            chart: chart_name,
         })
-    }
-
-    /// Helm cannot upgrade a release with kinds of objects that this version of Kubernetes has removed.
-    pub(super) fn has_removed_kinds(&self, kubernetes: &str) -> bool {
-        self.has_pod_security_policies && is_at_least(kubernetes, WITHOUT_POD_SECURITY_POLICIES)
     }
 
     pub(super) fn is_pending(&self) -> bool {

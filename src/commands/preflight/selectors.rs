@@ -4,9 +4,8 @@ use ferrolb_core::reason::{Code, Description, MANUAL};
 use ferrolb_core::view::Labels;
 
 use super::chart::{NAME_LABEL, Names};
-use super::owner;
 use crate::commands::shared::cluster::backends::labels;
-use crate::commands::shared::cluster::{Finding, object};
+use crate::commands::shared::cluster::{Finding, by_name, object};
 use crate::kubernetes::Observer;
 
 /// The component, and the kind and resource of its workload.
@@ -26,7 +25,7 @@ pub(super) async fn findings(observer: &Observer, names: &Names<'_>) -> Vec<Find
     for (component, kind, plural) in WORKLOADS {
         let name = names.workload(component);
         // Not every user may list Deployments. A chart with another selector has it in its DaemonSet too.
-        let workload = owner::workload(observer, plural, &name)
+        let workload = by_name::workload(observer, plural, &name)
             .await
             .unwrap_or_default();
         let live = labels(&workload["spec"]["selector"]["matchLabels"]);

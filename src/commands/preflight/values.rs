@@ -10,12 +10,12 @@ use ferrolb_core::reason::{Code, Description, Severity};
 use ferrolb_core::view::SETTINGS_KEY;
 use serde_json::Value;
 
-use super::chart::Names;
-use super::owner::{self, Installed};
+use super::chart::{Names, non_empty};
+use super::owner::Installed;
 use super::placement::Placement;
-use super::values_file::{ValuesFile, non_empty, values_differ};
+use super::values_file::{ValuesFile, values_differ};
 use super::{classes, release, selectors};
-use crate::commands::shared::cluster::{ClusterSnapshot, Finding, object};
+use crate::commands::shared::cluster::{ClusterSnapshot, Finding, by_name, object};
 use crate::kubernetes::Observer;
 
 mod differences;
@@ -148,10 +148,9 @@ fn keeps_settings_key(
     let has_same_config_map = rendered(&values["configInline"]).is_some()
         && Names::new(release, values).config_map() == installed.config_map_name;
     has_same_config_map
-        && revision(installed).is_ok_and(|revision| {
-            rendered(&revision.values["settings"]).is_none()
-                && !revision.has_removed_kinds(kubernetes)
-        })
+        && !installed.has_removed_kinds(kubernetes)
+        && revision(installed)
+            .is_ok_and(|revision| rendered(&revision.values["settings"]).is_none())
 }
 
 fn uses_custom_resources(cluster: &ClusterSnapshot, installed: &Installed) -> bool {
@@ -192,7 +191,7 @@ impl Texts {
             return Ok(Self { config, settings });
         }
         let existing =
-            owner::config_map(observer, &Names::new(release, values).config_map()).await?;
+            by_name::config_map(observer, &Names::new(release, values).config_map()).await?;
         // Helm deletes an object that its release no longer contains.
         let is_deleted = release::name_in(&existing) == Some(release)
             && existing["metadata"]["annotations"]["helm.sh/resource-policy"] != "keep";

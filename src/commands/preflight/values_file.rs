@@ -1,6 +1,5 @@
 //! The file of `--values`, and the error that asks the user to correct a value in it.
 
-use std::io;
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -14,9 +13,10 @@ use crate::commands::shared::files::{HELM_USES_LAST, Input, to_value};
 use crate::kubernetes::shell_word;
 
 mod parent;
-mod releases;
+mod release;
+mod variables;
 
-use releases::Release;
+pub(super) use release::ReleaseObject;
 
 /// The top-level values that `preflight` reads.
 const READ_VALUES: [&str; 9] = [
@@ -34,8 +34,10 @@ const READ_VALUES: [&str; 9] = [
 pub(super) struct ValuesFile {
     pub(super) name: String,
     pub(super) values: Value,
-    /// The object that has the values, such as `the HelmRelease metallb`. Helm itself would read such a file as empty.
-    pub(super) release: Option<String>,
+    /// `None` for a file of plain values.
+    pub(super) release: Option<ReleaseObject>,
+    /// Whether Helm gets other values than the file has, because Flux replaces variables. Known after [`ValuesFile::for_chart`].
+    has_variables: bool,
     /// Only a warning, because `preflight` checks the last value, which is the one that Helm uses.
     pub(super) repeated_key: Option<Diagnostic>,
 }
@@ -51,7 +53,11 @@ impl ValuesFile {
         let values = parent::values_of_chart(&self, installed)
             .with_context(|| unreadable(&self.name))?
             .clone();
-        Ok(Self { values, ..self })
+        Ok(Self {
+            has_variables: variables::are_in(&values, &installed.config_map),
+            values,
+            ..self
+        })
     }
 }
 
@@ -62,7 +68,7 @@ fn unreadable(name: &str) -> String {
 fn read_values(path: &Path) -> anyhow::Result<ValuesFile> {
     // The printed commands read the file again, which rules out a pipe.
     anyhow::ensure!(path.metadata()?.is_file(), "it is not a regular file");
-    let input = Input::read(path, &mut io::empty())?;
+    let input = Input::read_with_references(path)?;
     let text: String = input.files().map(|file| &*file.text).collect();
     let documents = Document::parse_all(&text).map_err(|error| anyhow::anyhow!("{error}"))?;
     let repeated_key = documents
@@ -76,9 +82,9 @@ fn read_values(path: &Path) -> anyhow::Result<ValuesFile> {
         .map(root_value)
         .filter(|root| !root.is_null())
         .collect();
-    let (values, release) = if roots.iter().any(releases::is_other_than_values) {
-        let release = Release::find(&roots)?;
-        (release.values()?, Some(release.title()))
+    let (values, release) = if roots.iter().any(release::is_other_than_values) {
+        let (release, values) = release::read(&input)?;
+        (values, Some(release))
     } else {
         anyhow::ensure!(
             roots.len() <= 1 && roots.iter().all(Value::is_object),
@@ -90,16 +96,13 @@ fn read_values(path: &Path) -> anyhow::Result<ValuesFile> {
         name: path.display().to_string(),
         values,
         release,
+        has_variables: false,
         repeated_key,
     })
 }
 
 pub(super) fn root_value(document: &Document) -> Value {
     document.root().map(to_value).unwrap_or_default()
-}
-
-pub(super) fn non_empty(value: &Value) -> Option<&str> {
-    value.as_str().filter(|text| !text.is_empty())
 }
 
 /// # Manual: `values-differ` (installation)
@@ -109,9 +112,11 @@ pub(super) fn non_empty(value: &Value) -> Option<&str> {
 /// with which the upgrade replaces no speaker
 ///
 /// Fix: in a file with your values, copy the ConfigMap's configuration to `configInline`, or correct the value that the message names.
-/// Then run `ferrolb preflight --values FILE`
+/// Then run `ferrolb preflight --values FILE`. If the values have variables of Flux, check a copy in which `envsubst` has replaced them
 pub(super) fn values_differ(change: &str, fix: &str, file: Option<&ValuesFile>) -> Description {
     let (source, advice) = match file {
+        // The usual fix would replace a variable by its value, which can be a password.
+        Some(file) if file.has_variables => (file.name.as_str(), substitute_variables(&file.name)),
         Some(ValuesFile { name, .. }) => (name.as_str(), format!("in {}, {fix}", shell_word(name))),
         None => (
             "the values of the release",
@@ -122,4 +127,12 @@ pub(super) fn values_differ(change: &str, fix: &str, file: Option<&ValuesFile>) 
     };
     let message = format!("a Helm upgrade with {source} would {change}");
     Description::error(Code::ValuesDiffer, message, advice)
+}
+
+fn substitute_variables(file: &str) -> String {
+    let file = shell_word(file);
+    format!(
+        "{file} has variables, which preflight does not replace. Leave them in that file: export them, run `envsubst <{file} >COPY` with a \
+         path outside your repository, and run preflight with --values COPY. For a variable with a default, use `flux envsubst`"
+    )
 }

@@ -19,6 +19,7 @@ use crate::telemetry::state::{MoveReport, ServiceDecision};
 pub(crate) mod applications;
 mod assignments;
 pub(crate) mod backends;
+pub(crate) mod by_name;
 pub(crate) mod classes;
 mod component;
 mod components;

@@ -3,6 +3,7 @@
 //! This list is closed: for any other form, `unchecked` advises to check the rendered output.
 //!
 //! `ferrolb check`, `plan`, `migrate` and `standalone` read an [`Input`], or the inputs of a [`repository`], and then ask for its [`Contents`].
+//! `plan` and `preflight` also ask for each [`Release`].
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -40,6 +41,7 @@ mod source;
 mod tests;
 mod tree;
 mod unchecked;
+mod value_fields;
 
 pub use causes::Causes;
 pub use chart::HELM_USES_LAST;
@@ -49,12 +51,13 @@ pub(crate) use disk::{SIZE_LIMIT, manifests};
 pub use file::File;
 pub use named_paths::NamedPaths;
 use referenced_values::ReferencedValues;
-pub use releases::{OWN_CHARTS, is_own as is_own_release, is_own_chart, mentions_own_chart};
+pub use referenced_values::UnreadReference;
+pub use releases::{Chart, OWN_CHARTS, Release, is_own_chart};
 pub use repeated_keys::Role;
 pub use requests::IpRequest;
 pub use services::{FoundService, ServiceManifest, Services};
 pub use source::{Checked, Origin, Source};
-pub use unchecked::{FLUX_BUILD, NOT_CHECKED, PIPE_TO_CHECK, advice_for_plan};
+pub use unchecked::{FLUX_BUILD, NOT_CHECKED, PIPE_TO_CHECK, SHOW_ONLY_POOLS, advice_for_plan};
 
 /// The configuration's own fields.
 const SECTIONS: [&str; 4] = ["address-pools", "peers", "bgp-communities", "bfd-profiles"];

@@ -103,3 +103,29 @@ fn alias_must_stay_and_needs_a_name_override() {
         assert!(output.contains(KEEP_NAME) && output.contains(r#"lb-2.nameOverride to "lb-2""#));
     }
 }
+
+const POLICIES: &str = "kind: PodSecurityPolicy";
+
+#[test]
+fn policies_in_the_release_get_a_warning_with_every_tool() {
+    for cluster in [
+        labelled(with_release("metallb", POLICIES), &[HELM_RELEASE]),
+        with_release("platform", POLICIES),
+        // Terraform and helmfile leave no mark.
+        with_release("metallb", POLICIES),
+    ] {
+        let output = preflight(&cluster, None, 0);
+        let (_, warning) = output.split_once("warning[release-failed]").unwrap();
+        let fix = warning.lines().nth(1).unwrap();
+        assert!(fix.contains("`helm mapkubeapis -n metallb-system lb`") && !fix.contains("delete"));
+    }
+}
+
+#[test]
+fn policies_get_no_warning_while_kubernetes_has_them() {
+    for (manifest, version) in [(POLICIES, "v1.24.3"), ("kind: DaemonSet", "v1.30.0")] {
+        let mut cluster = labelled(with_release("metallb", manifest), &[HELM_RELEASE]);
+        cluster.version = version;
+        assert!(!preflight(&cluster, None, 0).contains("[release-failed]"));
+    }
+}

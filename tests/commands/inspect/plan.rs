@@ -6,8 +6,10 @@ use super::*;
 mod flux;
 mod local_traffic;
 mod own_release;
+mod parent_chart;
 mod previews;
 mod releases;
+mod removed_config;
 mod values;
 mod verdicts;
 

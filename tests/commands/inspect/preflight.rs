@@ -55,3 +55,36 @@ fn fault_that_costs_a_service_its_ip_is_not_called_unchanged() {
         assert_eq!(output.contains("does not change"), address.is_none());
     }
 }
+
+/// The line about a Service that has 192.0.2.1 from the pool `default`, and this annotation. The pool `dmz` exists too.
+fn changed_ip(annotation: &str, value: &str, code: i32) -> Option<String> {
+    let mut cluster = instructions::metallb("v0.10.2");
+    let dmz = "- {name: dmz, protocol: layer2, addresses: [198.51.100.0/24]}";
+    cluster.add(&config_map(NAMESPACE, "config", &format!("{CONFIG}{dmz}")));
+    let mut service = cluster.serve("default/web", Some("192.0.2.1"));
+    service["metadata"]["annotations"] = json!({annotation: value});
+    cluster.add(&service);
+    let output = helm::preflight(&cluster, None, code);
+    let line = output.lines().find(|line| line.contains("192.0.2.1 -> "));
+    line.map(str::to_owned)
+}
+
+const REQUESTED_IPS: &str = "metallb.universe.tf/loadBalancerIPs";
+const REQUESTED_POOL: &str = "metallb.universe.tf/address-pool";
+
+#[test]
+fn annotation_that_would_change_an_ip_is_named() {
+    for (annotation, value, fix) in [
+        (REQUESTED_IPS, "192.0.2.5", "set it to 192.0.2.1"),
+        (REQUESTED_POOL, "dmz", "set it to default"),
+    ] {
+        let line = changed_ip(annotation, value, 1).unwrap();
+        assert!(line.contains(annotation) && line.contains(fix));
+    }
+}
+
+#[test]
+fn annotation_that_requests_the_present_ip_changes_nothing() {
+    assert_eq!(changed_ip(REQUESTED_IPS, "192.0.2.1", 0), None);
+    assert_eq!(changed_ip(REQUESTED_POOL, "default", 0), None);
+}

@@ -56,7 +56,7 @@ fn values_inside_an_object_are_checked_and_not_given_to_helm() {
         let image = json!([{"name": "speaker.image.tag", "value": "v1"}]);
         for objects in [
             vec![other_application, helm_release("metallb", &values)],
-            vec![json!({"kind": "List", "items": [helm_release("ferrolb", &values)]})],
+            vec![json!({"kind": "List", "items": [helm_release("metallb", &values)]})],
             vec![object(
                 "helm.toolkit.fluxcd.io/v2",
                 "HelmRelease",
@@ -92,6 +92,22 @@ fn values_inside_an_object_are_checked_and_not_given_to_helm() {
 }
 
 #[test]
+fn parameters_are_applied_to_the_values() {
+    let cluster = serving(with_release("metallb", ""));
+    for (name, code) in [("speaker.image.tag", 0), ("loadBalancerClass", 1)] {
+        let parameters = json!([{"name": name, "value": "a"}]);
+        let k3s = json!({"chart": "metallb", "values": inline(CONFIG), "set": {name: "a"}});
+        for release in [
+            application(json!({"valuesObject": inline(CONFIG), "parameters": parameters})),
+            of_k3s("HelmChart", k3s),
+        ] {
+            let output = preflight(&cluster, Some(&release.to_string()), code);
+            assert_eq!(output.contains(UNSERVED), code == 1);
+        }
+    }
+}
+
+#[test]
 fn values_of_a_parent_chart_are_below_the_name_or_the_alias() {
     for (cluster, key) in [
         (with_release("platform", ""), "metallb"),
@@ -99,7 +115,8 @@ fn values_of_a_parent_chart_are_below_the_name_or_the_alias() {
         (with_argo_cd("lb-0.12.1"), "lb"),
     ] {
         let cluster = serving(cluster);
-        for (values, code) in harmless_and_harmful() {
+        for (mut values, code) in harmless_and_harmful() {
+            values["nameOverride"] = json!(key);
             let of_parent = json!({key: values, "controller": {"replicas": 3}});
             for file in [of_parent, values] {
                 let output = preflight(&cluster, Some(&file.to_string()), code);
@@ -118,7 +135,7 @@ fn file_without_all_values_is_rejected_with_what_to_save() {
     with_reference["spec"]["valuesFrom"] = json!([{"kind": "Secret", "name": "values"}]);
     let mut from_git = helm_release("./charts/metallb", &json!({}));
     from_git["spec"]["chart"]["spec"]["sourceRef"] = json!({"kind": "GitRepository"});
-    let class = json!([{"name": "loadBalancerClass", "value": "a"}]);
+    let class = json!([{"name": "loadBalancerClass", "path": "a"}]);
     let k3s =
         |field: &str, value: Value| of_k3s("HelmChart", json!({"chart": "metallb", field: value}));
     let cluster = labelled(with_release("metallb", ""), &[HELM_RELEASE]);
@@ -129,18 +146,14 @@ fn file_without_all_values_is_rejected_with_what_to_save() {
             "valueFiles",
         ),
         (
-            vec![application(json!({"parameters": class}))],
-            "parameter loadBalancerClass",
-        ),
-        (
-            vec![k3s("set", json!({"speaker.enabled": "false"}))],
-            "parameter speaker.enabled",
+            vec![application(json!({"fileParameters": class}))],
+            "fileParameters",
         ),
         (
             vec![k3s("valuesSecrets", json!([{"name": "a"}]))],
             "valuesSecrets",
         ),
-        (vec![k3s("valuesContent", json!("a: ["))], "valuesContent"),
+        (vec![k3s("valuesContent", json!("a: ["))], "[syntax]"),
         (vec![k3s("valuesContent", json!("- a"))], "mapping"),
         (vec![release.clone(), release], "both"),
         (vec![from_git], "Save that chart's values"),

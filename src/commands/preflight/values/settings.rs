@@ -8,7 +8,8 @@ use ferrolb_core::reason::{Code, Description, MANUAL};
 use serde_json::Value;
 
 use super::{Texts, differences, rendered};
-use crate::commands::preflight::values_file::{ValuesFile, non_empty, values_differ};
+use crate::commands::preflight::chart::non_empty;
+use crate::commands::preflight::values_file::{ValuesFile, values_differ};
 
 #[derive(Default)]
 pub(super) struct Comparison {

@@ -37,8 +37,9 @@ pub(super) fn values_of_chart<'a>(
         && (nested.is_some() || installed.has_parent_chart())
     {
         anyhow::bail!(
-            "{release} only overrides the values of a parent chart. Merge what both have below the key {key} into one file of Helm values, \
-             and name that file"
+            "{} only overrides the values of a parent chart. Merge what both have below the key {key} into one file of Helm values, \
+             and name that file",
+            release.title
         );
     }
     if let Some(nested) = nested {

@@ -217,7 +217,10 @@ impl<'i> Contents<'i> {
                     }
                     Err(errors) => self.errors.extend(errors.into_iter().map(in_file)),
                 }
-            } else if kind.is_empty() && self.is_config_text(file, object) {
+            } else if kind.is_empty()
+                && self.is_config_text(file, object)
+                && !input.referenced.is_merged(file, object)
+            {
                 self.add_config_text(file, object);
             }
         }

@@ -1,41 +1,19 @@
-//! Finds the values of MetalLB's chart, and puts them together as Helm would: from a file with values, or from the fields of a Flux
-//! HelmRelease, an Argo CD Application, a k3s HelmChart, a Helmfile or an Ansible task.
+//! Finds the values of MetalLB's chart, and the configuration in them: in a file with values, in a [`Release`] of Flux, Argo CD or k3s,
+//! or in the fields of a Helmfile or an Ansible task.
 
-use std::borrow::Cow;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
-use ferrolb_compat::yaml::NodeRef;
+use ferrolb_compat::yaml::{NodeRef, Position};
 
 use super::chart::{INLINE, Publisher};
-use super::releases::{self, OWN_CHARTS};
+use super::releases::{self, OWN_CHARTS, Release};
 use super::source::{Form, Source};
 use super::tree::{Origin, Shape, Tree};
+use super::value_fields::{self, MAX_NESTED_TEXTS, Merged, PARAMETERS, VALUES, may_have_values};
 use super::{Contents, File, Input, Problem, chart, formats, unchecked};
 
-mod parameters;
-
-/// The fields with values, as YAML or as a text. Later ones override earlier ones.
-const VALUES: [&str; 4] = ["valuesContent", "values", "valuesObject", "valuesInline"];
-/// The fields with parameters, which override all values.
-const PARAMETERS: [&str; 2] = ["parameters", "set"];
-/// The fields that refer to values in other files or objects.
-pub(super) const REFERENCES: [&str; 3] = ["valueFiles", "valuesFrom", "valuesSecrets"];
-
-/// Values as a text in values as a text. Each level parses its text again, so the depth is limited.
-const MAX_NESTED_TEXTS: usize = 2;
-
-/// Whether a text may have values of MetalLB's chart.
-fn may_have_values(text: &str) -> bool {
-    [
-        INLINE,
-        "speaker",
-        "controller",
-        "existingConfigMap",
-        "settings",
-    ]
-    .iter()
-    .any(|word| text.contains(word))
-}
+/// The values below which a `configInline` is always a mistake, usually one of indentation.
+const COMPONENTS: [&str; 2] = ["controller", "speaker"];
 
 /// Whether a file has the `configInline` of an unrelated chart. A file that the user has named is always read.
 pub(super) fn is_for_other_chart(input: &Input, file: &File) -> bool {
@@ -46,14 +24,16 @@ pub(super) fn is_for_other_chart(input: &Input, file: &File) -> bool {
 }
 
 /// What is known about a node from the nodes above it.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Context {
     /// Whether the node is in a place for the values of a chart.
     is_values: bool,
     /// Whether a name says that the chart is MetalLB's.
     names_metallb: bool,
-    /// Whether the chart is known to be the load balancer's, so that the values count whatever other keys they have.
+    /// Whether the node has the top-level values of the load balancer's own release, which count whatever keys they have.
     is_own_release: bool,
+    /// Whether the load balancer's chart ignores a `configInline` in this place.
+    is_misplaced: bool,
     /// Whether some of the values were given as parameters.
     has_parameters: bool,
     /// Whether the release also takes values from other files or objects.
@@ -61,70 +41,62 @@ struct Context {
     nested_texts: usize,
 }
 
-/// The objects of k3s that have one name.
-#[derive(Default)]
-struct K3sRelease<'i> {
-    /// The `spec` of each HelmChart, and of each HelmChartConfig.
-    specs: [Vec<Tree<'i>>; 2],
-    names_metallb: bool,
-    is_own: bool,
+/// The name of a file, and the line and the column of a node in it.
+type Place<'i> = (&'i str, usize, usize);
+
+fn place(file: &File, position: Position) -> Place<'_> {
+    (&file.name, position.line, position.column)
 }
 
 struct Finder<'i, 'c> {
     input: &'i Input,
     contents: &'c mut Contents<'i>,
     /// The places of the configurations that were found. YAML aliases lead to one of them several times.
-    found: HashSet<(&'i str, usize, usize)>,
+    found: HashSet<Place<'i>>,
+    /// The places of the mappings with the inline values of a [`Release`], which are read with that release.
+    of_releases: HashSet<Place<'i>>,
 }
 
 /// Adds the values in all files to the contents.
 pub(super) fn find<'i>(input: &'i Input, contents: &mut Contents<'i>) {
+    let releases = input.releases();
+    let of_releases = releases
+        .iter()
+        .flat_map(Release::parts)
+        .filter_map(|part| {
+            let holder = part.holder()?;
+            Some(place(part.file, holder.document.position(holder.id)))
+        })
+        .collect();
     let mut finder = Finder {
         input,
         contents,
         found: HashSet::new(),
+        of_releases,
     };
-    // The HelmCharts and HelmChartConfigs of k3s, by name.
-    let mut k3s: BTreeMap<&str, K3sRelease<'i>> = BTreeMap::new();
-    let files = input
+    let files: Vec<&File> = input
         .files()
-        .filter(|file| may_have_values(&file.text) || releases::may_have_own(&file.text));
-    for file in files.filter(|file| !is_for_other_chart(input, file)) {
-        for object in file.top_level_objects() {
-            let (kind, name) = (object.text(&["kind"]), object.text(&["metadata", "name"]));
-            let context = Context {
-                is_own_release: releases::is_own(object),
-                ..Context::new(kind.is_empty(), names_metallb(file, object))
-            };
-            match (kind, object.get(&["spec"])) {
-                _ if input.referenced.is_merged(file, object) => {
-                    finder.contents.understood.insert(&file.name);
-                }
-                ("HelmChart" | "HelmChartConfig", Some(spec)) => {
-                    let release = k3s.entry(name).or_default();
-                    release.names_metallb |= context.names_metallb;
-                    release.is_own |= context.is_own_release;
-                    let index = usize::from(kind == "HelmChartConfig");
-                    release.specs[index].push(Tree::read(file, spec));
-                }
-                ("CustomResourceDefinition" | "Service", _) => {}
-                _ => finder.search(&Tree::read(file, object), context),
-            }
+        .filter(|file| may_have_values(&file.text) || releases::may_have_own(&file.text))
+        .filter(|file| !is_for_other_chart(input, file))
+        .collect();
+    let names: HashSet<&str> = files.iter().map(|file| &*file.name).collect();
+    for release in &releases {
+        if release.parts().any(|part| names.contains(&*part.file.name)) {
+            finder.search_release(release);
         }
     }
-    for release in k3s.values() {
-        let [charts, overrides] = &release.specs;
-        let context = Context {
-            is_own_release: release.is_own,
-            ..Context::new(false, release.names_metallb)
-        };
-        match (&charts[..], &overrides[..]) {
-            ([chart], [overrides]) => finder.search_release(&[chart, overrides], context),
-            // Without a single pair, the files are alternatives.
-            _ => {
-                for spec in charts.iter().chain(overrides) {
-                    finder.search_release(&[spec], context);
-                }
+    for file in files {
+        for object in file.top_level_objects() {
+            let kind = object.text(&["kind"]);
+            if input.referenced.is_merged(file, object) {
+                finder.contents.understood.insert(&file.name);
+            } else if !["CustomResourceDefinition", "Service"].contains(&kind) {
+                let context = Context {
+                    is_values: kind.is_empty(),
+                    names_metallb: names_metallb(file, object),
+                    ..Context::default()
+                };
+                finder.search(&Tree::read(file, object), context);
             }
         }
     }
@@ -137,27 +109,11 @@ fn names_metallb(file: &File, object: NodeRef<'_>) -> bool {
     }
 }
 
-impl Context {
-    fn new(is_values: bool, names_metallb: bool) -> Self {
-        Self {
-            is_values,
-            names_metallb,
-            is_own_release: false,
-            has_parameters: false,
-            has_references: false,
-            nested_texts: 0,
-        }
-    }
-}
-
 impl<'i> Finder<'i, '_> {
     fn search(&mut self, node: &Tree<'i>, context: Context) {
         let input = self.input;
-        let are_ours = || {
-            let is_of_parent_chart = OWN_CHARTS.iter().any(|name| node.get(name).is_some());
-            context.is_own_release && !is_of_parent_chart
-                || chart::are_ours(node, context.names_metallb, input)
-        };
+        let are_ours =
+            || context.is_own_release || chart::are_ours(node, context.names_metallb, input);
         if (context.is_values || node.get(INLINE).is_some())
             && let Some(error) = chart::repeated_value(node, are_ours)
         {
@@ -196,13 +152,16 @@ impl<'i> Finder<'i, '_> {
                 Err(_) => {}
             };
         }
-        let below = Context {
-            is_values: false,
-            // Values can contain the release of another chart, as in `extraObjects`.
-            is_own_release: context.is_own_release && !context.is_values,
+        let inside = Context {
+            is_own_release: false,
+            is_misplaced: context.is_misplaced || context.is_own_release,
             ..context
         };
-        self.search_release(&[node], below);
+        let below = Context {
+            is_values: false,
+            ..inside
+        };
+        self.search_fields(node, below);
         for item in node.items() {
             self.search(item, below);
         }
@@ -210,10 +169,16 @@ impl<'i> Finder<'i, '_> {
             match key.text() {
                 // A chart that depends on the load balancer's has those values below the name of the dependency.
                 key if context.is_values && OWN_CHARTS.contains(&key) => {
-                    let names_metallb = true;
                     let context = Context {
-                        names_metallb,
-                        ..context
+                        names_metallb: true,
+                        ..inside
+                    };
+                    self.search(value, context);
+                }
+                key if COMPONENTS.contains(&key) => {
+                    let context = Context {
+                        is_misplaced: true,
+                        ..below
                     };
                     self.search(value, context);
                 }
@@ -224,50 +189,74 @@ impl<'i> Finder<'i, '_> {
         }
     }
 
-    /// Searches the values that the fields of these mappings result in. Later mappings override earlier ones.
-    fn search_release(&mut self, holders: &[&Tree<'i>], context: Context) {
+    fn search_release(&mut self, release: &Release<'i>) {
+        let merged = match release.merge() {
+            Ok(Some(merged)) => merged,
+            Ok(None) => return,
+            Err(problem) => return self.add_problem(*problem),
+        };
+        // The configuration is in one file, but the others can have a part of it, or one that is overridden.
+        if merged.values.contains_key(INLINE) {
+            let files = release.parts().map(|part| &*part.file.name);
+            self.contents.understood.extend(files);
+        }
+        let context = Context {
+            names_metallb: release
+                .parts()
+                .any(|part| releases::may_have_own_values(part.object)),
+            is_own_release: release.is_own_with(Some(&merged)),
+            ..Context::default()
+        };
+        self.search_merged(merged, context);
+    }
+
+    /// Searches the values that the fields of a mapping result in, if it has such fields.
+    fn search_fields(&mut self, holder: &Tree<'i>, context: Context) {
+        let Origin { file, position } = holder.origin;
+        if holder.pairs().is_empty() || self.of_releases.contains(&place(file, position)) {
+            return;
+        }
+        let options = value_fields::Options {
+            is_for_own_chart: false,
+            has_unread: value_fields::has_references(holder),
+            nested_texts: context.nested_texts,
+        };
+        match value_fields::merge(&[holder], options) {
+            Ok(Some(merged)) => self.search_merged(merged, context),
+            Ok(None) => {}
+            Err(problem) => self.add_problem(*problem),
+        }
+    }
+
+    fn search_merged(&mut self, merged: Merged<'i>, context: Context) {
         let context = Context {
             is_values: true,
+            has_parameters: context.has_parameters || merged.has_parameters,
+            has_references: merged.has_unread,
+            nested_texts: merged.nested_texts,
             ..context
         };
-        let referenced = &self.input.referenced;
-        // The merged values have the position of their release, so they must not be expanded again.
-        let layers: Vec<Cow<'_, Tree<'i>>> = holders
-            .iter()
-            .flat_map(|&holder| match context.is_own_release {
-                true => referenced.expand(holder),
-                false => vec![Cow::Borrowed(holder)],
-            })
-            .collect();
-        let layers: Vec<&Tree<'i>> = layers.iter().map(Cow::as_ref).collect();
-        match merge_fields(&layers, context) {
-            Ok(Some((values, context))) => {
-                self.search(&values, context);
-                // A file whose values are all overridden has been read too.
-                let has_values = |tree: &&&Tree<'i>| {
-                    let mut fields = VALUES.iter().chain(&PARAMETERS);
-                    holders.len() > 1 && fields.any(|field| tree.get(field).is_some())
-                };
-                let files = holders.iter().filter(has_values);
-                let files = files.map(|holder| &*holder.origin.file.name);
-                self.contents.understood.extend(files);
-            }
-            Ok(None) => {}
-            Err(problem) if problem.1.code == super::NOT_CHECKED => {
-                self.contents.skipped.push(*problem);
-            }
-            Err(problem) => self.contents.errors.push(*problem),
+        self.contents.skipped.extend(merged.ignored);
+        self.search(&merged.values, context);
+    }
+
+    fn add_problem(&mut self, problem: Problem<'i>) {
+        if problem.1.code == super::NOT_CHECKED {
+            self.contents.skipped.push(problem);
+        } else {
+            self.contents.errors.push(problem);
         }
     }
 
     /// Adds values that have the key `configInline`.
     fn add_configuration(&mut self, values: &Tree<'i>, inline: &Tree<'i>, context: Context) {
         let Origin { file, position } = inline.origin;
-        if !self
-            .found
-            .insert((&file.name, position.line, position.column))
-        {
+        if !self.found.insert(place(file, position)) {
             return;
+        }
+        if context.is_misplaced {
+            let warning = unchecked::misplaced_configuration();
+            return self.contents.skipped.push(inline.origin.problem(warning));
         }
         self.contents.values.push(values.clone());
         let config = match &inline.shape {
@@ -299,81 +288,4 @@ impl<'i> Finder<'i, '_> {
             self.contents.sources.push(Source::new(file, "", form));
         }
     }
-}
-
-/// The values that the fields of some mappings result in. `None` if they have no such fields.
-///
-/// # Errors
-/// A part of the configuration is malformed, or is in a place that is not read.
-fn merge_fields<'i>(
-    holders: &[&Tree<'i>],
-    mut context: Context,
-) -> Result<Option<(Tree<'i>, Context)>, Box<Problem<'i>>> {
-    let fields = |names: &'static [&str]| {
-        let holders = holders.iter();
-        holders.flat_map(move |holder| names.iter().filter_map(|name| holder.get(name)))
-    };
-    let Some(first) = fields(&VALUES).chain(fields(&PARAMETERS)).next() else {
-        return Ok(None);
-    };
-    let mut values = first.origin.mapping([]);
-    let mut has_references = fields(&REFERENCES).any(|field| !field.items().is_empty());
-    let may_parse = context.nested_texts < MAX_NESTED_TEXTS;
-    for field in fields(&VALUES) {
-        match &field.shape {
-            Shape::Mapping(_) => values.merge(field.clone()),
-            // Helmfile has a list of values and of the names of files.
-            Shape::List(items) => {
-                has_references |= items.iter().any(|item| !item.text().is_empty());
-                let mappings = items.iter().filter(|item| !item.pairs().is_empty());
-                values.merge(merge_all(field.origin, mappings));
-            }
-            Shape::Scalar(text, _) if may_parse && may_have_values(text) => {
-                context.nested_texts += 1;
-                match field.parse_text() {
-                    Ok(parsed) => values.merge(parsed),
-                    Err(error) if context.is_own_release || text.contains("configInline:") => {
-                        return Err(error);
-                    }
-                    Err(_) => {}
-                }
-            }
-            Shape::Scalar(..) => {}
-        }
-    }
-    for field in fields(&PARAMETERS) {
-        let parameters = parameters::read(field)?;
-        if parameters.iter().any(|found| found.is_configuration()) {
-            if has_references {
-                return Err(field
-                    .origin
-                    .problem(unchecked::parameters_and_files())
-                    .into());
-            }
-            context.has_parameters = true;
-        }
-        parameters::apply(&mut values, parameters)?;
-    }
-    context.has_references = has_references;
-    Ok(Some((values, context)))
-}
-
-/// Merges mappings in their order. Halving the list keeps the work near its length, because each merge indexes its left side.
-fn merge_all<'t, 'i: 't>(
-    origin: Origin<'i>,
-    mappings: impl Iterator<Item = &'t Tree<'i>>,
-) -> Tree<'i> {
-    let mut trees: Vec<Tree<'i>> = mappings.cloned().collect();
-    while trees.len() > 1 {
-        let mut rest = trees.into_iter();
-        trees = std::iter::from_fn(|| {
-            let mut left = rest.next()?;
-            if let Some(right) = rest.next() {
-                left.merge(right);
-            }
-            Some(left)
-        })
-        .collect();
-    }
-    trees.pop().unwrap_or_else(|| origin.mapping([]))
 }

@@ -1,10 +1,11 @@
 //! The Helm values that the load balancer's own release takes from other files or objects, as with `valuesFrom` or `valueFiles`.
 //!
-//! For `ferrolb check` and `ferrolb plan`, [`resolve`] finds these values after all files have been read. [`super::helm`] then merges them
-//! with the inline values of the release. The other commands follow no references.
+//! For `ferrolb check`, `plan` and `preflight`, [`resolve`] finds these values after all files have been read. [`super::releases`] then
+//! merges them with the inline values of the release. The other commands follow no references.
 
-use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -12,7 +13,9 @@ use base64::engine::general_purpose::STANDARD;
 use ferrolb_compat::yaml::{Document, NodeRef, Position, Style};
 use ferrolb_core::config::error::Diagnostic;
 
-use super::helm::REFERENCES;
+use super::chart::DECIDING_VALUES;
+use super::releases::Part;
+use super::repository::Group;
 use super::tree::{Origin, Shape, Tree};
 use super::{File, Input, Problem};
 
@@ -35,7 +38,7 @@ fn position(node: NodeRef<'_>) -> Position {
 /// What the references of the own releases in one [`Input`] lead to.
 #[derive(Debug, Default)]
 pub(super) struct ReferencedValues {
-    /// By the place of the mapping that has the inline values of the release.
+    /// By the place of [`Part::source`].
     releases: HashMap<Place, Layers>,
     /// The warnings about references whose values were not found, each with the name of its file.
     unread: Vec<(String, Diagnostic)>,
@@ -45,10 +48,28 @@ pub(super) struct ReferencedValues {
 
 /// The referenced values of one release. Later ones override earlier ones.
 #[derive(Debug, Default)]
-struct Layers {
+pub(super) struct Layers {
     before_inline: Vec<Values>,
     after_inline: Vec<Values>,
-    has_unread: bool,
+    pub(super) unread: Vec<UnreadReference>,
+}
+
+/// A reference or a patch whose values were not read.
+#[derive(Debug)]
+pub struct UnreadReference {
+    /// The field of the release or of the kustomization, such as `valuesFrom`.
+    pub field: &'static str,
+    /// The path of the value, if the reference sets only one.
+    pub single_value: Option<String>,
+}
+
+impl UnreadReference {
+    /// Whether the values may decide the pools or the settings.
+    pub fn may_decide(&self) -> bool {
+        self.single_value
+            .as_ref()
+            .is_none_or(|path| DECIDING_VALUES.iter().any(|value| path.contains(value)))
+    }
 }
 
 /// Helm values that can be read: a whole file, or one key of a ConfigMap or Secret.
@@ -148,32 +169,42 @@ impl Values {
     }
 }
 
-impl ReferencedValues {
-    /// For a mapping with the inline values of a release, returns mappings that have all its values inline, in Helm's order. Any other
-    /// node is returned as it is.
-    pub(super) fn expand<'t, 'i>(&'i self, holder: &'t Tree<'i>) -> Vec<Cow<'t, Tree<'i>>> {
-        let origin = holder.origin;
-        if self.releases.is_empty() || holder.pairs().is_empty() {
-            return vec![Cow::Borrowed(holder)];
-        }
-        let Some(layers) = self.releases.get(&place(origin.file, origin.position)) else {
-            return vec![Cow::Borrowed(holder)];
+impl Layers {
+    /// Returns mappings that have all values of a release inline, in Helm's order. `inline` is the one that the release itself has.
+    pub(super) fn around<'i>(
+        &'i self,
+        part: &Part<'i>,
+        inline: Option<Tree<'i>>,
+    ) -> impl Iterator<Item = Tree<'i>> + use<'i> {
+        let origin = Origin {
+            file: part.file,
+            position: position(part.source),
         };
-        let inline = |values: &'i [Values]| {
+        let [before, after] = [&self.before_inline, &self.after_inline].map(|values| {
             let documents = values.iter().filter_map(Values::documents).flatten();
-            origin.mapping([("values", Some(origin.list(documents)))])
-        };
-        let own_fields = holder
-            .pairs()
+            let merged = origin.merge_all(documents.map(Tree::without_merge_key));
+            origin.mapping([("values", Some(merged))])
+        });
+        [Some(before), inline, Some(after)].into_iter().flatten()
+    }
+
+    pub(super) fn files(&self) -> impl Iterator<Item = &File> {
+        self.before_inline
             .iter()
-            .filter(|(key, _)| layers.has_unread || !REFERENCES.contains(&key.text()))
-            .cloned()
-            .collect();
-        vec![
-            Cow::Owned(inline(&layers.before_inline)),
-            Cow::Owned(origin.tree(Shape::Mapping(own_fields))),
-            Cow::Owned(inline(&layers.after_inline)),
-        ]
+            .chain(&self.after_inline)
+            .map(|values| &*values.file)
+    }
+}
+
+impl ReferencedValues {
+    /// `None` if the part has neither references nor patches, or if they are not followed.
+    pub(super) fn of(&self, part: &Part<'_>) -> Option<&Layers> {
+        self.releases.get(&place(part.file, position(part.source)))
+    }
+
+    fn layers_mut(&mut self, part: &Part<'_>) -> &mut Layers {
+        let source = place(part.file, position(part.source));
+        self.releases.entry(source).or_default()
     }
 
     /// Whether a document or a top-level object holds values that are merged into a release.
@@ -183,24 +214,27 @@ impl ReferencedValues {
 
     /// The files of the referenced values. They can belong to another input, or to none.
     pub(super) fn files(&self) -> impl Iterator<Item = &File> {
-        self.releases
-            .values()
-            .flat_map(|layers| layers.before_inline.iter().chain(&layers.after_inline))
-            .map(|values| &*values.file)
+        self.releases.values().flat_map(Layers::files)
     }
 }
 
 impl Input {
+    /// Reads one file, whose releases can refer to objects in the same file.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is not text.
+    pub fn read_with_references(path: &Path) -> io::Result<Self> {
+        let mut groups = [Group::from(Self::read(path, &mut io::empty())?)];
+        resolve(&mut groups, &[path.to_owned()]);
+        let [group] = groups;
+        Ok(group.input)
+    }
+
     /// The warnings about values that the load balancer's own release refers to, and that were not read.
     pub fn unread_values(&self) -> impl Iterator<Item = Problem<'_>> {
         self.referenced
             .unread
             .iter()
             .map(|(file, warning)| (file.as_str(), warning.clone()))
-    }
-
-    /// Whether the load balancer's own release refers to values that were read.
-    pub fn has_referenced_values(&self) -> bool {
-        self.referenced.files().next().is_some()
     }
 }

@@ -1,95 +1,273 @@
-//! Recognises the objects with which Flux, Argo CD and k3s install a Helm chart, and the load balancer's own release among them.
+//! Reads the objects with which Flux, Argo CD and k3s install a Helm chart.
 //!
-//! `ferrolb plan` does not ask for a rendering of a release for which [`is_own`] holds. The readers of Helm values use the same test, so
-//! that the values of such a release are always read.
+//! `ferrolb check`, `plan` and `preflight` all take a release's chart, its values and its unread references from [`Release`]. The
+//! referenced values are included once [`super::referenced_values`] has found them.
+
+use std::collections::BTreeMap;
 
 use ferrolb_compat::yaml::NodeRef;
+use serde_json::{Value, json};
+
+use super::chart::INLINE;
+use super::referenced_values::UnreadReference;
+use super::tree::Tree;
+use super::value_fields::{self, Merged};
+use super::{File, Input, Problem};
+
+mod charts;
+
+use charts::mentions_own_chart;
+pub use charts::{Chart, OWN_CHARTS, is_own_chart};
+
+pub(super) const FLUX_RELEASE: &str = "HelmRelease";
+pub(super) const APPLICATION: &str = "Application";
+const K3S_CHART: &str = "HelmChart";
+const K3S_OVERRIDES: &str = "HelmChartConfig";
 
 /// The kinds with the Helm values of a release.
-pub(super) const KINDS: [&str; 4] = ["HelmRelease", "HelmChart", "HelmChartConfig", "Application"];
+pub(super) const KINDS: [&str; 4] = [FLUX_RELEASE, K3S_CHART, K3S_OVERRIDES, APPLICATION];
 
-/// The names of the load balancer's charts. FerroLB's chart is published under both.
-pub const OWN_CHARTS: [&str; 2] = ["ferrolb", "metallb"];
+/// This API group also has a kind `HelmChart`, which only downloads a chart.
+const FLUX_SOURCES: &str = "source.toolkit.fluxcd.io/";
 
-/// Whether the text of a file may have an object for which [`is_own`] holds.
+/// One installation of a chart. An Application has one for each of its sources.
+#[derive(Debug)]
+pub struct Release<'i> {
+    input: &'i Input,
+    main: Part<'i>,
+    /// The HelmChartConfig of a k3s HelmChart.
+    overrides: Option<Part<'i>>,
+    /// Whether the Application also has sources that are not the load balancer's chart.
+    pub has_other_sources: bool,
+}
+
+/// What one object contributes to a release.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Part<'i> {
+    pub(super) file: &'i File,
+    pub(super) object: NodeRef<'i>,
+    /// The object's `spec`, or one source of an Application.
+    pub(super) source: NodeRef<'i>,
+    chart: Chart<'i>,
+}
+
+impl<'i> Part<'i> {
+    pub(super) fn kind(&self) -> &'i str {
+        self.object.text(&["kind"])
+    }
+
+    pub(super) fn name(&self) -> &'i str {
+        self.object.text(&["metadata", "name"])
+    }
+
+    /// The mapping whose fields have the inline values.
+    pub(super) fn holder(&self) -> Option<NodeRef<'i>> {
+        match self.kind() {
+            APPLICATION => self.source.get(&["helm"]),
+            _ => Some(self.source),
+        }
+    }
+
+    fn has_own_name(&self) -> bool {
+        self.chart.has_own_name(self.name())
+    }
+}
+
+impl Input {
+    /// The releases of all charts.
+    pub fn releases(&self) -> Vec<Release<'_>> {
+        let release = |main, overrides, has_other_sources| Release {
+            input: self,
+            main,
+            overrides,
+            has_other_sources,
+        };
+        let mut releases = Vec::new();
+        // The HelmCharts and the HelmChartConfigs of k3s, which belong together if they have one name.
+        let mut k3s: BTreeMap<&str, [Vec<Part<'_>>; 2]> = BTreeMap::new();
+        for file in self.files() {
+            for object in file.top_level_objects() {
+                let parts: Vec<Part<'_>> = sources(object)
+                    .map(|(source, chart)| Part {
+                        file,
+                        object,
+                        source,
+                        chart,
+                    })
+                    .collect();
+                let has_other_sources = parts.len() > 1 && !parts.iter().all(Part::has_own_name);
+                for part in parts {
+                    match part.kind() {
+                        K3S_CHART => k3s.entry(part.name()).or_default()[0].push(part),
+                        K3S_OVERRIDES => k3s.entry(part.name()).or_default()[1].push(part),
+                        _ => releases.push(release(part, None, has_other_sources)),
+                    }
+                }
+            }
+        }
+        for [charts, overrides] in k3s.into_values() {
+            match (&charts[..], &overrides[..]) {
+                (&[chart], &[overrides]) => releases.push(release(chart, Some(overrides), false)),
+                // Without a single pair, the files are alternatives.
+                _ => {
+                    let parts = charts.into_iter().chain(overrides);
+                    releases.extend(parts.map(|part| release(part, None, false)));
+                }
+            }
+        }
+        releases
+    }
+}
+
+impl<'i> Release<'i> {
+    pub fn chart(&self) -> Chart<'i> {
+        self.main.chart
+    }
+
+    /// The object that names the chart, and its file.
+    pub fn object(&self) -> (&'i File, NodeRef<'i>) {
+        (self.main.file, self.main.object)
+    }
+
+    /// Like [`Release::object`], and also the HelmChartConfig.
+    pub fn objects(&self) -> impl Iterator<Item = (&'i File, NodeRef<'i>)> {
+        self.parts().map(|part| (part.file, part.object))
+    }
+
+    /// Such as `the HelmRelease metallb`.
+    pub fn title(&self) -> String {
+        format!("the {} {}", self.main.kind(), self.main.name())
+    }
+
+    pub fn is_of_flux(&self) -> bool {
+        self.main.kind() == FLUX_RELEASE
+    }
+
+    /// Whether the tool may mark the objects of this release with that name.
+    pub fn may_be_named(&self, name: &str) -> bool {
+        let field = |key| self.main.holder().map_or("", |holder| holder.text(&[key]));
+        let own_name = self.main.name();
+        // Without a `releaseName`, Flux puts the target namespace before the object's name.
+        let with_namespace = format!("{}-{own_name}", field("targetNamespace"));
+        !name.is_empty() && [own_name, field("releaseName"), &with_namespace].contains(&name)
+    }
+
+    /// Whether the chart has the name of the load balancer's. It can still be a parent chart, which [`Release::is_own`] rules out.
+    pub fn has_own_name(&self) -> bool {
+        self.main.has_own_name()
+    }
+
+    /// Whether the chart is known to be the load balancer's, so that the values alone decide the pools and the settings.
+    pub fn is_own(&self) -> bool {
+        self.has_own_name() && self.is_own_with(self.merge().ok().flatten().as_ref())
+    }
+
+    pub(super) fn is_own_with(&self, merged: Option<&Merged<'_>>) -> bool {
+        let value = |key| merged.and_then(|merged| merged.values.get(key));
+        self.has_own_name()
+            && match self.chart() {
+                Chart::Packaged(_) => true,
+                Chart::InGit(_) => value(INLINE).is_some_and(|inline| !inline.pairs().is_empty()),
+                // A parent chart has the values below the name of its dependency.
+                _ => OWN_CHARTS.into_iter().all(|name| value(name).is_none()),
+            }
+    }
+
+    /// The values that Helm gets, apart from the [unread](Release::unread_references) ones.
+    ///
+    /// # Errors
+    /// The values are malformed, or parameters change a configuration that was not read.
+    pub fn values(&self) -> Result<Value, Box<Problem<'i>>> {
+        let merged = self.merge()?;
+        Ok(merged.map_or_else(|| json!({}), |merged| merged.values.to_value()))
+    }
+
+    /// The references and patches whose values were not read. Only those of a release with the load balancer's name are known.
+    pub fn unread_references(&self) -> impl Iterator<Item = &'i UnreadReference> {
+        self.parts()
+            .filter_map(|part| self.input.referenced.of(&part))
+            .flat_map(|layers| &layers.unread)
+    }
+
+    /// Whether the release refers to values that were read.
+    pub fn has_referenced_values(&self) -> bool {
+        self.parts()
+            .filter_map(|part| self.input.referenced.of(&part))
+            .any(|layers| layers.files().next().is_some())
+    }
+
+    /// The files of the objects and of the referenced values.
+    pub fn files(&self) -> impl Iterator<Item = &'i File> {
+        self.parts().flat_map(|part| {
+            let layers = self.input.referenced.of(&part);
+            let referenced = layers.into_iter().flat_map(|layers| layers.files());
+            referenced.chain([part.file])
+        })
+    }
+
+    pub(super) fn parts(&self) -> impl Iterator<Item = Part<'i>> + use<'i> {
+        std::iter::once(self.main).chain(self.overrides)
+    }
+
+    /// Puts the values together in Helm's order. `None` if the release has none.
+    pub(super) fn merge(&self) -> Result<Option<Merged<'i>>, Box<Problem<'i>>> {
+        let (mut holders, mut has_unread) = (Vec::new(), false);
+        for part in self.parts() {
+            let inline = part.holder().map(|holder| Tree::read(part.file, holder));
+            match self.input.referenced.of(&part) {
+                Some(layers) => {
+                    has_unread |= layers.unread.iter().any(UnreadReference::may_decide);
+                    holders.extend(layers.around(&part, inline));
+                }
+                None => {
+                    has_unread |= inline.as_ref().is_some_and(value_fields::has_references);
+                    holders.extend(inline);
+                }
+            }
+        }
+        let options = value_fields::Options {
+            is_for_own_chart: self.has_own_name(),
+            has_unread,
+            nested_texts: 0,
+        };
+        value_fields::merge(&holders.iter().collect::<Vec<_>>(), options)
+    }
+}
+
+/// Whether the text of a file may have a release of the load balancer's chart.
 pub(super) fn may_have_own(text: &str) -> bool {
     KINDS.iter().any(|kind| text.contains(kind)) && mentions_own_chart(text)
 }
 
-/// Whether an object is a release of the load balancer's chart.
-///
-/// The chart decides, because a release with a name such as `metallb-config` often has only the pools. Names count only if the chart
-/// is in another object.
-pub fn is_own(object: NodeRef<'_>) -> bool {
-    if !KINDS.contains(&object.text(&["kind"])) {
-        return false;
-    }
-    let charts: Vec<&str> = specs(object).flat_map(charts).collect();
-    if !charts.is_empty() {
-        return charts.into_iter().all(is_own_chart);
-    }
-    specs(object)
-        .map(|spec| spec.text(&["chartRef", "name"]).trim_end_matches("-chart"))
-        .chain([object.text(&["metadata", "name"])])
-        .any(is_own_chart)
-}
-
-/// Whether an object may have values of the load balancer's chart. Besides the own release, that is any object which is named after the
-/// load balancer, such as a release of a parent chart or a ConfigMap with values.
+/// Whether an object may have values of the load balancer's chart. Besides a release of that chart, that is any object which is named
+/// after the load balancer, such as a release of a parent chart or a ConfigMap with values.
 pub(super) fn may_have_own_values(object: NodeRef<'_>) -> bool {
-    is_own(object) || mentions_own_chart(object.text(&["metadata", "name"]))
+    let name = object.text(&["metadata", "name"]);
+    mentions_own_chart(name) || sources(object).any(|(_, chart)| chart.has_own_name(name))
 }
 
-/// The sources in the `spec` of an Argo CD Application.
-pub(super) fn sources(spec: NodeRef<'_>) -> impl Iterator<Item = NodeRef<'_>> {
-    spec.get(&["sources"])
-        .into_iter()
-        .flat_map(NodeRef::items)
-        .chain(spec.get(&["source"]))
-}
-
-pub fn mentions_own_chart(text: &str) -> bool {
-    OWN_CHARTS.iter().any(|name| text.contains(name))
-}
-
-/// An object has several only while its repeated keys are being found.
-fn specs(release: NodeRef<'_>) -> impl Iterator<Item = NodeRef<'_>> {
-    release
+/// The `spec` of an object, or each source of an Application, with its chart. Empty for objects of other kinds.
+fn sources(object: NodeRef<'_>) -> impl Iterator<Item = (NodeRef<'_>, Chart<'_>)> {
+    let kind = object.text(&["kind"]);
+    let is_release =
+        KINDS.contains(&kind) && !object.text(&["apiVersion"]).starts_with(FLUX_SOURCES);
+    // An object has several only while its repeated keys are being found.
+    let specs = object
         .pairs()
-        .filter(|(key, _)| *key == "spec")
-        .map(|(_, spec)| spec)
-}
-
-/// The name, path or URL of each chart. An empty text stands for manifests that may be no chart.
-fn charts(spec: NodeRef<'_>) -> impl Iterator<Item = &str> {
-    let of_flux_or_k3s = [
-        spec.text(&["chart", "spec", "chart"]),
-        spec.text(&["chart"]),
-    ];
-    of_flux_or_k3s
-        .into_iter()
-        .filter(|chart| !chart.is_empty())
-        .chain(sources(spec).filter_map(chart_of_source))
-}
-
-/// `None`: this source of an Application only provides values files to another one.
-fn chart_of_source(source: NodeRef<'_>) -> Option<&str> {
-    let url = source.text(&["repoURL"]);
-    match (source.text(&["chart"]), source.text(&["path"])) {
-        ("", "") => None,
-        ("", ".") if url.starts_with("oci://") => Some(url),
-        ("", path) if source.get(&["helm"]).is_some() => Some(path),
-        (chart, _) => Some(chart),
+        .filter(|(key, _)| is_release && *key == "spec")
+        .map(|(_, spec)| spec);
+    let mut sources: Vec<_> = match kind {
+        APPLICATION => specs
+            .flat_map(|spec| {
+                let listed = spec.get(&["sources"]).into_iter().flat_map(NodeRef::items);
+                listed.chain(spec.get(&["source"]))
+            })
+            .map(|source| (source, Chart::of_source(source)))
+            .collect(),
+        _ => specs.map(|spec| (spec, Chart::of_spec(spec))).collect(),
+    };
+    if sources.iter().any(|(_, chart)| *chart != Chart::Unnamed) {
+        sources.retain(|(_, chart)| *chart != Chart::Unnamed);
     }
-}
-
-/// Such as `ferrolb`, `oci://registry.example.com/team/ferrolb` or `https://example.com/ferrolb-0.1.0.tgz`.
-pub fn is_own_chart(chart: &str) -> bool {
-    let path = chart.trim_end_matches('/');
-    let name = path.rsplit('/').next().unwrap_or(path);
-    let is_version = |text: &str| text.starts_with(|first: char| first.is_ascii_digit());
-    match name.split_once('-') {
-        Some((name, rest)) => OWN_CHARTS.contains(&name) && is_version(rest),
-        None => OWN_CHARTS.contains(&name),
-    }
+    sources.into_iter()
 }

@@ -17,18 +17,23 @@ use ferrolb_compat::yaml::{AliasBudget, NodeRef};
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::text::list;
 
-use self::kustomization::{GeneratedFiles, Kustomization};
+use self::generators::GeneratedFiles;
+use self::kustomization::Kustomization;
 pub use self::service_patches::ServicePatch;
 use self::sets::FileSet;
+pub(super) use self::values_patches::ValuesPatch;
 use super::disk::{
     MAX_OTHER_FILE, SIZE_LIMIT, folder_of, is_kustomization, is_manifest, read_text, small_text,
 };
 use super::{File, Input, config_map, formats, kubespray, referenced_values, releases, requests};
 
 mod flux;
+mod generators;
 mod kustomization;
+mod patches;
 mod service_patches;
 mod sets;
+mod values_patches;
 
 /// Extensions of documentation files, which only quote configurations as examples or describe their fields.
 const DOCUMENTATION: [&str; 7] = [
@@ -51,6 +56,8 @@ pub struct Group {
     pub is_patched: bool,
     /// The patches that may change which IP a Service gets.
     pub service_patches: Vec<ServicePatch>,
+    /// The patches that may change the values of a Helm release.
+    pub(super) values_patches: Vec<ValuesPatch>,
     /// The namespace that a kustomization gives all objects of a file, by the file's name.
     pub namespaces: BTreeMap<String, String>,
     /// The keys whose effect only Kustomize can tell, by the name of their kustomization's file.
@@ -72,11 +79,12 @@ impl From<Input> for Group {
             doubt: None,
             is_patched: false,
             service_patches: Vec::new(),
+            values_patches: Vec::new(),
             namespaces: BTreeMap::new(),
             unevaluated_keys: BTreeMap::new(),
             kustomization_warnings: BTreeMap::new(),
             kustomized: BTreeSet::new(),
-            generated: GeneratedFiles::new(),
+            generated: GeneratedFiles::default(),
             unread: None,
         }
     }
@@ -450,9 +458,7 @@ impl Reader<'_> {
                         .insert(self.display(&kustomization.path), warning);
                 }
                 // An overlay comes before its base, whose generated keys it replaces.
-                for (id, file) in kustomization.generated {
-                    set.generated.entry(id).or_insert(file);
-                }
+                set.generated.inherit(kustomization.generated);
                 // An overlay's namespace replaces that of its base.
                 let namespace = namespace.or(kustomization.namespace);
                 let included = std::iter::once(kustomization.path).chain(kustomization.resources);
@@ -461,6 +467,10 @@ impl Reader<'_> {
                 for mut patch in kustomization.service_patches {
                     patch.file = self.display(Path::new(&patch.file));
                     set.service_patches.push(patch);
+                }
+                for mut patch in kustomization.values_patches {
+                    patch.file = self.display(Path::new(&patch.file));
+                    set.values_patches.push(patch);
                 }
                 for patch in kustomization.patches {
                     set.is_patched |= self

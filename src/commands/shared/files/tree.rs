@@ -1,7 +1,7 @@
 //! YAML that a tool puts together from several places, such as Helm values with their overrides. Each node remembers where the user
 //! wrote it, so that an error in the result points into the user's file.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use ferrolb_compat::yaml::resolve::{ScalarValue, resolve};
 use ferrolb_compat::yaml::{Document, NodeId, NodeRef, NodeValue, Position, Style};
@@ -59,6 +59,23 @@ impl<'i> Origin<'i> {
             .into_iter()
             .filter_map(|(key, value)| value.map(|value| (value.origin.plain(key), value)));
         self.tree(Shape::Mapping(pairs.collect()))
+    }
+
+    /// Merges mappings in their order. Halving the list keeps the work near its length, because each merge indexes its left side.
+    pub(super) fn merge_all(self, mappings: impl IntoIterator<Item = Tree<'i>>) -> Tree<'i> {
+        let mut trees: Vec<Tree<'i>> = std::iter::once(self.mapping([])).chain(mappings).collect();
+        while trees.len() > 1 {
+            let mut rest = trees.into_iter();
+            trees = std::iter::from_fn(|| {
+                let mut left = rest.next()?;
+                if let Some(right) = rest.next() {
+                    left.merge(right);
+                }
+                Some(left)
+            })
+            .collect();
+        }
+        trees.pop().unwrap_or_else(|| self.mapping([]))
     }
 
     /// Places a diagnostic here.
@@ -189,6 +206,28 @@ impl<'i> Tree<'i> {
             }
             (_, shape) => *self = overrides.origin.tree(shape),
         }
+    }
+
+    /// Replaces YAML's merge key `<<` in this mapping by the pairs that it stands for. Keys that the mapping already has stay.
+    pub(super) fn without_merge_key(self) -> Self {
+        let Shape::Mapping(pairs) = self.shape else {
+            return self;
+        };
+        let (merges, mut pairs): (Vec<_>, Vec<_>) =
+            pairs.into_iter().partition(|(key, _)| key.text() == "<<");
+        let mut known: HashSet<String> =
+            pairs.iter().map(|(key, _)| key.text().to_owned()).collect();
+        let mappings = merges.into_iter().flat_map(|(_, value)| match value.shape {
+            Shape::List(items) => items,
+            _ => vec![value],
+        });
+        for mapping in mappings {
+            if let Shape::Mapping(others) = mapping.without_merge_key().shape {
+                let is_new = |(key, _): &(Self, Self)| known.insert(key.text().to_owned());
+                pairs.extend(others.into_iter().filter(is_new));
+            }
+        }
+        self.origin.tree(Shape::Mapping(pairs))
     }
 
     pub(super) fn to_value(&self) -> Value {

@@ -28,6 +28,9 @@ const APPLIED_RESOURCES: &str = "kubectl get -n metallb-system ipaddresspools,l2
 
 const RENDER_CHART: &str = "helm template --dependency-update -n metallb-system . -f VALUES_FILE";
 
+/// Renders the pools of a parent chart for `ferrolb plan`. The whole chart has the load balancer's workloads, which `plan` does not check.
+pub const SHOW_ONLY_POOLS: &str = "helm template -n NAMESPACE RELEASE CHART -f VALUES_FILE --show-only templates/FILE_WITH_POOLS | ferrolb plan --strict -n NAMESPACE -";
+
 const RENDER_TEMPLATE: &str = "render the template and use the result";
 
 const USE_APPLIED: &str = "use the applied configuration";
@@ -40,7 +43,7 @@ pub fn advice_for_plan(help: &str) -> String {
         None => help,
     };
     let pipe = if step.contains(RENDER_CHART) {
-        "| ferrolb plan --strict -n metallb-system -"
+        "--show-only templates/FILE_WITH_POOLS | ferrolb plan --strict -n metallb-system -"
     } else {
         "| ferrolb plan --strict -"
     };
@@ -162,18 +165,27 @@ pub(super) fn referenced_values() -> Diagnostic {
     not_checked(message, help)
 }
 
-/// `source` is the file or the object that the load balancer's own release refers to.
-pub(super) fn unread_values(source: &str) -> Diagnostic {
+pub(super) fn patched_values() -> Diagnostic {
     let message =
-        format!("the load balancer's release takes values from {source}, which was not read");
-    let help = "name the file with these values too; if that file is encrypted, decrypt it first";
-    not_checked(&message, help)
+        "this patch may change the values of the load balancer's release, and was not applied";
+    not_checked(message, &patches().help.unwrap_or_default())
 }
 
-/// `path` is the `targetPath` of a reference in the load balancer's own release.
+/// `source` is the file or the object that the load balancer's own release refers to. `if_absent` is the step if the user may not have it.
+pub(super) fn unread_values(source: &str, if_absent: Option<&str>) -> Diagnostic {
+    let message =
+        format!("the load balancer's release takes values from {source}, which was not read");
+    let step = "name the file with these values too; if that file is encrypted, decrypt it first";
+    match if_absent {
+        Some(other_step) => not_checked(&message, &format!("{step}; {other_step}")),
+        None => not_checked(&message, step),
+    }
+}
+
+/// `path` is the single value that a reference in the load balancer's own release sets.
 pub(super) fn unread_value(path: &str) -> Diagnostic {
     let message = format!(
-        "the load balancer's release takes the value {path} from another object, which was not read"
+        "the load balancer's release takes the value {path} from another object or file, which was not read"
     );
     let help = "put all values of the release into one values file, and name that file instead of the release";
     not_checked(&message, help)
@@ -207,6 +219,18 @@ pub(super) fn inline_text() -> Diagnostic {
     let message = "configInline is a text here, which only some charts accept";
     let help = "for MetalLB's and FerroLB's charts, write it as a mapping, without `|` or quotes";
     not_checked(message, help)
+}
+
+pub(super) fn misplaced_configuration() -> Diagnostic {
+    let message = "the load balancer's chart ignores configInline in this place";
+    let help = "move configInline to the top level of that chart's values; if the release is that of a parent chart, save its values in a file, and name that file instead";
+    not_checked(message, help)
+}
+
+pub(super) fn beside_values_object() -> Diagnostic {
+    let message =
+        "Argo CD ignores `values` and its configInline, because there is also a `valuesObject`";
+    not_checked(message, "move all values into `valuesObject`")
 }
 
 pub(super) fn disabled_in_kubespray() -> Diagnostic {

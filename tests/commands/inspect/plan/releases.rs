@@ -22,7 +22,7 @@ fn mail() -> String {
 }
 
 /// Each of these fields names the chart `CHART`, in a release named `app`.
-const CHARTS: [(&str, &str); 9] = [
+const CHARTS: [(&str, &str); 8] = [
     ("HelmRelease", "{chart: {spec: {chart: CHART}}}"),
     ("HelmRelease", "{chartRef: {name: CHART-chart}}"),
     ("HelmChart", "{chart: 'oci://example.com/team/CHART'}"),
@@ -36,7 +36,6 @@ const CHARTS: [(&str, &str); 9] = [
         "Application",
         "{sources: [{chart: ferrolb}, {chart: CHART}]}",
     ),
-    ("Application", "{source: {path: charts/CHART, helm: {}}}"),
     (
         "Application",
         "{source: {repoURL: 'oci://example.com/CHART', path: .}}",

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use ferrolb_compat::yaml::{AliasBudget, NodeRef};
 
 use super::references::{self, Reference, Target};
-use super::{Place, ReferencedValues, Values, place, position};
+use super::{Place, ReferencedValues, UnreadReference, Values, position};
 use crate::commands::shared::files::disk::small_text;
-use crate::commands::shared::files::repository::Group;
-use crate::commands::shared::files::{File, NamedPaths, STDIN, chart, releases};
+use crate::commands::shared::files::releases::{Part, Release};
+use crate::commands::shared::files::repository::{Group, ValuesPatch};
+use crate::commands::shared::files::{File, NamedPaths, STDIN, chart};
 
 /// A reference of a release in one group.
 struct Lookup<'i> {
-    file: &'i File,
-    namespace: &'i str,
+    part: Part<'i>,
     reference: Reference<'i>,
     values: Option<Values>,
 }
@@ -27,46 +27,52 @@ struct Lookup<'i> {
 /// Gives each group the values that its own releases refer to. `paths` are the files and folders that the user has named.
 pub(in crate::commands::shared::files) fn resolve(groups: &mut [Group], paths: &[PathBuf]) {
     let mut lookups: Vec<Vec<Lookup<'_>>> = groups.iter().map(lookups_of).collect();
-    if lookups.iter().all(Vec::is_empty) {
+    let has_patches = groups.iter().any(|group| !group.values_patches.is_empty());
+    if lookups.iter().all(Vec::is_empty) && !has_patches {
         return;
     }
     let mut resolver = Resolver::new(groups, paths);
     for (group, lookups) in groups.iter().zip(&mut lookups) {
         resolver.find_targets(group, lookups);
     }
-    let mut stand_ins = StandIns::new(&resolver.named_files, &merged_places(&lookups));
+    let mut stand_ins = StandIns::new(&resolver.named_files, &lookups);
     for lookup in lookups.iter_mut().flatten() {
         if lookup.values.is_none() {
             lookup.values = stand_ins.take(lookup.reference.target);
         }
     }
     let merged = Arc::new(merged_places(&lookups));
-    let results: Vec<ReferencedValues> = lookups
-        .into_iter()
-        .map(|lookups| collect(lookups, &merged))
+    let results: Vec<ReferencedValues> = groups
+        .iter()
+        .zip(lookups)
+        .map(|(group, lookups)| collect(group, lookups, &merged))
         .collect();
     for (group, referenced) in groups.iter_mut().zip(results) {
         group.input.referenced = referenced;
     }
 }
 
+/// The parts of the releases whose charts have the load balancer's name. Only the values show whether one is a parent chart.
+fn own_parts(group: &Group) -> impl Iterator<Item = Part<'_>> {
+    group
+        .input
+        .releases()
+        .into_iter()
+        .filter(Release::has_own_name)
+        .flat_map(|release| release.parts())
+}
+
 fn lookups_of(group: &Group) -> Vec<Lookup<'_>> {
-    let mut lookups = Vec::new();
-    for file in group.input.files() {
-        let own_releases = file
-            .top_level_objects()
-            .filter(|object| releases::is_own(*object));
-        for release in own_releases {
-            let references = references::of_release(release);
-            lookups.extend(references.into_iter().map(|reference| Lookup {
-                file,
-                namespace: release.text(&["metadata", "namespace"]),
+    own_parts(group)
+        .flat_map(|part| {
+            let references = references::of_part(&part);
+            references.into_iter().map(move |reference| Lookup {
+                part,
                 reference,
                 values: None,
-            }));
-        }
-    }
-    lookups
+            })
+        })
+        .collect()
 }
 
 fn merged_places(lookups: &[Vec<Lookup<'_>>]) -> HashSet<Place> {
@@ -78,27 +84,71 @@ fn merged_places(lookups: &[Vec<Lookup<'_>>]) -> HashSet<Place> {
         .collect()
 }
 
-fn collect(lookups: Vec<Lookup<'_>>, merged: &Arc<HashSet<Place>>) -> ReferencedValues {
+fn collect(
+    group: &Group,
+    lookups: Vec<Lookup<'_>>,
+    merged: &Arc<HashSet<Place>>,
+) -> ReferencedValues {
     let mut referenced = ReferencedValues {
         merged: merged.clone(),
         ..ReferencedValues::default()
     };
-    for lookup in lookups {
-        let reference = lookup.reference;
-        let holder = place(lookup.file, position(reference.holder));
-        let layers = referenced.releases.entry(holder).or_default();
-        match (lookup.values, reference.target.warning()) {
-            (Some(values), _) if reference.overrides_inline => layers.after_inline.push(values),
-            (Some(values), _) => layers.before_inline.push(values),
-            (None, Some(mut warning)) => {
-                layers.has_unread = true;
-                warning.position = position(reference.node);
-                referenced.unread.push((lookup.file.name.clone(), warning));
+    for part in own_parts(group) {
+        for patch in &group.values_patches {
+            if patch.may_change_release(part.kind(), part.name()) {
+                add_patch(&mut referenced, group, &part, patch);
             }
-            (None, None) => {}
+        }
+    }
+    for Lookup {
+        part,
+        reference,
+        values,
+    } in lookups
+    {
+        if let Target::Object { kind, name, .. } = reference.target {
+            for patch in &group.values_patches {
+                if patch.may_change_data(kind, name) {
+                    add_patch(&mut referenced, group, &part, patch);
+                }
+            }
+        }
+        let layers = referenced.layers_mut(&part);
+        match values {
+            Some(values) if reference.overrides_inline => layers.after_inline.push(values),
+            Some(values) => layers.before_inline.push(values),
+            None => {
+                let unread = reference.as_unread();
+                let may_decide = unread.may_decide();
+                layers.unread.push(unread);
+                if may_decide {
+                    let mut warning = reference.warning();
+                    warning.position = position(reference.node);
+                    referenced.unread.push((part.file.name.clone(), warning));
+                }
+            }
         }
     }
     referenced
+}
+
+/// Records a patch that may change the values of a release.
+fn add_patch(
+    referenced: &mut ReferencedValues,
+    group: &Group,
+    part: &Part<'_>,
+    patch: &ValuesPatch,
+) {
+    referenced.layers_mut(part).unread.push(UnreadReference {
+        field: "patches",
+        single_value: None,
+    });
+    // A patch of the configuration already has a warning with the same advice.
+    if !group.is_patched {
+        referenced
+            .unread
+            .push((patch.file.clone(), patch.warning()));
+    }
 }
 
 /// A top-level object, and its file.
@@ -181,17 +231,19 @@ impl<'i> Resolver<'i> {
         let objects = Objects::new(&group.input.files);
         for lookup in lookups {
             let target = lookup.reference.target;
+            let namespace = lookup.part.object.text(&["metadata", "namespace"]);
             lookup.values = match target {
-                Target::Object { kind, name, key } => [&self.named_objects, &objects]
-                    .iter()
-                    .find_map(|objects| objects.values([kind, name], lookup.namespace, key))
-                    .or_else(|| {
-                        let id = [kind, name, key].map(str::to_owned);
-                        self.read(group.generated.get(&id)?)
+                Target::Object { kind, name, key } => self
+                    .named_objects
+                    .values([kind, name], namespace, key)
+                    // An overlay's generator can replace an object of its base.
+                    .or_else(|| match group.generated.get(kind, name, key) {
+                        Some(path) => self.read(path?),
+                        None => objects.values([kind, name], namespace, key),
                     }),
                 _ => target
                     .path_in_repository()
-                    .and_then(|path| self.named_paths.locate(lookup.file, &path))
+                    .and_then(|path| self.named_paths.locate(lookup.part.file, &path))
                     .and_then(|path| self.read(&path)),
             };
         }
@@ -217,17 +269,23 @@ struct StandIns<'i> {
 }
 
 impl<'i> StandIns<'i> {
-    fn new(named_files: &[&Arc<File>], targets: &HashSet<Place>) -> Self {
-        // An empty input can be the output of a command that has failed.
+    fn new(named_files: &[&Arc<File>], lookups: &[Vec<Lookup<'_>>]) -> Self {
+        let target_files: HashSet<&str> = lookups
+            .iter()
+            .flatten()
+            .filter_map(|lookup| Some(&*lookup.values.as_ref()?.file.name))
+            .collect();
+        // An empty input can be the output of a command that has failed, but one with only comments cannot.
         let are_for_own_chart = |values: &Values| {
-            values
-                .documents()
-                .is_some_and(|roots| !roots.is_empty() && roots.iter().all(chart::may_be_ours))
+            !values.file.text.trim().is_empty()
+                && values
+                    .documents()
+                    .is_some_and(|roots| roots.iter().all(chart::may_be_ours))
         };
         let unused = named_files
             .iter()
             .filter_map(|file| Values::of_file(file))
-            .filter(|values| !values.places().iter().any(|place| targets.contains(place)))
+            .filter(|values| !target_files.contains(&*values.file.name))
             .filter(are_for_own_chart)
             .collect();
         Self {
@@ -245,7 +303,7 @@ impl<'i> StandIns<'i> {
                     named.file_name() == Path::new(path).file_name() || !named.is_file()
                 }
                 Target::Object { .. } => true,
-                Target::Value { .. } | Target::UnrelatedValue => false,
+                Target::Value { .. } => false,
             }
         };
         let unused = &mut self.unused;

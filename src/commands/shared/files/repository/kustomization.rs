@@ -1,13 +1,15 @@
 //! Reads which local files a `kustomization.yaml` uses.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use ferrolb_compat::yaml::{AliasBudget, Document, NodeRef};
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::RESOURCE_KINDS;
 
-use super::service_patches::{self, ServicePatch};
+use super::generators::GeneratedFiles;
+use super::patches;
+use super::service_patches::ServicePatch;
+use super::values_patches::ValuesPatch;
 use crate::commands::shared::files::chart::INLINE;
 use crate::commands::shared::files::disk::{KUSTOMIZATIONS, small_text};
 use crate::commands::shared::files::{SECTIONS, is_empty, to_value};
@@ -43,15 +45,6 @@ const HARMLESS_KEYS: [&str; 8] = [
     "sortOptions",
 ];
 
-/// The keys that generate objects from files, with the kind of those objects.
-const GENERATORS: [(&str, &str); 2] = [
-    ("configMapGenerator", "ConfigMap"),
-    ("secretGenerator", "Secret"),
-];
-
-/// The file for each key of a generated object, by the object's kind and name, and that key.
-pub(in crate::commands::shared::files) type GeneratedFiles = BTreeMap<[String; 3], PathBuf>;
-
 /// What a `kustomization.yaml` refers to on this machine.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Kustomization {
@@ -64,6 +57,7 @@ pub(super) struct Kustomization {
     /// Whether a patch or a replacement in the file itself names a kind or a key of MetalLB.
     pub(super) has_own_patch: bool,
     pub(super) service_patches: Vec<ServicePatch>,
+    pub(super) values_patches: Vec<ValuesPatch>,
     /// The keys whose effect only Kustomize can tell.
     pub(super) unevaluated_keys: Vec<String>,
     /// The warning about a repeated key that can change a Service or the configuration.
@@ -128,18 +122,24 @@ impl Kustomization {
             .iter()
             .any(|keys| keys.contains(&key))
         };
+        let (mut service_patches, mut values_patches) = (Vec::new(), Vec::new());
+        patches::for_each(&path, root, &patches, aliases, |patch| {
+            service_patches.extend(ServicePatch::of(patch));
+            values_patches.extend(ValuesPatch::of(patch));
+        });
         Self {
             repeated_key: root.duplicate_key(is_read).map(|warning| {
                 warning.help("merge the two into one; Kustomize uses only the last")
             }),
-            service_patches: service_patches::find(&path, root, &patches, aliases),
+            service_patches,
+            values_patches,
             unevaluated_keys: root
                 .pairs()
                 .filter(|(key, value)| !is_evaluated(key, *value))
                 .map(|(key, _)| key.to_owned())
                 .collect(),
             path,
-            generated: generated_files(root, local),
+            generated: GeneratedFiles::read(root, local),
             namespace: namespace.map(str::to_owned),
             resources: resources
                 .map(|entry| entry.text(&[]))
@@ -156,26 +156,4 @@ impl Kustomization {
                 .collect(),
         }
     }
-}
-
-/// The files from which a kustomization generates ConfigMaps and Secrets. `local` finds the path of a file.
-fn generated_files(root: NodeRef<'_>, local: impl Fn(&str) -> Option<PathBuf>) -> GeneratedFiles {
-    let mut generated = GeneratedFiles::new();
-    for (field, kind) in GENERATORS {
-        for generator in root.get(&[field]).into_iter().flat_map(NodeRef::items) {
-            for entry in generator
-                .get(&["files"])
-                .into_iter()
-                .flat_map(NodeRef::items)
-            {
-                // An entry is `KEY=PATH`, or a path whose file name is the key.
-                let entry = entry.text(&[]);
-                let file_name = entry.rsplit('/').next().unwrap_or(entry);
-                let (key, path) = entry.split_once('=').unwrap_or((file_name, entry));
-                let id = [kind, generator.text(&["name"]), key].map(str::to_owned);
-                generated.extend(local(path).map(|path| (id, path)));
-            }
-        }
-    }
-    generated
 }

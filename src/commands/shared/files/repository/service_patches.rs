@@ -2,14 +2,13 @@
 //!
 //! Patches are not evaluated. A patch counts if it mentions a field with which a Service requests an IP.
 
-use std::path::Path;
 use std::sync::LazyLock;
 
-use ferrolb_compat::yaml::{AliasBudget, Document, NodeRef, Position};
+use ferrolb_compat::yaml::{NodeRef, Position};
 use ferrolb_core::config::error::Diagnostic;
 use regex::Regex;
 
-use crate::commands::shared::files::disk::{folder_of, small_text};
+use super::patches::{Patch, Target};
 use crate::commands::shared::files::formats::regex;
 use crate::commands::shared::files::{File, Input, to_value, unchecked};
 
@@ -26,42 +25,25 @@ pub struct ServicePatch {
     sets_only_type: bool,
 }
 
-/// The objects that a patch may apply to. Selectors and namespaces are ignored, so these may be more than Kustomize selects.
-#[derive(Debug, Clone)]
-struct Target {
-    /// A regular expression, as in Kustomize. Empty for all.
-    kind: String,
-    /// Likewise.
-    name: String,
-}
-
-impl Target {
-    fn of(kind: &str, name: &str) -> Self {
-        Self {
-            kind: kind.to_owned(),
-            name: name.to_owned(),
-        }
-    }
-
-    fn of_selector(selector: NodeRef<'_>) -> Self {
-        Self::of(selector.text(&["kind"]), selector.text(&["name"]))
-    }
-}
-
-/// Whether a pattern of a target matches a whole text. An invalid pattern may mean anything.
-fn matches(pattern: &str, text: &str) -> bool {
-    let is_literal = !pattern.contains(|c: char| c.is_ascii_punctuation() && c != '-');
-    if is_literal {
-        return pattern.is_empty() || pattern == text;
-    }
-    Regex::new(&format!("^(?:{pattern})$")).map_or(true, |pattern| pattern.is_match(text))
-}
-
 impl ServicePatch {
+    /// `None` if the patch mentions neither a request nor the type LoadBalancer.
+    pub(super) fn of(patch: &Patch<'_>) -> Option<Self> {
+        let text = to_value(patch.node).to_string();
+        let has_request = has_request(&text);
+        let has_type = text.contains(&format!("{LOAD_BALANCER:?}"));
+        (has_request || has_type).then(|| Self {
+            file: patch.file.display().to_string(),
+            position: patch.position,
+            target: patch.target.clone(),
+            sets_only_type: !has_request,
+        })
+    }
+
     fn applies_to(&self, object: NodeRef<'_>) -> bool {
         object.text(&["kind"]) == SERVICE
-            && matches(&self.target.kind, SERVICE)
-            && matches(&self.target.name, object.text(&["metadata", "name"]))
+            && self
+                .target
+                .matches(SERVICE, object.text(&["metadata", "name"]))
     }
 
     /// Whether this object is a Service whose IP the patch may change. Patches of ports often repeat the Service's type, which matters
@@ -92,73 +74,4 @@ fn has_request(json: &str) -> bool {
         regex(r"loadBalancerIP|metallb[\w.\\]+(/|~1)(address-pool|allow-shared-ip)")
     });
     REQUEST.is_match(json)
-}
-
-/// `path` is the kustomization, `root` its document, and `entries` its patches and replacements.
-pub(super) fn find(
-    path: &Path,
-    root: NodeRef<'_>,
-    entries: &[NodeRef<'_>],
-    aliases: &mut AliasBudget,
-) -> Vec<ServicePatch> {
-    let mut found = Vec::new();
-    let position_of = |node: NodeRef<'_>| node.document.position(node.id);
-    if let Some(annotations) = root.get(&["commonAnnotations"]) {
-        found.extend(read(annotations, None, path, position_of(annotations)));
-    }
-    for &entry in entries {
-        let target = entry.get(&["target"]).map(Target::of_selector);
-        if entry.get(&["targets"]).is_some() {
-            found.extend(read(entry, None, path, position_of(entry)));
-        }
-        // An entry of `patchesStrategicMerge` is either the name of a file or the patch itself.
-        for field in [&[][..], &["path"], &["patch"]] {
-            let value = entry.text(field);
-            let file = folder_of(path).join(value);
-            let text_of_file = file.is_file().then(|| small_text(&file)).flatten();
-            let text = text_of_file.as_deref().unwrap_or(value);
-            let documents = Document::parse_all_within(text, aliases).unwrap_or_default();
-            for patch in documents.iter().filter_map(Document::root) {
-                found.extend(match text_of_file {
-                    Some(_) => read(patch, target.as_ref(), &file, position_of(patch)),
-                    None => read(patch, target.as_ref(), path, position_of(entry)),
-                });
-            }
-        }
-    }
-    found
-}
-
-/// Reads one patch or replacement, or a list of replacements. `target` is the one that the kustomization gives for it.
-fn read(
-    patch: NodeRef<'_>,
-    target: Option<&Target>,
-    file: &Path,
-    position: Position,
-) -> Vec<ServicePatch> {
-    let replacement_targets = std::iter::once(patch)
-        .chain(patch.items())
-        .filter_map(|replacement| replacement.get(&["targets"]))
-        .flat_map(NodeRef::items);
-    let mut parts: Vec<(NodeRef<'_>, Target)> = replacement_targets
-        .filter_map(|entry| Some((entry, Target::of_selector(entry.get(&["select"])?))))
-        .collect();
-    if parts.is_empty() {
-        let own = || Target::of(patch.text(&["kind"]), patch.text(&["metadata", "name"]));
-        parts.push((patch, target.cloned().unwrap_or_else(own)));
-    }
-    parts
-        .into_iter()
-        .filter_map(|(node, target)| {
-            let text = to_value(node).to_string();
-            let has_request = has_request(&text);
-            let has_type = text.contains(&format!("{LOAD_BALANCER:?}"));
-            (has_request || has_type).then(|| ServicePatch {
-                file: file.display().to_string(),
-                position,
-                target,
-                sets_only_type: !has_request,
-            })
-        })
-        .collect()
 }

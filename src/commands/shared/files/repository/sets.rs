@@ -8,8 +8,8 @@ use ferrolb_compat::yaml::Position;
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::RESOURCE_KINDS;
 
-use super::kustomization::GeneratedFiles;
-use super::{Group, ServicePatch};
+use super::generators::GeneratedFiles;
+use super::{Group, ServicePatch, ValuesPatch};
 use crate::commands::shared::files::{
     File, Input, ReferencedValues, SECTIONS, formats, releases, unchecked,
 };
@@ -33,6 +33,7 @@ pub(super) struct FileSet {
     pub(super) kustomization_warnings: BTreeMap<String, Diagnostic>,
     pub(super) is_patched: bool,
     pub(super) service_patches: Vec<ServicePatch>,
+    pub(super) values_patches: Vec<ValuesPatch>,
     /// Whether the user has named each file, so that none of them is skipped as unrelated.
     pub(super) is_explicit: bool,
 }
@@ -95,7 +96,7 @@ fn attach(
         for other in nearest {
             sets[other].files.extend(set.files.clone());
             sets[other].kustomized.extend(set.kustomized.clone());
-            sets[other].generated.extend(set.generated.clone());
+            sets[other].generated.inherit(set.generated.clone());
             sets[other].namespaces.extend(set.namespaces.clone());
             sets[other]
                 .unevaluated_keys
@@ -107,6 +108,9 @@ fn attach(
             sets[other]
                 .service_patches
                 .extend_from_slice(&set.service_patches);
+            sets[other]
+                .values_patches
+                .extend_from_slice(&set.values_patches);
         }
     }
 }
@@ -161,6 +165,7 @@ impl FileSet {
             doubt: self.is_patched.then(unchecked::patches).or(doubt),
             is_patched: self.is_patched,
             service_patches: self.service_patches.clone(),
+            values_patches: self.values_patches.clone(),
             namespaces: self.namespaces.clone(),
             kustomized: self.kustomized.clone(),
             generated: self.generated.clone(),

@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use ferrolb_compat::yaml::{Position, Style};
 use ferrolb_core::config::error::Diagnostic;
 
-use super::INLINE;
 use crate::commands::shared::files::Problem;
+use crate::commands::shared::files::chart::INLINE;
 use crate::commands::shared::files::tree::{Origin, Shape, Tree};
 
 /// Helm's limit for the keys of a name. Here it includes the indices.

@@ -1,0 +1,93 @@
+//! Selects the load balancer's release in the file of `--values`.
+//!
+//! `preflight` has to know all values that it checks. If the file has only some of them, the error says what to save in a file instead.
+
+use anyhow::Context as _;
+use serde_json::Value;
+
+use super::READ_VALUES;
+use crate::commands::shared::files::{Chart, Input, Release, UnreadReference};
+
+/// Top-level keys that the chart's values never have: those of an object or a `Chart.yaml`, a kustomization, Fleet and helmfile.
+const KEYS_OF_OTHER_FILES: [&str; 5] = ["kind", "apiVersion", "helmCharts", "helm", "releases"];
+
+const NO_RELEASE: &str = "it has neither Helm values, nor a HelmRelease, HelmChart or Application that installs the chart metallb or \
+    ferrolb from a chart repository. Save that chart's values in a file of their own, and name that file. In the values of a parent chart, \
+    they are below the name or alias of the dependency";
+
+/// The object that has the values. Helm itself would read such a file as empty.
+pub(in crate::commands::preflight) struct ReleaseObject {
+    /// Such as `the HelmRelease metallb`.
+    pub(in crate::commands::preflight) title: String,
+    /// The name of the chart, if the object is a HelmRelease without `chartRef`.
+    pub(in crate::commands::preflight) flux_chart: Option<String>,
+    /// Whether Flux upgrades the release even if the chart's name changes.
+    pub(in crate::commands::preflight) may_change_chart: bool,
+}
+
+pub(super) fn is_other_than_values(document: &Value) -> bool {
+    KEYS_OF_OTHER_FILES
+        .iter()
+        .any(|key| document.get(key).is_some())
+}
+
+/// Returns the release and its values.
+///
+/// # Errors
+/// The file has no release of the load balancer's chart, or several. Or its values are malformed, or some of them are elsewhere.
+pub(super) fn read(input: &Input) -> anyhow::Result<(ReleaseObject, Value)> {
+    input
+        .ensure_yaml()
+        .map_err(|errors| anyhow::anyhow!(errors.join("; ")))?;
+    let release = only_release(input)?;
+    let title = release.title();
+    if let Some(unread) = release.unread_references().find(|unread| matters(unread)) {
+        anyhow::bail!(
+            "{title} also takes values from {}, which this file does not have. Merge those and its inline values into one file of Helm \
+             values, and name that file",
+            unread.field
+        );
+    }
+    let values = release
+        .values()
+        .map_err(|problem| anyhow::anyhow!("{title}: {}", problem.1))?;
+    let (_, object) = release.object();
+    let flux_chart = match release.chart() {
+        // In an OCI repository, the name can have a path.
+        Chart::Packaged(chart) if release.is_of_flux() => chart.rsplit('/').next(),
+        _ => None,
+    };
+    let strategy = object.text(&["spec", "upgrade", "chartNameChangeStrategy"]);
+    let object = ReleaseObject {
+        title,
+        flux_chart: flux_chart.map(str::to_owned),
+        may_change_chart: strategy == "InPlaceUpdate",
+    };
+    Ok((object, values))
+}
+
+/// A chart in a Git repository does not count, because it usually is a parent chart with values of its own.
+fn only_release(input: &Input) -> anyhow::Result<Release<'_>> {
+    let mut releases = input
+        .releases()
+        .into_iter()
+        .filter(|release| release.has_own_name() && !matches!(release.chart(), Chart::InGit(_)));
+    let release = releases.next().context(NO_RELEASE)?;
+    if let Some(other) = releases.next() {
+        anyhow::bail!(
+            "both {} and {} install the chart. Save the one for this cluster in a file of its own, and name that file",
+            release.title(),
+            other.title()
+        );
+    }
+    Ok(release)
+}
+
+/// The images and the controller's values are read only for the commands of Helm, which are not printed for these tools.
+fn matters(unread: &UnreadReference) -> bool {
+    unread.single_value.as_ref().is_none_or(|path| {
+        let mut keys = path.split(['.', '[']);
+        keys.clone().any(|key| READ_VALUES.contains(&key))
+            && !keys.any(|key| ["controller", "image"].contains(&key))
+    })
+}
