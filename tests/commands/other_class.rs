@@ -51,3 +51,11 @@ fn service_that_may_be_ours_keeps_its_warning() {
         assert!(code == 1 && output.lines().any(is_warning));
     }
 }
+
+#[test]
+fn request_is_still_checked_without_pools() {
+    let service = "{apiVersion: v1, kind: Service, metadata: {name: web}, \
+        spec: {type: LoadBalancer, loadBalancerClass: example.com/lan, loadBalancerIP: 192.0.2, ports: [{port: 80}]}}";
+    let (code, output) = Folder::new(&[("web.yaml", service)]).run("check web.yaml");
+    assert!(code == 1 && output.contains("[invalid-request]"));
+}

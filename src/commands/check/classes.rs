@@ -40,7 +40,7 @@ impl Manifest<'_> {
         }
     }
 
-    /// Whether the Service has one of our annotations, or requests or has an IP of these pools.
+    /// Whether the Service has one of our annotations, or requests or has an IP of these pools. Without pools, any request may be for us.
     fn requests_from(&self, pools: &[&Pool]) -> bool {
         let annotations = || {
             let annotations = self.object.get(&["metadata", "annotations"]);
@@ -55,10 +55,12 @@ impl Manifest<'_> {
             .into_iter()
             .flat_map(NodeRef::items)
             .map(|entry| entry.text(&["ip"]));
+        let requested_ip = self.object.text(&["spec", "loadBalancerIP"]);
         annotations().any(|(key, _)| is_for_us(key))
+            || pools.is_empty() && !requested_ip.is_empty()
             || of_other_annotations
                 .chain(of_status)
-                .chain([self.object.text(&["spec", "loadBalancerIP"])])
+                .chain([requested_ip])
                 .filter_map(|ip| ip.trim().parse().ok())
                 .any(|ip| pools.iter().any(|pool| pool.contains(ip)))
     }
