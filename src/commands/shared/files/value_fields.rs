@@ -124,7 +124,9 @@ impl<'i> Merged<'i> {
             }
             _ => field.clone(),
         };
-        if matches!(values.shape, Shape::Mapping(_)) {
+        // As YAML, the placeholder `{{ name }}` of a template is a mapping whose key is a mapping.
+        let has_name = |(key, _): &(Tree<'_>, Tree<'_>)| matches!(key.shape, Shape::Scalar(..));
+        if matches!(&values.shape, Shape::Mapping(pairs) if pairs.iter().all(has_name)) {
             self.values.merge(values.without_merge_key());
         } else if !values.is_null() {
             let message = "the Helm values must be a YAML mapping";

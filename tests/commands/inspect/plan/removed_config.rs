@@ -189,6 +189,15 @@ fn part_of_the_values_is_only_not_checked() {
 }
 
 #[test]
+fn placeholder_for_the_values_is_not_checked() {
+    for placeholder in ["{{ values }}", "${VALUES}"] {
+        let spec = format!("\n  chart: metallb\n  valuesContent: |\n    {placeholder}");
+        let input = release("HelmChart", "lb", &spec) + NAMESPACE_OBJECT;
+        assert_eq!(exit_codes(&from_release("lb"), &input), [2, 2]);
+    }
+}
+
+#[test]
 fn overrides_of_k3s_alone_are_not_checked() {
     let overrides = release("HelmChartConfig", "metallb", "{}") + NAMESPACE_OBJECT;
     let cluster = from_release("metallb");
