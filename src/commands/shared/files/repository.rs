@@ -13,11 +13,10 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ferrolb_compat::yaml::{AliasBudget, NodeRef};
-use ferrolb_core::config::error::Diagnostic;
+use ferrolb_compat::yaml::AliasBudget;
 use ferrolb_core::text::list;
 
-use self::generators::GeneratedFiles;
+pub use self::group::Group;
 use self::kustomization::Kustomization;
 pub use self::service_patches::ServicePatch;
 use self::sets::FileSet;
@@ -29,6 +28,7 @@ use super::{File, Input, config_map, formats, kubespray, referenced_values, rele
 
 mod flux;
 mod generators;
+mod group;
 mod kustomization;
 mod patches;
 mod service_patches;
@@ -45,67 +45,6 @@ const DOCUMENTATION: [&str; 7] = [
     ".html",
     ".schema.json",
 ];
-
-/// Files that are checked together.
-#[derive(Debug)]
-pub struct Group {
-    pub input: Input,
-    /// Why the cluster may get something different from what these files say.
-    pub doubt: Option<Diagnostic>,
-    /// Whether patches change the objects, so that an error in them may be a placeholder.
-    pub is_patched: bool,
-    /// The patches that may change which IP a Service gets.
-    pub service_patches: Vec<ServicePatch>,
-    /// The patches that may change the values of a Helm release.
-    pub(super) values_patches: Vec<ValuesPatch>,
-    /// The namespace that a kustomization gives all objects of a file, by the file's name.
-    pub namespaces: BTreeMap<String, String>,
-    /// The keys whose effect only Kustomize can tell, by the name of their kustomization's file.
-    pub unevaluated_keys: BTreeMap<String, Vec<String>>,
-    /// The warnings about keys that a kustomization repeats, by the name of its file.
-    pub kustomization_warnings: BTreeMap<String, Diagnostic>,
-    /// The kustomizations, and all files that they refer to.
-    pub(super) kustomized: BTreeSet<PathBuf>,
-    /// The files from which the kustomizations generate ConfigMaps and Secrets.
-    pub(super) generated: GeneratedFiles,
-    /// Why the rest of the repository was not read.
-    pub(super) unread: Option<String>,
-}
-
-impl From<Input> for Group {
-    fn from(input: Input) -> Self {
-        Self {
-            input,
-            doubt: None,
-            is_patched: false,
-            service_patches: Vec::new(),
-            values_patches: Vec::new(),
-            namespaces: BTreeMap::new(),
-            unevaluated_keys: BTreeMap::new(),
-            kustomization_warnings: BTreeMap::new(),
-            kustomized: BTreeSet::new(),
-            generated: GeneratedFiles::default(),
-            unread: None,
-        }
-    }
-}
-
-impl Group {
-    /// Whether the object is a Service whose IP a patch may change.
-    pub fn may_patch(&self, object: NodeRef<'_>) -> bool {
-        self.service_patches
-            .iter()
-            .any(|patch| patch.may_change(object))
-    }
-
-    /// The files that were read for this group.
-    pub fn paths(&self) -> impl Iterator<Item = PathBuf> {
-        self.input
-            .files()
-            .map(|file| PathBuf::from(&file.name))
-            .chain(self.kustomized.iter().cloned())
-    }
-}
 
 /// Whether a path stands for other files: a folder, or a kustomization.
 pub fn is_repository(path: &Path) -> bool {
