@@ -188,9 +188,8 @@ impl Preflight {
         let values = values.map(|file| file.for_chart(&installed)).transpose()?;
         let values = values.as_ref();
         if let Some(release) = &installed.release {
-            let namespace = &observer.namespace;
-            problems.extend(release.failure(namespace));
-            problems.extend(release.removed_kinds(namespace, &kubernetes, &options.helm_flags()));
+            problems.extend(release.failure());
+            problems.extend(release.removed_kinds(&kubernetes, &options.helm_flags()));
         }
         problems.extend(chart_name::findings(&installed, components, values));
         let upgrade = values::compare(observer, &cluster, &installed, values, &kubernetes).await?;

@@ -5,7 +5,7 @@ use ferrolb_core::reason::{Code, MANUAL};
 use serde_json::Value;
 
 use super::installed_chart::InstalledChart;
-use super::release::{self, Release, Revision};
+use super::release::{Release, Revision};
 use crate::commands::shared::cluster::{Component, Components, Finding, by_name};
 use crate::kubernetes::{DEFAULT_NAMESPACE, Observer};
 
@@ -69,10 +69,7 @@ impl Installed {
             &speakers
         };
         let chart = InstalledChart::of(marked);
-        let release = match release::name_in(marked) {
-            Some(name) => Some(Release::read(observer, name, &chart).await),
-            None => None,
-        };
+        let release = Release::of(observer, marked, &chart).await;
         Ok(Self {
             speakers,
             config_map_name: config_map_name.to_owned(),

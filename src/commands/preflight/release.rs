@@ -21,8 +21,13 @@ const MAX_RELEASE_SIZE: u64 = 64 << 20;
 
 const DEPLOYED: &str = "deployed";
 
+/// Flux sets this label to the namespace of the HelmRelease.
+const FLUX_NAMESPACE: &str = "helm.toolkit.fluxcd.io/namespace";
+
 pub(super) struct Release {
     pub(super) name: String,
+    /// The namespace of the Secrets.
+    namespace: String,
     /// The newest revision, or why it is unknown.
     pub(super) revision: anyhow::Result<Revision>,
     /// The Secret of the revision from which Helm would upgrade, if that has PodSecurityPolicies. Also known for a parent chart.
@@ -50,13 +55,20 @@ pub(super) fn name_in(object: &Value) -> Option<&str> {
 }
 
 impl Release {
-    pub(super) async fn read(observer: &Observer, name: &str, chart: &InstalledChart) -> Self {
-        let secrets = read_secrets(observer, name).await;
-        Self {
+    /// Reads the release that an object belongs to, if it belongs to one.
+    pub(super) async fn of(
+        observer: &Observer,
+        object: &Value,
+        chart: &InstalledChart,
+    ) -> Option<Self> {
+        let name = name_in(object)?;
+        let (namespace, secrets) = find_secrets(observer, object, name).await;
+        Some(Self {
             name: name.to_owned(),
+            namespace: namespace.to_owned(),
             secret_with_policies: secrets.as_deref().ok().and_then(secret_with_policies),
             revision: secrets.and_then(|secrets| Revision::newest(name, &secrets, chart)),
-        }
+        })
     }
 
     /// Helm cannot upgrade a release with kinds of objects that this version of Kubernetes has removed.
@@ -76,7 +88,7 @@ impl Release {
     ///
     /// Fix: after a failure, correct the cause that `helm history` shows, and upgrade again. If Helm was killed, first delete the Secret
     /// of the pending revision. Remove PodSecurityPolicies from the release with Helm's plugin `mapkubeapis`
-    pub(super) fn failure(&self, namespace: &str) -> Option<Finding> {
+    pub(super) fn failure(&self) -> Option<Finding> {
         let (name, revision) = (&self.name, self.revision.as_ref().ok()?);
         let description = match &*revision.status {
             "failed" => Description::warning(
@@ -91,19 +103,14 @@ impl Release {
             ),
             _ => return None,
         };
-        let secret = object("Secret", namespace, &revision.secret);
+        let secret = object("Secret", &self.namespace, &revision.secret);
         Some(Finding::new(secret, description))
     }
 
     /// The warning for [`Release::has_removed_kinds`]. Its advice suits every tool: Flux and others may uninstall the load balancer if the
     /// release's history is deleted. `helm_flags` select the cluster.
-    pub(super) fn removed_kinds(
-        &self,
-        namespace: &str,
-        kubernetes: &str,
-        helm_flags: &str,
-    ) -> Option<Finding> {
-        let name = &self.name;
+    pub(super) fn removed_kinds(&self, kubernetes: &str, helm_flags: &str) -> Option<Finding> {
+        let (namespace, name) = (&self.namespace, &self.name);
         let secret = self
             .secret_with_policies
             .as_ref()
@@ -132,11 +139,33 @@ fn unreadable(name: &str) -> String {
     format!("the Secret of the Helm release {name} cannot be read")
 }
 
+/// The namespace that has the Secrets of an object's release, and those Secrets.
+///
+/// Helm keeps them beside the objects. Flux keeps them beside the HelmRelease, unless that has a `storageNamespace`.
+async fn find_secrets<'a>(
+    observer: &'a Observer,
+    object: &'a Value,
+    name: &str,
+) -> (&'a str, anyhow::Result<Vec<Value>>) {
+    let own = &*observer.namespace;
+    if let Some(of_flux) = object["metadata"]["labels"][FLUX_NAMESPACE].as_str()
+        && of_flux != own
+        && let Ok(secrets) = read_secrets(observer, of_flux, name).await
+        && !secrets.is_empty()
+    {
+        return (of_flux, Ok(secrets));
+    }
+    (own, read_secrets(observer, own, name).await)
+}
+
 /// The Secrets of the revisions that are not superseded, the oldest first.
-async fn read_secrets(observer: &Observer, name: &str) -> anyhow::Result<Vec<Value>> {
+async fn read_secrets(
+    observer: &Observer,
+    namespace: &str,
+    name: &str,
+) -> anyhow::Result<Vec<Value>> {
     let path = format!(
-        "/api/v1/namespaces/{}/secrets?labelSelector=owner%3Dhelm%2Cstatus%21%3Dsuperseded",
-        observer.namespace
+        "/api/v1/namespaces/{namespace}/secrets?labelSelector=owner%3Dhelm%2Cstatus%21%3Dsuperseded"
     );
     let mut secrets = observer
         .list(&path)

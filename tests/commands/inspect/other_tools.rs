@@ -122,6 +122,24 @@ fn policies_in_the_release_get_a_warning_with_every_tool() {
 }
 
 #[test]
+fn policies_are_found_wherever_flux_stores_the_release() {
+    let in_flux_system = ("helm.toolkit.fluxcd.io/namespace", "flux-system");
+    // The second one is the HelmRelease's `storageNamespace`.
+    for storage in ["flux-system", NAMESPACE] {
+        let cluster = with_release("metallb", POLICIES);
+        let mut cluster = labelled(cluster, &[HELM_RELEASE, in_flux_system]);
+        for object in &mut cluster.objects {
+            if object["kind"] == "Secret" {
+                object["metadata"]["namespace"] = json!(storage);
+            }
+        }
+        let output = preflight(&cluster, None, 0);
+        let command = format!("`helm mapkubeapis -n {storage} lb`");
+        assert!(output.contains(&command), "{output}");
+    }
+}
+
+#[test]
 fn policies_get_no_warning_while_kubernetes_has_them() {
     for (manifest, version) in [(POLICIES, "v1.24.3"), ("kind: DaemonSet", "v1.30.0")] {
         let mut cluster = labelled(with_release("metallb", manifest), &[HELM_RELEASE]);
