@@ -24,7 +24,7 @@ pub const FLUX_BUILD: &str =
 
 /// The speakers' DaemonSet says which ConfigMap they read.
 const APPLIED_CONFIG_MAP: &str = "kubectl get -n metallb-system configmaps,daemonsets -o yaml";
-const APPLIED_RESOURCES: &str = "kubectl get -n metallb-system ipaddresspools,l2advertisements,bgpadvertisements,bgppeers,bfdprofiles,communities -o yaml";
+const APPLIED_RESOURCES: &str = "kubectl get -n metallb-system ipaddresspools,l2advertisements,bgpadvertisements,bgppeers.metallb.io,bfdprofiles,communities -o yaml";
 
 const RENDER_CHART: &str = "helm template --dependency-update -n metallb-system . -f VALUES_FILE";
 
