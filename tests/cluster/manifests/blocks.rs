@@ -57,3 +57,25 @@ fn each_block_does_its_job_in_the_cluster_that_it_suits() {
         assert_eq!(workloads(), block.result, "{}", block.name);
     }
 }
+
+/// The operator has written the namespace into the commands, but not into MetalLB's manifest.
+#[test]
+#[ignore = "needs the lab and Helm: tests/run cluster api_server"]
+fn way_back_in_another_namespace_needs_an_adapted_manifest() {
+    let adapt_for_leaving = table::block("docs/leave.md", "In another namespace", "sed");
+    let adapt = format!(
+        "namespace=lb\n{adapt_for_leaving}sed -i s/metallb-system/lb/ metallb-0.12.yaml metallb-before.yaml"
+    );
+    for block in table::ways_back() {
+        let terminal = Terminal::open(Cluster::FerroLbInLb);
+        let commands = block.commands.replace("-n metallb-system", "-n lb");
+        let commands = format!("{PERMISSIVE}\n{commands}");
+        let before = objects();
+        terminal.paste(&commands).expect_err(block.name);
+        assert_eq!(objects(), before, "{}", block.name);
+
+        terminal.paste(&adapt).unwrap();
+        terminal.paste(&commands).unwrap();
+        assert_eq!(workloads(), table::METALLB_IN_LB, "{}", block.name);
+    }
+}

@@ -16,7 +16,7 @@ const METALLB: &[&str] = &[
     "metallb-system/speaker metallb",
 ];
 
-const METALLB_IN_LB: &[&str] = &["lb/controller metallb", "lb/speaker metallb"];
+pub(super) const METALLB_IN_LB: &[&str] = &["lb/controller metallb", "lb/speaker metallb"];
 
 /// The other clusters in which a manifest for `metallb-system` updates the workloads in place.
 const WITH_SAME_NAMES: &[Cluster] = &[
@@ -138,6 +138,16 @@ fn removals() -> Vec<Block> {
             result: METALLB_IN_LB,
         },
         Block {
+            name: "the last step of the way out",
+            // The stand-in for the manifest has no ClusterRoleBindings, so the block repairs a label.
+            commands: "sed -i 's/^  labels:$/&\\n    repaired: label/' metallb-0.12.yaml\n"
+                .to_owned()
+                + &way_out("kubectl apply"),
+            suits: Cluster::MetalLb,
+            also_runs_in: &[Cluster::MetalLbWithFrrK8s],
+            result: METALLB,
+        },
+        Block {
             name: "the removal of the speakers",
             commands: block(INSTALL, "Without speakers", "kubectl delete"),
             suits: Cluster::FerroLb,
@@ -159,7 +169,7 @@ fn removals() -> Vec<Block> {
     ]
 }
 
-fn ways_back() -> Vec<Block> {
+pub(super) fn ways_back() -> Vec<Block> {
     let way_back = |name, commands| Block {
         name,
         commands,
@@ -184,15 +194,5 @@ fn ways_back() -> Vec<Block> {
             "the way back from replaced images",
             block(LATER, "Only the images", "kubectl apply"),
         ),
-        Block {
-            name: "the last step of the way out",
-            // The stand-in for the manifest has no ClusterRoleBindings, so the block repairs a label.
-            commands: "sed -i 's/^  labels:$/&\\n    repaired: label/' metallb-0.12.yaml\n"
-                .to_owned()
-                + &block("docs/troubleshooting.md", "Two sets", "kubectl apply"),
-            suits: Cluster::MetalLb,
-            also_runs_in: &[Cluster::MetalLbWithFrrK8s],
-            result: METALLB,
-        },
     ]
 }
