@@ -75,7 +75,8 @@ fn first_installations() -> Vec<Block> {
     let install = block(INSTALL, "Apply the manifests", "kubectl apply");
     let restore = block(INSTALL, "Restore the backup", "# Manifests");
     let restore = restore.replace("ferrolb-backup/", "saved/");
-    let frr_mode = block(INSTALL, "FRR mode", "metallb-frr.yaml &&");
+    let frr_mode = block(INSTALL, "FRR mode", "dist/manifests");
+    let remaining_line = restore.lines().last().unwrap();
     [
         (
             "Getting started",
@@ -88,7 +89,7 @@ fn first_installations() -> Vec<Block> {
         ("the installation", install),
         (
             "the restore in FRR mode",
-            with_other_apply(&restore, &frr_mode),
+            format!("{} &&\n{remaining_line}\n", frr_mode.trim_end()),
         ),
         ("the restore", restore),
     ]
