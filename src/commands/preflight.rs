@@ -85,10 +85,10 @@ pub struct Args {
 pub fn run(args: &Args, out: &mut dyn Write) -> anyhow::Result<bool> {
     let options = &args.cluster;
     let values = args.values.as_deref().map(ValuesFile::read).transpose()?;
-    if let Some(file) = &values
-        && let Some(warning) = &file.repeated_key
-    {
-        writeln!(Plain(&mut *out), "warning: {}: {warning}", file.name)?;
+    if let Some(file) = &values {
+        for warning in file.repeated_key.iter().chain(file.ignored_pools()) {
+            writeln!(Plain(&mut *out), "warning: {}: {warning}", file.name)?;
+        }
     }
     block_on(async {
         let mut observer = options.connect().await?;

@@ -22,6 +22,7 @@ mod closed_pipe;
 mod command_line;
 mod controller_only;
 mod controllers;
+mod deleted_config_map;
 mod distributions;
 mod drain;
 mod explain;

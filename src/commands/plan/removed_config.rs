@@ -1,4 +1,4 @@
-//! Finds out whether Helm would delete the cluster's configuration, because the load balancer's own release no longer has `configInline`.
+//! Finds out whether Helm or Argo CD would delete the cluster's configuration, because the load balancer's own release no longer has `configInline`.
 //!
 //! This is the only deletion that `plan` infers: it assumes that all other objects which the input lacks stay.
 
@@ -13,6 +13,7 @@ use serde_json::Value;
 use super::flux;
 use crate::commands::shared::cluster::backends::text;
 use crate::commands::shared::cluster::by_name;
+use crate::commands::shared::cluster::chart_config_map::{CHART, deleting_release};
 use crate::commands::shared::cluster::reader::ClusterReader;
 use crate::commands::shared::files::repository::Group;
 use crate::commands::shared::files::{
@@ -60,12 +61,17 @@ pub(super) async fn find(
         return Ok(Removal::None);
     }
     let live = by_name::config_map(cluster.observer(), &cluster.config_name).await?;
-    let Some(owner) = owner_of(&live) else {
+    let [_, daemon_set] = cluster.workloads();
+    // `plan` also works without the permission for DaemonSets. A parent chart's ConfigMap then counts as the load balancer's.
+    let speakers = by_name::workload(cluster.observer(), "daemonsets", &daemon_set)
+        .await
+        .unwrap_or_default();
+    let Some(owner) = deleting_release(&live, &speakers).filter(|_| has_config_key(&live)) else {
         return Ok(Removal::None);
     };
     with_config.retain(|own| own.release.may_be_named(owner));
     // A prefix of Kustomize can give the release another name than its file has.
-    let is_of_own_chart = is_own_chart(text(&live["metadata"]["labels"]["helm.sh/chart"]));
+    let is_of_own_chart = is_own_chart(text(&live["metadata"]["labels"][CHART]));
     let named = without.iter().find(|own| own.release.may_be_named(owner));
     let of_same_chart = without
         .first()
@@ -79,7 +85,11 @@ pub(super) async fn find(
     // Other Helm values do not count, because the release does not refer to them.
     let has_config_map =
         sources().any(|source| !source.is_resources() && source.origin() != Origin::Values);
-    if has_config_map || own.has_existing_config_map(cluster, owner).await? {
+    if has_config_map
+        || own
+            .has_existing_config_map(cluster, &speakers, owner)
+            .await?
+    {
         return Ok(Removal::None);
     }
     let has_pool_resources = sources().any(|source| source.resources().iter().any(is_pool))
@@ -113,21 +123,8 @@ fn own_releases(groups: &[Group]) -> impl Iterator<Item = OwnRelease<'_>> {
     })
 }
 
-/// The name of the release with which Helm would delete this ConfigMap and its configuration. Argo CD leaves only the chart's labels.
-fn owner_of(config_map: &Value) -> Option<&str> {
-    let (labels, annotations) = (
-        &config_map["metadata"]["labels"],
-        &config_map["metadata"]["annotations"],
-    );
-    let of_labels = labels["helm.sh/chart"]
-        .as_str()
-        .and(labels["app.kubernetes.io/instance"].as_str());
-    let is_deleted = config_map["data"][CONFIG_KEY].is_string()
-        && annotations["helm.sh/resource-policy"] != "keep";
-    annotations["meta.helm.sh/release-name"]
-        .as_str()
-        .or(of_labels)
-        .filter(|_| is_deleted)
+fn has_config_key(config_map: &Value) -> bool {
+    config_map["data"][CONFIG_KEY].is_string()
 }
 
 fn is_pool(resource: &Value) -> bool {
@@ -148,6 +145,7 @@ impl OwnRelease<'_> {
     async fn has_existing_config_map(
         &self,
         cluster: &ClusterReader,
+        speakers: &Value,
         owner: &str,
     ) -> anyhow::Result<bool> {
         let name = text(&self.values["existingConfigMap"]);
@@ -155,7 +153,7 @@ impl OwnRelease<'_> {
             return Ok(false);
         }
         let existing = by_name::config_map(cluster.observer(), name).await?;
-        Ok(existing["data"][CONFIG_KEY].is_string() && owner_of(&existing) != Some(owner))
+        Ok(has_config_key(&existing) && deleting_release(&existing, speakers) != Some(owner))
     }
 
     fn has_unread_references(&self) -> bool {
@@ -205,7 +203,8 @@ impl OwnRelease<'_> {
         let help = match text(&self.values["existingConfigMap"]) {
             "" => "restore configInline, or the reference to the values that have it, and check its spelling and indentation; if other files provide values or pools, name those too".to_owned(),
             name => format!(
-                "existingConfigMap names no ConfigMap with pools that stays: create ConfigMap {name:?} outside the release, and name its file too"
+                "existingConfigMap {name:?} is no ConfigMap with pools that stays: first create one outside the release, and then give the release \
+                 to `ferrolb preflight --values`"
             ),
         };
         let position = object.document.position(object.id);

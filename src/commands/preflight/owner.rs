@@ -6,6 +6,9 @@ use serde_json::Value;
 
 use super::installed_chart::InstalledChart;
 use super::release::{Release, Revision};
+use crate::commands::shared::cluster::chart_config_map::{
+    ARGO_CD_INSTANCE, ARGO_CD_TRACKING_ID, CHART, INSTANCE,
+};
 use crate::commands::shared::cluster::{Component, Components, Finding, by_name};
 use crate::kubernetes::{DEFAULT_NAMESPACE, Observer};
 
@@ -18,15 +21,12 @@ pub(super) const FLUX_RELEASE: &str = "helm.toolkit.fluxcd.io/name";
 
 /// Labels and annotations with which a tool marks the objects that it would restore, and the name of that tool.
 const MARKS: [(&str, &str); 5] = [
-    ("argocd.argoproj.io/instance", "Argo CD"),
-    ("argocd.argoproj.io/tracking-id", "Argo CD"),
+    (ARGO_CD_INSTANCE, "Argo CD"),
+    (ARGO_CD_TRACKING_ID, "Argo CD"),
     (FLUX_RELEASE, "Flux"),
     ("kustomize.toolkit.fluxcd.io/name", "Flux"),
     ("objectset.rio.cattle.io/owner-name", "k3s or Rancher"),
 ];
-
-/// The charts set this label to the name of the release. Argo CD 2 and `helm template` leave no other mark.
-const INSTANCE: &str = "app.kubernetes.io/instance";
 
 /// The first minor release of MetalLB 0 that is configured by custom resources.
 const WITH_CUSTOM_RESOURCES: u32 = 13;
@@ -93,7 +93,7 @@ impl Installed {
     pub(super) fn release_name(&self) -> Option<&str> {
         match &self.release {
             Some(release) => Some(&release.name),
-            None => self.mark("helm.sh/chart").and(self.mark(INSTANCE)),
+            None => self.mark(CHART).and(self.mark(INSTANCE)),
         }
     }
 

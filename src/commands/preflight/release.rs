@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::installed_chart::InstalledChart;
 use super::{WITHOUT_POD_SECURITY_POLICIES, is_at_least};
 use crate::commands::shared::cluster::backends::{items, text};
+use crate::commands::shared::cluster::chart_config_map::HELM_RELEASE;
 use crate::commands::shared::cluster::{Finding, object};
 use crate::commands::shared::files::OWN_CHARTS;
 use crate::kubernetes::{Observer, shell_word};
@@ -49,11 +50,6 @@ pub(super) struct Revision {
     pub(super) chart: String,
 }
 
-/// The name of the release that an object belongs to.
-pub(super) fn name_in(object: &Value) -> Option<&str> {
-    object["metadata"]["annotations"]["meta.helm.sh/release-name"].as_str()
-}
-
 impl Release {
     /// Reads the release that an object belongs to, if it belongs to one.
     pub(super) async fn of(
@@ -61,7 +57,7 @@ impl Release {
         object: &Value,
         chart: &InstalledChart,
     ) -> Option<Self> {
-        let name = name_in(object)?;
+        let name = object["metadata"]["annotations"][HELM_RELEASE].as_str()?;
         let (namespace, secrets) = find_secrets(observer, object, name).await;
         Some(Self {
             name: name.to_owned(),

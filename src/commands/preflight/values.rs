@@ -15,6 +15,7 @@ use super::owner::Installed;
 use super::placement::Placement;
 use super::values_file::{ValuesFile, values_differ};
 use super::{classes, release, selectors};
+use crate::commands::shared::cluster::chart_config_map::deleting_release;
 use crate::commands::shared::cluster::{ClusterSnapshot, Finding, by_name, object};
 use crate::kubernetes::Observer;
 
@@ -72,12 +73,14 @@ pub(super) async fn compare(
         }));
 
     let live = Texts::of(&installed.config_map);
-    let mut next = Texts::after_upgrade(observer, release, values).await?;
+    let mut next = Texts::after_upgrade(observer, installed, release, values).await?;
     if next.settings.is_none() && keeps_settings_key(installed, release, values, kubernetes) {
         next.settings.clone_from(&live.settings);
     }
     if !uses_resources && let Some(change) = config_change(&live, &next) {
-        let fix = "copy the ConfigMap's configuration to configInline, which keeps all IPs, and put passwords in quotes";
+        let fix = file
+            .and_then(|file| file.ignored_pools()?.help.as_deref())
+            .unwrap_or("copy the ConfigMap's configuration to configInline, which keeps all IPs, and put passwords in quotes");
         upgrade
             .findings
             .push(finding(values_differ(&change, fix, file)));
@@ -183,19 +186,20 @@ impl Texts {
     /// Follows `charts/ferrolb/templates/config.yaml`.
     async fn after_upgrade(
         observer: &Observer,
+        installed: &Installed,
         release: &str,
         values: &Value,
     ) -> anyhow::Result<Self> {
         let [config, settings] = ["configInline", "settings"].map(|key| rendered(&values[key]));
-        if config.is_some() {
+        // For settings alone, the chart renders its ConfigMap without pools. No annotation protects the key `config` from that update.
+        let is_rendered = config.is_some()
+            || settings.is_some() && non_empty(&values["existingConfigMap"]).is_none();
+        if is_rendered {
             return Ok(Self { config, settings });
         }
         let existing =
             by_name::config_map(observer, &Names::new(release, values).config_map()).await?;
-        // Helm deletes an object that its release no longer contains.
-        let is_deleted = release::name_in(&existing) == Some(release)
-            && existing["metadata"]["annotations"]["helm.sh/resource-policy"] != "keep";
-        let kept = if is_deleted {
+        let kept = if deleting_release(&existing, &installed.speakers) == Some(release) {
             Self::default()
         } else {
             Self::of(&existing)

@@ -48,6 +48,11 @@ impl ValuesFile {
         read_values(path).with_context(|| unreadable(&path.display().to_string()))
     }
 
+    /// The warning about a `configInline` in a field of the release that its tool ignores.
+    pub(super) fn ignored_pools(&self) -> Option<&Diagnostic> {
+        self.release.as_ref()?.ignored_pools.as_ref()
+    }
+
     /// Keeps only the values that the installed chart would get.
     pub(super) fn for_chart(self, installed: &Installed) -> anyhow::Result<Self> {
         let values = parent::values_of_chart(&self, installed)

@@ -1,6 +1,8 @@
-//! `check`, `plan` and `preflight --values` take the same values from a release.
+//! `check`, `plan` and `preflight --values` take the same values from a release, whether Helm or Argo CD has installed the
+//! cluster's load balancer.
 
 use super::helm::{preflight, with_release};
+use super::other_tools::with_argo_cd;
 use super::*;
 use crate::folder::Folder;
 use crate::own_release::release;
@@ -17,7 +19,7 @@ fn flux(fields: &str) -> String {
     release("HelmRelease", "lb", &format!("{{{FLUX}, {fields}}}"))
 }
 
-fn argo_cd(helm: &str) -> String {
+pub(super) fn argo_cd(helm: &str) -> String {
     let spec = format!("{{source: {{chart: metallb, helm: {{{helm}}}}}}}");
     release("Application", "lb", &spec)
 }
@@ -38,23 +40,43 @@ fn pools(range: &str) -> String {
     )
 }
 
-fn exit_codes(text: &str) -> [i32; 3] {
-    let mut cluster = with_release("metallb", "");
-    cluster.serve("default/web", Some("192.0.2.1"));
-    let folder = Folder::new(&[("release.yaml", text)]);
-    let path = folder.path("release.yaml");
-    [
-        ["check", "--strict"],
-        ["plan", "--strict"],
-        ["preflight", "--values"],
-    ]
-    .map(|[command, option]| {
+/// In both clusters, the ConfigMap is a part of the release `lb`.
+fn clusters() -> [Cluster; 2] {
+    let chart = "metallb-0.12.1";
+    let mut of_argo_cd = with_argo_cd(chart);
+    let mut config_map = config_map(NAMESPACE, "config", CONFIG);
+    config_map["metadata"]["labels"] =
+        json!({"helm.sh/chart": chart, "app.kubernetes.io/instance": "lb"});
+    of_argo_cd.add(&config_map);
+    [with_release("metallb", ""), of_argo_cd].map(|mut cluster| {
+        cluster.serve("default/web", Some("192.0.2.1"));
         cluster
-            .run(&[command, option, &path])
-            .status
-            .code()
-            .unwrap()
     })
+}
+
+pub(super) fn has_config_missing(cluster: &Cluster, release: &str) -> bool {
+    let folder = Folder::new(&[("release.yaml", release)]);
+    let output = cluster.run(&["plan", "-n", NAMESPACE, &folder.path("release.yaml")]);
+    text(&output.stdout).contains("error[config-missing]")
+}
+
+/// The exit codes, which must be the same in both [`clusters`].
+fn exit_codes(release: &str) -> [i32; 3] {
+    let folder = Folder::new(&[("release.yaml", release)]);
+    let path = folder.path("release.yaml");
+    let [of_helm, of_argo_cd] = clusters().map(|cluster| {
+        let [check, plan, preflight] = [
+            ["check", "--strict"],
+            ["plan", "--strict"],
+            ["preflight", "--values"],
+        ]
+        .map(|[command, option]| cluster.run(&[command, option, &path]));
+        let is_missing = text(&plan.stdout).contains("[config-missing]");
+        assert!(!(is_missing && preflight.status.success()), "{release}");
+        [check, plan, preflight].map(|output| output.status.code().unwrap())
+    });
+    assert_eq!(of_helm, of_argo_cd, "{release}");
+    of_helm
 }
 
 /// `POOLS` or `RANGE` stands for what Helm gets, and `DECOY` for a malformed configuration that it does not get.
@@ -122,6 +144,43 @@ fn values_beside_a_values_object_do_not_count() {
         assert_eq!(exit_codes(&text), [1, 1, 1]);
         let (_, output) = Folder::new(&[("lb.yaml", &text)]).run("check lb.yaml");
         assert!(output.contains("move all values into `valuesObject`"));
+        for cluster in clusters() {
+            let output = preflight(&cluster, Some(&text), 1);
+            assert!(output.contains("Argo CD ignores `values`"));
+            assert!(!output.contains("copy the ConfigMap"));
+        }
+    }
+    let in_both =
+        argo_cd("values: 'POOLS', valuesObject: {POOLS}").replace("POOLS", &pools(RANGES[0]));
+    assert!(!preflight(&clusters()[1], Some(&in_both), 0).contains("ignores"));
+}
+
+#[test]
+fn values_that_lose_the_pools_fail_with_each_tool() {
+    let pools = pools(RANGES[0]);
+    for values in [
+        "controller: {replicas: 1}".to_owned(),
+        format!("controller: {{replicas: 1, {pools}}}"),
+        pools.replace("Inline", "inline"),
+        "configInline: null".to_owned(),
+        "existingConfigMap: config".to_owned(),
+        "existingConfigMap: absent".to_owned(),
+        "settings: {defaults: metallb}".to_owned(),
+    ] {
+        // With this name, the chart goes on reading the cluster's ConfigMap.
+        let values = format!("{{fullnameOverride: config, {values}}}");
+        for release in [
+            flux(&format!("values: {values}")),
+            argo_cd(&format!("values: '{values}'")),
+            argo_cd(&format!("values: '{pools}', valuesObject: {values}")),
+            k3s(
+                "HelmChart",
+                &format!("chart: metallb, valuesContent: '{values}'"),
+            ),
+        ] {
+            assert_eq!(exit_codes(&release)[1..], [1, 1], "{release}");
+            assert!(has_config_missing(&clusters()[1], &release));
+        }
     }
 }
 

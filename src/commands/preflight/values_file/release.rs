@@ -3,6 +3,7 @@
 //! `preflight` has to know all values that it checks. If the file has only some of them, the error says what to save in a file instead.
 
 use anyhow::Context as _;
+use ferrolb_core::config::error::Diagnostic;
 use serde_json::Value;
 
 use super::READ_VALUES;
@@ -23,6 +24,8 @@ pub(in crate::commands::preflight) struct ReleaseObject {
     pub(in crate::commands::preflight) flux_chart: Option<String>,
     /// Whether Flux upgrades the release even if the chart's name changes.
     pub(in crate::commands::preflight) may_change_chart: bool,
+    /// See [`Release::ignored_pools`].
+    pub(super) ignored_pools: Option<Diagnostic>,
 }
 
 pub(super) fn is_other_than_values(document: &Value) -> bool {
@@ -62,6 +65,7 @@ pub(super) fn read(input: &Input) -> anyhow::Result<(ReleaseObject, Value)> {
         title,
         flux_chart: flux_chart.map(str::to_owned),
         may_change_chart: strategy == "InPlaceUpdate",
+        ignored_pools: release.ignored_pools().map(|(_, warning)| warning),
     };
     Ok((object, values))
 }

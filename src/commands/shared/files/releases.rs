@@ -182,6 +182,11 @@ impl<'i> Release<'i> {
         Ok(merged.map_or_else(|| json!({}), |merged| merged.values.to_value()))
     }
 
+    /// The warning about a field with the only `configInline`, which the tool ignores.
+    pub fn ignored_pools(&self) -> Option<Problem<'i>> {
+        self.merge().ok()??.ignored
+    }
+
     /// The references and patches whose values were not read. Only those of a release with the load balancer's name are known.
     pub fn unread_references(&self) -> impl Iterator<Item = &'i UnreadReference> {
         self.parts()
