@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::remarks::{Remarks, in_file};
 use crate::commands::shared::files::repository::Group;
 use crate::commands::shared::files::{
-    Causes, Contents, NOT_CHECKED, Origin, Role, SHOW_ONLY_POOLS, Source, to_value,
+    Causes, Contents, NOT_CHECKED, Origin, Release, Role, SHOW_ONLY_POOLS, Source, to_value,
 };
 use crate::kubernetes::schema;
 use crate::terminal::output::ErrorOutput;
@@ -127,8 +127,13 @@ impl ConfigEdit {
             && contents.has_helm_values()
             && !self.keeps_config_map(group, contents)
         {
+            let advice = if group.input.releases().iter().any(Release::is_own) {
+                "name only the files with the pools, and give the release to `ferrolb preflight --values`".to_owned()
+            } else {
+                format!("if a chart of your own makes the pools, use: {SHOW_ONLY_POOLS}")
+            };
             let message = format!(
-                "{}: these Helm values have neither configInline nor settings, and no other value is read (if a chart of your own makes the pools, use: {SHOW_ONLY_POOLS})",
+                "{}: these Helm values have neither configInline nor settings, and no other value is read ({advice})",
                 group.input.name
             );
             remarks.skipped.insert(message);
