@@ -23,6 +23,9 @@ pub(crate) mod routes;
 pub(crate) const SERVICE_ALLOCATION: &str = "serviceAllocation";
 pub(crate) const PASSWORD: &str = "password";
 const PEERS: &str = "peers";
+const INTERFACES: &str = "interfaces";
+const LAYER_2: &str = "layer 2";
+const ROUTES: &str = "routes of length";
 
 /// Values by their object and their field, such as `pool web` and `addresses`.
 pub(crate) type Effects = BTreeMap<(String, String), String>;
@@ -51,7 +54,7 @@ pub(crate) fn pool_effects(config: &Config, pool: &Pool, name: &str, mode: BgpTy
     add("auto-assign", auto_assign);
     add("avoid-buggy-ips", avoid_buggy_ips);
     let is_layer2 = config.l2_advertisements_of(pool).next().is_some();
-    add("layer 2", &is_layer2);
+    add(LAYER_2, &is_layer2);
     for (field, values) in unknown_to_0_12(config, pool, mode) {
         add(field, &Vec::from_iter(values).join("; "));
     }
@@ -59,7 +62,7 @@ pub(crate) fn pool_effects(config: &Config, pool: &Pool, name: &str, mode: BgpTy
         let family = if is_ipv6 { "IPv6" } else { "IPv4" };
         let communities = list(attributes.communities.iter().copied().map(community_text));
         add(
-            &format!("{family} routes of length {length}"),
+            &format!("{family} {ROUTES} {length}"),
             &format!(
                 "localpref {}, communities {communities}",
                 attributes.local_pref
@@ -67,6 +70,16 @@ pub(crate) fn pool_effects(config: &Config, pool: &Pool, name: &str, mode: BgpTy
         );
     }
     effects
+}
+
+/// The text for a field that the effects of one object lack. An advertisement without a list of peers or interfaces uses all of them.
+pub(crate) fn text_of_absent(field: &str, effects: &BTreeMap<String, String>) -> &'static str {
+    let is_unlimited = match field {
+        PEERS => effects.keys().any(|other| other.contains(ROUTES)),
+        INTERFACES => effects.get(LAYER_2).is_some_and(|value| value == "true"),
+        _ => false,
+    };
+    if is_unlimited { "all" } else { "none" }
 }
 
 pub(crate) fn peer_effects(config: &Config) -> Effects {
@@ -147,7 +160,7 @@ fn newer_layer2_fields(advertisement: &L2Advertisement) -> [NewerField; 4] {
         ("nodeSelectors", selector_texts(node_selectors)),
         ("preferredNodeSelectors", preferred.collect()),
         ("serviceSelectors", selector_texts(service_selectors)),
-        ("interfaces", interfaces.iter().cloned().collect()),
+        (INTERFACES, interfaces.iter().cloned().collect()),
     ]
 }
 

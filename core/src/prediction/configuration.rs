@@ -11,7 +11,7 @@ use crate::config::notation::format_name;
 use crate::config::pool_index::PoolIndex;
 use crate::config::{BgpType, Config};
 use crate::dry_run::DryRun;
-use crate::effects::{PASSWORD, peer_effects, pool_effects};
+use crate::effects::{PASSWORD, peer_effects, pool_effects, text_of_absent};
 use crate::reason::Code;
 use crate::view::ConfigSource;
 
@@ -275,7 +275,10 @@ fn field_changes(old: &Fields, new: &Fields) -> Vec<String> {
         .into_iter()
         .filter(|field| old.get(*field) != new.get(*field))
         .map(|field| {
-            let [old, new] = [old, new].map(|all| all.get(field).map_or("none", String::as_str));
+            let [old, new] = [old, new].map(|all| {
+                all.get(field)
+                    .map_or_else(|| text_of_absent(field, all), String::as_str)
+            });
             match field.as_str() {
                 PASSWORD => "changes its password".to_owned(),
                 _ => format!("changes {field}: {old} -> {new}"),

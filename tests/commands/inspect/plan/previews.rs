@@ -171,3 +171,53 @@ fn empty_input_is_called_empty() {
         assert_eq!(output.contains("is empty"), is_empty, "{input:?}");
     }
 }
+
+#[test]
+fn advertisement_without_a_limit_is_for_all_and_a_missing_one_for_none() {
+    let to_peers =
+        |peers: &[&str]| resource("BGPAdvertisement", "routed", &json!({"peers": peers}));
+    let on_interfaces =
+        |names: &[&str]| resource("L2Advertisement", "all", &json!({"interfaces": names}));
+    let of_other_pool = |mut advertisement: Value| {
+        advertisement["spec"]["ipAddressPools"] = json!(["spare"]);
+        advertisement
+    };
+    for (before, after, change) in [
+        (
+            to_peers(&["r1"]),
+            to_peers(&["r1", "r2"]),
+            "peers: r1 -> all",
+        ),
+        (to_peers(&["r1"]), to_peers(&[]), "peers: r1 -> all"),
+        (to_peers(&[]), to_peers(&["r2"]), "peers: all -> r2"),
+        (
+            to_peers(&["r1"]),
+            of_other_pool(to_peers(&["r1"])),
+            "peers: r1 -> none",
+        ),
+        (
+            on_interfaces(&["eth0"]),
+            on_interfaces(&[]),
+            "interfaces: eth0 -> all",
+        ),
+        (
+            on_interfaces(&["eth0"]),
+            of_other_pool(on_interfaces(&[])),
+            "interfaces: eth0 -> none",
+        ),
+    ] {
+        let mut cluster = with_pools(&[lan(), spare()]);
+        for (name, address) in [("r1", "10.0.0.1"), ("r2", "10.0.0.2")] {
+            let mut peer = resource(
+                "BGPPeer",
+                name,
+                &json!({"myASN": 1, "peerASN": 2, "peerAddress": address}),
+            );
+            peer["apiVersion"] = json!("metallb.io/v1beta2");
+            cluster.add(&peer);
+        }
+        cluster.add(&before);
+        let output = printed(&cluster, "edit.yaml", &after.to_string());
+        assert!(output.contains(&format!("pool lan changes {change}\n")));
+    }
+}
