@@ -15,6 +15,10 @@ use super::{Contents, File, Input, Problem, chart, formats, unchecked};
 /// The values below which a `configInline` is always a mistake, usually one of indentation.
 const COMPONENTS: [&str; 2] = ["controller", "speaker"];
 
+/// Further top-level values of the chart. A `configInline` counts as misplaced only directly below them, because a parent chart can have
+/// values with these names too.
+const OTHER_SECTIONS: [&str; 4] = ["prometheus", "psp", "rbac", "crds"];
+
 /// Whether a file has the `configInline` of an unrelated chart. A file that the user has named is always read.
 pub(super) fn is_for_other_chart(input: &Input, file: &File) -> bool {
     input.is_folder
@@ -166,6 +170,9 @@ impl<'i> Finder<'i, '_> {
             self.search(item, below);
         }
         for (key, value) in node.pairs() {
+            let is_section_with_pools = context.is_values
+                && OTHER_SECTIONS.contains(&key.text())
+                && value.get(INLINE).is_some();
             match key.text() {
                 // A chart that depends on the load balancer's has those values below the name of the dependency.
                 key if context.is_values && OWN_CHARTS.contains(&key) => {
@@ -175,7 +182,7 @@ impl<'i> Finder<'i, '_> {
                     };
                     self.search(value, context);
                 }
-                key if COMPONENTS.contains(&key) => {
+                key if COMPONENTS.contains(&key) || is_section_with_pools => {
                     let context = Context {
                         is_misplaced: true,
                         ..below

@@ -224,3 +224,25 @@ fn pools_below_a_component_are_no_configuration() {
         }
     }
 }
+
+#[test]
+fn pools_directly_below_another_section_of_the_chart_are_no_configuration() {
+    let check =
+        |values: &str| Folder::new(&[("values.yaml", values)]).run("check --strict values.yaml");
+    for key in ["prometheus", "psp", "rbac", "crds"] {
+        let values = format!("{key}: {{configInline: {POOLS}}}");
+        assert_eq!(exit_codes(&shop().0, &values), [2, 2]);
+        let (code, output) = check(&values);
+        assert!(code == 1 && output.contains("move configInline to the top level"));
+    }
+    // These keys can be the aliases of dependencies.
+    for values in [
+        format!("lb: {{configInline: {POOLS}}}"),
+        format!("network: {{rbac: {{configInline: {POOLS}}}}}"),
+        format!("prometheus: {{lb: {{configInline: {POOLS}}}}}"),
+        format!("{{rbac: {{create: true}}, configInline: {POOLS}}}"),
+    ] {
+        assert_eq!(exit_codes(&shop().0, &values), [0, 0]);
+        assert_eq!(check(&values).0, 0);
+    }
+}
