@@ -59,3 +59,28 @@ fn request_is_still_checked_without_pools() {
     let (code, output) = Folder::new(&[("web.yaml", service)]).run("check web.yaml");
     assert!(code == 1 && output.contains("[invalid-request]"));
 }
+
+#[test]
+fn null_is_no_class() {
+    for class in ["null", "~", ""] {
+        let (code, output) = check(class, "", "loadBalancerIP: 198.51.100.1");
+        assert!(code == 1 && !output.contains("[other-class]"));
+        let (code, output) = check(class, "", "loadBalancerIP: 192.0.2.1");
+        assert!(code == 0 && !output.contains("[other-class]"));
+    }
+    assert!(check("'null'", "", "").1.contains("[other-class]"));
+}
+
+#[test]
+fn exported_service_with_a_null_class_must_keep_its_ip() {
+    for (class, expected) in [("null", 1), ("example.com/other", 0)] {
+        let service = format!(
+            "{{apiVersion: v1, kind: Service, metadata: {{name: web}}, spec: {{type: LoadBalancer, loadBalancerClass: {class}, \
+             ports: [{{port: 80}}]}}, status: {{loadBalancer: {{ingress: [{{ip: 198.51.100.1}}]}}}}}}"
+        );
+        let (code, output) =
+            Folder::new(&[("pools.yaml", POOLS), ("web.yaml", &service)]).run("check --strict .");
+        assert_eq!(code, expected);
+        assert_eq!(output.contains("[address-changing]"), expected == 1);
+    }
+}

@@ -8,7 +8,7 @@ use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::{FOREIGN_ANNOTATIONS, is_for_us};
 
 use super::manifest::Manifest;
-use crate::commands::shared::files::OWN_CHARTS;
+use crate::commands::shared::files::{OWN_CHARTS, to_value};
 
 const OTHER_CLASS: &str = "other-class";
 
@@ -22,8 +22,15 @@ pub(super) enum Class {
 }
 
 impl Manifest<'_> {
+    /// The field `loadBalancerClass`. The API server drops one that is null, as a template leaves it for an empty value.
+    pub(super) fn class_field(&self) -> Option<NodeRef<'_>> {
+        self.object
+            .get(&["spec", "loadBalancerClass"])
+            .filter(|node| !to_value(*node).is_null())
+    }
+
     pub(super) fn class(&self, pools: &[&Pool]) -> Class {
-        let Some(node) = self.object.get(&["spec", "loadBalancerClass"]) else {
+        let Some(node) = self.class_field() else {
             return Class::None;
         };
         let class = node.text(&[]);

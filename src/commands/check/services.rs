@@ -171,10 +171,7 @@ fn lost_ips(
         });
         let is_explained = reported.contains(index) && first.after.ips(service).is_empty();
         // Another load balancer may have assigned the IP.
-        let has_class = manifest
-            .object
-            .get(&["spec", "loadBalancerClass"])
-            .is_some();
+        let has_class = manifest.class_field().is_some();
         if !is_lost || is_explained || has_class {
             return None;
         }
