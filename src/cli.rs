@@ -54,7 +54,7 @@ fn program(name: &str) -> Option<fn(&str, &[String]) -> ExitCode> {
     disable_version_flag = true,
     styles = HELP_STYLES,
     max_term_width = 120,
-    after_help = "Commands that read a cluster take -n, --context and --kubeconfig, before or after their name.\n\nExit codes: 0 success, 1 problems or a failure, 2 a usage error, or the command cannot do its work, as without a cluster"
+    after_help = "Commands that read a cluster take -n, --context and --kubeconfig, before or after their name.\n\nExit codes: 0 success, 1 problems or a failure, 2 a usage error, or the command cannot do its work, as without a cluster. `migrate` exits with 1 if it cannot do its work"
 )]
 enum Cli {
     Status(status::Args),

@@ -153,3 +153,23 @@ fn incomplete_migrate_command_gets_the_complete_one_as_a_hint() {
         );
     }
 }
+
+#[test]
+fn help_names_the_exit_codes_without_a_cluster() {
+    let folder = crate::folder::Folder::new(&[]);
+    for (command, code) in [
+        ("status", 2),
+        ("preflight", 2),
+        ("migrate convert", 1),
+        ("migrate verify", 1),
+        ("migrate reverse", 1),
+    ] {
+        assert_eq!(
+            folder.run(&format!("{command} --kubeconfig absent")).0,
+            code
+        );
+    }
+    let (_, help) = folder.run("--help");
+    let help = Vec::from_iter(help.split_whitespace()).join(" ");
+    assert!(help.contains("`migrate` exits with 1"));
+}
