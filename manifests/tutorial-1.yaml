@@ -32,6 +32,8 @@ data:
      exit-address-family
   zebra.conf: |
     hostname test-bgp-router
+    ! The pod reaches the nodes through its default route. Without this line, FRR marks their routes invalid.
+    ip nht resolve-via-default
 ---
 apiVersion: apps/v1
 kind: Deployment

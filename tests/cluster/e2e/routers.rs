@@ -337,6 +337,7 @@ fn bgp_tutorial_works_as_written() {
         },
     );
     for path in &paths {
+        assert_eq!(path["valid"], true, "{path}");
         assert_eq!(path["locPrf"], 0, "{path}");
         assert_eq!(path["origin"], "incomplete", "{path}");
         assert!(path["community"].is_null(), "{path}");
