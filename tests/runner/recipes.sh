@@ -47,8 +47,9 @@ recipe_pending() {
   local -x HELM_3 METALLB=$METALLB
   HELM_3=$(build_helm_3) METALLB=$(realpath "$METALLB")
   together "on_release 1.24.3 2 pending_with_manifests" "on_release 1.24.3 2 speakers_keep_running" "on_release 1.25.3 2 pending_with_helm" \
-    "on_release 1.24.3 2 second_speakers"
+    "on_release 1.24.3 2 second_speakers" "on_release 1.24.3 2 giving_up"
 }
+giving_up() { test_modules "replacement: no uninstall after a stall, but a way back" e2e --test-threads=1 --nocapture recipes::pending::giving_up; }
 pending_with_manifests() { test_modules "replacement with a pending Service: manifests" e2e --test-threads=1 --nocapture recipes::pending::manifests; }
 speakers_keep_running() {
   test_modules "replacement: stalled Helm upgrades, and taints" e2e --test-threads=1 --nocapture recipes::pending::stalled_helm recipes::pending::taints
@@ -85,10 +86,11 @@ recipe_leave() {
   step "Helm 3" build_helm_3 || return
   local -x HELM_3 METALLB_0_13=$METALLB_0_13
   HELM_3=$(build_helm_3) METALLB_0_13=$(realpath "$METALLB_0_13")
-  together "in_lab 1 with_leave" "on_release 1.22.4 1 leave_on_1_22" "in_lab 1 leave_with_helm"
+  together "in_lab 1 with_leave" "on_release 1.22.4 1 leave_on_1_22" "in_lab 1 leave_with_helm" "in_lab 2 leave_after_stalls"
 }
 with_leave() { test_modules "leave for MetalLB 0.13.7, and return${1:-}" e2e --nocapture recipes::leave::services_keep_their_ips_from_both_formats; }
 leave_on_1_22() { with_leave " on Kubernetes 1.22"; }
+leave_after_stalls() { test_modules "the way back to MetalLB 0.13.7 after a stalled switch" e2e --nocapture recipes::leave::stalled_switch_stops_uninstalling_and_has_a_way_back; }
 leave_with_helm() { test_modules "leave and return with Helm" e2e --nocapture recipes::leave::services_keep_their_ips_with_each_helm; }
 
 recipe_backup() {

@@ -10,4 +10,5 @@ mod operator;
 mod pending;
 mod replacement;
 mod single_node;
+mod uninstalling;
 mod upgrade;

@@ -79,3 +79,20 @@ fn way_back_in_another_namespace_needs_an_adapted_manifest() {
         assert_eq!(workloads(), table::METALLB_IN_LB, "{}", block.name);
     }
 }
+
+/// The other tests have the name that MetalLB 0.15.3 and later give to the Deployment.
+#[test]
+#[ignore = "needs the lab and Helm: tests/run cluster api_server"]
+fn frr_k8s_of_earlier_releases_is_removed_completely() {
+    let terminal = Terminal::open(Cluster::FerroLb);
+    terminal
+        .paste("sed s/statuscleaner/webhook-server/ frr-k8s.yaml | kubectl apply -f -")
+        .unwrap();
+    let page = "docs/replace-later-metallb.md";
+    terminal
+        .paste(&table::block(page, "FRR and frr-k8s", "kubectl delete"))
+        .unwrap();
+    terminal
+        .paste("! kubectl get -A deployments,daemonsets,validatingwebhookconfigurations | grep frr-k8s")
+        .unwrap();
+}

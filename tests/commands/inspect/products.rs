@@ -15,6 +15,30 @@ fn is_mixed(cluster: &Cluster) -> bool {
     codes(&cluster.read(&["status"])).contains(&"mixed-products")
 }
 
+/// Whether the line with which both blocks of "Uninstalling" look for MetalLB's pods stops them, in a shell with `pipefail`.
+fn stops_uninstalling(cluster: &Cluster) -> bool {
+    let page = include_str!("../../../docs/install.md");
+    let (_, section) = page.split_once("## Uninstalling").unwrap();
+    let lines: Vec<&str> = section
+        .lines()
+        .filter(|line| line.contains("ferrolb status"))
+        .collect();
+    assert_eq!(lines, [lines[0]; 2]);
+    let (ferrolb, folder) = cluster.command("default", &[]);
+    let script = format!(
+        "ferrolb() {{ {:?} \"$@\"; }}\n{} true",
+        ferrolb.get_program(),
+        lines[0]
+    );
+    let shell = Command::new("bash")
+        .args(["-o", "pipefail", "-c", &script])
+        .env("KUBECONFIG", folder.path().join("kubeconfig"))
+        .output()
+        .unwrap();
+    assert_eq!(text(&shell.stderr), "");
+    !shell.status.success()
+}
+
 #[test]
 fn different_products_are_a_warning_and_are_in_the_first_line() {
     for (of_metallb, first_line) in [
@@ -42,6 +66,11 @@ fn different_products_are_a_warning_and_are_in_the_first_line() {
         assert_eq!(output.status.code(), Some(0));
         assert_eq!(text(&output.stdout).lines().next(), Some(first_line));
         assert_eq!(is_mixed(&cluster), of_metallb.len() == 1);
+        assert_eq!(stops_uninstalling(&cluster), !of_metallb.is_empty());
+        // With an error, `status` fails.
+        cluster.add(&config_map(NAMESPACE, "config", "invalid"));
+        assert_eq!(cluster.run(&["status"]).status.code(), Some(1));
+        assert_eq!(stops_uninstalling(&cluster), !of_metallb.is_empty());
     }
 }
 
@@ -109,4 +138,14 @@ fn reply_of_a_replaced_speaker_does_not_get_the_version_of_the_new_image() {
         first_line_of_status(&cluster),
         "controller 1/1 (FerroLB 0.1.0), speakers 1/2 (MetalLB 0.12.1)"
     );
+}
+
+#[test]
+fn ferrolb_whose_pods_never_ran_can_be_uninstalled() {
+    let mut cluster = Cluster::new(NAMESPACE);
+    for component in ["controller", "speaker"] {
+        cluster.remove(&pod(NAMESPACE, component));
+        cluster.add(&starting_pod(component));
+    }
+    assert!(!stops_uninstalling(&cluster));
 }

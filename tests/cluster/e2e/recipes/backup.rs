@@ -6,6 +6,7 @@ use std::process::Output;
 
 use tempfile::TempDir;
 
+use super::operator::{REGISTRY, WRONG_REGISTRY};
 use crate::manual::{Section, shell};
 use crate::{ADDRESS, LATER, apply, ingress, kubectl, lab, service, wait_for};
 
@@ -166,4 +167,27 @@ fn with_helm() {
     apply_pool("metallb", OTHER_POOL);
     operator.uninstall_anyway();
     kubectl(&["delete", "namespace", "metallb-system"]);
+}
+
+#[test]
+#[ignore = "needs the lab and Helm: tests/run recipes backup"]
+fn without_a_pod_that_has_ever_run() {
+    let with_helm = format!(
+        "helm install -n metallb-system --create-namespace metallb dist/*.tgz \
+         --set controller.image.repository={WRONG_REGISTRY}/controller,speaker.image.repository={WRONG_REGISTRY}/speaker"
+    );
+    let with_manifests = format!(
+        "sed 's|{REGISTRY}|{WRONG_REGISTRY}|' dist/manifests/metallb-native.yaml | kubectl apply -f -"
+    );
+    for (comment, install) in [("# Helm", with_helm), ("# Manifests", with_manifests)] {
+        let operator = Operator::new(comment);
+        operator.run(&install);
+        wait_for("the pods wait for their images", LATER, || {
+            kubectl(&["get", "pods", "-n", "metallb-system"])
+                .contains("ImagePull")
+                .then_some(())
+        });
+        operator.run(&operator.uninstall);
+        assert!(!is_installed());
+    }
 }

@@ -3,6 +3,8 @@
 
 use tempfile::TempDir;
 
+use super::operator::{REGISTRY, WRONG_REGISTRY, ready_images};
+use super::uninstalling::assert_both_blocks_stop;
 use crate::manual::{Section, helm_3_folder, paste, printed_blocks};
 use crate::metallb::{ControllerPods, load_programs};
 use crate::{
@@ -292,5 +294,55 @@ fn services_keep_their_ips_with_each_helm() {
                 kubectl delete namespace/metallb-system $(kubectl get crd -o name)",
             )
             .unwrap();
+    }
+}
+
+#[test]
+#[ignore = "needs the lab with two nodes, Helm and METALLB_0_13: tests/run recipes leave"]
+fn stalled_switch_stops_uninstalling_and_has_a_way_back() {
+    let mut operator = Operator::start(None);
+    operator.step("1. Prepare").unwrap();
+    operator.step("2. Create").unwrap();
+    operator.change_to_metallb();
+    // Without a pending Service, a single apply is as safe as with MetalLB 0.14.
+    kubectl(&["delete", "service/admin"]);
+    operator.addresses = addresses();
+    for heading in ["Remove a leftover", "Check"] {
+        operator.paste(&commands(RETURN, heading)).unwrap();
+    }
+
+    let switch = commands(RETURN, "With manifests");
+    let mut lines: Vec<&str> = switch.lines().collect();
+    lines.drain(1..3);
+    let single_apply = lines.join("\n");
+    let prepare = commands(LEAVE, "1. Prepare");
+    let download = prepare.lines().last().unwrap();
+    let root = lab::root();
+    // With the images that are missing, the rollout that stalls, and the number of speakers that keep running.
+    for (block, images, rollout, speakers) in [
+        (&switch, "", "deployment/controller", 2),
+        (&single_apply, "", "deployment/controller", 1),
+        (&switch, "speaker", "daemonset/speaker", 1),
+    ] {
+        operator
+            .paste(&format!(
+                "rm -r manifests metallb-$release && cp -rL '{}/manifests' .
+                sed -i 's|{REGISTRY}/{images}|{WRONG_REGISTRY}/{images}|' manifests/*.yaml",
+                root.display()
+            ))
+            .unwrap();
+        let impatient = block
+            .replace(" --timeout=5m", "")
+            .replace(rollout, &format!("{rollout} --timeout=20s"));
+        let output = operator.paste(&impatient).unwrap_err();
+        assert!(output.contains("timed out"), "{output}");
+        assert_eq!(ready_images("speaker").len(), speakers);
+        assert_both_blocks_stop(operator.folder.path());
+
+        operator.paste(download).unwrap();
+        for heading in ["3. Verify", "4. Switch", "5. Remove"] {
+            operator.step(heading).unwrap();
+        }
+        operator.assert_served_by(&format!("MetalLB {RELEASE}"));
     }
 }

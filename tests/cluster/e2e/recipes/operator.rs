@@ -114,11 +114,20 @@ impl Operator {
 
     /// Puts the manifests and the chart into `dist/`, with images from this registry.
     pub(super) fn build(&self, registry: &str) {
+        self.build_with(&format!("s|{REGISTRY}|{registry}|"));
+    }
+
+    pub(super) fn build_without_speaker_image(&self) {
+        self.build_with(&format!("s|{REGISTRY}/speaker|{WRONG_REGISTRY}/speaker|"));
+    }
+
+    /// `edit` is the script of sed that changes the images.
+    fn build_with(&self, edit: &str) {
         let root = lab::root();
         let root = root.display();
         self.paste(&format!(
             "cp -rL '{root}/manifests' '{root}/charts/ferrolb' .
-            sed -i 's|{REGISTRY}|{registry}|' manifests/*.yaml ferrolb/values.yaml
+            sed -i '{edit}' manifests/*.yaml ferrolb/values.yaml
             helm package ferrolb"
         ))
         .unwrap();

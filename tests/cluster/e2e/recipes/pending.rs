@@ -1,5 +1,6 @@
 //! Replaces a real MetalLB 0.12.1 that has a full pool and a pending Service, in each way that the manual and `preflight` offer.
 
+mod giving_up;
 mod helm;
 mod manifests;
 mod private_registry;

@@ -44,6 +44,13 @@ pub(super) fn start_with_real_chart() -> Operator {
     ))
 }
 
+/// The guide's block, for the local chart and for values without `configInline`.
+pub(super) fn way_back() -> String {
+    block(GUIDE, "Going back")
+        .replace("--rollback values.yaml", "--rollback")
+        .replace("metallb/metallb", "./metallb")
+}
+
 pub(super) fn with_helm_3(commands: &str) -> String {
     format!("PATH='{}':$PATH\n{commands}", helm_3_folder())
 }

@@ -1,6 +1,6 @@
 //! The switch with Helm fails repeatedly. The lab has Kubernetes 1.24, where each change of a stalled DaemonSet stops another pod.
 
-use super::helm::{GUIDE, start_with_real_chart, with_helm_3};
+use super::helm::{GUIDE, start_with_real_chart, way_back, with_helm_3};
 use crate::lab;
 use crate::recipes::operator::{Operator, REGISTRY, block, ready_speakers};
 
@@ -29,11 +29,7 @@ fn stall_go_back_and_switch(with_helm: fn(&str) -> String) {
 
     stall_twice(&mut operator, &switch);
     operator.delete_pending_service();
-    // These values have no `configInline`.
-    let back = block(GUIDE, "Going back")
-        .replace("--rollback values.yaml", "--rollback")
-        .replace("metallb/metallb", "./metallb");
-    operator.paste(&with_helm(&back)).unwrap();
+    operator.paste(&with_helm(&way_back())).unwrap();
     operator.assert_metallb_runs();
     assert_eq!(ready_speakers(), speakers);
     assert_eq!(update_strategy(), "RollingUpdate");
