@@ -552,6 +552,32 @@ images:
         assert_eq!(pod["tolerations"][2]["key"], "dedicated");
         assert_eq!(pod["containers"][0]["args"][3], "--ignore-exclude-lb");
     }
+
+    #[test]
+    #[ignore = "needs kubectl: tests/run cluster"]
+    fn kustomization_with_another_namespace_keeps_its_own_namespace() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().to_str().unwrap();
+        run("cp", &["-r", "manifests", path]);
+        let own =
+            "{apiVersion: v1, kind: Namespace, metadata: {name: lb, labels: {team: network}}}";
+        std::fs::write(folder.path().join("own.yaml"), own).unwrap();
+        let render = |patches: &str| {
+            let text = format!("namespace: lb\nresources: [own.yaml, manifests]\n{patches}");
+            std::fs::write(folder.path().join("kustomization.yaml"), text).unwrap();
+            try_run("kubectl", &["kustomize", path])
+        };
+        assert!(render("").unwrap_err().contains("ID conflict"));
+
+        let page = include_str!("../../../docs/replace-with-other-tools.md");
+        let patches = page.split('`').find(|text| text.contains("$patch"));
+        let objects = objects(&render(patches.unwrap()).unwrap());
+        assert_eq!(
+            objects["Namespace lb"]["metadata"]["labels"]["team"],
+            "network"
+        );
+        assert_eq!(objects["DaemonSet speaker"]["metadata"]["namespace"], "lb");
+    }
 }
 
 /// What a chart of MetalLB in FRR mode leaves behind: definitions without `helm.sh/resource-policy`, and its settings in the cluster.
