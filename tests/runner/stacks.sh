@@ -92,10 +92,10 @@ guide() {
   read -ra methods <<<"${GUIDE:-manifests helm}"
   together "${methods[@]/#/follow_guide }"
 }
-follow_guide() { STACK=flannel in_lab "" "guide_$1"; } # manifests|helm|readme|metallb_0_9
+follow_guide() { STACK=flannel in_lab "" "guide_$1"; } # manifests|helm|replacement|metallb_0_9
 guide_manifests() { test_modules "the guide with manifests" e2e --nocapture acceptance::guide::works_with_manifests; }
 guide_helm() { test_modules "the guide with Helm" e2e --nocapture acceptance::guide::works_with_helm; }
-guide_readme() { test_modules "the replacement in the README" e2e --nocapture acceptance::replacement; }
+guide_replacement() { test_modules "the switch with manifests, and the commands' reports" e2e --nocapture acceptance::replacement; }
 guide_metallb_0_9() { test_modules "the guide from MetalLB 0.9" e2e --nocapture acceptance::guide::replaces_all_speakers_of_metallb_0_9_at_once; }
 
 prepare_guest() { [[ $(id -u) == 0 ]] && install arping conntrack ndisc6 ethtool iproute2 iputils-ping nftables bird2 && lab/guest build; }

@@ -37,6 +37,7 @@ mod services;
 mod stack;
 mod update;
 mod vip;
+mod with_manifests;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -49,7 +49,7 @@ pub(crate) fn node_of(mac: &str) -> Option<usize> {
     node.parse().ok().filter(|node| *node != 0)
 }
 
-/// Fills in the variable `manifest`, as the README and the guide say for the lab's Kubernetes.
+/// Fills in the variable `manifest`, as the guide says for the lab's Kubernetes.
 pub(crate) fn with_manifest(commands: &str) -> String {
     let manifest = match minor_version() {
         ..25 => "metallb.yaml",

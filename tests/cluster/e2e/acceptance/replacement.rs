@@ -1,4 +1,4 @@
-//! Replaces MetalLB 0.12.1 with the README's commands, and goes back. `guide` has the longer way, which needs kubeadm.
+//! Replaces MetalLB 0.12.1 by the guide for manifests, and goes back. `guide` has the longer way, which needs kubeadm.
 
 #![expect(clippy::print_stdout, reason = "the commands' output is of interest")]
 
@@ -7,25 +7,12 @@ use std::path::Path;
 
 use super::{configure, ip_announced_by, set_strict_arp, status_problems, wait_until_served};
 use crate::lab::FERROLB;
-use crate::manual::{Section, run_commands};
+use crate::manual::run_commands;
 use crate::metallb::{ControllerPods, load_programs};
-use crate::stack::with_manifest;
 use crate::{
     LATER, addresses, apply, apply_file, ingress, kubectl, lab, owner, problems, service, stack,
-    wait_for, wait_for_rollout,
+    wait_for, wait_for_rollout, with_manifests,
 };
-
-/// The README's commands that contain this text.
-fn commands(text: &str) -> String {
-    with_manifest(&Section::of("README.md", "Replace MetalLB 0.12").commands(text))
-}
-
-/// Fills a folder with the part of a build's `dist/` that the commands use.
-fn link_dist(folder: &Path) {
-    std::fs::create_dir(folder.join("amd64")).unwrap();
-    symlink(FERROLB, folder.join("amd64/ferrolb")).unwrap();
-    symlink(lab::root().join("manifests"), folder.join("manifests")).unwrap();
-}
 
 /// Keeps the manifest in the working folder, for the way back.
 fn install_metallb(folder: &str, working_folder: &Path) {
@@ -98,12 +85,16 @@ fn assert_missing_strict_arp_is_reported() {
 }
 
 #[test]
-#[ignore = "needs the lab and METALLB: GUIDE=readme tests/run guide"]
-fn readme_replaces_metallb_and_goes_back() {
+#[ignore = "needs the lab and METALLB: GUIDE=replacement tests/run guide"]
+fn guide_replaces_metallb_and_goes_back() {
     let metallb = std::env::var("METALLB")
         .expect("METALLB: a folder with controller, speaker, namespace.yaml and metallb.yaml");
     let folder = tempfile::tempdir().unwrap();
-    link_dist(folder.path());
+    symlink(
+        lab::root().join("manifests"),
+        folder.path().join("manifests"),
+    )
+    .unwrap();
     install_metallb(&metallb, folder.path());
     let services = create_services();
     let before = addresses();
@@ -114,14 +105,14 @@ fn readme_replaces_metallb_and_goes_back() {
     }
 
     let mut controller_pods = ControllerPods::watch();
-    run_commands(folder.path(), &commands("--save-baseline"));
-    run_commands(folder.path(), &commands("replicas: 1"));
+    run_commands(folder.path(), &with_manifests::check());
+    run_commands(folder.path(), &with_manifests::switch());
     controller_pods.assert_none_created();
     assert_eq!(addresses(), before);
     assert_reported_truly("FerroLB", &services);
 
     for _ in 0..2 {
-        run_commands(folder.path(), &commands("--rollback"));
+        run_commands(folder.path(), &with_manifests::way_back());
         assert_eq!(addresses(), before);
         assert_reported_truly("MetalLB", &services);
     }

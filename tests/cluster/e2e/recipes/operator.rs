@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::lab::FERROLB;
 use crate::manual::{Section, paste, printed_blocks, run_commands};
 use crate::metallb::{ControllerPods, load_programs};
 use crate::stack::with_manifest;
@@ -29,21 +28,9 @@ pub(super) fn block(page: &str, heading: &str) -> String {
     with_manifest(&block).replace("$VERSION", ferrolb::VERSION)
 }
 
-/// The README's commands that contain this text.
-pub(super) fn readme(text: &str) -> String {
-    let commands = Section::of("README.md", "Replace MetalLB 0.12").commands(text);
-    with_manifest(&commands)
-}
-
 pub(super) fn load_metallb() {
     let metallb = std::env::var("METALLB").expect("METALLB: see tests/run");
     load_programs(&metallb, METALLB_REGISTRY, "v0.12.1");
-}
-
-/// Puts the command line tool where a build has it.
-pub(super) fn prepare_dist(dist: &Path) {
-    std::fs::create_dir_all(dist.join("amd64")).unwrap();
-    std::os::unix::fs::symlink(FERROLB, dist.join("amd64/ferrolb")).unwrap();
 }
 
 /// Installs MetalLB from its manifest, and keeps that in `dist/` for the way back.
@@ -83,7 +70,7 @@ impl Operator {
         ]);
         let folder = tempfile::tempdir().unwrap();
         let dist = folder.path().join("dist");
-        prepare_dist(&dist);
+        std::fs::create_dir(&dist).unwrap();
         install(&dist);
 
         apply_file("manifests/tutorial-2.yaml");

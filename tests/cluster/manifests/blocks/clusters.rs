@@ -232,7 +232,6 @@ impl Terminal {
     pub(super) fn paste(&self, commands: &str) -> Result<String, String> {
         let function = Section::of("docs/install.md", "Back up").blocks("sh");
         let commands = commands
-            .replace("amd64/ferrolb", "ferrolb")
             .replace("kubectl rollout", ":")
             .replace("kubectl delete", "kubectl delete --wait=false");
         let variables = "namespace=metallb-system release=0.16.1";

@@ -180,10 +180,6 @@ pub(super) fn ways_back() -> Vec<Block> {
     };
     vec![
         way_back(
-            "the README's way back",
-            block("README.md", "Replace MetalLB 0.12", "--rollback"),
-        ),
-        way_back(
             "the guide's way back",
             block("docs/replace-with-manifests.md", "Going back", "--rollback"),
         ),

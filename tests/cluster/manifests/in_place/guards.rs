@@ -21,7 +21,7 @@ fn blocks_that_apply_the_manifest() -> Vec<String> {
         .filter(|block| block.contains("kubectl apply"))
         .filter(|block| MANIFESTS.iter().any(|manifest| block.contains(manifest)))
         .collect();
-    assert!(blocks.len() >= 9, "{blocks:#?}");
+    assert!(blocks.len() >= 8, "{blocks:#?}");
     blocks
 }
 
@@ -37,9 +37,7 @@ impl Dist {
 
     /// Without nodes, there is nothing to wait for.
     fn paste(&self, commands: &str) -> Result<String, String> {
-        let commands = commands
-            .replace("kubectl rollout", ":")
-            .replace("amd64/ferrolb", "ferrolb");
+        let commands = commands.replace("kubectl rollout", ":");
         paste(
             self.0.path(),
             &format!("ferrolb() {{ :; }}\nmanifest=metallb-native.yaml\n{commands}"),

@@ -1,10 +1,9 @@
 //! The switch has stalled, and the operator first tries to uninstall FerroLB, and then takes the way back.
 
 use super::{helm, manifests};
-use crate::manual::Section;
 use crate::recipes::operator::{Operator, REGISTRY, block, ready_images};
 use crate::recipes::uninstalling::assert_both_blocks_stop;
-use crate::{LATER, wait_for};
+use crate::{LATER, wait_for, with_manifests};
 
 /// Runs the switch with a speaker image that cannot be pulled. The controllers are replaced, and one speaker stops.
 fn stall_speakers(operator: &Operator, switch: &str) {
@@ -41,10 +40,8 @@ fn stall_and_give_up(mut operator: Operator, guide: &str, way_back: &str) {
 #[test]
 #[ignore = "needs the lab, Helm and METALLB: tests/run recipes pending"]
 fn with_manifests() {
-    let way_back = Section::of(manifests::GUIDE, "Going back")
-        .blocks("sh")
-        .remove(1);
-    stall_and_give_up(manifests::start(), manifests::GUIDE, &way_back);
+    let way_back = with_manifests::way_back();
+    stall_and_give_up(manifests::start(), with_manifests::GUIDE, &way_back);
 }
 
 #[test]

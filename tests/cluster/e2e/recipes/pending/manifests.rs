@@ -2,11 +2,9 @@
 
 use crate::manual::Section;
 use crate::recipes::operator::{
-    Operator, POOL, REGISTRY, WRONG_REGISTRY, block, install_metallb, readme, ready_images,
+    Operator, POOL, REGISTRY, WRONG_REGISTRY, install_metallb, ready_images,
 };
-use crate::{LATER, kubectl, layer2_pool, wait_for, wait_for_rollout};
-
-pub(super) const GUIDE: &str = "docs/replace-with-manifests.md";
+use crate::{LATER, kubectl, layer2_pool, wait_for, wait_for_rollout, with_manifests};
 
 pub(super) fn start() -> Operator {
     Operator::start(|dist| install_metallb(dist, POOL))
@@ -14,15 +12,15 @@ pub(super) fn start() -> Operator {
 
 #[test]
 #[ignore = "needs the lab and METALLB: tests/run recipes pending"]
-fn readme_fails_with_a_wrong_registry_and_succeeds_after_its_correction() {
+fn switch_fails_with_a_wrong_registry_and_succeeds_after_its_correction() {
     let mut operator = start();
-    operator.paste(&readme("--save-baseline")).unwrap();
-    let switch = readme("replicas: 1");
+    operator.paste(&with_manifests::check()).unwrap();
+    let switch = with_manifests::switch();
     operator.fail_with_wrong_registry(&switch);
 
     // The check can be repeated too. The baseline has a Service that the test has deleted.
     operator.paste("rm announced.txt").unwrap();
-    operator.paste(&readme("--save-baseline")).unwrap();
+    operator.paste(&with_manifests::check()).unwrap();
     for _ in 0..2 {
         operator.paste(&switch).unwrap();
         operator.assert_switched(2);
@@ -32,19 +30,19 @@ fn readme_fails_with_a_wrong_registry_and_succeeds_after_its_correction() {
 
 #[test]
 #[ignore = "needs the lab and METALLB: tests/run recipes pending"]
-fn readme_goes_back_and_fails_if_that_loses_an_ip() {
+fn way_back_fails_only_if_it_loses_an_ip() {
     let mut operator = start();
-    operator.paste(&readme("--save-baseline")).unwrap();
-    operator.paste(&readme("replicas: 1")).unwrap();
+    operator.paste(&with_manifests::check()).unwrap();
+    operator.paste(&with_manifests::switch()).unwrap();
     operator.assert_switched(2);
     operator.delete_pending_service();
-    let back = readme("--rollback");
+    let back = with_manifests::way_back();
     let output = operator.paste(&back).unwrap();
     assert!(output.contains("\nMetalLB 0.12.1"), "{output}");
     operator.assert_metallb_runs();
 
-    // Against the README's advice, the saved manifest has an old ConfigMap, with a smaller pool.
-    operator.paste(&readme("replicas: 1")).unwrap();
+    // Against the guide's advice, the saved manifest has an old ConfigMap, with a smaller pool.
+    operator.paste(&with_manifests::switch()).unwrap();
     let old_config_map = layer2_pool("172.30.0.128/31");
     operator
         .paste(&format!("echo '---\n{old_config_map}' >>metallb-0.12.yaml"))
@@ -59,7 +57,7 @@ fn readme_goes_back_and_fails_if_that_loses_an_ip() {
 #[ignore = "needs the lab and METALLB: tests/run recipes pending"]
 fn guide_and_preflight_have_the_same_commands_which_keep_all_ips() {
     let mut operator = start();
-    let (check, switch) = (block(GUIDE, "1. Check"), block(GUIDE, "2. Switch"));
+    let (check, switch) = (with_manifests::check(), with_manifests::switch());
     let printed = operator.printed_blocks();
     assert!(check.starts_with(printed[0].trim_end()));
     assert_eq!(printed[1..], [switch.as_str()]);
@@ -82,8 +80,8 @@ fn controller_at_zero_replicas_does_not_block_the_switch() {
     wait_for_rollout();
     let status = operator.paste("ferrolb status").unwrap_err();
     assert!(status.contains("scaled to 0"), "{status}");
-    operator.paste(&readme("--save-baseline")).unwrap();
-    operator.paste(&readme("replicas: 1")).unwrap();
+    operator.paste(&with_manifests::check()).unwrap();
+    operator.paste(&with_manifests::switch()).unwrap();
     operator.assert_switched(2);
 }
 
@@ -126,7 +124,7 @@ fn single_apply_starts_a_second_controller_which_status_reports() {
     let mut operator = start();
     kubectl(&["delete", "service/admin"]);
     operator.addresses = crate::addresses();
-    operator.paste(&block(GUIDE, "1. Check")).unwrap();
+    operator.paste(&with_manifests::check()).unwrap();
     operator.build(WRONG_REGISTRY);
     operator
         .paste("kubectl apply -f manifests/metallb.yaml")
@@ -140,6 +138,6 @@ fn single_apply_starts_a_second_controller_which_status_reports() {
 
     operator.controller_pods = crate::metallb::ControllerPods::watch();
     operator.build(REGISTRY);
-    operator.paste(&block(GUIDE, "2. Switch")).unwrap();
+    operator.paste(&with_manifests::switch()).unwrap();
     operator.assert_switched(2);
 }

@@ -6,8 +6,8 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::manifests::start;
-use crate::recipes::operator::{REGISTRY, block, readme, ready_images};
-use crate::{LATER, lab, lab_command, stack, wait_for};
+use crate::recipes::operator::{REGISTRY, block, ready_images};
+use crate::{LATER, lab, lab_command, stack, wait_for, with_manifests};
 
 /// containerd needs no certificate for this host, so each node has a registry of its own.
 const HOST: &str = "localhost:5001";
@@ -77,8 +77,8 @@ fn switch_succeeds_after_the_credentials_and_the_command_of_status() {
     let _registry = Registry::start();
     Registry::push_images();
     operator.build(HOST);
-    operator.paste(&readme("--save-baseline")).unwrap();
-    let switch = readme("replicas: 1");
+    operator.paste(&with_manifests::check()).unwrap();
+    let switch = with_manifests::switch();
     let impatient_switch = switch.replace("--timeout=5m", "--timeout=20s");
     operator.paste(&impatient_switch).unwrap_err();
 

@@ -1,10 +1,10 @@
 //! The operator follows a recipe that does not suit the way in which MetalLB was installed.
 
 use super::helm::start_with_real_chart;
-use super::manifests::{GUIDE, start as start_with_manifests};
+use super::manifests::start as start_with_manifests;
 use crate::manual::{Section, run_commands};
-use crate::recipes::operator::{METALLB_REGISTRY, Operator, POOL, block, readme, ready_speakers};
-use crate::{LATER, layer2_pool, wait_for};
+use crate::recipes::operator::{METALLB_REGISTRY, Operator, POOL, block, ready_speakers};
+use crate::{LATER, layer2_pool, wait_for, with_manifests};
 
 /// Installs MetalLB's manifest in the namespace `lb`.
 fn start_in_another_namespace() -> Operator {
@@ -83,10 +83,10 @@ fn take_the_way_out(operator: &mut Operator, method: &str) {
 
 #[test]
 #[ignore = "needs the lab, Helm and METALLB: tests/run recipes pending"]
-fn readme_stops_after_an_installation_with_helm() {
+fn switch_with_manifests_stops_after_an_installation_with_helm() {
     let mut operator = start_with_real_chart();
-    operator.paste(&readme("--save-baseline")).unwrap();
-    let output = assert_stops(&mut operator, &readme("replicas: 1"));
+    operator.paste(&with_manifests::check()).unwrap();
+    let output = assert_stops(&mut operator, &with_manifests::switch());
     assert!(output.contains("NotFound"), "{output}");
 
     let output = assert_stops(&mut operator, &getting_started());
@@ -107,10 +107,10 @@ fn helm_install_stops_beside_the_manifests() {
 
 #[test]
 #[ignore = "needs the lab, Helm and METALLB: tests/run recipes pending"]
-fn another_namespace_stops_the_readme_and_has_a_way_out() {
+fn another_namespace_stops_the_switch_and_has_a_way_out() {
     let mut operator = start_in_another_namespace();
-    operator.paste(&readme("--save-baseline")).unwrap();
-    let output = assert_stops(&mut operator, &readme("replicas: 1"));
+    operator.paste(&with_manifests::check()).unwrap();
+    let output = assert_stops(&mut operator, &with_manifests::switch());
     assert!(output.contains("NotFound"), "{output}");
 
     let output = assert_stops(&mut operator, &getting_started());
@@ -127,9 +127,9 @@ fn another_namespace_stops_the_readme_and_has_a_way_out() {
 
     // The baseline has a Service that the test has deleted.
     operator.paste("rm announced.txt").unwrap();
-    operator.paste(&block(GUIDE, "1. Check")).unwrap();
+    operator.paste(&with_manifests::check()).unwrap();
     let adapt = block("docs/replace-metallb.md", "In another namespace");
-    let switch = block(GUIDE, "2. Switch").replace("-n metallb-system", "-n lb");
+    let switch = with_manifests::switch().replace("-n metallb-system", "-n lb");
     operator
         .paste(&format!("namespace=lb\n{adapt}{switch}"))
         .unwrap();

@@ -2,11 +2,13 @@
 
 use serde_json::json;
 
-use super::manifests::{GUIDE, start};
+use super::manifests::start;
 use crate::manual::Section;
 use crate::recipes::operator::{Operator, REGISTRY, block};
 use crate::stack::with_manifest;
-use crate::{LATER, apply, curl, ingress, kubectl, service, wait_for, wait_for_rollout};
+use crate::{
+    LATER, apply, curl, ingress, kubectl, service, wait_for, wait_for_rollout, with_manifests,
+};
 
 const TAINT: &str = "dedicated=ingress:NoSchedule";
 
@@ -63,7 +65,7 @@ fn toleration_survives_the_switch_and_an_upgrade() {
     let mut operator = start();
     serve_from_tainted_node(&mut operator);
 
-    let output = operator.paste(&block(GUIDE, "1. Check")).unwrap();
+    let output = operator.paste(&with_manifests::check()).unwrap();
     let (_, warning) = output
         .split_once("warning[speaker-lost] Node node-2")
         .expect(&output);
@@ -73,7 +75,7 @@ fn toleration_survives_the_switch_and_an_upgrade() {
     );
     let advised = &warning[warning.find('{').unwrap()..=warning.find('}').unwrap()];
     add_to_manifest(&operator, advised);
-    operator.paste(&block(GUIDE, "2. Switch")).unwrap();
+    operator.paste(&with_manifests::switch()).unwrap();
     operator.assert_switched(2);
 
     // The next build lacks the toleration. In the lab, FerroLB's images also have MetalLB's names.
@@ -109,7 +111,10 @@ fn toleration_survives_the_switch_and_an_upgrade() {
     operator.assert_served();
 
     // The way back would remove the toleration too, because `metallb-0.12.yaml` lacks it.
-    assert!(removes_toleration(&operator, &block(GUIDE, "Going back")));
+    assert!(removes_toleration(
+        &operator,
+        &block(with_manifests::GUIDE, "Going back")
+    ));
 
     // The control: an operator who overlooks the diff learns of the loss.
     operator
