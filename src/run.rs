@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::filter::Targets;
@@ -17,6 +18,7 @@ use crate::http::health::Health;
 use crate::http::{routes, server};
 use crate::kubernetes::{self, chain};
 use crate::process::options::Common;
+use crate::process::runtime;
 use crate::telemetry::logging::{self, Log};
 use crate::telemetry::metrics::{self, Exposition, Registry, Type};
 
@@ -60,12 +62,11 @@ where
     raise_file_limit();
     crate::process::system::fix_mmap_threshold();
     let run = || {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(WORKERS)
-            .max_blocking_threads(4)
-            .thread_name("worker")
-            .enable_all()
-            .build()?;
+        let runtime = runtime::build(
+            Builder::new_multi_thread()
+                .worker_threads(WORKERS)
+                .thread_name("worker"),
+        )?;
         let stop = CancellationToken::new();
         let ended = runtime.block_on(async {
             watch_signals(stop.clone())?;

@@ -124,9 +124,9 @@ impl Handle {
         let (hosts, known_hosts) = watch::channel(Hosts::default());
         let (revivals, known_revivals) = watch::channel(());
         let (counters, known_counters) = watch::channel(Counters::default());
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = crate::process::runtime::build(
+            tokio::runtime::Builder::new_current_thread().on_thread_start(use_short_time_slices),
+        )?;
         let timer = {
             let _context = runtime.enter();
             Timer::new()?

@@ -22,6 +22,7 @@ use crate::world::{Namespace, TIMEOUT, eventually, ip, now};
 mod failover;
 mod members;
 mod options;
+mod threads;
 
 const FERROLB: &str = env!("CARGO_BIN_EXE_ferrolb");
 const VIP: &str = "172.31.0.100";
