@@ -5,8 +5,10 @@ use std::time::Instant;
 
 use ferrolb_protocols::bgp::session::{Close, Input, Output, Session};
 use ferrolb_protocols::bgp::{Cause, Params, PeerId, Report, SessionError};
+use ferrolb_protocols::interface::InterfaceAddress;
 use ferrolb_protocols::random::Random;
-use futures::future::OptionFuture;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, OptionFuture};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
@@ -26,6 +28,8 @@ pub(super) struct Peer {
     closed: CancellationToken,
     /// The parameters of the connection attempt in progress, until it has succeeded or failed.
     attempt: Option<Arc<Params>>,
+    /// Reads the addresses of the open connection's interface after a change. That waits for the blocking pool, and the session must not.
+    addresses: Option<BoxFuture<'static, anyhow::Result<Vec<InterfaceAddress>>>>,
     /// How this node reaches the router. It is looked up after each failed attempt, for the report of the next failure.
     origin: Arc<Mutex<Option<Origin>>>,
     shared: Shared,
@@ -43,6 +47,7 @@ impl Peer {
             link: Link::None,
             closed,
             attempt: None,
+            addresses: None,
             origin: Arc::default(),
             shared,
             ended: false,
@@ -58,6 +63,8 @@ impl Peer {
                     .as_mut()
                     .map(|discovery| discovery.found.changed()),
             );
+            let is_open = matches!(self.link, Link::Open(_));
+            let is_reading_addresses = self.addresses.is_some();
             tokio::select! {
                 Some(input) = inputs.recv() => {
                     self.apply(input);
@@ -79,11 +86,18 @@ impl Peer {
                     None => self.read(),
                 },
                 // Discovery shows that the router is reachable, which is handled like BFD coming up.
-                Some(Ok(())) = router, if !matches!(self.link, Link::Open(_)) => {
+                Some(Ok(())) = router, if !is_open => {
                     self.handle(Input::BfdUp);
                 }
-                Ok(()) = self.shared.interfaces.changed(), if matches!(self.link, Link::Open(_)) => {
-                    self.read_addresses().await;
+                // A change during the read starts another read afterwards.
+                Ok(()) = self.shared.interfaces.changed(), if is_open && !is_reading_addresses => {
+                    self.read_addresses();
+                }
+                Some(read) = OptionFuture::from(self.addresses.as_mut()) => {
+                    self.addresses = None;
+                    if let Ok(interface) = read {
+                        self.handle(Input::AddressesChanged(interface));
+                    }
                 }
                 // The message that this deadline waits for may have arrived.
                 () = sleep_until(deadline) => self.read(),
@@ -129,14 +143,12 @@ impl Peer {
         }
     }
 
-    async fn read_addresses(&mut self) {
-        let Link::Open(connection) = &self.link else {
-            return;
-        };
-        if let Ok(local) = connection.stream.local_addr()
-            && let Ok(interface) = addresses(local, self.session.params().vrf.clone()).await
+    fn read_addresses(&mut self) {
+        if let Link::Open(connection) = &self.link
+            && let Ok(local) = connection.stream.local_addr()
         {
-            self.handle(Input::AddressesChanged(interface));
+            let vrf = self.session.params().vrf.clone();
+            self.addresses = Some(addresses(local, vrf).boxed());
         }
     }
 
@@ -188,6 +200,7 @@ impl Peer {
     }
 
     fn close(&mut self, how: Close) {
+        self.addresses = None;
         let Link::Open(connection) = std::mem::replace(&mut self.link, Link::None) else {
             return;
         };

@@ -190,6 +190,35 @@ async fn advertises_routes_until_shutdown() {
     assert!(!metrics.peers()[&params.key()].up);
 }
 
+#[test]
+fn sends_keepalives_while_the_blocking_pool_is_busy() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .max_blocking_threads(1)
+        .enable_all()
+        .build()
+        .unwrap();
+    runtime.block_on(async {
+        let router = Router::new().await;
+        let (sender, mut reports) = mpsc::unbounded_channel();
+        let (interfaces, changes) = watch::channel(());
+        let bgp = Bgp::start(sender, changes);
+        let params = Params {
+            keepalive_time: Duration::from_secs(1),
+            ..router.params()
+        };
+        bgp.send(Command::SetPeer(PeerId(1), Arc::new(params)));
+        let mut connection = router.establish().await;
+        report(&mut reports, Report::Up(PeerId(1), IPV4)).await;
+
+        let (_blocker, blocked) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || blocked.recv());
+        interfaces.send_replace(());
+        for _ in 0..2 {
+            while connection.next().await.unwrap() != Message::Keepalive {}
+        }
+    });
+}
+
 #[tokio::test]
 async fn peers_get_their_own_routes() {
     let (bgp, _reports) = start();
