@@ -28,6 +28,7 @@ use self::dropped::Askers;
 use self::echo::Replies;
 use self::listeners::Listeners;
 use self::responder::Responder;
+use self::senders::Senders;
 use super::filter::Icmp;
 use super::thread::Thread;
 use super::{filter, interfaces, lock, sys};
@@ -41,6 +42,7 @@ mod monitor;
 pub mod optional;
 pub mod probe;
 mod responder;
+mod senders;
 pub mod tester;
 
 /// Capacity of the announcer's input queue. When it is full, commands block, and other devices' claims to an IP are dropped.
@@ -83,6 +85,7 @@ struct Address {
 struct Shared {
     /// See [`listeners::open_arp`].
     arp: Arc<Socket>,
+    senders: Senders,
     /// Locked for lookups and updates only, never during a system call.
     state: Mutex<State>,
     problems: watch::Sender<Vec<Problem>>,
@@ -167,9 +170,14 @@ impl Shared {
         self.state().responders.get(&id).cloned()
     }
 
-    /// Sends a frame. A packet socket can send frames of any protocol.
-    fn send(&self, id: ResponderId, frame: &[u8]) -> io::Result<usize> {
-        sys::send(&self.arp, id.interface, frame)
+    /// Sends a frame on the interface of a responder. The hundreds of interfaces of the CNI plugin get only replies, and share the ARP
+    /// socket, which can send frames of any protocol.
+    fn send(&self, id: ResponderId, responder: &Responder, frame: &[u8]) -> io::Result<usize> {
+        if responder.announces {
+            self.senders.send(&self.arp, id.interface, frame)
+        } else {
+            sys::send(&self.arp, id.interface, frame)
+        }
     }
 
     /// Sets where an address is announced, and returns where it was before.
@@ -214,6 +222,7 @@ impl Layer2 {
     fn open(only: Vec<String>, excluded: RegexSet) -> io::Result<Self> {
         let shared = Arc::new(Shared {
             arp: listeners::open_arp()?,
+            senders: Senders::default(),
             state: Mutex::default(),
             problems: watch::Sender::default(),
             networks: watch::Sender::new(EVERYWHERE.into()),

@@ -32,14 +32,18 @@ pub(crate) fn family(address: IpAddr) -> u8 {
     }
 }
 
+/// A packet socket without a protocol, which receives nothing until it is bound.
+pub(super) fn send_only_socket() -> io::Result<Socket> {
+    Socket::new(Domain::PACKET, Type::RAW.nonblocking().cloexec(), None)
+}
+
 /// A packet socket for the frames of this protocol that pass the filter, on this interface, or on all if it is 0.
 pub(super) fn packet_socket(
     interface: u32,
     protocol: i32,
     filter: &[SockFilter],
 ) -> io::Result<Socket> {
-    // Without a protocol, the socket receives nothing until it is bound.
-    let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking().cloexec(), None)?;
+    let socket = send_only_socket()?;
     socket.attach_filter(filter)?;
     // The kernel may allow less.
     let _ = socket.set_recv_buffer_size(RECEIVE_BUFFER);

@@ -22,6 +22,7 @@ mod ping;
 mod reachability;
 mod sockets;
 mod stacked;
+mod stalled;
 mod tester;
 mod vip;
 mod vlan;

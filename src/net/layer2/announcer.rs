@@ -309,7 +309,10 @@ impl Announcer {
         if let Some(responder) = self.shared.responder(packet.responder)
             && self.shared.count(packet.ip, &responder.name, |_| {})
             && let frame = packet.encode(responder.mac)
-            && self.shared.send(packet.responder, &frame).is_ok()
+            && self
+                .shared
+                .send(packet.responder, &responder, &frame)
+                .is_ok()
             && packet.kind != PacketKind::Probe
         {
             let count = |counters: &mut Counters| counters.gratuitous_sent += 1;

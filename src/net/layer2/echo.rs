@@ -71,7 +71,7 @@ pub(super) fn respond(shared: &Shared, id: ResponderId, frame: &[u8]) {
     {
         drop(state);
         // If sending fails, the client sends another request.
-        let _ = shared.send(id, &reply);
+        let _ = shared.send(id, &responder, &reply);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The responder's packet sockets, which the announcer opens and closes. Each serves all interfaces, because a node has hundreds, one for
+//! The packet sockets on which the responder receives, which the announcer opens and closes. Each serves all interfaces, because a node has hundreds, one for
 //! each pod.
 //!
 //! The ARP socket costs IP packets nothing. A socket for ping or NDP slows down packets that its filter drops, and is therefore open only
@@ -23,7 +23,7 @@ use crate::net::thread::Thread;
 /// The sockets by their EtherType.
 pub(super) type Sockets = BTreeMap<i32, Arc<Socket>>;
 
-/// The ARP socket is always open, because it also sends all frames.
+/// The ARP socket is always open, because it also sends the frames of interfaces without [a socket of their own](super::senders).
 pub(super) fn open_arp() -> io::Result<Arc<Socket>> {
     sys::packet_socket(0, libc::ETH_P_ARP, &filter::arp(false)).map(Arc::new)
 }

@@ -12,6 +12,7 @@ use ferrolb_core::speaker::conflicts::prober::{Replies, Timing};
 use ferrolb_protocols::layer2::packet::{Packet, is_from_vip};
 use ferrolb_protocols::layer2::{MacAddr, Protocol};
 
+use super::senders::Senders;
 use super::tester::{neighbour_socket, source_for};
 use super::{sys, with_clients};
 
@@ -56,6 +57,7 @@ pub fn probe(ips: &[IpAddr], timing: Timing) -> io::Result<BTreeMap<IpAddr, Repl
         .into_iter()
         .map(neighbour_socket)
         .collect::<io::Result<Vec<_>>>()?;
+    let senders = Senders::default();
     let mut buffer = [0; 256];
     let started = Instant::now();
     let (mut sent, mut last_reply) = (0, started);
@@ -65,7 +67,7 @@ pub fn probe(ips: &[IpAddr], timing: Timing) -> io::Result<BTreeMap<IpAddr, Repl
             let is_unanswered = |ip| replies.get(ip).is_some_and(|known| known.macs.is_empty());
             for (_, (interface, frame)) in requests.iter().filter(|(ip, _)| is_unanswered(*ip)) {
                 // Without a reply, the IP counts as free.
-                let _ = sys::send(&sockets[0], *interface, frame);
+                let _ = senders.send(&sockets[0], *interface, frame);
             }
         }
         thread::sleep(POLL);

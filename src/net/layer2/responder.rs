@@ -91,7 +91,7 @@ fn respond(shared: &Shared, claims: &SyncSender<Input>, id: ResponderId, frame: 
         && shared.count(ip, &responder.name, |counters| {
             counters.requests_received += count
         })
-        && shared.send(id, &reply).is_ok()
+        && shared.send(id, &responder, &reply).is_ok()
     {
         shared.count(ip, &responder.name, |counters| {
             counters.responses_sent += count

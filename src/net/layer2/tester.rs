@@ -14,6 +14,7 @@ use ferrolb_protocols::layer2::client::{Client, Outcome, Output, Source, Test};
 use socket2::Socket;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+use super::senders::Senders;
 use super::{filter, sys};
 use crate::net::thread::{Commands, Thread};
 
@@ -41,6 +42,7 @@ impl Tester {
 fn run(tests: &Commands<Test>, reports: &UnboundedSender<(IpAddr, Outcome)>) {
     let mut client = Client::new(rand::random());
     let mut sockets: BTreeMap<Protocol, [Socket; 2]> = BTreeMap::new();
+    let senders = Senders::default();
     let mut interfaces = (Vec::new(), None);
     let mut buffer = [0; MAX_FRAME];
     loop {
@@ -51,6 +53,7 @@ fn run(tests: &Commands<Test>, reports: &UnboundedSender<(IpAddr, Outcome)>) {
                 .into_values()
                 .flatten()
                 .for_each(sys::close_in_background);
+            senders.close();
         }
         let wait = deadline.map(|at| at.saturating_duration_since(Instant::now()));
         tests.wait(
@@ -85,7 +88,7 @@ fn run(tests: &Commands<Test>, reports: &UnboundedSender<(IpAddr, Outcome)>) {
                         .values()
                         .flatten()
                         .next()
-                        .map(|socket| sys::send(socket, interface, &frame));
+                        .map(|socket| senders.send(socket, interface, &frame));
                 }
                 Output::Done(ip, outcome) => drop(reports.send((ip, outcome))),
             }

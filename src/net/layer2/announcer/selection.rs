@@ -79,6 +79,7 @@ impl Announcer {
         self.shared.state().own_macs = own_macs
             .chain(bond_ports.filter_map(|port| port.mac))
             .collect();
+        let mut announcing = BTreeSet::new();
         for (id, (interface, mac)) in wanted {
             let (name, carrier) = (&interface.name, interface.carrier);
             let announces = !interface.is_of_cni_plugin() || self.named.contains(name);
@@ -95,6 +96,7 @@ impl Announcer {
                 up.remove(&id);
                 continue;
             }
+            announcing.insert(id.interface);
             let before = before.filter(|before| before.announces);
             let before = before.map(|before| before.carrier);
             if before.is_none_or(|before| carrier.is_some() && carrier != before) {
@@ -110,6 +112,9 @@ impl Announcer {
                 );
             }
         }
+        self.shared
+            .senders
+            .retain(|interface| announcing.contains(&interface));
         let all: BTreeSet<IpNet> = networks.values().flatten().copied().collect();
         self.networks = networks;
         for id in up {
