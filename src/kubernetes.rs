@@ -28,6 +28,7 @@ mod configuration;
 mod control_plane;
 mod dead_nodes;
 pub(crate) mod decode;
+mod dns;
 mod endpoints;
 mod events;
 mod failure;

@@ -3,7 +3,7 @@
 //! MetalLB's RBAC permits neither of these reads, and only kubeadm publishes a control plane endpoint. Both are therefore optional.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use http::Uri;
@@ -13,9 +13,9 @@ use kube::config::Kubeconfig;
 use kube::runtime::watcher::Event;
 use tokio::time::{sleep, timeout};
 
-use super::Tasks;
 use super::api::Api;
 use super::watch::{self, FirstList, Watch};
+use super::{Tasks, dns};
 use crate::cluster::Change;
 
 /// The controller assigns nothing until the first lookup is over.
@@ -52,6 +52,7 @@ pub(super) fn watch_endpoint(tasks: &Tasks) -> FirstList {
     let mut watch = Watch::new(&tasks.server, config_maps, only);
     watch.is_optional = true;
     let (known, sender) = (watch.known.clone(), tasks.sender.clone());
+    let server = tasks.server.clone();
     tasks.spawn(async move {
         let mut host = None;
         loop {
@@ -67,7 +68,9 @@ pub(super) fn watch_endpoint(tasks: &Tasks) -> FirstList {
                 },
                 () = sleep(LOOKUP_INTERVAL), if host.is_some() => {}
             }
+            // During an outage, this lookup would only delay those for the API server.
             if let Some(host) = &host
+                && server.is_reachable()
                 && let Some(ips) = resolve(host).await
             {
                 let _ = sender.send(Change::ControlPlaneEndpoint(ips)).await;
@@ -86,9 +89,11 @@ fn endpoint_host(cluster_info: &ConfigMap) -> Option<String> {
 
 /// `host` is an IP or a DNS name.
 async fn resolve(host: &str) -> Option<BTreeSet<IpAddr>> {
-    let lookup = tokio::net::lookup_host((host, 0));
-    let found = timeout(LOOKUP_TIMEOUT, lookup).await.ok()?.ok()?;
-    Some(found.map(|address| address.ip()).collect())
+    let found = timeout(LOOKUP_TIMEOUT, dns::lookup(host))
+        .await
+        .ok()?
+        .ok()?;
+    Some(found.iter().map(SocketAddr::ip).collect())
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! HTTP/2 connections to the API server, and how quickly a dead one is replaced.
 
+use std::future::ready;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +19,7 @@ use tower::util::BoxCloneService;
 use tower::{BoxError, ServiceExt as _};
 
 use super::{Http, staggered};
+use crate::kubernetes::dns;
 
 mod proxy;
 
@@ -112,7 +115,12 @@ pub(super) fn connections(
 /// Returns the first TCP connection that one of the attempts establishes.
 async fn connect(uri: Uri, timeouts: Timeouts) -> Result<TokioIo<TcpStream>, BoxError> {
     let quarter = (timeouts.dead_peer / 4).max(SECOND);
-    let mut connector = HttpConnector::new();
+    // The attempts share one lookup, so that a slow name server does not make them start at the same time.
+    let addresses = dns::lookup(uri.host().unwrap_or_default())
+        .await
+        .map_err(|error| io::Error::new(error.kind(), error.to_string()))?;
+    let resolver = tower::service_fn(move |_| ready(io::Result::Ok(addresses.clone().into_iter())));
+    let mut connector = HttpConnector::new_with_resolver(resolver);
     connector.enforce_http(false);
     connector.set_nodelay(true);
     connector.set_connect_timeout(Some(quarter));
