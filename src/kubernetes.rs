@@ -38,9 +38,11 @@ pub(crate) mod fake;
 mod first_installation;
 mod frr_k8s;
 mod lease;
+mod node_addresses;
 pub(crate) mod objects;
 mod observe;
 mod permissions;
+mod pods;
 mod resource_status;
 pub(crate) mod retry;
 pub mod schema;
@@ -259,7 +261,7 @@ impl Cluster for Kubernetes {
     }
 
     async fn node_addresses(&self) -> BTreeMap<IpAddr, Arc<str>> {
-        taken_addresses::node_addresses(&self.0.server).await
+        node_addresses::list(&self.0.server).await
     }
 
     async fn is_node_gone(&self, name: &str) -> bool {

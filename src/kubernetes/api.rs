@@ -1,5 +1,8 @@
 //! The requests for one kind of object. This replaces kube's `Api`, which fails a whole list or watch because of one object, and has its
 //! method names. All responses go through [`decode`].
+//!
+//! The controller and the speaker must fit into 100 MiB, so they read a list that grows with the cluster in one of two ways: in pages,
+//! or, if it has to come quickly from the API server's cache, which ignores `limit`, with [`Api::list_as`].
 
 use std::error::Error;
 use std::io;
@@ -12,13 +15,19 @@ use kube::api::{
     DeleteParams, GetParams, ListParams, ObjectList, Patch, PatchParams, PostParams, WatchEvent,
     WatchParams,
 };
+use kube::client::Body;
 use kube::core::{PartialObjectMeta, Request, Status, request};
 use kube::{Client, Resource};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::client::compression::{self, KeepCompressed};
 use super::decode::{self, Decoded};
+
+/// The number of objects in a page. A page is in memory twice while it is decoded, and leaves gaps in the heap that cannot be returned to
+/// the system.
+pub(super) const PAGE_SIZE: u32 = 250;
 
 pub(super) type WatchEvents<K> = BoxStream<'static, kube::Result<WatchEvent<Decoded<K>>>>;
 
@@ -130,6 +139,57 @@ impl<K: DeserializeOwned + Clone + Send + 'static> Api<K> {
         self.list_decoded(params).await.map(only_objects)
     }
 
+    /// Lists in pages, and keeps what `reduce` makes of each object.
+    pub(super) async fn list_in_pages<T>(
+        &self,
+        params: &ListParams,
+        reduce: impl Fn(K) -> Option<T>,
+    ) -> kube::Result<Vec<T>> {
+        read_pages(params, |page| async move { self.list(&page).await }, reduce).await
+    }
+
+    /// Like [`Api::list_in_pages`], with only the metadata of each object.
+    pub(super) async fn list_metadata_in_pages<T>(
+        &self,
+        params: &ListParams,
+        reduce: impl Fn(PartialObjectMeta<K>) -> Option<T>,
+    ) -> kube::Result<Vec<T>> {
+        let read = |page| async move { self.list_metadata(&page).await };
+        read_pages(params, read, reduce).await
+    }
+
+    /// Lists with a single request, and decodes only the fields that `T` has. The API server compresses a large response, which is then
+    /// decoded while it is decompressed, so that its text is never in memory.
+    pub(super) async fn list_as<T: DeserializeOwned + Clone>(
+        &self,
+        params: &ListParams,
+    ) -> kube::Result<Vec<T>> {
+        let mut request = self
+            .request
+            .list(params)
+            .map_err(kube::Error::BuildRequest)?;
+        request.extensions_mut().insert(KeepCompressed);
+        let (parts, body) = self
+            .client
+            .send(request.map(Body::from))
+            .await?
+            .into_parts();
+        let body = body.collect_bytes().await?;
+        if !parts.status.is_success() {
+            return Err(rejection(parts.status, &body));
+        }
+        if let Some(reader) = compression::reader(&parts, &body)
+            && let Ok(list) = serde_json::from_reader::<_, ObjectList<T>>(reader)
+        {
+            return Ok(list.items);
+        }
+        // The response is not compressed, or has an object that needs the repairs of `decode`.
+        let body = compression::decompressed(&parts, &body)
+            .map_err(|error| kube::Error::Service(error.into()))?;
+        let list = decode::list(&String::from_utf8_lossy(&body), &self.kind);
+        Ok(only_objects(list.map_err(kube::Error::SerdeError)?).items)
+    }
+
     pub(super) async fn list_metadata(
         &self,
         params: &ListParams,
@@ -220,6 +280,33 @@ impl<K: DeserializeOwned + Clone + Send + 'static> Api<K> {
     }
 }
 
+async fn read_pages<K: Clone, T, F>(
+    params: &ListParams,
+    read: impl Fn(ListParams) -> F,
+    reduce: impl Fn(K) -> Option<T>,
+) -> kube::Result<Vec<T>>
+where
+    F: Future<Output = kube::Result<ObjectList<K>>>,
+{
+    let mut params = params.clone().limit(PAGE_SIZE);
+    let mut reduced = Vec::new();
+    loop {
+        let page = read(params.clone()).await?;
+        reduced.extend(page.items.into_iter().filter_map(&reduce));
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return Ok(reduced);
+        }
+    }
+}
+
+/// The error for a response that is no success. A proxy in front of the API server may send plain text instead of a `Status`.
+fn rejection(code: http::StatusCode, body: &[u8]) -> kube::Error {
+    let status = serde_json::from_slice(body)
+        .unwrap_or_else(|_| Status::failure(String::from_utf8_lossy(body).trim(), ""));
+    kube::Error::Api(status.with_code(code.as_u16()).boxed())
+}
+
 fn encode(object: &impl Serialize) -> kube::Result<Vec<u8>> {
     serde_json::to_vec(object).map_err(kube::Error::SerdeError)
 }
@@ -255,3 +342,6 @@ fn is_unexpected_eof(error: &io::Error) -> bool {
         .filter_map(|cause| cause.downcast_ref::<io::Error>())
         .any(|cause| cause.kind() == io::ErrorKind::UnexpectedEof)
 }
+
+#[cfg(test)]
+mod tests;

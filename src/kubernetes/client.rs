@@ -5,7 +5,6 @@
 
 use std::collections::HashMap;
 use std::fmt::Display;
-use std::io::Read as _;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,8 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ferrolb_core::view::ApiAccess;
-use flate2::read::GzDecoder;
-use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, RETRY_AFTER};
+use http::header::{ACCEPT_ENCODING, RETRY_AFTER};
 use http::response::Parts;
 use http::{HeaderValue, Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -31,11 +29,13 @@ use super::failure::request_failure;
 use super::retry::{Backoff, Limits};
 use super::watch::undecodable;
 
+pub(super) mod compression;
 mod connection;
 mod throttling;
 mod token;
 mod transport;
 
+use compression::{KeepCompressed, decompressed};
 pub(super) use connection::Credentials;
 use connection::Endpoint;
 use token::TokenCheck;
@@ -352,12 +352,15 @@ fn with_limits(http: Http) -> Http {
                 let gzip = HeaderValue::from_static("gzip");
                 request.headers_mut().insert(ACCEPT_ENCODING, gzip);
             }
+            let keeps_compressed = request.extensions().get::<KeepCompressed>().is_some();
             let exchange = async {
                 let (parts, mut body) = http.oneshot(request).await?.into_parts();
                 if !is_watch || !parts.status.is_success() {
-                    let bytes = decompressed(&parts, body.collect().await?.to_bytes())?;
-                    let whole = Full::new(with_retry_after(&parts, as_utf8(bytes)));
-                    body = whole.map_err(BoxError::from).boxed_unsync();
+                    let mut bytes = body.collect().await?.to_bytes();
+                    if !keeps_compressed || !parts.status.is_success() {
+                        bytes = with_retry_after(&parts, as_utf8(decompressed(&parts, &bytes)?));
+                    }
+                    body = Full::new(bytes).map_err(BoxError::from).boxed_unsync();
                 }
                 Ok::<_, BoxError>(Response::from_parts(parts, body))
             };
@@ -366,16 +369,6 @@ fn with_limits(http: Http) -> Http {
                 .unwrap_or_else(|_| Err(format!("no response within {REQUEST_TIMEOUT:?}").into()))
         }
     }))
-}
-
-fn decompressed(parts: &Parts, body: Bytes) -> std::io::Result<Bytes> {
-    let encoding = parts.headers.get(CONTENT_ENCODING);
-    if encoding.is_none_or(|encoding| encoding != "gzip") {
-        return Ok(body);
-    }
-    let mut plain = Vec::new();
-    GzDecoder::new(&*body).read_to_end(&mut plain)?;
-    Ok(plain.into())
 }
 
 /// Replaces invalid UTF-8, for which kube would reject the whole response. The API server passes it on in `managedFields`.

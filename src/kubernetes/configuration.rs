@@ -2,13 +2,14 @@
 //! in [`ferrolb_core::config`].
 
 use std::collections::HashSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_compat::names::{ANNOTATION_ALLOCATED_FROM_POOL, STORED_CONFIGURATION};
 use ferrolb_core::classes::Classes;
 use ferrolb_core::view::Evidence;
-use ferrolb_core::view::{ConfigSnapshot, ConfigSource, ObjectKey, ObjectReference};
+use ferrolb_core::view::{ConfigSnapshot, ObjectKey, ObjectReference};
 use k8s_openapi::api::core::v1::{Namespace, Service};
 use kube::ResourceExt as _;
 use kube::api::ListParams;
@@ -320,14 +321,14 @@ impl Reader<'_> {
     async fn find_misnamed(self) -> Option<ObjectReference> {
         let ours = &self.place.config_map;
         let api = Api::namespaced(self.server.client.clone(), ours.namespace());
-        let all = api.list(&ListParams::default()).await;
-        // The controller of MetalLB 0.13 to 0.15 may not read ConfigMaps.
-        let all = all.into_iter().flatten().map(objects::config_source);
-        let is_config = |map: &ConfigSource| {
+        let if_misnamed = |map| {
+            let map = objects::config_source(map);
             let text = map.config.as_deref().unwrap_or_default();
-            text.contains("address-pools") && map.key != *ours
+            (text.contains("address-pools") && map.key != *ours).then(|| map.config_map())
         };
-        all.filter(is_config).map(|map| map.config_map()).min()
+        let misnamed = api.list_in_pages(&ListParams::default(), if_misnamed).await;
+        // The controller of MetalLB 0.13 to 0.15 may not read ConfigMaps.
+        misnamed.ok()?.into_iter().min()
     }
 
     async fn send(self, snapshot: ConfigSnapshot) {
@@ -342,24 +343,31 @@ impl Reader<'_> {
     /// Reads the objects that show whether the ConfigMap or the custom resources were the active configuration.
     async fn read_evidence(self) -> Evidence {
         let (server, all) = (self.server, ListParams::default());
-        let states = self.api(&api_resource(CONFIGURATION));
         let operation = "read the configuration in use";
-        let states = server.ask(operation, || states.list(&all)).await;
+        // Each speaker has a ConfigurationState, and any of them is enough.
+        let states = self.api(&api_resource(CONFIGURATION));
+        let first = all.clone().limit(1);
+        let states = server.ask(operation, || states.list(&first)).await;
         let services: Api<Service> = Api::all(server.client.clone());
-        let services = server.ask(operation, || services.list(&all)).await;
-        let mut evidence = Evidence {
+        let list = || services.list_in_pages(&all, |service| self.assigned_ips(service));
+        let assigned = server.ask(operation, list).await.unwrap_or_default();
+        Evidence {
             has_state: states.is_ok_and(|list| !list.items.is_empty()),
+            addresses: assigned.concat(),
             ..Evidence::default()
-        };
-        for service in services.into_iter().flatten() {
-            let pool = { service.annotations() }.get(ANNOTATION_ALLOCATED_FROM_POOL);
-            let (pool, service) = (pool.cloned(), objects::service(service));
-            if service.is_load_balancer && self.place.classes.contains(&service) {
-                let ips = service.ingress.iter().filter_map(|ip| ip.parse().ok());
-                evidence.addresses.extend(ips.map(|ip| (ip, pool.clone())));
-            }
         }
-        evidence
+    }
+
+    /// See [`Evidence::addresses`]. Returns `None` for a Service that this load balancer does not handle.
+    fn assigned_ips(self, service: Service) -> Option<Vec<(IpAddr, Option<String>)>> {
+        let pool = service
+            .annotations()
+            .get(ANNOTATION_ALLOCATED_FROM_POOL)
+            .cloned();
+        let service = objects::service(service);
+        let is_ours = service.is_load_balancer && self.place.classes.contains(&service);
+        let ips = service.ingress.iter().filter_map(|ip| ip.parse().ok());
+        is_ours.then(|| ips.map(|ip| (ip, pool.clone())).collect())
     }
 }
 

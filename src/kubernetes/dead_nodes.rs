@@ -13,9 +13,9 @@ use futures::StreamExt as _;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::api::core::v1;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
+use kube::ResourceExt as _;
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::runtime::watcher::Event;
-use kube::{Resource as _, ResourceExt as _};
 use serde_json::json;
 use tokio::sync::{mpsc, watch as value};
 use tokio::time::{Instant, sleep};
@@ -23,10 +23,9 @@ use tokio::time::{Instant, sleep};
 use super::api::Api;
 use super::client::{Server, status_code};
 use super::lease::{self, Role, pod_of_holder};
-use super::objects::{self, node_of};
 use super::retry::{Backoff, Limits};
 use super::watch::{DeletionTracker, Watch};
-use super::{Kubernetes, watch};
+use super::{Kubernetes, objects, pods, watch};
 use crate::cluster::Cluster as _;
 use crate::process::system;
 
@@ -264,14 +263,14 @@ impl Marker<'_> {
 
     /// Finds out which nodes should have a speaker, and where the controllers run.
     async fn list_programs(&mut self) -> kube::Result<()> {
-        let ours: Api<v1::Pod> = Api::default_namespaced(self.server.client.clone());
         // `match_any` lets the API server respond from its cache.
-        let ours = ours.list(&ListParams::default().match_any()).await?;
-        let speakers = ours.iter().filter_map(|pod| node_of(pod, "speaker"));
+        let ours = pods::list(&self.server.client, &ListParams::default().match_any()).await?;
+        let speakers = ours.iter().filter_map(|pod| pod.node_of("speaker"));
         self.state.set_speakers(speakers);
-        let controller =
-            |pod: &v1::Pod| Some((pod.meta().name.clone()?, node_of(pod, "controller")?));
-        self.controllers = ours.iter().filter_map(controller).collect();
+        self.controllers = ours
+            .iter()
+            .filter_map(|pod| Some((pod.key.name().to_owned(), pod.node_of("controller")?)))
+            .collect();
         self.listed_at = Some(Instant::now());
         Ok(())
     }
@@ -284,12 +283,12 @@ impl Marker<'_> {
     ) -> kube::Result<()> {
         let server = self.server;
         let nodes: Api<v1::Node> = Api::all(server.client.clone());
-        let pods: Api<v1::Pod> = Api::all(server.client.clone());
-        let here = ListParams::default().match_any();
-        let here = here.fields(&format!("spec.nodeName={node}"));
-        let (found, pods) = tokio::join!(nodes.get_opt(node), pods.list(&here));
+        let (found, pods) = tokio::join!(
+            nodes.get_opt(node),
+            pods::list_on_node(&server.client, node)
+        );
         let is_ready = found?.is_some_and(|node| objects::node(node).ready);
-        let pods: Vec<Pod> = pods?.iter().map(|pod| objects::pod(pod, MARK)).collect();
+        let pods: Vec<Pod> = pods?.into_iter().map(candidate).collect();
         let now = Instant::now().into_std();
         let (services, specs) = (self.services, &self.kubernetes.0.service_specs);
         let to_mark = self
@@ -316,6 +315,22 @@ impl Marker<'_> {
             }
         }
         result
+    }
+}
+
+/// What decides whether a pod of a dead node is marked NotReady.
+fn candidate(pod: pods::Pod) -> Pod {
+    Pod {
+        key: pod.key,
+        uid: pod.uid,
+        resource_version: pod.resource_version,
+        is_ready: pod.is_ready,
+        is_marked: !pod.is_ready && pod.ready_reason.as_deref() == Some(MARK),
+        is_excluded: pod.declines_failover,
+        is_sensitive: pod
+            .owners
+            .iter()
+            .any(|owner| matches!(owner.kind.as_str(), "StatefulSet" | "DaemonSet")),
     }
 }
 

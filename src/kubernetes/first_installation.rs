@@ -3,16 +3,13 @@
 //! Services can show IPs in both cases, because a removed load balancer leaves them in the status. After a deletion, older speakers still
 //! announce those IPs, and the new speaker must stay unready, so that a rollout stops. Any doubt counts as a deletion.
 
-use k8s_openapi::api::core::v1::{Pod, Secret};
-use kube::ResourceExt as _;
+use k8s_openapi::api::core::v1::Secret;
 use kube::api::ListParams;
 
 use super::api::Api;
 use super::client::Server;
+use super::pods::{self, Phase, Pod};
 use crate::process::options::Speaker;
-
-/// The label in which the pods of a DaemonSet differ during a rollout.
-const REVISION: &str = "controller-revision-hash";
 
 /// The time in which Kubernetes creates all pods of a new DaemonSet. At its default of 20 requests per second, that covers 1,000 nodes.
 const CREATION_SECONDS: i64 = 60;
@@ -47,15 +44,16 @@ impl SpeakerPods {
             label_selector: self.labels.clone(),
             ..ListParams::default()
         };
-        let pods: Api<Pod> = Api::default_namespaced(server.client.clone());
-        let listed = server.ask(operation, || pods.list(&params)).await;
-        listed.is_ok_and(|pods| self.has_no_older_speaker(&pods.items))
+        let listed = server
+            .ask(operation, || pods::list(&server.client, &params))
+            .await;
+        listed.is_ok_and(|pods| self.has_no_older_speaker(&pods))
     }
 
     fn has_no_older_speaker(&self, pods: &[Pod]) -> bool {
         let (own, others): (Vec<&Pod>, Vec<&Pod>) = pods
             .iter()
-            .filter(|pod| pod.metadata.deletion_timestamp.is_none())
+            .filter(|pod| pod.phase != Phase::Terminating)
             .partition(|pod| self.is_own(pod));
         let [own] = own[..] else {
             return false;
@@ -63,31 +61,24 @@ impl SpeakerPods {
         others
             .into_iter()
             // Without memberlist, the chart gives a speaker no labels, so the list has all pods of the namespace.
-            .filter(|pod| self.labels.is_some() || pod.owner_references() == own.owner_references())
+            .filter(|pod| self.labels.is_some() || pod.owners == own.owners)
             .all(|pod| !may_be_older(pod, own))
     }
 
     fn is_own(&self, pod: &Pod) -> bool {
-        if self.pod_name.is_some() {
-            return pod.metadata.name == self.pod_name;
+        match &self.pod_name {
+            Some(name) => pod.key.name() == name,
+            None => self.labels.is_some() && pod.node.as_deref() == Some(&self.node_name),
         }
-        let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref());
-        self.labels.is_some() && node == Some(&self.node_name)
     }
 }
 
 /// Readiness does not tell, because the pods of a first installation become Ready one after the other, as their images arrive.
 fn may_be_older(other: &Pod, own: &Pod) -> bool {
     let is_created_earlier = own
-        .creation_timestamp()
-        .zip(other.creation_timestamp())
+        .created_at
+        .as_ref()
+        .zip(other.created_at.as_ref())
         .is_some_and(|(own, other)| own.0.duration_since(other.0).as_secs() > CREATION_SECONDS);
-    let has_restarted = own
-        .status
-        .iter()
-        .flat_map(|status| status.container_statuses.iter().flatten())
-        .any(|container| container.restart_count > 0);
-    other.labels().get(REVISION) != own.labels().get(REVISION)
-        || is_created_earlier
-        || has_restarted
+    other.revision != own.revision || is_created_earlier || own.has_restarted
 }

@@ -8,11 +8,10 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use ferrolb_compat::names;
-use ferrolb_core::controller::dead_nodes;
 use ferrolb_core::text::MAX_NAMES;
 use ferrolb_core::view::{self, ObjectKey};
 use k8s_openapi::api::core::v1::{
-    ConfigMap, EndpointSubset, Node, Pod, PodCondition, Service, ServicePort, ServiceSpec,
+    ConfigMap, EndpointSubset, Node, Service, ServicePort, ServiceSpec,
 };
 use k8s_openapi::api::discovery::v1::{EndpointConditions, EndpointPort};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -224,41 +223,6 @@ pub(crate) fn config_source(map: ConfigMap) -> view::ConfigSource {
         config: config.map(Into::into),
         settings: Some(settings.into()),
         ..view::ConfigSource::default()
-    }
-}
-
-/// The node of `pod`, if it is a pod of the component `program` (the controller or the speaker).
-pub(crate) fn node_of(pod: &Pod, program: &str) -> Option<Arc<str>> {
-    let spec = pod.spec.as_ref()?;
-    let is_ours = spec
-        .containers
-        .iter()
-        .any(|container| container.name == program);
-    spec.node_name.as_deref().filter(|_| is_ours).map(Arc::from)
-}
-
-pub(super) fn ready(pod: &Pod) -> Option<&PodCondition> {
-    let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
-    conditions.find(|condition| condition.type_ == "Ready")
-}
-
-/// `mark` is the reason with which a controller marks pods as not ready.
-pub(crate) fn pod(pod: &Pod, mark: &str) -> dead_nodes::Pod {
-    let ready = ready(pod);
-    let is_ready = ready.is_some_and(|condition| condition.status == "True");
-    let reason = ready.and_then(|condition| condition.reason.as_deref());
-    let failover = pod.labels().get(names::LABEL_DEAD_NODE_FAILOVER);
-    dead_nodes::Pod {
-        key: key(pod),
-        uid: pod.uid().unwrap_or_default().into(),
-        resource_version: pod.resource_version().unwrap_or_default().into(),
-        is_ready,
-        is_marked: !is_ready && reason == Some(mark),
-        is_excluded: failover.is_some_and(|value| value == "false"),
-        is_sensitive: pod
-            .owner_references()
-            .iter()
-            .any(|owner| matches!(owner.kind.as_str(), "StatefulSet" | "DaemonSet")),
     }
 }
 

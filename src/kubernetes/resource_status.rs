@@ -11,7 +11,7 @@ use ferrolb_core::view::ObjectKey;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{OwnerReference, Time};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
-use kube::core::{ApiResource, DynamicObject};
+use kube::core::{ApiResource, DynamicObject, PartialObjectMeta};
 use kube::runtime::watcher::Event;
 use kube::{Resource as _, ResourceExt as _};
 use ring::digest::{SHA256, digest};
@@ -221,7 +221,7 @@ impl Writer {
             }
             known.kinds.push(kind);
             let ours = ListParams::default().labels(&label);
-            for object in self.api(&api_resource(kind)).list_metadata(&ours).await? {
+            let reduce = |object: PartialObjectMeta<DynamicObject>| {
                 let key = (kind, object.name_any());
                 let uid = object.uid().unwrap_or_default();
                 let object = match known.objects.get(&key) {
@@ -232,8 +232,10 @@ impl Writer {
                         status: None,
                     },
                 };
-                objects.insert(key, object);
-            }
+                Some((key, object))
+            };
+            let api = self.api(&api_resource(kind));
+            objects.extend(api.list_metadata_in_pages(&ours, reduce).await?);
         }
         known.objects = objects;
         Ok(())

@@ -8,14 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_protocols::memberlist::Status;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 use kube::api::ListParams;
 use tokio::sync::watch as value;
 use tokio::time::{Instant, timeout};
 
+use super::Tasks;
 use super::api::Api;
 use super::client::{Server, is_connect_error, status_code};
-use super::{Tasks, objects};
+use super::pods::{self, Phase, Pod};
 use crate::cluster::{Change, Kind};
 use crate::process::options::Speaker;
 
@@ -40,7 +41,6 @@ pub(super) async fn run(
     let started_at = Instant::now();
     // From the API server's cache, because many speakers send this request often.
     let params = labels.map(|labels| ListParams::default().labels(&labels).match_any());
-    let pods: Api<Pod> = Api::default_namespaced(server.client.clone());
     let mut reported = None;
     loop {
         let listed_at = Instant::now();
@@ -48,13 +48,15 @@ pub(super) async fn run(
         let found = match &params {
             None => None,
             Some(params) => {
-                let listed = server.ask("list pods", || pods.list(params)).await;
+                let listed = server
+                    .ask("list pods", || pods::list(&server.client, params))
+                    .await;
                 if let Err(error) = &listed {
                     server.log_rejection("list pods", error);
                 }
                 listed.ok().map(|pods| {
-                    starting = nodes_without_address(&pods.items);
-                    nodes_and_addresses(&pods.items)
+                    starting = nodes_without_address(&pods);
+                    nodes_and_addresses(&pods)
                 })
             }
         };
@@ -84,7 +86,7 @@ pub(super) async fn run(
 
 /// The time between a list and the next one. `starting` are the nodes whose pods had no IP in that list, and `uptime` is this speaker's
 /// age at that time.
-fn list_interval(gossip: Option<&Status>, starting: &[String], uptime: Duration) -> Duration {
+fn list_interval(gossip: Option<&Status>, starting: &[Arc<str>], uptime: Duration) -> Duration {
     let Some(Status::Members(members)) = gossip else {
         return INTERVAL;
     };
@@ -114,21 +116,14 @@ pub(super) fn own_pod_selector(options: &Speaker) -> Option<ListParams> {
 ///
 /// An API server that is down has not just deleted the pod, and often shuts down together with this node. One that throttles still works.
 pub(super) async fn pod_stays(server: &Server, own_pod: &ListParams) -> bool {
-    let pods: Api<Pod> = Api::default_namespaced(server.client.clone());
-    let stays = |pod: &Pod| {
-        // A pending pod is the successor of one that was deleted by force.
-        let phase = pod
-            .status
-            .as_ref()
-            .and_then(|status| status.phase.as_deref());
-        pod.metadata.deletion_timestamp.is_none() && phase != Some("Pending")
-    };
+    // A pending pod is the successor of one that was deleted by force.
+    let stays = |pod: &Pod| pod.phase == Phase::Started;
     for attempt in 0..POD_ATTEMPTS {
         if attempt > 0 {
             tokio::time::sleep(POD_RETRY).await;
         }
-        match pods.list(own_pod).await {
-            Ok(pods) => return !pods.items.is_empty() && pods.iter().all(stays),
+        match pods::list(&server.client, own_pod).await {
+            Ok(pods) => return !pods.is_empty() && pods.iter().all(stays),
             Err(error) if status_code(&error).is_some_and(|code| code < 500) => return false,
             // The client has already made several attempts to connect, which leaves no time for more.
             Err(error) if is_connect_error(&error) => return true,
@@ -153,28 +148,20 @@ pub(super) async fn is_node_gone(server: &Server, name: &str) -> bool {
 }
 
 /// The nodes of the speaker pods whose IP the kubelet has not reported yet.
-fn nodes_without_address(pods: &[Pod]) -> Vec<String> {
+fn nodes_without_address(pods: &[Pod]) -> Vec<Arc<str>> {
     pods.iter()
-        .filter(|pod| pod.metadata.deletion_timestamp.is_none() && address(pod).is_none())
-        .filter_map(|pod| pod.spec.as_ref()?.node_name.clone())
+        .filter(|pod| pod.phase != Phase::Terminating && pod.ip.is_none())
+        .filter_map(|pod| pod.node.clone())
         .collect()
-}
-
-fn address(pod: &Pod) -> Option<IpAddr> {
-    pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()
 }
 
 /// The nodes of the speaker pods that are ready, and the addresses of all speaker pods.
 fn nodes_and_addresses(pods: &[Pod]) -> (BTreeSet<Arc<str>>, BTreeSet<IpAddr>) {
-    let running = pods
-        .iter()
-        .filter(|pod| pod.metadata.deletion_timestamp.is_none());
+    let running = pods.iter().filter(|pod| pod.phase != Phase::Terminating);
     let ready_nodes = running
         .clone()
-        .filter(|pod| objects::ready(pod).is_some_and(|condition| condition.status == "True"))
-        .filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref())
-        .filter(|node| !node.is_empty())
-        .map(Arc::from)
+        .filter(|pod| pod.is_ready)
+        .filter_map(|pod| pod.node.clone())
         .collect();
-    (ready_nodes, running.filter_map(address).collect())
+    (ready_nodes, running.filter_map(|pod| pod.ip).collect())
 }

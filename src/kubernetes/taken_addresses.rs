@@ -5,14 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ferrolb_core::ip_conflicts::{ProbeRequest, Records, Registration, Reply, Update};
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::{ConfigMap, Node};
+use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt as _;
-use kube::api::{ListParams, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -23,7 +22,7 @@ use super::api::Api;
 use super::client::Server;
 use super::retry::{Backoff, Limits};
 use super::watch::Watch;
-use super::{Kubernetes, Tasks, objects, watch};
+use super::{Kubernetes, Tasks, watch};
 use crate::cluster::Change;
 
 const NAME: &str = "ferrolb-taken-addresses";
@@ -41,9 +40,6 @@ const BACKOFF: Limits = Limits::new(Duration::from_millis(250), Duration::from_s
 
 /// The delay after a write that was rejected, or that the watch does not show.
 const REPEAT: Duration = Duration::from_secs(60);
-
-/// A probe that needs the list of nodes must still be reported in time.
-const NODES_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// How often the controller checks that the ConfigMap exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -295,23 +291,6 @@ async fn create_if_missing(server: &Server) -> kube::Result<()> {
         );
     }
     Ok(())
-}
-
-/// The IPs of all nodes with their names, or none if the API server does not reply at once.
-pub(super) async fn node_addresses(server: &Server) -> BTreeMap<IpAddr, Arc<str>> {
-    let nodes: Api<Node> = Api::all(server.client.clone());
-    let params = ListParams::default().match_any();
-    match timeout(NODES_TIMEOUT, nodes.list(&params)).await {
-        Ok(Ok(nodes)) => nodes
-            .into_iter()
-            .map(objects::node)
-            .flat_map(|node| {
-                let ips = node.addresses.into_iter();
-                ips.map(move |ip| (ip, node.name.clone()))
-            })
-            .collect(),
-        _ => BTreeMap::new(),
-    }
 }
 
 #[cfg(test)]

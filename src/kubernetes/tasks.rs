@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, watch as value};
 use tokio::time::timeout;
 
-use super::api::Api;
+use super::api::{Api, PAGE_SIZE};
 use super::client::Server;
 use super::configuration::AllNodes;
 use super::decode::Omitted;
@@ -88,8 +88,7 @@ impl Tasks {
         let api = Api::all(self.server.client.clone());
         // Until 1.20, Kubernetes silently drops watches of Services that do not keep up with a burst of changes.
         let mut config = watch::config().timeout(system::random(60..=90));
-        // A page is in memory twice while it is decoded, and leaves gaps in the heap that cannot be returned to the system.
-        config.page_size = Some(250);
+        config.page_size = Some(PAGE_SIZE);
         config.field_selector = selector.map(str::to_owned);
         let mut watch = Watch::new(&self.server, api, config);
         // An older API server does not know `spec.type`. Without the selector it sends more than needed.

@@ -1,3 +1,7 @@
+use std::io::Read as _;
+
+use http::header::CONTENT_ENCODING;
+
 use super::*;
 use crate::kubernetes::fake;
 use crate::test_log::Log;

@@ -7,17 +7,16 @@ use std::time::Duration;
 use ferrolb_core::controller::dead_nodes::{REPORT_INTERVAL, REPORT_VALIDITY};
 use futures::future::select_all;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, OwnerReference};
-use kube::Resource as _;
-use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
+use kube::Client;
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 use tokio::sync::watch as value;
 use tokio::time::timeout;
 
 use super::super::api::Api;
 use super::super::client::{Server, staggered, status_code};
-use super::super::objects::node_of;
+use super::super::pods::{self, Phase};
 use super::super::retry::{Backoff, Limits};
 use super::{ANNOTATION, LABEL, PREFIX};
 
@@ -43,7 +42,6 @@ pub(in crate::kubernetes) async fn report(
     let leases: Api<Lease> = Api::default_namespaced(server.client.clone());
     let failover = server.for_failover().client;
     let failover_leases: Api<Lease> = Api::default_namespaced(failover.clone());
-    let pods: Api<Pod> = Api::default_namespaced(failover);
     let mut owner = None;
     // Whether the Lease exists. An earlier process may have left it.
     let mut has_reported = true;
@@ -55,7 +53,7 @@ pub(in crate::kubernetes) async fn report(
         // Skip the owner lookup for the first report, which must not be delayed.
         let is_first = !has_reported;
         if !is_first && !nodes.is_empty() && owner.is_none() {
-            owner = find_owner(&pods, &node).await.unwrap_or_default();
+            owner = find_owner(&failover, &node).await.unwrap_or_default();
         }
         let mut pause = Duration::MAX;
         if !nodes.is_empty() || has_reported {
@@ -100,15 +98,18 @@ pub(in crate::kubernetes) async fn report(
 }
 
 /// The pod of the speaker on `node`: Kubernetes deletes the Lease with it.
-async fn find_owner(pods: &Api<Pod>, node: &str) -> kube::Result<Option<OwnerReference>> {
-    let here = ListParams::default().match_any();
-    let found = pods
-        .list(&here.fields(&format!("spec.nodeName={node}")))
-        .await?;
-    let is_speaker =
-        |pod: &&Pod| node_of(pod, "speaker").is_some() && pod.meta().deletion_timestamp.is_none();
-    let pod = found.iter().find(is_speaker);
-    Ok(pod.and_then(|pod| pod.owner_ref(&())))
+async fn find_owner(client: &Client, node: &str) -> kube::Result<Option<OwnerReference>> {
+    let speaker = pods::list(client, &pods::on_node(node))
+        .await?
+        .into_iter()
+        .find(|pod| pod.node_of("speaker").is_some() && pod.phase != Phase::Terminating);
+    Ok(speaker.map(|pod| OwnerReference {
+        api_version: "v1".to_owned(),
+        kind: "Pod".to_owned(),
+        name: pod.key.name().to_owned(),
+        uid: pod.uid.to_string(),
+        ..OwnerReference::default()
+    }))
 }
 
 /// Returns whether the Lease exists now.

@@ -63,6 +63,7 @@ fn used_in(kind: &str) -> &'static [&'static str] {
             "status.conditions.reason",
             "status.conditions.status",
             "status.conditions.type",
+            "status.containerStatuses.restartCount",
             "status.phase",
             "status.podIP",
         ],

@@ -1,5 +1,5 @@
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use k8s_openapi::api::core::v1::{Node, Service};
 use kube::ResourceExt as _;
 use kube::core::DynamicObject;
 use proptest::prelude::*;
@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::*;
 use crate::kubernetes::objects::{self, Endpoints};
+use crate::kubernetes::pods::Pod;
 
 const LAST_SECOND: &str = "9999-12-31T23:59:59Z";
 
@@ -66,14 +67,14 @@ fn other_kinds_keep_what_is_beside_an_extreme_value() {
     let any_kind = json!({
         "metadata": {"name": "a", "creationTimestamp": "?"},
         "spec": {"holderIdentity": "leader", "acquireTime": "?", "taints": [{"timeAdded": "?"}]},
-        "status": {"startTime": "?", "conditions": [{"type": "Ready", "status": "False", "lastTransitionTime": "?"}]},
+        "status": {"startTime": "?", "conditions": [{"type": "Ready", "status": "False", "reason": "Evicted", "lastTransitionTime": "?"}]},
         "endpoints": [{"addresses": ["10.0.0.1"], "nodeName": "n1"}],
     });
     for value in extreme_values() {
         let text = with_value(&any_kind, &value);
         assert!(!objects::node(usable::<Node>(&text, "Node")).ready);
         let pod: Pod = usable(&text, "Pod");
-        assert_eq!(objects::ready(&pod).unwrap().status, "False");
+        assert_eq!(pod.ready_reason.as_deref(), Some("Evicted"));
         let lease: Lease = usable(&text, "Lease");
         assert_eq!(lease.spec.unwrap().holder_identity.unwrap(), "leader");
         let slice: Endpoints = usable(&text, "EndpointSlice");
