@@ -17,6 +17,21 @@ use crate::lab::{FERROLB, kubectl, lab as lab_command, try_run, wait_for};
 mod extreme_values;
 mod plan;
 mod restore;
+mod shortages;
+
+/// Where a component runs.
+#[derive(Clone, Copy)]
+struct Host<'a> {
+    /// The name or IP by which it reaches the API server.
+    server: &'a str,
+    /// A command that runs the rest of its command line there.
+    prefix: &'a [&'a str],
+}
+
+const THIS_HOST: Host = Host {
+    server: "127.0.0.1",
+    prefix: &[],
+};
 
 /// A controller or speaker with its service account and flags, as in its pod.
 struct Component {
@@ -27,6 +42,10 @@ struct Component {
 
 impl Component {
     fn controller(folder: &Path, port: u16) -> Self {
+        Self::controller_on(THIS_HOST, folder, port)
+    }
+
+    fn controller_on(host: Host, folder: &Path, port: u16) -> Self {
         // The last controller was killed, and holds it for some seconds.
         let lease = [
             "delete",
@@ -35,14 +54,19 @@ impl Component {
             "--ignore-not-found",
         ];
         kubectl(&[&lease[..], &["-n", "metallb-system"]].concat());
-        Self::start("controller", folder, port, &[])
+        Self::start_on(host, "controller", folder, port, &[])
     }
 
     fn start(name: &str, folder: &Path, port: u16, extra: &[&str]) -> Self {
+        Self::start_on(THIS_HOST, name, folder, port, extra)
+    }
+
+    fn start_on(host: Host, name: &str, folder: &Path, port: u16, extra: &[&str]) -> Self {
+        let server = format!("https://{}:6443", host.server);
         let token = lab_command("token", &["metallb-system", name]);
         let kubeconfig = folder.join(format!("{name}.kubeconfig"));
         let config = json!({"apiVersion": "v1", "kind": "Config", "current-context": "lab",
-            "clusters": [{"name": "lab", "cluster": {"server": "https://127.0.0.1:6443", "insecure-skip-tls-verify": true}}],
+            "clusters": [{"name": "lab", "cluster": {"server": server, "insecure-skip-tls-verify": true}}],
             "users": [{"name": name, "user": {"token": token.trim()}}],
             "contexts": [{"name": "lab", "context": {"cluster": "lab", "user": name}}]});
         std::fs::write(&kubeconfig, config.to_string()).unwrap();
@@ -52,8 +76,9 @@ impl Component {
             .append(true)
             .open(&log)
             .unwrap();
-        let child = Command::new(FERROLB)
-            .arg(name)
+        let command = [host.prefix, &[FERROLB, name]].concat();
+        let child = Command::new(command[0])
+            .args(&command[1..])
             .args(["--kubeconfig".as_ref(), kubeconfig.as_os_str()])
             .args([
                 "--namespace=metallb-system",
