@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Context as _, anyhow, bail};
+use clap::ArgAction;
 use ferrolb_core::prediction::{Subject, predict};
 
 use self::edit::Edit;
@@ -41,17 +42,17 @@ Preview Services according to the tool that applies them.
 
 With kubectl apply, use its dry run with the same options, such as -n, -k or --server-side:
 
-  kubectl apply --dry-run=server -o yaml -f FILE | ferrolb plan --strict - && kubectl apply -f FILE
+  kubectl apply --dry-run=server -o yaml -f FILE | ferrolb plan - && kubectl apply -f FILE
 
 That dry run fails in a Namespace that does not exist yet, so create the Namespace first.
 
 With Helm, Flux or Argo CD, give `plan` the rendered objects and their namespace. The dry run would keep fields that these tools remove:
 
-  helm template -n NAMESPACE RELEASE CHART -f VALUES_FILE | ferrolb plan --strict -n NAMESPACE -
+  helm template -n NAMESPACE RELEASE CHART -f VALUES_FILE | ferrolb plan -n NAMESPACE -
 
 For a Kustomization of Flux, include its patches and its targetNamespace:
 
-  flux build kustomization NAME --path FOLDER --kustomization-file FILE | ferrolb plan --strict -
+  flux build kustomization NAME --path FOLDER --kustomization-file FILE | ferrolb plan -
 
 `plan` then misses fields that were set only in the cluster, and may not know whether the cluster has a second IP family. It renders no \
 HelmRelease, HelmChart, Application or ApplicationSet itself, and does not see the Services that other controllers create.
@@ -59,7 +60,7 @@ HelmRelease, HelmChart, Application or ApplicationSet itself, and does not see t
 For FerroLB's own chart, name the values. That covers pools and settings, and `ferrolb preflight --values` also checks the \
 loadBalancerClass:
 
-  ferrolb plan --strict values.yaml
+  ferrolb plan values.yaml
 
 If a parent chart's own templates make the pools, render only those, with the option --show-only of `helm template`.
 
@@ -67,12 +68,12 @@ If a parent chart's own templates make the pools, render only those, with the op
 are assumed to stay, although Helm, Flux and Argo CD can delete them: preview that with --delete.
 
 After a line `not checked`, take the step that it names, or give `plan` the rendered objects. If you have checked that part yourself, \
-repeat the command without --strict.
+repeat the command with --strict=false.
 
-Exit codes: 0 no harm was found, 1 a Service could lose its IP or its announcement, a request is malformed, or the configuration would be \
-rejected, ignored or missing, 2 the files, the cluster or its active configuration cannot be read, or the whole edit was skipped.";
+Exit codes: 0 no harm was found, 1 a Service could lose its IP or its announcement, a request is malformed, the configuration would be \
+rejected, ignored or missing, or a part was not checked, 2 the files, the cluster or its active configuration cannot be read, or the whole edit was skipped.";
 
-#[derive(Debug, Clone, Default, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 #[command(about = ABOUT, long_about = format!("{ABOUT}\n\n{DETAILS}"))]
 #[command(mut_arg("namespace", |option| option.help("The namespace of the objects that name none, or of the load balancer")))]
 pub struct Args {
@@ -82,8 +83,10 @@ pub struct Args {
     /// Remove the objects of the files instead
     #[arg(long)]
     pub delete: bool,
-    /// Also fail if a part was not checked
-    #[arg(long)]
+    /// Whether to fail if a part was not checked
+    // `require_equals` keeps `--strict FILE` from taking the file as its value.
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
+    #[arg(default_value_t = true, default_missing_value = "true")]
     pub strict: bool,
     /// The output format
     #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t)]
@@ -190,6 +193,12 @@ pub async fn run_with(
         bail!("cannot tell whether the edit is safe: {why}");
     }
     if args.output == Format::Text {
+        if matches!(verdict, Verdict::PartlyChecked) {
+            writeln!(
+                out,
+                "note: if you have checked that yourself, repeat the command with --strict=false"
+            )?;
+        }
         writeln!(out, "{}", plan.summary())?;
     }
     Ok(is_safe)

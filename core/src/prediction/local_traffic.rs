@@ -253,7 +253,7 @@ impl Prediction {
 /// Helm always applies a workload together with its Service.
 fn outlook_of_present_pods(is_withdrawn: bool, eligible_nodes: &BTreeSet<Arc<str>>) -> String {
     if !is_withdrawn {
-        return "A node of its present pods could announce it (if the pods stay on their nodes, repeat the command without --strict)".to_owned();
+        return "A node of its present pods could announce it (if the pods stay on their nodes, repeat the command with --strict=false)".to_owned();
     }
     let nodes = list(&Vec::from_iter(eligible_nodes));
     format!(

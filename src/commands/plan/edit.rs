@@ -148,13 +148,13 @@ impl Edit {
     ) {
         let render = match self.is_deletion {
             true => format!(
-                "use: kubectl kustomize FOLDER | ferrolb plan --strict --delete -; \
-                 with Flux, use: {FLUX_BUILD} | ferrolb plan --strict --delete -"
+                "use: kubectl kustomize FOLDER | ferrolb plan --delete -; \
+                 with Flux, use: {FLUX_BUILD} | ferrolb plan --delete -"
             ),
             false => format!(
-                "if you deploy with kubectl apply, use: kubectl apply --dry-run=server -o yaml -k FOLDER | ferrolb plan --strict -; \
-                 with Flux, use: {FLUX_BUILD} | ferrolb plan --strict -; \
-                 with Argo CD, use: kubectl kustomize FOLDER | ferrolb plan --strict -"
+                "if you deploy with kubectl apply, use: kubectl apply --dry-run=server -o yaml -k FOLDER | ferrolb plan -; \
+                 with Flux, use: {FLUX_BUILD} | ferrolb plan -; \
+                 with Argo CD, use: kubectl kustomize FOLDER | ferrolb plan -"
             ),
         };
         for (file, keys) in &group.unevaluated_keys {
@@ -211,7 +211,7 @@ impl Edit {
             // The charts of applications leave the namespace out too, so only the name tells FerroLB's chart from theirs.
             "Deployment" | "DaemonSet" if namespace.is_empty() => {
                 advice = format!(
-                    " (for FerroLB's own chart, use `ferrolb plan --strict values.yaml`, which covers pools and settings, and `ferrolb preflight --values values.yaml` for a changed loadBalancerClass; if a parent chart's templates make the pools, render only those, with `helm template --show-only`: {MANUAL}/{PREVIEWS})"
+                    " (for FerroLB's own chart, use `ferrolb plan values.yaml`, which covers pools and settings, and `ferrolb preflight --values values.yaml` for a changed loadBalancerClass; if a parent chart's templates make the pools, render only those, with `helm template --show-only`: {MANUAL}/{PREVIEWS})"
                 );
                 defaults.configuration == ours
                     && self.workloads.iter().any(|installed| installed == name)

@@ -71,7 +71,7 @@ impl<'a> Kustomizations<'a> {
 
     /// The cause and the next step. `None`: the prediction includes the objects of this Kustomization.
     pub(super) fn why_unchecked(&self, file: &File, kustomization: NodeRef<'_>) -> Option<String> {
-        let preview = format!("{FLUX_BUILD} | ferrolb plan --strict -");
+        let preview = format!("{FLUX_BUILD} | ferrolb plan -");
         let changing_fields: Vec<String> = kustomization
             .get(&["spec"])
             .into_iter()

@@ -11,7 +11,7 @@ use crate::commands::shared::files::advice_for_plan;
 /// The preview for objects that `kubectl apply` manages. Advice has to name that condition: this dry run removes only the fields that kubectl
 /// has set, and so hides the harm of an edit that Helm, Flux or Argo CD applies.
 pub(super) const SERVER_DRY_RUN: &str =
-    "kubectl apply --dry-run=server -o yaml -f FILE | ferrolb plan --strict -";
+    "kubectl apply --dry-run=server -o yaml -f FILE | ferrolb plan -";
 
 /// The manual's table with the preview for each tool.
 pub(super) const PREVIEWS: &str = "check.md#preview-an-edit";

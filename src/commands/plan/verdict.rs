@@ -30,6 +30,8 @@ pub(super) struct Plan {
 pub(super) enum Verdict<'a> {
     Safe,
     Unsafe,
+    /// No harm was found, but the part that was not checked may have some.
+    PartlyChecked,
     /// With the cause and the next step.
     Unknown(&'a str),
 }
@@ -105,7 +107,7 @@ impl Plan {
         } else if let Some(why) = &self.why_unknown {
             Verdict::Unknown(why)
         } else if is_strict && !self.unchecked.is_empty() {
-            Verdict::Unsafe
+            Verdict::PartlyChecked
         } else {
             Verdict::Safe
         }

@@ -80,7 +80,7 @@ fn renamed_pool_takes_an_ip_in_each_form_of_input() {
             format!("configInline:\n  {}", config.replace('\n', "\n  ")),
             format!("\u{feff}{}", config.replace('\n', "\r\n")),
         ] {
-            let (status, json) = plan(&cluster, &input, &["--strict"]);
+            let (status, json) = plan(&cluster, &input, &[]);
             assert_eq!(
                 (status, &json["unchanged"]),
                 (expected, &json!(2 - expected))

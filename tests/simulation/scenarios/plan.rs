@@ -55,9 +55,12 @@ fn has_rejected_config(programs: &Programs) -> bool {
 async fn predict(api: &Api, edit: &Edit) -> Value {
     let groups = repository::read("-".as_ref(), &mut edit.manifests().as_bytes()).unwrap();
     let args = plan::Args {
+        files: Vec::new(),
         delete: edit.is_deletion,
+        // The verdict must then rest on the predicted harm alone.
+        strict: false,
         output: check::Format::Json,
-        ..plan::Args::default()
+        cluster: Default::default(),
     };
     let defaults = plan::DefaultNamespaces {
         services: "default".to_owned(),

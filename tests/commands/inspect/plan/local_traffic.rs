@@ -142,7 +142,7 @@ fn message_says_whether_the_nodes_of_the_present_pods_could_announce() {
         (
             "node-2",
             "A node of its present pods could",
-            "without --strict",
+            "with --strict=false",
         ),
         (
             "node-3",
@@ -153,7 +153,7 @@ fn message_says_whether_the_nodes_of_the_present_pods_could_announce() {
         let (cluster, edit) = setting_local(&[node]);
         let (status, json) = plan(&cluster, &(edit + &deployment("default", "web")), &[]);
         let message = json["unchecked"][0].as_str().unwrap();
-        assert_eq!(status, 0);
+        assert_eq!(status, 1);
         assert!(
             message.contains(outlook) && message.contains(advice),
             "{message}"

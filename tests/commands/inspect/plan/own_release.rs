@@ -33,7 +33,7 @@ fn referenced_settings_are_not_checked_until_their_file_is_named() {
     let cluster = with_pools(&[lan()]);
     for (kind, spec) in REFERRING {
         let input = release(kind, "lb", &spec.replace("INLINE", "")) + NAMESPACE_OBJECT;
-        let (status, json) = plan(&cluster, &input, &["--strict"]);
+        let (status, json) = plan(&cluster, &input, &[]);
         assert_eq!(status, 1, "{input}");
         assert!(
             json["unchecked"][0]
@@ -111,7 +111,7 @@ fn inline_values_without_pools_are_left_to_preflight() {
         let (status, json) = plan_path(
             &cluster,
             folder.path(file).as_ref(),
-            &[&folder.path("pools.yaml"), "--strict"],
+            &[&folder.path("pools.yaml")],
         );
         assert!(status == 1 && json["unchecked"].to_string().contains(advice));
     }

@@ -102,7 +102,7 @@ fn advice_for_pools_in_templates_ends_in_a_verdict() {
         "application.yaml",
         "rendered.yaml",
     ] {
-        let (status, json) = plan_path(&cluster, folder.path(name).as_ref(), &["--strict"]);
+        let (status, json) = plan_path(&cluster, folder.path(name).as_ref(), &[]);
         let unchecked = json["unchecked"].as_array().unwrap();
         assert!(status != 0 && !unchecked.is_empty(), "{name}");
         assert!(

@@ -39,7 +39,7 @@ fn dry_run_is_advised_only_for_those_who_deploy_with_kubectl() {
         );
     }
     let help = cluster.run(&["plan", "--help"]);
-    assert!(text(&help.stdout).contains("| ferrolb plan --strict -n NAMESPACE -"));
+    assert!(text(&help.stdout).contains("| ferrolb plan -n NAMESPACE -"));
 }
 
 #[test]
@@ -62,12 +62,10 @@ fn workload_without_a_namespace_is_not_checked_only_if_it_is_the_installed_one()
     ] {
         let input =
             manifest(web.clone()) + &manifest(json!({"kind": kind, "metadata": {"name": name}}));
-        let (status, json) = plan(&cluster, &input, &["--strict", "-n", namespace]);
+        let (status, json) = plan(&cluster, &input, &["-n", namespace]);
         assert_eq!(status == 0, is_checked, "{name} in {namespace}");
         assert_eq!(
-            json["unchecked"]
-                .to_string()
-                .contains("--strict values.yaml"),
+            json["unchecked"].to_string().contains("plan values.yaml"),
             !is_checked
         );
         assert_eq!(

@@ -8,10 +8,10 @@ use crate::own_release::release;
 pub(super) const NAMESPACE_OBJECT: &str =
     "---\n{apiVersion: v1, kind: Namespace, metadata: {name: shop}}\n";
 
-/// The exit codes without and with `--strict`, for these paths in the folder.
+/// The exit codes with `--strict=false` and by default, for these paths in the folder.
 pub(super) fn exit_codes_in(cluster: &Cluster, folder: &Folder, names: &[&str]) -> [i32; 2] {
     let paths: Vec<String> = names.iter().map(|name| folder.path(name)).collect();
-    [None, Some("--strict")].map(|flag| {
+    [Some("--strict=false"), None].map(|flag| {
         let rest: Vec<&str> = paths[1..].iter().map(String::as_str).chain(flag).collect();
         plan_path(cluster, paths[0].as_ref(), &rest).0
     })
@@ -124,11 +124,11 @@ fn release_in_a_subfolder_is_not_checked_by_plan_and_ignored_by_check() {
         "pools.yaml",
         &manifest(config_map(NAMESPACE, "config", CONFIG)),
     );
-    assert_eq!(status(&["--strict"]), 0);
+    assert_eq!(status(&[]), 0);
     let without_release = check();
 
     std::fs::create_dir(folder.path().join("mail")).unwrap();
     write("mail/release.yaml", &mail());
-    assert_eq!([status(&[]), status(&["--strict"])], [0, 1]);
+    assert_eq!([status(&["--strict=false"]), status(&[])], [0, 1]);
     assert_eq!(check(), without_release);
 }

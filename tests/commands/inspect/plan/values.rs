@@ -10,11 +10,11 @@ pub(super) fn values() -> String {
     format!("configInline:\n  {}\n", CONFIG.replace('\n', "\n  "))
 }
 
-/// The exit codes without and with `--strict`.
+/// The exit codes with `--strict=false`, and by default.
 fn exit_codes_of_files(cluster: &Cluster, first: &str, second: &str) -> [i32; 2] {
     let folder = Folder::new(&[("a.yaml", first), ("b.yaml", second)]);
     let [first, second] = ["a.yaml", "b.yaml"].map(|name| folder.path(name));
-    [&[&*second][..], &[&*second, "--strict"]]
+    [&[&*second, "--strict=false"][..], &[&*second]]
         .map(|rest| plan_path(cluster, first.as_ref(), rest).0)
 }
 
@@ -60,7 +60,7 @@ fn second_settings_are_not_checked_with_custom_resources() {
 #[test]
 fn settings_of_a_second_file_in_a_folder_get_a_note() {
     let folder = Folder::new(&[("values.yaml", &values()), ("site.yaml", SETTINGS)]);
-    let output = shop().0.run(&["plan", "--strict", &folder.path("")]);
+    let output = shop().0.run(&["plan", &folder.path("")]);
     assert!(output.status.success());
     assert!(text(&output.stderr).contains("[separate-settings]"));
 }

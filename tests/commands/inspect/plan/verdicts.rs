@@ -2,11 +2,12 @@
 
 use super::*;
 use crate::encrypted_secrets::ENCRYPTED_SECRET;
+use crate::folder::Folder;
 use crate::inspect::ip_changes::store;
 
-/// The exit codes without and with `--strict`.
+/// The exit codes with `--strict=false`, and by default.
 pub(super) fn exit_codes(cluster: &Cluster, input: &str) -> [i32; 2] {
-    [&[][..], &["--strict"]].map(|flags| plan(cluster, input, flags).0)
+    [&["--strict=false"][..], &[]].map(|flags| plan(cluster, input, flags).0)
 }
 
 fn assert_error(cluster: &Cluster, input: &str, code: &str) {
@@ -43,10 +44,36 @@ pub(super) fn rejecting(config: &str) -> Cluster {
 }
 
 #[test]
+fn partly_checked_input_fails_unless_strict_is_turned_off() {
+    let (cluster, web) = shop();
+    let node = manifest(json!({"kind": "Node", "metadata": {"name": "node-1"}}));
+    let web = manifest(web);
+    let folder = Folder::new(&[
+        ("checked.yaml", &web),
+        ("partly.yaml", &format!("{web}{node}")),
+        ("harmful.yaml", &(web.replace("default", "typo") + &node)),
+    ]);
+    for (options, file, expected, has_advice) in [
+        (&[][..], "partly.yaml", 1, true),
+        (&["--strict"], "partly.yaml", 1, true),
+        (&["--strict=true"], "partly.yaml", 1, true),
+        (&["--strict=false"], "partly.yaml", 0, false),
+        (&[], "checked.yaml", 0, false),
+        (&["--strict"], "checked.yaml", 0, false),
+        (&[], "harmful.yaml", 1, false),
+        (&["--strict=false"], "harmful.yaml", 1, false),
+    ] {
+        let output = cluster.run(&[&["plan"], options, &[&folder.path(file)]].concat());
+        assert_eq!(output.status.code(), Some(expected));
+        assert_eq!(text(&output.stdout).contains("--strict=false"), has_advice);
+    }
+}
+
+#[test]
 fn namespace_without_the_load_balancer_is_that_of_the_objects() {
     let (mut cluster, mut web) = shop();
     cluster.add(&config_map("shop", "config", "colour: blue"));
-    let flags = ["--strict", "-n", "shop"];
+    let flags = ["-n", "shop"];
     web["metadata"].as_object_mut().unwrap().remove("namespace");
     let harmless = manifest(web);
     assert_eq!(plan(&cluster, &harmless, &flags).0, 0);
@@ -108,7 +135,7 @@ fn only_a_repair_has_a_verdict_while_the_active_configuration_is_unknown() {
             let service = new_service(json!({}));
             let (status, json) = plan(&cluster, &service, &[]);
             assert_eq!((status, &json["services"]), (2, &json!([])));
-            let (status, json) = plan(&cluster, &ours(CONFIG), &["--strict"]);
+            let (status, json) = plan(&cluster, &ours(CONFIG), &[]);
             assert_eq!((status, &json["unchanged"]), (0, &json!(2)));
             assert_eq!(exit_codes(&cluster, &(ours(CONFIG) + &service)), [0, 1]);
             assert_eq!(
@@ -160,12 +187,12 @@ fn kustomization_is_partly_checked_unless_its_keys_are_harmless() {
         );
         write("base/web.yaml", &web);
         assert_eq!(
-            [status(&[]), status(&["--strict"])],
+            [status(&["--strict=false"]), status(&[])],
             [0, with_strict],
             "{line}"
         );
         write("base/web.yaml", &web.replace("default", "typo"));
-        assert_eq!(status(&[]), 1, "{line}");
+        assert_eq!(status(&["--strict=false"]), 1, "{line}");
     }
 }
 
