@@ -215,6 +215,7 @@ impl Preflight {
                 observer,
                 &cluster,
                 values::placement(&installed, values),
+                upgrade.relies_on_speakers,
                 daemon_set,
                 &kubernetes,
             )
@@ -302,6 +303,7 @@ async fn speaker_summary(
     observer: &Observer,
     cluster: &ClusterSnapshot,
     placement: Placement<'_>,
+    values_rely_on_speakers: bool,
     daemon_set: Option<&DaemonSet>,
     kubernetes: &str,
 ) -> anyhow::Result<(String, Vec<Finding>)> {
@@ -309,8 +311,14 @@ async fn speaker_summary(
     let mut problems = Vec::new();
     problems.extend(daemon_set.and_then(|speakers| reapplied_manifest(components, speakers)));
     let architecture = daemon_set.and_then(|speakers| speakers.architecture.as_deref());
-    let (mut summary, of_nodes) =
-        nodes::summary(observer, Some(cluster), placement, architecture).await?;
+    let (mut summary, of_nodes) = nodes::summary(
+        observer,
+        Some(cluster),
+        placement,
+        values_rely_on_speakers,
+        architecture,
+    )
+    .await?;
     problems.extend(of_nodes);
     let (handover, rejection) = handover::handover_summary(observer, components, config).await?;
     summary.push_str(&handover);

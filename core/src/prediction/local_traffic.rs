@@ -13,7 +13,7 @@ use super::{
 };
 use crate::dry_run::ips_in_status;
 use crate::reason::Reason;
-use crate::speaker::{Forecast, Replay};
+use crate::speaker::Forecast;
 use crate::text::list;
 use crate::view::{Endpoints, Labels, ObjectKey, Service};
 
@@ -75,25 +75,6 @@ impl LocalService<'_> {
             workload.kind,
             workload.key.name()
         ))
-    }
-
-    /// The nodes that would announce the Service if they had one of its pods. `speakers` assumes a ready endpoint on each node.
-    fn eligible_nodes(&self, speakers: &Replay, state: &State) -> BTreeSet<Arc<str>> {
-        let key = &self.new.key;
-        let Some(explanation) = speakers.explain(key) else {
-            return BTreeSet::new();
-        };
-        let has_routes = |node: &Arc<str>| {
-            !explanation.peers.is_empty()
-                && self.ips.iter().all(|ip| speakers.has_route(node, key, *ip))
-        };
-        state
-            .speaker_nodes
-            .iter()
-            .map(|node| node.name.clone())
-            .filter(has_routes)
-            .chain(explanation.candidates.iter().cloned())
-            .collect()
     }
 
     /// Whether the edit gives the nodes of the pods a new significance. Otherwise each update of an image would count as not checked.
@@ -182,8 +163,11 @@ impl Prediction {
         let node_count = states[1].all_nodes().len();
         let (mut changes, mut unchecked) = (Vec::new(), Vec::new());
         for service in self.local_services(states[1]) {
-            let eligible_nodes =
-                || [0, 1].map(|side| service.eligible_nodes(&speakers[side], states[side]));
+            let eligible_nodes = || {
+                [0, 1].map(|side| {
+                    states[side].nodes_for(&speakers[side], &service.new.key, &service.ips)
+                })
+            };
             let present = match &present {
                 Ok(present) => present,
                 Err(error) => {

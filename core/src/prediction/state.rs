@@ -1,6 +1,8 @@
 //! A cluster at one moment: its objects, and the program that reads them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Instant;
 
 use super::Program;
@@ -97,6 +99,42 @@ impl State {
     /// Whether a Service that matters to the load balancer differs in the next state.
     pub fn has_other_services_than(&self, next: &Self) -> bool {
         self.load_balancers() != next.load_balancers()
+    }
+
+    /// For each Service, the nodes that would announce it if they had one of its pods.
+    pub fn eligible_nodes(&self, now: Instant) -> BTreeMap<ObjectKey, BTreeSet<Arc<str>>> {
+        let run = self.start(now, &self.services);
+        let speakers = self.speakers(&run, None);
+        self.load_balancers()
+            .into_iter()
+            .map(|(key, service)| {
+                (
+                    key.clone(),
+                    self.nodes_for(&speakers, key, &run.ips(service)),
+                )
+            })
+            .collect()
+    }
+
+    /// Like [`State::eligible_nodes`], for one Service with these IPs. `speakers` assumes a ready endpoint on each node.
+    pub(super) fn nodes_for(
+        &self,
+        speakers: &Replay,
+        key: &ObjectKey,
+        ips: &[IpAddr],
+    ) -> BTreeSet<Arc<str>> {
+        let Some(explanation) = speakers.explain(key).filter(|_| !ips.is_empty()) else {
+            return BTreeSet::new();
+        };
+        let has_routes = |node: &Arc<str>| {
+            !explanation.peers.is_empty() && ips.iter().all(|ip| speakers.has_route(node, key, *ip))
+        };
+        self.speaker_nodes
+            .iter()
+            .map(|node| node.name.clone())
+            .filter(has_routes)
+            .chain(explanation.candidates.iter().cloned())
+            .collect()
     }
 
     fn load_balancers(&self) -> BTreeMap<&ObjectKey, &Service> {

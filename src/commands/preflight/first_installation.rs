@@ -28,7 +28,7 @@ impl FirstInstallation {
     pub async fn read(observer: &Observer, options: &ClusterOptions) -> anyhow::Result<Self> {
         let daemon_sets = observer.daemon_sets().await?;
         let (summary, of_nodes) =
-            nodes::summary(observer, None, Placement::Manifests, None).await?;
+            nodes::summary(observer, None, Placement::Manifests, false, None).await?;
         let findings = servicelb(&daemon_sets, Severity::Error)
             .chain(of_nodes)
             .chain(possible_competitors(&daemon_sets))

@@ -1,7 +1,9 @@
-//! Warns of the nodes that have a speaker now, and would have none with FerroLB's DaemonSet.
+//! Reports the nodes that have a speaker now, and would have none with FerroLB's DaemonSet.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
+use ferrolb_core::prediction::State;
 use ferrolb_core::reason::{Code, Description, MANUAL};
 use ferrolb_core::view::ObjectKey;
 
@@ -11,14 +13,15 @@ use crate::commands::shared::cluster::{ClusterSnapshot, Finding, names, object};
 /// `lost` has the nodes that lose their speaker, and `gained` those that get their first one.
 ///
 /// # Manual: `speaker-lost` (installation)
-/// Cause: `ferrolb preflight` found a node that has a speaker, and would have none with FerroLB's manifests or with your Helm values,
-/// usually because of a taint. The message names the Services that only such nodes can announce. The command cannot see an edited
-/// manifest, so the warning stays after you have added the toleration there
+/// Cause: `ferrolb preflight` found a node that would lose its speaker, usually because of a taint. It is an error if Helm values leave a
+/// Service without a node that can announce it. With manifests, which the command cannot see, the warning stays after your edit
 ///
-/// Fix: [add the toleration](install.md#taints) to the manifest or to the Helm values, or correct the value that the message names
+/// Fix: [add the toleration](install.md#taints), correct the value that the message names, or
+/// [set `controller-only`](install.md#without-speakers)
 pub(super) fn findings(
     cluster: &ClusterSnapshot,
     placement: Placement<'_>,
+    values_rely_on_speakers: bool,
     lost: &BTreeMap<&str, Obstacle<'_>>,
     gained: &[&str],
 ) -> Vec<Finding> {
@@ -29,14 +32,21 @@ pub(super) fn findings(
     lost.iter()
         .map(|(node, obstacle)| {
             let (cause, advice) = cause_and_advice(placement, obstacle);
-            let effect = services.get(*node).map_or_else(String::new, |services| {
-                format!(
-                    ". No node that keeps its speaker can announce {}",
-                    names(services)
-                )
-            });
-            let message = format!("would lose its speaker, because {cause}{effect}");
-            let description = Description::warning(Code::SpeakerLost, message, advice);
+            let mut message = format!("would lose its speaker, because {cause}");
+            let services = services.get(*node);
+            if let Some(services) = services {
+                message += ". No node that keeps its speaker can announce ";
+                message += &names(services);
+            }
+            let description = if services.is_some() && values_rely_on_speakers {
+                let advice = format!(
+                    "{advice}. If your CNI plugin or a static route delivers the traffic instead, add the value \
+                     `settings: {{controller-only: true}}`: {MANUAL}/install.md#without-speakers"
+                );
+                Description::error(Code::SpeakerLost, message, advice)
+            } else {
+                Description::warning(Code::SpeakerLost, message, advice)
+            };
             Finding::new(object("Node", "", node), description)
         })
         .collect()
@@ -48,32 +58,57 @@ fn unannounced_services<'a>(
     lost: &BTreeMap<&str, Obstacle<'_>>,
     gained: &[&str],
 ) -> BTreeMap<String, Vec<&'a str>> {
+    let mut services: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    let Some((replay, replacement)) = cluster.replay.as_ref().zip(cluster.replacement.as_ref())
+    else {
+        return services;
+    };
+    let present = &replacement.after;
+    let mut future = State {
+        speaker_nodes: present.all_nodes(),
+        ..present.clone()
+    };
+    future
+        .speaker_nodes
+        .retain(|node| gained.contains(&&*node.name));
+    future.speaker_nodes.extend(
+        present
+            .speaker_nodes
+            .iter()
+            .filter(|node| !lost.contains_key(&*node.name))
+            .cloned(),
+    );
+    let [eligible_now, eligible_afterwards] =
+        [present, &future].map(|state| state.eligible_nodes(Instant::now()));
+
     // The replay has no BGP sessions of MetalLB. With BGP, each node that can announce a Service does so.
     let mut with_bgp: BTreeMap<ObjectKey, Vec<String>> = BTreeMap::new();
     for (key, _, nodes) in cluster.components.announcers("bgp") {
         let nodes = nodes.iter().map(ToString::to_string);
         with_bgp.entry(key).or_default().extend(nodes);
     }
-    let mut services: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for key in cluster.assignments.services.keys() {
-        let Some(decision) = cluster
-            .replay
-            .as_ref()
-            .and_then(|replay| replay.decision(key))
-        else {
+        let Some(decision) = replay.decision(key) else {
             continue;
         };
-        let has_pod_beside_new_speaker = decision.is_local
-            && decision
-                .endpoint_nodes
-                .iter()
-                .any(|node| gained.contains(&node.as_str()));
-        let announcers: BTreeSet<String> = decision
+        let needs_local_pod = decision.is_local && decision.has_endpoint;
+        let has_new_announcer = eligible_afterwards
+            .get(key)
+            .into_iter()
+            .flatten()
+            .filter(|node| gained.contains(&&***node))
+            .any(|node| !needs_local_pod || decision.endpoint_nodes.contains(&node.to_string()));
+        let mut announcers: BTreeSet<String> = decision
             .candidates
             .into_iter()
             .chain(with_bgp.remove(key).unwrap_or_default())
             .collect();
-        if !has_pod_beside_new_speaker && announcers.iter().all(|node| lost.contains_key(&**node)) {
+        if !decision.has_endpoint {
+            // The Service needs a speaker again as soon as it has a ready pod.
+            let eligible = eligible_now.get(key).into_iter().flatten();
+            announcers.extend(eligible.map(ToString::to_string));
+        }
+        if !has_new_announcer && announcers.iter().all(|node| lost.contains_key(&**node)) {
             for node in announcers {
                 services.entry(node).or_default().push(key.as_str());
             }

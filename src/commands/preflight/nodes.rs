@@ -46,6 +46,7 @@ pub(super) async fn summary(
     observer: &Observer,
     cluster: Option<&ClusterSnapshot>,
     placement: Placement<'_>,
+    values_rely_on_speakers: bool,
     architecture: Option<&str>,
 ) -> anyhow::Result<(String, Vec<Finding>)> {
     let nodes = linux_nodes(observer).await?;
@@ -86,7 +87,13 @@ pub(super) async fn summary(
         write_tainted_nodes(&mut text, &unused)?;
     }
     if let Some(cluster) = cluster {
-        findings.extend(lost_speakers::findings(cluster, placement, &lost, &gained));
+        findings.extend(lost_speakers::findings(
+            cluster,
+            placement,
+            values_rely_on_speakers,
+            &lost,
+            &gained,
+        ));
         findings.extend(services_with_node_ips(cluster, &future));
     }
     Ok((text, findings))

@@ -129,14 +129,16 @@ fn is_on(speaker: &Value, name: &str) -> bool {
     speaker.get(name).is_none_or(|value| *value == true)
 }
 
-/// The chart's value that keeps the speaker off a node, whatever its taints.
+/// The chart's value that keeps the speaker off a node, whatever its taints. In Helm, `null` removes a label from the selector.
 fn excluding_value(speaker: &Value, node: &Value) -> Option<&'static str> {
     let mut selector = speaker["nodeSelector"].as_object().into_iter().flatten();
     let required =
         &speaker["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
     if !is_on(speaker, "enabled") {
         Some("speaker.enabled")
-    } else if selector.any(|(key, value)| node["metadata"]["labels"][key] != *value) {
+    } else if selector
+        .any(|(key, value)| !value.is_null() && node["metadata"]["labels"][key] != *value)
+    {
         Some("speaker.nodeSelector")
     } else if required.is_object()
         && !items(&required["nodeSelectorTerms"]).any(|term| matches_term(node, term))

@@ -30,6 +30,9 @@ pub(super) struct Upgrade {
     pub(super) findings: Vec<Finding>,
     /// The settings that only the values have, such as `defaults: metallb`.
     pub(super) added_settings: Vec<String>,
+    /// Whether the values are known, and leave the setting `controller-only` off. The flag that the chart derives from `speaker.enabled`
+    /// does not count, because a mistake sets it too.
+    pub(super) relies_on_speakers: bool,
 }
 
 /// Compares the cluster with `file`, or else with the values of the release.
@@ -101,6 +104,7 @@ pub(super) async fn compare(
         .findings
         .extend(settings.problems.into_iter().map(finding));
     upgrade.added_settings = settings.added;
+    upgrade.relies_on_speakers = !settings.is_controller_only;
     Ok(upgrade)
 }
 

@@ -2,6 +2,7 @@
 
 use super::helm::{inline, installed, preflight, release};
 use super::instructions::metallb;
+use super::other_tools::with_argo_cd;
 use super::*;
 
 const LOST: &str = "warning[speaker-lost] Node edge";
@@ -220,6 +221,7 @@ fn helm_values_that_keep_the_present_nodes_cause_no_line_about_speakers() {
         ("{}".to_owned(), true, false),
         ("nodeSelector: {role: lb}".to_owned(), false, false),
         ("nodeSelector: {role: worker}".to_owned(), true, true),
+        ("nodeSelector: {role: null}".to_owned(), true, false),
         ("enabled: false".to_owned(), false, true),
         (
             expression("{key: role, operator: In, values: [lb]}"),
@@ -266,4 +268,84 @@ fn helm_values_that_keep_the_present_nodes_cause_no_line_about_speakers() {
         assert_eq!(output.contains("speaker-lost"), is_lost, "{speaker}");
         assert!(!output.contains("no speaker "));
     }
+}
+
+/// The nodes `node-1` and `edge` have a speaker, and `worker` has none. `default/web` has its pods on these nodes.
+fn with_web(mut cluster: Cluster, taint: Option<&str>, policy: &str, pods: &[&str]) -> Cluster {
+    add_edge(&mut cluster, taint);
+    add_node(&mut cluster, "worker", "worker", None);
+    serve(&mut cluster, "web", "192.0.2.1", policy, pods);
+    if !pods.is_empty() {
+        cluster.announce("speaker-edge", "default/web", "192.0.2.1", "layer2");
+    }
+    cluster
+}
+
+/// The pools, and the entries of this YAML mapping.
+fn values_with(entries: &str) -> Value {
+    let mut values: Value = serde_yaml::from_str(entries).unwrap();
+    values["configInline"] = inline(CONFIG)["configInline"].take();
+    values
+}
+
+#[test]
+fn values_that_leave_a_service_without_a_speaker_block() {
+    let disabled = "speaker: {enabled: false}";
+    let on_purpose = "{speaker: {enabled: false}, settings: {controller-only: true}}";
+    let nowhere = "speaker: {nodeSelector: {rack: none}}";
+    let moved = "speaker: {nodeSelector: {role: worker}}";
+    let tainted = Some("dedicated");
+    for (entries, taint, policy, pods, is_error) in [
+        (disabled, None, "Cluster", &["edge"][..], true),
+        (disabled, None, "Cluster", &[], true),
+        (on_purpose, None, "Cluster", &["edge"], false),
+        (nowhere, None, "Cluster", &["edge"], true),
+        (moved, None, "Cluster", &["edge"], false),
+        (moved, None, "Local", &["edge"], true),
+        (moved, None, "Local", &["edge", "worker"], false),
+        (moved, None, "Local", &[], false),
+        ("{}", tainted, "Local", &["edge"], true),
+        ("{}", tainted, "Local", &["edge", "node-1"], false),
+        ("{}", tainted, "Cluster", &["edge"], false),
+    ] {
+        println!("== {entries}, {policy} with pods on {pods:?}");
+        let values = values_with(entries);
+        for (of_release, file) in [(&inline(CONFIG), Some(values.to_string())), (&values, None)] {
+            let cluster = with_web(installed(&release(of_release), CONFIG), taint, policy, pods);
+            let output = preflight(&cluster, file.as_deref(), is_error.into());
+            assert_eq!(output.contains("error[speaker-lost]"), is_error);
+            assert!(is_error || output.contains("warning[speaker-lost]"));
+        }
+    }
+}
+
+#[test]
+fn new_speaker_without_a_bgp_peer_does_not_replace_a_lost_one() {
+    for (key, value, code) in [("role", "lb", 1), ("rack", "7", 0)] {
+        let peer = json!({
+            "peer-address": "10.0.0.1", "my-asn": 1, "peer-asn": 2, "node-selectors": [{"match-labels": {key: value}}],
+        });
+        let config = format!("peers: [{peer}]\n{}", CONFIG.replace("layer2", "bgp"));
+        let mut values = inline(&config);
+        let mut cluster = installed(&release(&values), &config);
+        add_edge(&mut cluster, None);
+        add_node(&mut cluster, "worker", "worker", None);
+        serve(&mut cluster, "web", "192.0.2.1", "Cluster", &["edge"]);
+        for pod in ["speaker", "speaker-edge"] {
+            cluster.report(pod, "metallb_bgp_session_up{peer=\"10.0.0.1:179\"} 1");
+            cluster.announce(pod, "default/web", "192.0.2.1", "bgp");
+        }
+        values["speaker"] = json!({"nodeSelector": {"role": "worker"}});
+        let output = preflight(&cluster, Some(&values.to_string()), code);
+        assert_eq!(output.contains("error[speaker-lost]"), code == 1);
+    }
+}
+
+#[test]
+fn lost_speaker_stays_a_warning_while_the_values_are_unknown() {
+    let cluster = with_argo_cd("metallb-0.12.1");
+    let cluster = with_web(cluster, Some("dedicated"), "Local", &["edge"]);
+    assert!(preflight(&cluster, None, 0).contains(LOST));
+    let values = inline(CONFIG).to_string();
+    assert!(preflight(&cluster, Some(&values), 1).contains("error[speaker-lost] Node edge"));
 }

@@ -16,6 +16,8 @@ pub(super) struct Comparison {
     pub(super) problems: Vec<Description>,
     /// Each added setting with its value.
     pub(super) added: Vec<String>,
+    /// The setting `controller-only` after the upgrade.
+    pub(super) is_controller_only: bool,
 }
 
 /// Settings can name pools and peers, so `parse` has to read them together with the configuration.
@@ -40,6 +42,8 @@ pub(super) fn compare(
             return comparison;
         }
     };
+
+    comparison.is_controller_only = next_config.settings.is_controller_only;
 
     let (live, next) = (fields(live), fields(next));
     let mut lost = Vec::new();
