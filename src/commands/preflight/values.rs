@@ -246,11 +246,11 @@ fn config_change(live: &Texts, next: &Texts) -> Option<String> {
 /// Cause: `ferrolb preflight` cannot read the load balancer's Helm values, so it does not know whether an upgrade keeps the configuration.
 /// Or the values add the setting `layer2.interfaces`, whose names the command cannot check
 ///
-/// Fix: run `ferrolb preflight --values FILE` with the values for FerroLB's chart. Compare interface names with `ip link` on each node
+/// Fix: run `ferrolb preflight --values FILE` with the values for the upgrade. Compare interface names with `ip link` on each node
 fn not_checked(why: &str) -> Description {
     Description::warning(
         Code::ValuesNotChecked,
         format!("was not compared with the Helm values, which can overwrite it, because {why}"),
-        "run preflight with --values FILE, where FILE has your values for FerroLB's chart",
+        "run preflight with --values FILE, where FILE has the values with which you will upgrade",
     )
 }

@@ -118,11 +118,42 @@ fn values_of_a_parent_chart_are_below_the_name_or_the_alias() {
         for (mut values, code) in harmless_and_harmful() {
             values["nameOverride"] = json!(key);
             let of_parent = json!({key: values, "controller": {"replicas": 3}});
-            for file in [of_parent, values] {
-                let output = preflight(&cluster, Some(&file.to_string()), code);
-                assert_eq!(output.contains(UNSERVED), code == 1);
-                assert_eq!(output.matches("error[").count(), usize::from(code == 1));
-            }
+            let output = preflight(&cluster, Some(&of_parent.to_string()), code);
+            assert_eq!(output.contains(UNSERVED), code == 1);
+            assert_eq!(output.matches("error[").count(), usize::from(code == 1));
+        }
+    }
+}
+
+#[test]
+fn known_parent_chart_needs_the_key_of_its_dependency() {
+    for (mut cluster, key) in [
+        (with_release("platform", ""), "metallb"),
+        (with_argo_cd("lb-0.12.1"), "lb"),
+    ] {
+        // These pools are no part of the load balancer's chart, which has this default name.
+        for name in ["config", "lb-metallb"] {
+            cluster.add(&config_map(NAMESPACE, name, CONFIG));
+        }
+        let existing = json!({"existingConfigMap": "config", "nameOverride": key});
+        for values in [&inline(CONFIG), &existing, &json!({"other": existing})] {
+            let output = preflight(&cluster, Some(&values.to_string()), 2);
+            assert!(output.contains(&format!("lacks the key {key}")));
+        }
+        preflight(&cluster, Some(&json!({key: existing}).to_string()), 0);
+        if key == "metallb" {
+            preflight(&cluster, Some("{}"), 0);
+        }
+    }
+}
+
+#[test]
+fn top_level_values_pass_if_no_parent_chart_is_known() {
+    for cluster in [with_release("metallb", ""), with_argo_cd("metallb-0.12.1")] {
+        let cluster = serving(cluster);
+        for (values, code) in harmless_and_harmful() {
+            let output = preflight(&cluster, Some(&values.to_string()), code);
+            assert_eq!(output.contains(UNSERVED), code == 1);
         }
     }
 }

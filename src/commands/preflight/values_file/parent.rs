@@ -37,7 +37,7 @@ pub(super) fn values_of_chart<'a>(
         && (nested.is_some() || installed.has_parent_chart())
     {
         anyhow::bail!(
-            "{} only overrides the values of a parent chart. Merge what both have below the key {key} into one file of Helm values, \
+            "{} only overrides the values of a parent chart. Merge the values of both into one file, keep the key {key} in it, \
              and name that file",
             release.title
         );
@@ -49,20 +49,22 @@ pub(super) fn values_of_chart<'a>(
         );
         return Ok(nested);
     }
+    // Helm passes no top-level value to a dependency. With the plain chart in the parent's place, Helm deletes the parent's own objects.
+    let is_empty = values.as_object().is_none_or(|fields| fields.is_empty());
+    anyhow::ensure!(
+        is_empty || !installed.has_parent_chart(),
+        "it lacks the key {key}, below which the installed parent chart has the load balancer's values. Keep the parent chart, and name \
+         its values file with that key. Moving the values to the top level, or replacing the parent chart, can delete the pools"
+    );
     if READ_VALUES.iter().any(|name| values.get(name).is_some()) {
         return Ok(values);
     }
     if let Some(other) = key_with_typical_values(values) {
         anyhow::bail!(
-            "the installed chart would ignore the values below the key {other}. Save the load balancer's part at the top level of a file of \
-             its own, and name that file"
+            "the installed chart would ignore the values below the key {other}. Move the load balancer's values to the top level, or for a \
+             parent chart, below the key {key}"
         );
     }
-    let is_empty = values.as_object().is_none_or(|fields| fields.is_empty());
-    anyhow::ensure!(
-        is_empty || !installed.has_parent_chart(),
-        "it lacks the key {key}, below which the parent chart has the load balancer's values. Name the file that has them"
-    );
     Ok(values)
 }
 

@@ -13,8 +13,8 @@ use crate::commands::shared::files::{Chart, Input, Release, UnreadReference};
 const KEYS_OF_OTHER_FILES: [&str; 5] = ["kind", "apiVersion", "helmCharts", "helm", "releases"];
 
 const NO_RELEASE: &str = "it has neither Helm values, nor a HelmRelease, HelmChart or Application that installs the chart metallb or \
-    ferrolb from a chart repository. Save that chart's values in a file of their own, and name that file. In the values of a parent chart, \
-    they are below the name or alias of the dependency";
+    ferrolb from a chart repository. Save that chart's values in a file of their own, and name that file. For a parent chart, save all its values, \
+    including the key of the dependency";
 
 /// The object that has the values. Helm itself would read such a file as empty.
 pub(in crate::commands::preflight) struct ReleaseObject {
