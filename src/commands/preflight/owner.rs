@@ -6,9 +6,7 @@ use serde_json::Value;
 
 use super::installed_chart::InstalledChart;
 use super::release::{Release, Revision};
-use crate::commands::shared::cluster::chart_config_map::{
-    ARGO_CD_INSTANCE, ARGO_CD_TRACKING_ID, CHART, INSTANCE,
-};
+use crate::commands::shared::cluster::chart_config_map::{CHART, INSTANCE, is_marked_by_argo_cd};
 use crate::commands::shared::cluster::{Component, Components, Finding, by_name};
 use crate::kubernetes::{DEFAULT_NAMESPACE, Observer};
 
@@ -20,9 +18,7 @@ pub(super) const OTHER_TOOLS: &str = "replace-with-other-tools.md";
 pub(super) const FLUX_RELEASE: &str = "helm.toolkit.fluxcd.io/name";
 
 /// Labels and annotations with which a tool marks the objects that it would restore, and the name of that tool.
-const MARKS: [(&str, &str); 5] = [
-    (ARGO_CD_INSTANCE, "Argo CD"),
-    (ARGO_CD_TRACKING_ID, "Argo CD"),
+const MARKS: [(&str, &str); 3] = [
     (FLUX_RELEASE, "Flux"),
     ("kustomize.toolkit.fluxcd.io/name", "Flux"),
     ("objectset.rio.cattle.io/owner-name", "k3s or Rancher"),
@@ -120,6 +116,9 @@ impl Installed {
     pub(super) fn owner(&self) -> Owner<'_> {
         if self.speakers.is_null() {
             return Owner::Other("there is no DaemonSet of speakers".to_owned());
+        }
+        if is_marked_by_argo_cd(&self.speakers) {
+            return Owner::Tool("Argo CD manages the load balancer".to_owned());
         }
         if let Some((_, tool)) = MARKS.iter().find(|(key, _)| self.mark(key).is_some()) {
             return Owner::Tool(format!("{tool} manages the load balancer"));

@@ -62,6 +62,28 @@ fn only_the_annotation_of_its_owner_saves_the_config_map() {
 }
 
 #[test]
+fn field_manager_shows_that_argo_cd_has_taken_over_a_helm_release() {
+    for (manager, protection, is_lost) in [
+        ("argocd-controller", KEEP, true),
+        ("argocd-application-controller", KEEP, true),
+        ("argocd-controller", NO_PRUNING, false),
+        ("kubectl-annotate", KEEP, false),
+    ] {
+        let mut cluster = cluster(OWN_CHART, &[OF_HELM, protection]);
+        for object in &mut cluster.objects {
+            object["metadata"]["managedFields"] =
+                json!([{"manager": "helm"}, {"manager": manager}]);
+        }
+        assert_verdicts(&cluster, "existingConfigMap: config", is_lost);
+        let output = preflight(&cluster, None, 0);
+        assert_eq!(
+            output.contains("helm upgrade"),
+            !manager.starts_with("argocd")
+        );
+    }
+}
+
+#[test]
 fn config_map_of_a_parent_chart_stays() {
     for chart in ["home-0.1.0", "metallb-0.1.0"] {
         for annotations in [&[OF_HELM][..], &[]] {

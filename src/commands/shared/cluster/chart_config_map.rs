@@ -3,21 +3,26 @@
 
 use serde_json::Value;
 
-use super::backends::text;
+use super::backends::{items, text};
 use crate::commands::shared::files::is_own_chart;
 
 /// Helm sets this annotation on each object of a release.
 pub(crate) const HELM_RELEASE: &str = "meta.helm.sh/release-name";
 
-/// The charts set this label to the name of the release. Argo CD 2 and `helm template` leave no other mark.
+/// The charts set this label to the name of the release. Argo CD 2 and `helm template` add no other label or annotation.
 pub(crate) const INSTANCE: &str = "app.kubernetes.io/instance";
 
 /// The charts set this label to their name and version.
 pub(crate) const CHART: &str = "helm.sh/chart";
 
-/// Argo CD marks its objects with this annotation, or with the label [`ARGO_CD_INSTANCE`].
-pub(crate) const ARGO_CD_TRACKING_ID: &str = "argocd.argoproj.io/tracking-id";
-pub(crate) const ARGO_CD_INSTANCE: &str = "argocd.argoproj.io/instance";
+/// If Argo CD tracks its objects only by the label [`INSTANCE`], which the charts set too, its field manager is the only sign of it.
+pub(crate) fn is_marked_by_argo_cd(object: &Value) -> bool {
+    let metadata = &object["metadata"];
+    metadata["annotations"]["argocd.argoproj.io/tracking-id"].is_string()
+        || metadata["labels"]["argocd.argoproj.io/instance"].is_string()
+        || items(&metadata["managedFields"])
+            .any(|entry| text(&entry["manager"]).starts_with("argocd-"))
+}
 
 /// The name of the release whose upgrade deletes this ConfigMap, unless the values make the chart render it again. `speakers` is the
 /// DaemonSet, or `null` if that is unknown.
@@ -28,11 +33,8 @@ pub(crate) fn deleting_release<'a>(config_map: &'a Value, speakers: &Value) -> O
     );
     let of_helm = annotations[HELM_RELEASE].as_str();
     let of_labels = labels[CHART].as_str().and(labels[INSTANCE].as_str());
-    // Helm's annotation stays when Argo CD takes over the objects of a release.
-    let is_marked_by_argo_cd =
-        annotations[ARGO_CD_TRACKING_ID].is_string() || labels[ARGO_CD_INSTANCE].is_string();
-    // Each tool obeys only its own annotation.
-    let is_protected = if of_helm.is_some() && !is_marked_by_argo_cd {
+    // Each tool obeys only its own annotation. Helm's mark stays when Argo CD takes over the objects of a release.
+    let is_protected = if of_helm.is_some() && !is_marked_by_argo_cd(config_map) {
         annotations["helm.sh/resource-policy"] == "keep"
     } else {
         text(&annotations["argocd.argoproj.io/sync-options"])

@@ -1,6 +1,7 @@
 //! The manual's recipes for Argo CD, whose servers and registry `lab/argocd` has started.
 
 mod folder;
+mod takeover;
 
 use std::thread;
 use std::time::Duration;
