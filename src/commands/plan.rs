@@ -34,6 +34,7 @@ mod remarks;
 mod removed_config;
 mod services;
 mod verdict;
+mod workload_values;
 
 const ABOUT: &str = "Show what would change in the cluster if these files were applied";
 
@@ -57,8 +58,7 @@ For a Kustomization of Flux, include its patches and its targetNamespace:
 `plan` then misses fields that were set only in the cluster, and may not know whether the cluster has a second IP family. It renders no \
 HelmRelease, HelmChart, Application or ApplicationSet itself, and does not see the Services that other controllers create.
 
-For FerroLB's own chart, name the values. That covers pools and settings, and `ferrolb preflight --values` also checks the \
-loadBalancerClass:
+For FerroLB's own chart, name the values. That covers pools, settings, classes and the speakers' nodes:
 
   ferrolb plan values.yaml
 
@@ -160,7 +160,8 @@ pub async fn run_with(
             &mut edit.state.unchecked,
         )
         .await?;
-    let (after, remarks) = edit.finish();
+    let (mut after, mut remarks, values) = edit.finish();
+    values.apply(&mut after, &cluster, &mut remarks).await?;
 
     let mut prediction = predict(Instant::now(), &before, &after);
     if prediction

@@ -17,6 +17,7 @@ use crate::commands::shared::cluster::{
     Assignments, ClusterSnapshot, Component, Components, Finding, Purpose, applications, handover,
     installation, names, object, permissions,
 };
+use crate::commands::shared::placement::Placement;
 use crate::kubernetes::{DaemonSet, Observer};
 use crate::terminal::plain::Plain;
 
@@ -35,7 +36,6 @@ mod namespace;
 mod newer_fields;
 mod nodes;
 mod owner;
-mod placement;
 mod release;
 mod script;
 mod selectors;
@@ -44,7 +44,6 @@ mod values_file;
 
 pub use first_installation::FirstInstallation;
 use owner::Installed;
-use placement::Placement;
 use values_file::ValuesFile;
 
 /// Scripts look for these words, so no other line may contain them.

@@ -1,5 +1,6 @@
-//! What several commands have in common: reading [`files`], and reading a [`cluster`].
+//! What several commands have in common: reading [`files`], reading a [`cluster`], and predicting the speakers' nodes.
 
 pub mod cluster;
 pub(crate) mod configuration;
 pub mod files;
+pub(crate) mod placement;

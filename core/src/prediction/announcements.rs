@@ -117,7 +117,7 @@ impl<'a> Comparison<'a> {
             forecasts: speakers.each_ref().map(Replay::forecast),
             speakers: &speakers[1],
             knows_old_config: before.has_known_config(),
-            knows_nodes: !after.speaker_nodes.is_empty(),
+            knows_nodes: after.has_no_speakers || !after.speaker_nodes.is_empty(),
         }
     }
 

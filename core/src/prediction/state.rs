@@ -26,6 +26,8 @@ pub struct State {
     pub services: Vec<Service>,
     /// The nodes with a Ready speaker. Empty if they are not known.
     pub speaker_nodes: Vec<Node>,
+    /// Whether `speaker_nodes` is empty because no node has a speaker.
+    pub has_no_speakers: bool,
     /// What else the controller watches, such as all nodes and the namespaces.
     pub other_objects: Vec<Change>,
     /// What the readers of these objects have skipped.
@@ -94,6 +96,11 @@ impl State {
                 .err()
                 .map(|error| error.to_string()),
         }
+    }
+
+    /// Whether the configuration has the setting `controller-only`.
+    pub fn is_controller_only(&self, now: Instant) -> bool {
+        self.start(now, &[]).controller.is_controller_only()
     }
 
     /// Whether a Service that matters to the load balancer differs in the next state.
@@ -173,6 +180,7 @@ impl State {
         let services = self
             .services
             .iter()
+            .filter(|_| !self.has_no_speakers)
             .map(|service| self.program.read_service(service));
         run.speakers(
             &self.program.effective_params(),

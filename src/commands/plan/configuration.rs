@@ -133,7 +133,7 @@ impl ConfigEdit {
                 format!("if a chart of your own makes the pools, use: {SHOW_ONLY_POOLS}")
             };
             let message = format!(
-                "{}: these Helm values have neither configInline nor settings, and no other value is read ({advice})",
+                "{}: these Helm values have neither configInline nor settings, so their pools are unknown ({advice})",
                 group.input.name
             );
             remarks.skipped.insert(message);

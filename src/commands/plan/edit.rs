@@ -13,6 +13,7 @@ use super::configuration::{ConfigEdit, ConfigMapData};
 use super::namespace::DefaultNamespaces;
 use super::remarks::{PREVIEWS, Remarks};
 use super::removed_config::Removal;
+use super::workload_values::WorkloadValues;
 use super::{releases, services};
 use crate::commands::shared::cluster::reader::namespace;
 use crate::commands::shared::files::repository::Group;
@@ -30,6 +31,7 @@ pub(super) struct Edit {
     workloads: [String; 2],
     is_deletion: bool,
     remarks: Remarks,
+    values: WorkloadValues,
 }
 
 impl Edit {
@@ -47,6 +49,7 @@ impl Edit {
             workloads,
             is_deletion,
             remarks: Remarks::default(),
+            values: WorkloadValues::default(),
         }
     }
 
@@ -85,6 +88,9 @@ impl Edit {
             let contents = group.input.contents();
             self.report_problems(group, &contents, &password_secrets);
             config.read(group, &contents, &mut self.remarks)?;
+            if !self.is_deletion && !group.is_patched {
+                self.values.read(&contents);
+            }
             for (file, object) in group.input.objects() {
                 has_input |= self.read_other_object(&file.name, object, namespaces);
             }
@@ -115,15 +121,15 @@ impl Edit {
             self.state.applied_objects = objects;
         }
         self.deleted_secrets = config.deleted_secrets();
-        self.remarks.removed_keys = config.apply(&mut self.source);
+        self.remarks.changes = config.apply(&mut self.source);
         Ok(())
     }
 
-    pub(super) fn finish(mut self) -> (State, Remarks) {
+    pub(super) fn finish(mut self) -> (State, Remarks, WorkloadValues) {
         if let Some(newest) = self.state.configs.last_mut() {
             newest.source = self.source;
         }
-        (self.state, self.remarks)
+        (self.state, self.remarks, self.values)
     }
 
     /// The names of the Secrets that a BGPPeer of the cluster or of the files takes its password from.
@@ -211,7 +217,7 @@ impl Edit {
             // The charts of applications leave the namespace out too, so only the name tells FerroLB's chart from theirs.
             "Deployment" | "DaemonSet" if namespace.is_empty() => {
                 advice = format!(
-                    " (for FerroLB's own chart, use `ferrolb plan values.yaml`, which covers pools and settings, and `ferrolb preflight --values values.yaml` for a changed loadBalancerClass; if a parent chart's templates make the pools, render only those, with `helm template --show-only`: {MANUAL}/{PREVIEWS})"
+                    " (for FerroLB's own chart, use `ferrolb plan values.yaml`; if a parent chart's templates make the pools, render only those, with `helm template --show-only`: {MANUAL}/{PREVIEWS})"
                 );
                 defaults.configuration == ours
                     && self.workloads.iter().any(|installed| installed == name)

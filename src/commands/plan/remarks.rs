@@ -24,7 +24,10 @@ pub(super) struct Remarks {
     pub(super) config_errors: Vec<(String, Diagnostic)>,
     /// The objects that the load balancer would not read.
     pub(super) ignored: Vec<ConfigFault>,
-    pub(super) removed_keys: Vec<ConfigChange>,
+    /// What changes apart from the active configuration, such as the keys of the ConfigMap or the speakers' nodes.
+    pub(super) changes: Vec<ConfigChange>,
+    /// The error about the Services that Helm values leave out by their class.
+    pub(super) other_class: Option<String>,
     /// The Services of the files that the prediction includes.
     pub(super) services: BTreeSet<ObjectKey>,
     /// Whether the prediction includes a ConfigMap or a custom resource of the files.

@@ -60,7 +60,7 @@ impl Plan {
         let of_cluster = prediction.unchecked.iter().map(|input| &input.message);
         let mut plan = Self {
             runs_metallb: cluster.runs_metallb(),
-            config: remarks.removed_keys.clone(),
+            config: remarks.changes.clone(),
             lacks_input: remarks.lacks_input,
             compares_only_ips: before.has_earlier_config && knows_config,
             errors: errors(&prediction, remarks),
@@ -150,7 +150,15 @@ fn errors(prediction: &Prediction, remarks: &Remarks) -> Vec<(&'static str, Stri
                 format!("{}: {}", problem.about, problem.reason),
             )
         });
-    of_files.chain(of_config).chain(of_requests).collect()
+    let of_class = remarks
+        .other_class
+        .clone()
+        .map(|message| (Code::OtherClass.as_str(), message));
+    of_files
+        .chain(of_config)
+        .chain(of_requests)
+        .chain(of_class)
+        .collect()
 }
 
 /// The controller counts lines from the start of `data.config`, and knows no file.

@@ -5,12 +5,12 @@ use std::io::{self, Write};
 
 use ferrolb_core::reason::Severity;
 
-use super::placement::Placement;
 use super::{instructions, nodes, write_verdict};
 use crate::commands::shared::cluster::options::ClusterOptions;
 use crate::commands::shared::cluster::other_load_balancers::{possible_competitors, servicelb};
 use crate::commands::shared::cluster::report::Report;
 use crate::commands::shared::cluster::{Finding, strict_arp};
+use crate::commands::shared::placement::Placement;
 use crate::kubernetes::Observer;
 
 pub struct FirstInstallation {

@@ -7,8 +7,8 @@ use ferrolb_core::prediction::State;
 use ferrolb_core::reason::{Code, Description, MANUAL};
 use ferrolb_core::view::ObjectKey;
 
-use super::placement::{Obstacle, Placement, Taint};
 use crate::commands::shared::cluster::{ClusterSnapshot, Finding, names, object};
+use crate::commands::shared::placement::{Obstacle, Placement, Taint};
 
 /// `lost` has the nodes that lose their speaker, and `gained` those that get their first one.
 ///

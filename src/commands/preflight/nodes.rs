@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
 
-use anyhow::Context as _;
 use ferrolb_core::reason::Code;
 use serde_json::Value;
 
-use super::placement::{Obstacle, Placement};
 use super::{architectures, kernels, lost_speakers};
 use crate::commands::shared::cluster::{ClusterSnapshot, Finding, names, node_ips};
+use crate::commands::shared::placement::{Obstacle, Placement, linux_nodes};
 use crate::kubernetes::Observer;
 
 /// With fewer speakers, a broken link looks the same as a dead node.
@@ -17,16 +16,6 @@ const SPEAKERS_FOR_DEAD_NODES: usize = 3;
 
 fn name(node: &Value) -> &str {
     node["metadata"]["name"].as_str().unwrap_or_default()
-}
-
-async fn linux_nodes(observer: &Observer) -> anyhow::Result<Vec<Value>> {
-    let nodes = observer.list("/api/v1/nodes?resourceVersion=0").await;
-    let mut nodes = nodes.context("cannot list the nodes")?;
-    nodes.retain(|node| {
-        let os = node["metadata"]["labels"]["kubernetes.io/os"].as_str();
-        os.is_none_or(|os| os == "linux")
-    });
-    Ok(nodes)
 }
 
 /// Like [`summary`], for an installation without speakers. The controller has the same tolerations, and needs nothing from the kernel.

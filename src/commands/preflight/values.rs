@@ -12,11 +12,11 @@ use serde_json::Value;
 
 use super::chart::{Names, non_empty};
 use super::owner::Installed;
-use super::placement::Placement;
 use super::values_file::{ValuesFile, values_differ};
 use super::{classes, release, selectors};
 use crate::commands::shared::cluster::chart_config_map::deleting_release;
 use crate::commands::shared::cluster::{ClusterSnapshot, Finding, by_name, object};
+use crate::commands::shared::placement::Placement;
 use crate::kubernetes::Observer;
 
 mod differences;

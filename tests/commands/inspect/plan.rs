@@ -12,6 +12,7 @@ mod releases;
 mod removed_config;
 mod values;
 mod verdicts;
+mod workload_values;
 
 const POOL: &str = "metallb.universe.tf/address-pool";
 

@@ -192,8 +192,7 @@ fn text_is_parsed_whatever_keys_it_has() {
     );
     for (values, expected) in [
         ("nameOverride: metallb", [0, 0, 0]),
-        // Only `preflight` predicts the effect of a class.
-        ("loadBalancerClass: example.com/lan", [0, 0, 1]),
+        ("loadBalancerClass: example.com/lan", [0, 1, 1]),
         ("nameOverride: [", [1, 1, 2]),
         ("- loadBalancerClass", [1, 1, 2]),
     ] {

@@ -18,6 +18,13 @@ pub(super) const INLINE: &str = "configInline";
 /// The Helm values that decide the pools and the settings.
 pub(super) const DECIDING_VALUES: [&str; 3] = [INLINE, "settings", "existingConfigMap"];
 
+/// The top-level values without fields that `ferrolb plan` reads. Other charts have some of them too.
+pub(super) const SCALAR_VALUES: [&str; 3] = [
+    "existingConfigMap",
+    "loadBalancerClass",
+    "watchServicesWithoutClass",
+];
+
 /// The advice for a repeated key in Helm values.
 pub const HELM_USES_LAST: &str = "merge the two into one; Helm uses only the last";
 
@@ -103,8 +110,9 @@ pub(super) fn are_values(values: &Tree<'_>, names_metallb: bool, input: &Input) 
             .get(key)
             .is_some_and(|value| !value.pairs().is_empty())
     };
+    let has_value = |key: &&str| values.get(key).is_some();
     has_mapping("speaker")
-        || (has_mapping("controller") || values.get("existingConfigMap").is_some())
+        || (has_mapping("controller") || SCALAR_VALUES.iter().any(has_value))
             && (names_metallb || !input.is_folder && unknown(values).is_empty())
 }
 

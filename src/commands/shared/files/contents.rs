@@ -143,6 +143,15 @@ impl<'i> Contents<'i> {
         !self.values.is_empty()
     }
 
+    /// The Helm value with this path, from each file or release that has it.
+    pub fn helm_values(&self, path: &[&str]) -> Vec<serde_json::Value> {
+        self.values
+            .iter()
+            .filter_map(|values| path.iter().try_fold(values, |parent, key| parent.get(key)))
+            .map(Tree::to_value)
+            .collect()
+    }
+
     /// Whether Helm values make the load balancer read this ConfigMap, which then is no part of the release.
     pub fn has_existing_config_map(&self, name: &str) -> bool {
         self.values

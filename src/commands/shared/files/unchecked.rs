@@ -29,7 +29,7 @@ const APPLIED_RESOURCES: &str = "kubectl get -n metallb-system ipaddresspools,l2
 const RENDER_CHART: &str = "helm template --dependency-update -n metallb-system . -f VALUES_FILE";
 
 /// Renders the pools of a parent chart for `ferrolb plan`. The whole chart has the load balancer's workloads, which `plan` does not check.
-pub const SHOW_ONLY_POOLS: &str = "helm template -n NAMESPACE RELEASE CHART -f VALUES_FILE --show-only templates/FILE_WITH_POOLS | ferrolb plan --strict -n NAMESPACE -";
+pub const SHOW_ONLY_POOLS: &str = "helm template -n NAMESPACE RELEASE CHART -f VALUES_FILE --show-only templates/FILE_WITH_POOLS | ferrolb plan -n NAMESPACE -";
 
 const RENDER_TEMPLATE: &str = "render the template and use the result";
 
@@ -43,9 +43,9 @@ pub fn advice_for_plan(help: &str) -> String {
         None => help,
     };
     let pipe = if step.contains(RENDER_CHART) {
-        "--show-only templates/FILE_WITH_POOLS | ferrolb plan --strict -n metallb-system -"
+        "--show-only templates/FILE_WITH_POOLS | ferrolb plan -n metallb-system -"
     } else {
-        "| ferrolb plan --strict -"
+        "| ferrolb plan -"
     };
     let advice = step.replace(PIPE_TO_CHECK, pipe);
     if step.contains("kubectl kustomize") {

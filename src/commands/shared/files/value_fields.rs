@@ -46,15 +46,10 @@ pub(super) struct Merged<'i> {
 
 /// Whether a text may have values of MetalLB's chart.
 pub(super) fn may_have_values(text: &str) -> bool {
-    [
-        INLINE,
-        "speaker",
-        "controller",
-        "existingConfigMap",
-        "settings",
-    ]
-    .iter()
-    .any(|word| text.contains(word))
+    [INLINE, "speaker", "controller", "settings"]
+        .iter()
+        .chain(&super::chart::SCALAR_VALUES)
+        .any(|word| text.contains(word))
 }
 
 pub(super) fn has_references(holder: &Tree<'_>) -> bool {

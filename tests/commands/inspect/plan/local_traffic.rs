@@ -4,7 +4,7 @@ use super::verdicts::exit_codes;
 use super::*;
 
 /// Adds node-2 and node-3, of which only node-2 has a speaker. Each node has its name as the label `name`.
-fn with_three_nodes(mut cluster: Cluster) -> Cluster {
+pub(super) fn with_three_nodes(mut cluster: Cluster) -> Cluster {
     for name in ["node-1", "node-2", "node-3"] {
         cluster.add(&json!({"kind": "Node", "metadata": {"name": name, "labels": {"name": name}}}));
     }
@@ -16,7 +16,7 @@ fn with_three_nodes(mut cluster: Cluster) -> Cluster {
 }
 
 /// Adds `default/web` with a ready pod on each of these nodes, and returns the Service.
-fn serve(cluster: &mut Cluster, policy: &str, nodes: &[&str]) -> Value {
+pub(super) fn serve(cluster: &mut Cluster, policy: &str, nodes: &[&str]) -> Value {
     let mut web = cluster.serve("default/web", Some("192.0.2.1"));
     web["spec"]["externalTrafficPolicy"] = json!(policy);
     web["spec"]["selector"] = json!({"app": "web"});

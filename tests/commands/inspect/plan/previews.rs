@@ -68,10 +68,6 @@ fn workload_without_a_namespace_is_not_checked_only_if_it_is_the_installed_one()
             json["unchecked"].to_string().contains("plan values.yaml"),
             !is_checked
         );
-        assert_eq!(
-            json["unchecked"].to_string().contains("preflight --values"),
-            !is_checked
-        );
     }
 }
 

@@ -11,7 +11,7 @@ pub(super) fn values() -> String {
 }
 
 /// The exit codes with `--strict=false`, and by default.
-fn exit_codes_of_files(cluster: &Cluster, first: &str, second: &str) -> [i32; 2] {
+pub(super) fn exit_codes_of_files(cluster: &Cluster, first: &str, second: &str) -> [i32; 2] {
     let folder = Folder::new(&[("a.yaml", first), ("b.yaml", second)]);
     let [first, second] = ["a.yaml", "b.yaml"].map(|name| folder.path(name));
     [&[&*second, "--strict=false"][..], &[&*second]]

@@ -4,10 +4,12 @@
 
 use std::fmt;
 
+use anyhow::Context as _;
 use ferrolb_compat::names::LABELS_CONTROL_PLANE;
 use serde_json::Value;
 
 use crate::commands::shared::cluster::backends::{items, text};
+use crate::kubernetes::Observer;
 
 /// The keys and effects of the tolerations that Kubernetes adds to the pods of a DaemonSet in the host's network
 /// (`AddOrUpdateDaemonPodTolerations`).
@@ -34,22 +36,42 @@ const TAINTS_WHILE_NOT_READY: [&str; 3] = [
     "node.cloudprovider.kubernetes.io/uninitialized",
 ];
 
+/// The keys of the chart's value `speaker` that choose the nodes.
+pub(crate) const SPEAKER_VALUES: [&str; 5] = [
+    "enabled",
+    "nodeSelector",
+    "affinity",
+    "tolerations",
+    "tolerateMaster",
+];
+
+/// The manifests and the chart select only these nodes.
+pub(crate) async fn linux_nodes(observer: &Observer) -> anyhow::Result<Vec<Value>> {
+    let nodes = observer.list("/api/v1/nodes?resourceVersion=0").await;
+    let mut nodes = nodes.context("cannot list the nodes")?;
+    nodes.retain(|node| {
+        let os = node["metadata"]["labels"]["kubernetes.io/os"].as_str();
+        os.is_none_or(|os| os == "linux")
+    });
+    Ok(nodes)
+}
+
 /// What will define the DaemonSet.
 #[derive(Clone, Copy)]
-pub(super) enum Placement<'a> {
+pub(crate) enum Placement<'a> {
     Manifests,
     /// With the value `speaker`, which is `null` if the values lack it or are unknown.
     Chart(&'a Value),
 }
 
 /// What keeps the speaker off a node.
-pub(super) enum Obstacle<'a> {
+pub(crate) enum Obstacle<'a> {
     Taints(Vec<Taint<'a>>),
     /// The name of the chart's value.
     Value(&'static str),
 }
 
-pub(super) struct Taint<'a> {
+pub(crate) struct Taint<'a> {
     key: &'a str,
     value: &'a str,
     effect: &'a str,
@@ -62,11 +84,16 @@ impl<'a> Taint<'a> {
     }
 
     /// A toleration of this taint, as one line of YAML.
-    pub(super) fn toleration(&self) -> String {
+    pub(crate) fn toleration(&self) -> String {
         format!(
             "{{key: {:?}, operator: Exists, effect: {}}}",
             self.key, self.effect
         )
+    }
+
+    /// Whether the manifests and the chart's value `tolerateMaster` tolerate this taint.
+    pub(crate) fn is_of_control_plane(&self) -> bool {
+        self.effect == "NoSchedule" && LABELS_CONTROL_PLANE.contains(&self.key)
     }
 
     /// Whether this taint only says that the node is starting or down.
@@ -94,7 +121,7 @@ impl fmt::Display for Taint<'_> {
 
 impl Placement<'_> {
     /// `None`: the node gets a speaker.
-    pub(super) fn obstacle(self, node: &Value) -> Option<Obstacle<'_>> {
+    pub(crate) fn obstacle(self, node: &Value) -> Option<Obstacle<'_>> {
         if let Self::Chart(speaker) = self
             && let Some(name) = excluding_value(speaker, node)
         {
@@ -112,11 +139,10 @@ impl Placement<'_> {
         if effect == "PreferNoSchedule" || ADDED_TOLERATIONS.contains(&(key, effect)) {
             return true;
         }
-        let is_of_control_plane = effect == "NoSchedule" && LABELS_CONTROL_PLANE.contains(&key);
         match self {
-            Self::Manifests => is_of_control_plane,
+            Self::Manifests => taint.is_of_control_plane(),
             Self::Chart(speaker) => {
-                is_of_control_plane && is_on(speaker, "tolerateMaster")
+                taint.is_of_control_plane() && is_on(speaker, "tolerateMaster")
                     || items(&speaker["tolerations"])
                         .any(|toleration| taint.is_tolerated_by(toleration))
             }
