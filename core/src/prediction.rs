@@ -14,6 +14,7 @@ pub use self::local_traffic::Workload;
 pub(crate) use self::program::Feature;
 pub use self::program::{Access, Product, Program};
 pub use self::services::{NewIps, ServiceChange};
+pub use self::sessions::SessionRestart;
 pub use self::state::{State, Subject, Unchecked};
 use crate::dry_run::{DryRun, ips_in_status, with_status};
 use crate::speaker::Replay;
@@ -24,6 +25,7 @@ mod configuration;
 mod local_traffic;
 mod program;
 mod services;
+mod sessions;
 mod state;
 mod writes;
 

@@ -29,11 +29,11 @@ use ferrolb_protocols::memberlist::Metadata;
 use ferrolb_protocols::random::Random;
 use ipnet::IpNet;
 
-pub(crate) use self::announcer::route_attributes;
 pub use self::announcer::{
     Announcements, Explanation, Forecast, MOVE_EVENT, Move, MoveCause, Route,
 };
 use self::announcer::{Announcer, Context, Trigger};
+pub(crate) use self::announcer::{DesiredPeer, Peers, desired_peers, route_attributes};
 use self::conflicts::Conflicts;
 use self::conflicts::prober::Prober;
 pub use self::contract::{Announcement, Input, Output, Params, ProbeReply};

@@ -16,6 +16,7 @@ use ferrolb_compat::go::ip::parse_ip;
 use ferrolb_protocols::layer2::Command;
 
 use self::bgp::Bgp;
+pub(crate) use self::bgp::peers::{DesiredPeer, Peers, desired as desired_peers};
 pub(crate) use self::bgp::routes::route_attributes;
 use self::claims::AnnouncedAddresses;
 use self::election::{Election, ElectionRules};

@@ -139,6 +139,10 @@ impl Plan {
         if self.compares_only_ips {
             summary += "; cannot tell whether announcements change";
         }
+        if self.restarted_peers > 0 {
+            let peers = counted(self.restarted_peers, "peer");
+            summary += &format!("; the BGP sessions of {peers} restart");
+        }
         if !self.errors.is_empty() {
             summary += &format!("; {}", counted(self.errors.len(), "error"));
         }

@@ -3,7 +3,9 @@
 use std::time::Instant;
 
 use ferrolb_core::config::error::Diagnostic;
-use ferrolb_core::prediction::{ConfigChange, ConfigFault, Prediction, ServiceChange, State};
+use ferrolb_core::prediction::{
+    ConfigChange, ConfigFault, Prediction, ServiceChange, SessionRestart, State,
+};
 use ferrolb_core::reason::{Code, MANUAL};
 use ferrolb_core::text::list;
 
@@ -16,6 +18,8 @@ pub(super) struct Plan {
     pub(super) config: Vec<ConfigChange>,
     pub(super) services: Vec<ServiceChange>,
     pub(super) unchanged: usize,
+    /// The number of peers whose BGP sessions restart.
+    pub(super) restarted_peers: usize,
     /// Whether the files have nothing that concerns the load balancer.
     pub(super) lacks_input: bool,
     /// Whether only the IPs were compared, because the edit repairs a rejected configuration and the active one cannot be read.
@@ -97,8 +101,31 @@ impl Plan {
         plan.unchecked.extend(limits(&prediction, before, after));
         plan.config
             .extend(prediction.config_changes(after.program.params.bgp_type));
+        for restart in prediction.session_restarts(after) {
+            plan.add_restart(restart);
+        }
         plan.services = prediction.changes;
         plan
+    }
+
+    fn add_restart(
+        &mut self,
+        SessionRestart {
+            peer,
+            affects_router,
+        }: SessionRestart,
+    ) {
+        self.restarted_peers += 1;
+        self.config.push(ConfigChange::new(
+            format!("peer {peer}"),
+            "restarts its BGP sessions, which can reset connections",
+        ));
+        if !affects_router.is_empty() {
+            self.unchecked.push(format!(
+                "whether the router accepts the changes of peer {peer}: {} (the sessions can stay down until both sides match, so compare the router's configuration)",
+                Vec::from_iter(affects_router).join(", ")
+            ));
+        }
     }
 
     pub(super) fn verdict(&self, is_strict: bool) -> Verdict<'_> {

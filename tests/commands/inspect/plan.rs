@@ -10,6 +10,7 @@ mod parent_chart;
 mod previews;
 mod releases;
 mod removed_config;
+mod sessions;
 mod values;
 mod verdicts;
 mod workload_values;
@@ -190,7 +191,11 @@ fn changed_password_is_named_and_not_shown() {
         "{CONFIG}peers: [{{my-asn: 1, peer-asn: 2, peer-address: 192.0.2.99, password: hunter2}}]"
     );
     cluster.add(&config_map(NAMESPACE, "config", &config));
-    let (status, json) = plan(&cluster, &config.replace("hunter2", "hunter3"), &[]);
+    let (status, json) = plan(
+        &cluster,
+        &config.replace("hunter2", "hunter3"),
+        &["--strict=false"],
+    );
     assert_eq!(
         (status, &json["configuration"][0]["object"]),
         (0, &json!("peer 192.0.2.99"))
