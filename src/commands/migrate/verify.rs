@@ -44,7 +44,7 @@ pub struct VerifyArgs {
     /// Check only that MetalLB 0.12 accepts the ConfigMap, and would leave the cluster's Services their IPs
     #[arg(long, conflicts_with_all = ["resources", "target"])]
     rollback: bool,
-    /// Also fail if Services were not checked, or if the running controller cannot read the other format
+    /// Also fail if Services were not checked
     #[arg(long)]
     strict: bool,
     /// Accept the errors with this code
@@ -235,7 +235,7 @@ impl Verification<'_, '_> {
         match access {
             // The Services are checked for the time after the missing step.
             Access::Only(format) if format != target.format() && args.target.is_none() => {
-                self.report.add([unreadable_format(format, args.strict)]);
+                self.report.add([unreadable_format(format)]);
             }
             Access::Unknown => state.program.access = access,
             _ => {}
@@ -395,7 +395,7 @@ fn works_in_native_mode(config_map: &NamespacedConfig) -> bool {
 }
 
 /// The running controller reads only the format `readable`, which the change would remove.
-fn unreadable_format(readable: Format, is_error: bool) -> MigrationProblem {
+fn unreadable_format(readable: Format) -> MigrationProblem {
     let message = format!(
         "with its release and RBAC, the running controller reads only {}. Without that configuration, all Services go down when the pods restart",
         format_name(readable)
@@ -405,7 +405,6 @@ fn unreadable_format(readable: Format, is_error: bool) -> MigrationProblem {
         Format::Resources => "--rollback",
     };
     MigrationProblem {
-        is_error,
         advice: Some(format!(
             "first apply FerroLB's manifests/metallb-native.yaml or upgrade to its chart, which have the RBAC for both formats. If MetalLB comes next, verify with {next}"
         )),

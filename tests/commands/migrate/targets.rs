@@ -146,21 +146,24 @@ fn target_decides_whether_a_peer_needs_both_families() {
 }
 
 #[test]
-fn controller_that_may_not_read_the_resources_is_reported() {
+fn controller_that_may_not_read_the_resources_is_an_error() {
     let controller = json!({"metadata": {"name": "controller"}, "spec": {"containers": [{"name": "controller"}]}});
     let cluster =
         with_services(&[plain("web", "192.0.2.1")]).with(PODS, json!({"items": [controller]}));
     for (flags, expected, is_reported) in [
-        (&[][..], 0, true),
+        (&[][..], 1, true),
         (&["--strict"], 1, true),
+        (&["--allow=no-permission"], 0, true),
+        (&["--target=0.16"], 0, false),
         (&["--strict", "--target=0.16"], 0, false),
     ] {
-        let (status, _, stderr) = cluster.migrate(&[&["verify"], flags].concat());
+        let (status, stdout, stderr) = cluster.migrate(&[&["verify"], flags].concat());
         assert_eq!(
             (status, stderr.contains("[no-permission]")),
             (expected, is_reported),
             "{stderr}"
         );
+        assert_eq!(stdout.starts_with("equivalent"), !is_reported, "{stdout}");
     }
 }
 
