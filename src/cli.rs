@@ -2,6 +2,7 @@
 //!
 //! Called as `controller`, `speaker`, `frr-metrics`, `cp-tool` or `configmaptocrs`, or with that as the first argument, the binary acts as
 //! MetalLB's binary of that name and takes Go's flags. Everything else is `ferrolb`'s own command line.
+//! The images have the binary only as `controller` or `speaker`, so the commands also run under those two names.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::path::Path;
@@ -9,7 +10,7 @@ use std::process::ExitCode;
 use std::{io, iter};
 
 use clap::builder::styling::{AnsiColor, Styles};
-use clap::{CommandFactory as _, FromArgMatches as _, Parser};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand as _};
 
 mod cluster_options;
 mod examples;
@@ -34,6 +35,9 @@ const HELP_STYLES: Styles = Styles::styled()
     .header(AnsiColor::Green.on_default().bold())
     .usage(AnsiColor::Green.on_default().bold())
     .literal(AnsiColor::Cyan.on_default().bold());
+
+/// The names of the binary in the images.
+const COMPONENTS: [&str; 2] = ["controller", "speaker"];
 
 /// The entry point for each binary in MetalLB's images. It takes the binary's name and its arguments.
 fn program(name: &str) -> Option<fn(&str, &[String]) -> ExitCode> {
@@ -95,18 +99,23 @@ pub fn run(args: &[String]) -> ExitCode {
         return run_ferrolb(args);
     };
     let name = Path::new(path).file_name().unwrap_or_default();
+    let name = name.to_string_lossy();
     let reordered = cluster_options::move_behind_command(args);
     let first = reordered.first().map_or("", String::as_str);
-    // These subcommands must also work in the pods, where the binary has one of MetalLB's names.
-    if matches!(first, "status" | "explain" | "preflight" | "vip") {
+    if COMPONENTS.contains(&&*name) && is_command(first) {
         run_ferrolb(&reordered)
-    } else if let Some(main) = program(&name.to_string_lossy()) {
+    } else if let Some(main) = program(&name) {
         main(path, args)
     } else if let Some(main) = program(first) {
         main(&format!("ferrolb {first}"), &reordered[1..])
     } else {
         run_ferrolb(&reordered)
     }
+}
+
+/// Whether a word selects one of `ferrolb`'s commands other than a component. clap adds `help` to those of [`Cli`].
+fn is_command(word: &str) -> bool {
+    word == "help" || Cli::has_subcommand(word) && !COMPONENTS.contains(&word)
 }
 
 /// The definition of the command line, with the complete help.

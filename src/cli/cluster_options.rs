@@ -4,6 +4,9 @@
 
 const OPTIONS: [&str; 4] = ["-n", "--namespace", "--context", "--kubeconfig"];
 
+/// MetalLB's flags that look like `-nNAME`. Their value can be the name of a command, as for a node called `vip`.
+const GO_FLAGS: [&str; 2] = ["-namespace", "-node-name"];
+
 /// Moves the options that stand before the name of a command, or between `migrate` and its command, behind those names.
 pub(super) fn move_behind_command(args: &[String]) -> Vec<String> {
     let (mut names, mut options) = (Vec::new(), Vec::new());
@@ -32,6 +35,7 @@ pub(super) fn move_behind_command(args: &[String]) -> Vec<String> {
 fn has_attached_value(argument: &str) -> bool {
     match argument.split_once('=') {
         Some((option, _)) => OPTIONS.contains(&option),
+        None if GO_FLAGS.contains(&argument) => false,
         None => argument
             .strip_prefix("-n")
             .is_some_and(|value| !value.is_empty()),

@@ -6,6 +6,7 @@ mod check_advice;
 mod encrypted_secrets;
 mod folder;
 mod golden;
+mod images;
 mod inspect;
 mod migrate;
 mod other_class;
