@@ -186,6 +186,10 @@ impl Operator {
         self.paste(&commands(RETURN, "Remove a leftover")).unwrap();
         self.paste("grep address-pools configmap-before.*\n")
             .unwrap();
+        // The annotation of `kubectl apply` must not keep the configuration either.
+        let config_map = self.paste("kubectl get configmap -n metallb-system config -o yaml\n");
+        let config_map = config_map.unwrap();
+        assert!(!config_map.contains("address-pools"), "{config_map}");
         let preflight = self.paste(&commands(RETURN, "Check")).unwrap();
         let mut switch = commands(RETURN, "With manifests");
         if stack::minor_version() < 23 {

@@ -33,6 +33,12 @@ pub(super) fn switch(journey: &Journey) {
         .concat()
         .concat();
     journey.run(&commands);
+    if journey.method == Method::Manifests {
+        // `kubectl apply` has copied the configuration, with the BGP passwords, into an annotation.
+        let config_map = journey.paste("kubectl get configmap -n metallb-system config -o yaml");
+        let config_map = config_map.unwrap();
+        assert!(!config_map.contains("address-pools"), "{config_map}");
+    }
     journey.assert_changes_nothing(&commands);
 }
 
