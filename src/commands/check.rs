@@ -10,7 +10,9 @@ use ferrolb_core::text::list;
 use ferrolb_core::view::ConfigSource;
 
 use crate::commands::shared::files::repository::{self, Group};
-use crate::commands::shared::files::{Causes, Contents, NOT_CHECKED, Problem, Role, Source};
+use crate::commands::shared::files::{
+    Causes, Contents, NO_CONFIG, NOT_CHECKED, Problem, Role, Source,
+};
 use crate::terminal::plain::{Plain, write_json};
 
 mod backends;
@@ -36,7 +38,7 @@ pub const USAGE: u8 = 2;
 /// Reads a ConfigMap or its text, Helm values and parameters (also in a HelmRelease, an Argo CD Application or a k3s HelmChart), Kubespray's
 /// variables, custom resources, and the annotations of Services.
 ///
-/// Exit codes: 0 no errors, 1 errors or no configuration, 2 usage error or unreadable file.
+/// Exit codes: 0 no errors, 1 errors or neither pools nor Services were checked, 2 usage error or unreadable file.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
     /// Files, or folders with their subfolders, which are checked together; `-` for standard input
@@ -164,8 +166,9 @@ fn check_all<'i>(name: &'i str, groups: &'i [Group], mode: Option<BgpType>) -> V
         reports.into_iter().partition(Report::needs_own_verdict);
     let is_alone = reports.is_empty();
     let mut rest = Report::sum(if is_alone { name } else { "other files" }, others);
-    if is_alone && rest.services == 0 && !rest.has_helm_values {
+    if !reports.iter().chain([&rest]).any(Report::has_result) {
         let error = match groups {
+            _ if !is_alone || rest.has_helm_values => nothing_checked(),
             [only] => only.input.not_found(),
             _ => Contents::not_found(),
         };
@@ -181,6 +184,13 @@ fn check_all<'i>(name: &'i str, groups: &'i [Group], mode: Option<BgpType>) -> V
     rest.add_notes(clashes);
     reports.push(rest);
     reports
+}
+
+/// The error for input that is meant for the load balancer, but whose pools are absent or were skipped.
+fn nothing_checked() -> Diagnostic {
+    let message = "neither address pools nor Services were checked";
+    let help = "follow the warnings if there are any, or also name the files that have the pools";
+    Diagnostic::new(NO_CONFIG, "", Position::default(), message).help(help)
 }
 
 /// The configuration that such settings belong to can be in another group. Without any, the verdict already says that pools are missing.

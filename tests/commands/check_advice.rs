@@ -104,6 +104,6 @@ fn patch_of_the_config_map_is_checked_through_a_dry_run() {
         ),
     ] {
         let (code, output) = Folder::new(&[("config.patch", &text)]).run("check config.patch");
-        assert!(code == 0 && output.contains("[not-checked]") && output.contains(advice));
+        assert!(code == 1 && output.contains("[not-checked]") && output.contains(advice));
     }
 }

@@ -9,6 +9,7 @@ mod golden;
 mod images;
 mod inspect;
 mod migrate;
+mod nothing_checked;
 mod other_class;
 mod own_release;
 mod programs;

@@ -87,6 +87,11 @@ impl<'i> Report<'i> {
         skipped.count()
     }
 
+    /// Whether pools or Services were checked, or an error was found.
+    pub(super) fn has_result(&self) -> bool {
+        matches!(self.pools, Pools::Own { .. }) || self.services > 0 || self.errors() > 0
+    }
+
     /// Other groups are unrelated to the load balancer or only have Services without errors. They share one line.
     pub(super) fn needs_own_verdict(&self) -> bool {
         self.has_configuration || self.errors() > 0 || self.skipped() > 0

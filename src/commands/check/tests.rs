@@ -35,6 +35,16 @@ fn check(input: &str, arguments: &[&str]) -> (u8, String) {
     (code, String::from_utf8(stdout).unwrap())
 }
 
+/// The command has failed only because it has checked nothing.
+fn assert_only_lacks_checked_pools(code: u8, output: &str) {
+    let errors: Vec<&str> = output
+        .lines()
+        .filter(|line| line.contains(": error: "))
+        .collect();
+    let is_only_error = matches!(errors[..], [error] if error.ends_with("[no-config]"));
+    assert!(code == INVALID && is_only_error, "{output}");
+}
+
 /// Line, column and code of every diagnostic.
 fn diagnostics(input: &str) -> Vec<(u64, u64, String)> {
     let (code, output) = check(input, &["--json"]);
@@ -244,7 +254,9 @@ spec:
 
 #[test]
 fn mode_selects_the_restrictions() {
-    let text = "bfd-profiles: [{name: a}]\n";
+    let text = "bfd-profiles: [{name: a}]
+address-pools: [{name: a, protocol: bgp, addresses: [192.0.2.0/24]}]
+";
     assert_eq!(check(text, &[]).0, VALID);
     assert_eq!(check(text, &["--mode", "frr"]).0, VALID);
     assert_eq!(check(text, &["--mode", "native"]).0, INVALID);
@@ -390,18 +402,17 @@ fn finds_what_kubernetes_refuses() {
 }
 
 #[test]
-fn accepts_values_without_a_configuration() {
+fn values_without_a_configuration_only_lack_the_pools() {
     let values = "speaker:\n  frr: {enabled: false}\n  ignoreExcludeLB: true\ncontroller: {logLevel: warn}\n";
     let indented = values.replace('\n', "\n    ");
     let release = format!(
         "apiVersion: helm.toolkit.fluxcd.io/v2\nkind: HelmRelease\nspec:\n  values:\n    {indented}\n"
     );
     for text in [values, &release] {
-        assert_eq!(diagnostics(text), []);
+        assert_eq!(diagnostics(text), [(0, 0, "no-config".to_owned())]);
     }
     let misspelt = format!("{values}frr-k8s: {{enabled: false}}\n");
-    let (code, output) = check(&misspelt, &[]);
-    assert_eq!(code, VALID);
+    let (_, output) = check(&misspelt, &[]);
     assert!(output.contains("did you mean `frrk8s`"), "{output}");
 }
 

@@ -337,9 +337,10 @@ fn values_in_a_helm_chart_of_k3s_have_their_names_checked() {
         &block("valuesContent", "speaker:\n  tolerationz: []"),
     );
     let folder = Folder::new(&[("chart.yaml", chart), ("config.yaml", config_map("config"))]);
-    for start in ["", "/chart.yaml"] {
+    // The chart alone has no pools.
+    for (start, expected) in [("", VALID), ("/chart.yaml", INVALID)] {
         let (code, output) = folder.check(start, &[]);
-        assert_eq!(code, VALID);
+        assert_eq!(code, expected);
         assert!(output.starts_with("./chart.yaml:7:20: warning"), "{output}");
     }
 }

@@ -1,7 +1,7 @@
 //! Folders and formats as people keep them.
 
 use super::folder::Folder;
-use super::{INVALID, VALID, check, diagnostics};
+use super::{INVALID, VALID, assert_only_lacks_checked_pools, check, diagnostics};
 
 const POOL: &str = "\
 apiVersion: metallb.io/v1beta1
@@ -97,7 +97,7 @@ fn files_that_define_the_same_pool_are_alternatives() {
 }
 
 #[test]
-fn skipped_input_is_neither_an_error_nor_valid() {
+fn skipped_input_is_a_warning_and_not_valid() {
     let with = |value: &str| POOL.replace("192.0.2.10-192.0.2.50", value);
     let terraform = "resource \"kubernetes_manifest\" \"lan\" {\n  manifest = { apiVersion = \"metallb.io/v1beta1\" }\n}\n";
     let jinja = POOL.replace("  - 192", "{% for range in ranges %}\n  - 192");
@@ -129,7 +129,7 @@ fn skipped_input_is_neither_an_error_nor_valid() {
     ] {
         for start in [String::new(), format!("/{name}")] {
             let (code, output) = check_folder(&[(name, text)], &start);
-            assert_eq!(code, VALID, "{output}");
+            assert_only_lacks_checked_pools(code, &output);
             assert!(
                 output.contains(advice) && output.contains("[not-checked]"),
                 "{output}"
@@ -151,7 +151,7 @@ fn patches_make_the_result_incomplete() {
         ("patch.yaml", POOL),
     ];
     let (code, output) = check_folder(&files, "");
-    assert_eq!(code, VALID);
+    assert_only_lacks_checked_pools(code, &output);
     assert!(
         output.contains("kubectl kustomize") && !output.contains(": valid"),
         "{output}"
@@ -218,7 +218,7 @@ fn wrong_groups_and_kinds_are_errors() {
 #[test]
 fn values_of_metallbs_chart_are_known_and_flags_lead_to_their_values() {
     let values = "_limits: &limits {cpu: 1}\nfrrk8s: {enabled: false}\nspeaker: {reloader: {resources: *limits}}\n";
-    assert_eq!(diagnostics(values), []);
+    assert_eq!(diagnostics(values), [(0, 0, "no-config".to_owned())]);
     let (_, output) = check(&format!("{values}ignore-exclude-lb: true\n"), &[]);
     assert!(output.contains("`speaker.ignoreExcludeLB`"), "{output}");
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::folder::Folder;
-use super::{INVALID, VALID, check};
+use super::{INVALID, VALID, assert_only_lacks_checked_pools, check};
 
 const CONFIG_MAP: &str = "\
 apiVersion: v1
@@ -24,24 +24,19 @@ fn service(address: &str) -> String {
 }
 
 #[test]
-fn input_without_pools_is_not_valid_but_keeps_its_exit_status_and_json() {
-    for text in [
-        &*service("192.0.2.10"),
-        "speaker: {logLevel: warn}\n",
-        "address-pools: []\n",
-    ] {
-        let (code, output) = check(text, &[]);
-        assert_eq!(code, VALID);
-        assert!(
-            output.contains("<stdin>: not checked") && !output.contains("valid"),
-            "{output}"
-        );
-        let report: Value = serde_json::from_str(&check(text, &["--json"]).1).unwrap();
-        assert!(
-            report["valid"] == true && report["complete"] == true,
-            "{report}"
-        );
-    }
+fn service_without_pools_is_not_valid_but_passes() {
+    let text = service("192.0.2.10");
+    let (code, output) = check(&text, &[]);
+    assert_eq!(code, VALID);
+    assert!(
+        output.contains("<stdin>: not checked") && !output.contains("valid"),
+        "{output}"
+    );
+    let report: Value = serde_json::from_str(&check(&text, &["--json"]).1).unwrap();
+    assert!(
+        report["valid"] == true && report["complete"] == true,
+        "{report}"
+    );
 }
 
 #[test]
@@ -49,7 +44,7 @@ fn strict_fails_for_warnings_and_unchecked_input() {
     assert_eq!(check(CONFIG_MAP, &["--strict"]).0, VALID);
     for text in [
         CONFIG_MAP.replace("name: config", "name: pools"),
-        CONFIG_MAP.replace("192.0.2.50", "${LAST}"),
+        format!("{CONFIG_MAP}---\n{}", service("'${ADDRESS}'")),
         service("192.0.2.10"),
     ] {
         assert_eq!(check(&text, &[]).0, VALID);
@@ -136,11 +131,12 @@ fn advice_fits_the_kind_of_file_and_the_release() {
         let folder = Folder::new(&[(format!("lb/{name}").as_str(), text)]);
         for start in ["", "/lb", &format!("/lb/{name}")] {
             let (checked, converted) = (folder.check(start, &[]), folder.convert(start));
-            assert_eq!(
-                (checked.0, converted.0),
-                (VALID, 1),
-                "{checked:?} {converted:?}"
-            );
+            if text.contains(CONFIG_MAP) {
+                assert_eq!(checked.0, VALID, "{checked:?}");
+            } else {
+                assert_only_lacks_checked_pools(checked.0, &checked.1);
+            }
+            assert_eq!(converted.0, 1, "{converted:?}");
             assert!(
                 !checked.1.contains("valid") && !converted.1.contains("ferrolb check"),
                 "{checked:?}"
@@ -173,7 +169,7 @@ fn values_of_a_chart_with_its_own_template_are_named_as_such() {
     ]);
     for start in ["/values.yaml", "/values-lab.yaml", "/values-old.yaml"] {
         let (checked, converted) = (folder.check(start, &[]), folder.convert(start));
-        assert_eq!((checked.0, converted.0), (VALID, 1));
+        assert_eq!((checked.0, converted.0), (INVALID, 1));
         for (_, output) in [checked, converted] {
             assert!(
                 output.contains("values of the chart in this folder"),
@@ -341,8 +337,6 @@ fn a_variable_excuses_only_the_errors_that_it_causes() {
         &CONFIG_MAP.replace("metallb-system}", "{{ team }}-lb}"),
         &[],
     );
-    assert!(
-        code == VALID && output.contains("render the template"),
-        "{output}"
-    );
+    assert_only_lacks_checked_pools(code, &output);
+    assert!(output.contains("render the template"), "{output}");
 }
