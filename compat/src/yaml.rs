@@ -402,6 +402,19 @@ impl<'d> NodeRef<'d> {
         })
     }
 
+    /// The number of keys, values and collections in a copy of this node, in which each alias is replaced by its value.
+    pub fn size(self) -> usize {
+        let size = |id: &NodeId| Self { id: *id, ..self }.size();
+        1 + match self.document.content(self.id) {
+            Some(NodeValue::Sequence(items)) => items.iter().map(size).sum(),
+            Some(NodeValue::Mapping(pairs)) => pairs
+                .iter()
+                .map(|(key, value)| size(key) + size(value))
+                .sum(),
+            Some(NodeValue::Scalar(..)) | None => 0,
+        }
+    }
+
     /// The items of a list.
     pub fn items(self) -> impl Iterator<Item = Self> {
         let items = match self.document.content(self.id) {

@@ -209,7 +209,7 @@ fn attach(document: &mut Document, open: &mut [Open], node: Subtree) {
     parent.node.levels = parent.node.levels.max(node.levels + 1);
     let index = match &mut document.nodes[parent.node.id].content {
         NodeValue::Sequence(items) => {
-            items.push(node.id);
+            push_tightly(items, node.id);
             items.len() - 1
         }
         NodeValue::Mapping(pairs) => match parent.key.take() {
@@ -218,7 +218,7 @@ fn attach(document: &mut Document, open: &mut [Open], node: Subtree) {
                 pairs.len()
             }
             Some(key) => {
-                pairs.push((key, node.id));
+                push_tightly(pairs, (key, node.id));
                 pairs.len() - 1
             }
         },
@@ -226,6 +226,14 @@ fn attach(document: &mut Document, open: &mut [Open], node: Subtree) {
     };
     // An alias does not change the index of the node that it refers to.
     document.nodes[node.id].index.get_or_insert(index);
+}
+
+/// `Vec::push` would reserve four entries, which is a third of the memory of a text in which each collection has one.
+fn push_tightly<T>(entries: &mut Vec<T>, entry: T) {
+    if entries.is_empty() {
+        entries.reserve_exact(1);
+    }
+    entries.push(entry);
 }
 
 /// libyaml rejects control characters everywhere.

@@ -204,6 +204,10 @@ pub(crate) fn is_empty(value: NodeRef<'_>) -> bool {
     value.text(&[]).is_empty() && value.items().next().is_none() && value.pairs().next().is_none()
 }
 
+fn is_null(node: NodeRef<'_>) -> bool {
+    node.document.text(node.id).is_some() && to_value(node).is_null()
+}
+
 /// The JSON value that Kubernetes and Helm read.
 pub(crate) fn to_value(node: NodeRef<'_>) -> Value {
     match node.document.node(node.id).map(|node| &node.content) {

@@ -23,7 +23,9 @@ pub(super) fn selected_names(text: &str) -> BTreeSet<String> {
     if !text.contains("metallb") && !text.contains("existingConfigMap") {
         return BTreeSet::new();
     }
-    let code = formats::code_lines(text).collect::<Vec<_>>().join("\n");
+    let code: String = formats::code_lines(text)
+        .flat_map(|line| [line, "\n"])
+        .collect();
     let names = PATTERN.captures_iter(&code);
     names.map(|found| found[1].to_owned()).collect()
 }

@@ -13,7 +13,7 @@ use ferrolb_core::view::{RESOURCE_KINDS, SETTINGS_KEY};
 use super::source::{Form, Settings, Source};
 use super::tree::Tree;
 use super::{
-    File, Input, Problem, Role, SECTIONS, chart, config_map, helm, kinds, kubespray, to_value,
+    File, Input, Problem, Role, SECTIONS, chart, config_map, helm, is_null, kinds, kubespray,
     unchecked,
 };
 
@@ -105,7 +105,7 @@ impl Input {
 
     /// The error if there is no configuration.
     pub fn not_found(&self) -> Diagnostic {
-        let is_empty = self.objects().all(|(_, object)| to_value(object).is_null());
+        let is_empty = self.objects().all(|(_, object)| is_null(object));
         if is_empty && !self.is_folder {
             let message = "no configuration found, because the input is empty";
             let help = "if a command has produced it, see the error of that command";

@@ -83,7 +83,7 @@ struct Values {
 struct EmbeddedText {
     object: Position,
     position: Position,
-    text: Box<str>,
+    text: Arc<str>,
     style: Style,
 }
 

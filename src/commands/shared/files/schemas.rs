@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ferrolb_compat::yaml::NodeRef;
 use ferrolb_core::config::error::Diagnostic;
+use serde_json::json;
 
 use super::{Input, Problem, to_value};
 use crate::kubernetes::schema::{self, Violation};
@@ -31,6 +32,7 @@ impl Input {
         };
         self.objects()
             .filter(move |(_, object)| !is_encrypted_for_application(*object))
+            .filter(|(_, object)| has_schema(*object))
             .flat_map(|(file, object)| {
                 let mut value = to_value(object);
                 // The API server ignores the status of a new object. Generators write an empty one.
@@ -48,6 +50,12 @@ impl Input {
                     .map(move |violation| (&*file.name, locate(object, violation)))
             })
     }
+}
+
+/// Most objects have none, and need not be copied.
+fn has_schema(object: NodeRef<'_>) -> bool {
+    let [kind, version] = ["kind", "apiVersion"].map(|key| object.text(&[key]));
+    schema::admit(&mut json!({"kind": kind, "apiVersion": version})).is_some()
 }
 
 fn locate(object: NodeRef<'_>, violation: Violation) -> Diagnostic {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use ferrolb_compat::names::{CONFIG_KEY, DEFAULT_CONFIG_MAP};
-use ferrolb_compat::yaml::{NodeRef, NodeValue, Position, Style, emit};
+use ferrolb_compat::yaml::{NodeRef, NodeValue, Position, Style};
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::config::parse::{Validation, validate, validate_node, validate_resources};
 use ferrolb_core::config::{BgpType, Config};
@@ -70,7 +70,7 @@ impl<'i> Settings<'i> {
     pub(super) fn text(&self) -> String {
         match self {
             Self::ConfigMap(_, node) => node.text(&[]).to_owned(),
-            Self::Helm(tree) => emit::to_string(&tree.to_value()),
+            Self::Helm(tree) => tree.to_yaml(),
         }
     }
 
@@ -183,8 +183,10 @@ impl<'i> Source<'i> {
                     (name, found)
                 })
             }
-            Form::Assembled { config, .. } => {
-                let (config, (_, settings)) = (config.assemble(), self.texts());
+            Form::Assembled {
+                config, settings, ..
+            } => {
+                let (config, settings) = (config.assemble(), settings.as_ref().map(Tree::to_yaml));
                 let validation = validate_node(config.root(), settings.as_deref(), mode);
                 Checked::new(validation, |found| self.locate_assembled(&config, found))
             }
@@ -260,7 +262,6 @@ impl<'i> Source<'i> {
 
     /// The texts of the ConfigMap's keys `config` and `ferrolb`.
     pub(super) fn texts(&self) -> (String, Option<String>) {
-        let emit = |tree: &Tree<'_>| emit::to_string(&tree.to_value());
         match &self.form {
             Form::Text(text) => ((*text).to_owned(), None),
             Form::ConfigMap { object, .. } => {
@@ -269,7 +270,7 @@ impl<'i> Source<'i> {
             }
             Form::Assembled {
                 config, settings, ..
-            } => (emit(config), settings.as_ref().map(emit)),
+            } => (config.to_yaml(), settings.as_ref().map(Tree::to_yaml)),
             Form::Resources(_, settings) => (String::new(), settings.as_ref().map(Settings::text)),
             Form::AssembledResources(_) => (String::new(), None),
         }

@@ -2,9 +2,10 @@
 //! wrote it, so that an error in the result points into the user's file.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use ferrolb_compat::yaml::resolve::{ScalarValue, resolve};
-use ferrolb_compat::yaml::{Document, NodeId, NodeRef, NodeValue, Position, Style};
+use ferrolb_compat::yaml::{Document, NodeId, NodeRef, NodeValue, Position, Style, emit};
 use ferrolb_core::config::error::Diagnostic;
 use serde_json::Value;
 
@@ -22,11 +23,12 @@ pub(super) struct Tree<'i> {
     pub(super) shape: Shape<'i>,
 }
 
+/// Clones share their content, because the search for Helm values keeps a clone for each level that looks like values.
 #[derive(Debug, Clone)]
 pub(super) enum Shape<'i> {
-    Scalar(Box<str>, Style),
-    List(Vec<Tree<'i>>),
-    Mapping(Vec<(Tree<'i>, Tree<'i>)>),
+    Scalar(Arc<str>, Style),
+    List(Arc<Vec<Tree<'i>>>),
+    Mapping(Arc<Vec<(Tree<'i>, Tree<'i>)>>),
 }
 
 impl<'i> Origin<'i> {
@@ -47,7 +49,7 @@ impl<'i> Origin<'i> {
     }
 
     pub(super) fn list(self, items: impl IntoIterator<Item = Tree<'i>>) -> Tree<'i> {
-        self.tree(Shape::List(items.into_iter().collect()))
+        self.tree(Shape::List(Arc::new(items.into_iter().collect())))
     }
 
     /// A mapping with the fields that have a value.
@@ -58,7 +60,7 @@ impl<'i> Origin<'i> {
         let pairs = fields
             .into_iter()
             .filter_map(|(key, value)| value.map(|value| (value.origin.plain(key), value)));
-        self.tree(Shape::Mapping(pairs.collect()))
+        self.tree(Shape::Mapping(Arc::new(pairs.collect())))
     }
 
     /// Merges mappings in their order. Halving the list keeps the work near its length, because each merge indexes its left side.
@@ -93,13 +95,15 @@ impl<'i> Tree<'i> {
     fn copy(node: NodeRef<'_>, origin: &dyn Fn(Position) -> Origin<'i>) -> Self {
         let copy = |id: &NodeId| Self::copy(NodeRef { id: *id, ..node }, origin);
         let shape = match node.document.node(node.id).map(|node| &node.content) {
-            Some(NodeValue::Scalar(text, style)) => Shape::Scalar(text.clone(), *style),
-            Some(NodeValue::Sequence(items)) => Shape::List(items.iter().map(copy).collect()),
+            Some(NodeValue::Scalar(text, style)) => Shape::Scalar((**text).into(), *style),
+            Some(NodeValue::Sequence(items)) => {
+                Shape::List(Arc::new(items.iter().map(copy).collect()))
+            }
             Some(NodeValue::Mapping(pairs)) => {
                 let pairs = pairs.iter().map(|(key, value)| (copy(key), copy(value)));
-                Shape::Mapping(pairs.collect())
+                Shape::Mapping(Arc::new(pairs.collect()))
             }
-            None => Shape::Mapping(Vec::new()),
+            None => Shape::Mapping(Arc::default()),
         };
         origin(node.document.position(node.id)).tree(shape)
     }
@@ -194,10 +198,11 @@ impl<'i> Tree<'i> {
     pub(super) fn merge(&mut self, overrides: Self) {
         match (&mut self.shape, overrides.shape) {
             (Shape::Mapping(pairs), Shape::Mapping(others)) => {
+                let pairs = Arc::make_mut(pairs);
                 let mut indices: HashMap<String, usize> = (pairs.iter().enumerate())
                     .map(|(index, (key, _))| (key.text().to_owned(), index))
                     .collect();
-                for (key, value) in others {
+                for (key, value) in Arc::unwrap_or_clone(others) {
                     match indices.remove(key.text()) {
                         Some(index) => pairs[index].1.merge(value),
                         None => pairs.push((key, value)),
@@ -213,25 +218,31 @@ impl<'i> Tree<'i> {
         let Shape::Mapping(pairs) = self.shape else {
             return self;
         };
-        let (merges, mut pairs): (Vec<_>, Vec<_>) =
-            pairs.into_iter().partition(|(key, _)| key.text() == "<<");
+        let (merges, mut pairs): (Vec<_>, Vec<_>) = pairs
+            .iter()
+            .cloned()
+            .partition(|(key, _)| key.text() == "<<");
         let mut known: HashSet<String> =
             pairs.iter().map(|(key, _)| key.text().to_owned()).collect();
         let mappings = merges.into_iter().flat_map(|(_, value)| match value.shape {
-            Shape::List(items) => items,
+            Shape::List(items) => Arc::unwrap_or_clone(items),
             _ => vec![value],
         });
         for mapping in mappings {
             if let Shape::Mapping(others) = mapping.without_merge_key().shape {
                 let is_new = |(key, _): &(Self, Self)| known.insert(key.text().to_owned());
-                pairs.extend(others.into_iter().filter(is_new));
+                pairs.extend(Arc::unwrap_or_clone(others).into_iter().filter(is_new));
             }
         }
-        self.origin.tree(Shape::Mapping(pairs))
+        self.origin.tree(Shape::Mapping(Arc::new(pairs)))
     }
 
     pub(super) fn to_value(&self) -> Value {
         to_value(self.assemble().root())
+    }
+
+    pub(super) fn to_yaml(&self) -> String {
+        emit::to_string(&self.to_value())
     }
 
     pub(super) fn assemble(&self) -> Assembled<'i> {
@@ -255,7 +266,7 @@ pub(super) struct Assembled<'i> {
 impl<'i> Assembled<'i> {
     fn add(&mut self, tree: &Tree<'i>) -> NodeId {
         let content = match &tree.shape {
-            Shape::Scalar(text, style) => NodeValue::Scalar(text.clone(), *style),
+            Shape::Scalar(text, style) => NodeValue::Scalar((**text).into(), *style),
             Shape::List(items) => {
                 NodeValue::Sequence(items.iter().map(|item| self.add(item)).collect())
             }

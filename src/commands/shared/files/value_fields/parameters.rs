@@ -3,6 +3,7 @@
 //! The reference is `pkg/strvals` of Helm 3.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use ferrolb_compat::yaml::{Position, Style};
 use ferrolb_core::config::error::Diagnostic;
@@ -148,22 +149,24 @@ fn apply_below<'i>(
                     let keys = node.pairs().iter().map(|(key, _)| key.text().to_owned());
                     keys.zip(0..).collect()
                 });
-                let mut pairs = match std::mem::replace(&mut node.shape, Shape::List(Vec::new())) {
-                    Shape::Mapping(pairs) => pairs,
-                    _ => Vec::new(),
-                };
+                let mut pairs =
+                    match std::mem::replace(&mut node.shape, Shape::List(Arc::default())) {
+                        Shape::Mapping(pairs) => Arc::unwrap_or_clone(pairs),
+                        _ => Vec::new(),
+                    };
                 let index = indices.get(key).copied().unwrap_or(pairs.len());
                 if index == pairs.len() {
                     pairs.push((origin.plain(key), origin.plain("null")));
                 }
                 apply_below(&mut pairs[index].1, group, depth + 1)?;
-                node.shape = Shape::Mapping(pairs);
+                node.shape = Shape::Mapping(Arc::new(pairs));
             }
             Some(Step::Index(index)) => {
-                let mut items = match std::mem::replace(&mut node.shape, Shape::List(Vec::new())) {
-                    Shape::List(items) => items,
-                    _ => Vec::new(),
-                };
+                let mut items =
+                    match std::mem::replace(&mut node.shape, Shape::List(Arc::default())) {
+                        Shape::List(items) => Arc::unwrap_or_clone(items),
+                        _ => Vec::new(),
+                    };
                 let next = items.len();
                 if *index == next {
                     items.push(origin.plain("null"));
@@ -178,7 +181,7 @@ fn apply_below<'i>(
                     }
                     None => {}
                 }
-                node.shape = Shape::List(items);
+                node.shape = Shape::List(Arc::new(items));
             }
         }
     }
