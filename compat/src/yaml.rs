@@ -12,12 +12,13 @@ use std::fmt::Write as _;
 pub use granit_parser::ScalarStyle as Style;
 use serde_json::Value;
 
-pub use self::aliases::AliasBudget;
+pub use self::budget::{Budget, Limit};
 pub use self::diagnostic::{Diagnostic, Position};
 use self::reader::Reader;
 use self::resolve::{ScalarValue, resolve};
 
 mod aliases;
+mod budget;
 pub mod comments;
 pub mod decode;
 mod diagnostic;
@@ -75,50 +76,75 @@ impl Document {
     /// # Errors
     /// The text is too long or not valid YAML.
     pub fn parse(text: &str) -> Result<Self, Diagnostic> {
-        Self::read_first(Reader::new(within_limit(text)?)?).map(|(document, _)| document)
+        Self::parse_text_within(text, &mut Budget::default())
+    }
+
+    /// Like [`Document::parse`], for a text inside a file whose bytes and aliases the budget has already counted.
+    ///
+    /// # Errors
+    /// The text is too long or not valid YAML, or its nodes exceed the budget.
+    pub fn parse_text_within(text: &str, budget: &mut Budget) -> Result<Self, Diagnostic> {
+        let aliases = std::mem::take(&mut budget.aliases);
+        let document =
+            within_limit(text).and_then(|text| Self::read_first(Reader::new(text, budget)?));
+        budget.aliases = aliases;
+        document
     }
 
     /// Like [`Document::parse`], for a file that is read together with others.
     ///
     /// # Errors
-    /// The text is too long or not valid YAML, or its aliases exceed the budget.
-    pub fn parse_within(text: &str, budget: &mut AliasBudget) -> Result<Self, Diagnostic> {
-        let (document, left) = Self::read_first(Reader::of_file(within_limit(text)?, budget)?)?;
-        *budget = left;
-        Ok(document)
+    /// The text is too long or not valid YAML, or exceeds the budget.
+    pub fn parse_within(text: &str, budget: &mut Budget) -> Result<Self, Diagnostic> {
+        let aliases = budget.aliases;
+        Reader::of_file(within_limit(text)?, budget)
+            .and_then(Self::read_first)
+            .inspect_err(|_| budget.aliases = aliases)
     }
 
-    /// Also returns the budget that is left after that document.
-    fn read_first(mut reader: Reader<'_>) -> Result<(Self, AliasBudget), Diagnostic> {
+    fn read_first(mut reader: Reader<'_>) -> Result<Self, Diagnostic> {
         let mut document = reader.next()?.unwrap_or_default();
-        let left = reader.budget.clone();
+        let aliases = reader.budget.aliases;
         document.next_document = match reader.next() {
             Ok(next) => next.and_then(|next| Some(next.node(next.root?)?.position)),
             Err(error) => Some(error.position),
         };
-        Ok((document, left))
+        // The second document is never expanded.
+        reader.budget.aliases = aliases;
+        Ok(document)
     }
 
     /// Reads all documents of a file with manifests.
     ///
     /// # Errors
-    /// The text is not valid YAML.
+    /// The text is not valid YAML, or exceeds a [`Limit`].
     pub fn parse_all(text: &str) -> Result<Vec<Self>, Diagnostic> {
-        Self::parse_all_within(text, &mut AliasBudget::default())
+        Self::parse_all_within(text, &mut Budget::default())
     }
 
-    /// Like [`Document::parse_all`], for a file that is read together with others. A file that is rejected leaves the budget as it was.
+    /// Like [`Document::parse_all`], for a file that is read together with others. The aliases of a rejected file do not count.
     ///
     /// # Errors
-    /// The text is not valid YAML, or its aliases exceed the budget.
-    pub fn parse_all_within(text: &str, budget: &mut AliasBudget) -> Result<Vec<Self>, Diagnostic> {
-        let mut reader = Reader::of_file(text, budget)?;
-        let documents = std::iter::from_fn(|| reader.next().transpose());
-        let mut documents = documents.collect::<Result<Vec<_>, _>>()?;
-        for document in &mut documents {
+    /// The text is not valid YAML, or exceeds the budget.
+    pub fn parse_all_within(text: &str, budget: &mut Budget) -> Result<Vec<Self>, Diagnostic> {
+        let aliases = budget.aliases;
+        Reader::of_file(text, budget)
+            .and_then(Self::read_all)
+            .inspect_err(|_| budget.aliases = aliases)
+    }
+
+    fn read_all(mut reader: Reader<'_>) -> Result<Vec<Self>, Diagnostic> {
+        let mut documents = Vec::new();
+        while let Some(mut document) = reader.next()? {
+            let objects = document.objects().len().max(1);
+            reader
+                .budget
+                .spend(Limit::Objects, objects)
+                .map_err(|limit| limit.at(Position::default()))?;
             document.complete_typed_list();
+            document.nodes.shrink_to_fit();
+            documents.push(document);
         }
-        *budget = reader.budget;
         Ok(documents)
     }
 

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod check_advice;
+mod dense_input;
 mod encrypted_secrets;
 mod folder;
 mod golden;

@@ -7,32 +7,40 @@ use super::decode::{COST_OF_VALUE, MAX_COST};
 /// What each byte of input adds to the budget. A text without aliases can cost as much, because it has up to one value in two bytes.
 const COST_PER_BYTE: usize = COST_OF_VALUE / 2;
 
-/// How much the aliases of further texts may stand for, in the units of [`super::decode`]. It starts with the limit of one document, and
+/// The budget grows no further, because copies of long texts take memory without being many nodes.
+const MAX_ALLOWED: usize = 4 * MAX_COST;
+
+/// How much the aliases of all texts may stand for, in the units of [`super::decode`]. It starts with the limit of one document, and
 /// grows with each text that is read, so that a large repository with ordinary anchors passes.
-#[derive(Debug, Clone)]
-pub struct AliasBudget {
-    left: usize,
+#[derive(Debug, Clone, Copy)]
+pub(super) struct AliasBudget {
+    pub(super) allowed: usize,
+    pub(super) spent: usize,
 }
 
 impl Default for AliasBudget {
     fn default() -> Self {
-        Self { left: MAX_COST }
+        Self {
+            allowed: MAX_COST,
+            spent: 0,
+        }
     }
 }
 
 impl AliasBudget {
-    pub(super) const UNLIMITED: Self = Self { left: usize::MAX };
+    pub(super) const UNLIMITED: Self = Self {
+        allowed: usize::MAX,
+        spent: 0,
+    };
 
     pub(super) fn add_text(&mut self, text: &str) {
-        self.left = self
-            .left
-            .saturating_add(text.len().saturating_mul(COST_PER_BYTE));
+        let growth = text.len().saturating_mul(COST_PER_BYTE);
+        self.allowed = self.allowed.saturating_add(growth).min(MAX_ALLOWED);
     }
 
     /// Returns `false` if the budget is too small.
     pub(super) fn spend(&mut self, cost: usize) -> bool {
-        let left = self.left.checked_sub(cost);
-        self.left = left.unwrap_or(self.left);
-        left.is_some()
+        self.spent = self.spent.saturating_add(cost);
+        self.spent <= self.allowed
     }
 }

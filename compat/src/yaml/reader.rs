@@ -4,9 +4,11 @@ use std::collections::HashMap;
 
 use granit_parser::{Event, Parser};
 
+use super::aliases::AliasBudget;
 use super::syntax_error::{syntax_error, too_deep};
 use super::{
-    AliasBudget, Diagnostic, Document, Node, NodeId, NodeValue, Position, Style, TOO_LARGE, decode,
+    Budget, Diagnostic, Document, Limit, MAX_TEXT, Node, NodeId, NodeValue, Position, Style,
+    TOO_LARGE, decode,
 };
 
 /// The parser has the same limit for a document without aliases.
@@ -18,9 +20,7 @@ const MAX_NESTED_TEXTS: usize = 3;
 pub(super) struct Reader<'t> {
     text: &'t str,
     parser: Parser<'t, granit_parser::StrInput<'t>>,
-    pub(super) budget: AliasBudget,
-    /// What the aliases of all documents so far stand for.
-    spent: usize,
+    pub(super) budget: &'t mut Budget,
     /// How many more levels of YAML inside texts count.
     nested_texts: usize,
 }
@@ -31,6 +31,7 @@ struct Subtree {
     id: NodeId,
     /// As in [`decode`].
     cost: usize,
+    nodes: usize,
     levels: usize,
 }
 
@@ -53,52 +54,64 @@ pub(super) fn parser(text: &str) -> Parser<'_, granit_parser::StrInput<'_>> {
 }
 
 impl<'t> Reader<'t> {
-    pub(super) fn new(text: &'t str) -> Result<Self, Diagnostic> {
+    pub(super) fn new(text: &'t str, budget: &'t mut Budget) -> Result<Self, Diagnostic> {
         reject_control_characters(text)?;
         let parser = parser(text);
         Ok(Self {
             text,
             parser,
-            budget: AliasBudget::default(),
-            spent: 0,
+            budget,
             nested_texts: 0,
         })
     }
 
     /// For a file, whose texts may be read as YAML later, such as Helm values or the configuration in a ConfigMap.
-    pub(super) fn of_file(text: &'t str, budget: &AliasBudget) -> Result<Self, Diagnostic> {
-        let mut reader = Self {
-            budget: budget.clone(),
+    pub(super) fn of_file(text: &'t str, budget: &'t mut Budget) -> Result<Self, Diagnostic> {
+        budget
+            .add_file(text)
+            .map_err(|limit| limit.at(Position::default()))?;
+        Ok(Self {
             nested_texts: MAX_NESTED_TEXTS,
-            ..Self::new(text)?
-        };
-        reader.budget.add_text(text);
-        Ok(reader)
+            ..Self::new(text, budget)?
+        })
     }
 
-    fn spend(&mut self, cost: usize, position: Position) -> Result<(), Diagnostic> {
-        if !self.budget.spend(cost) {
-            let message = "the YAML aliases up to here stand for too much data";
+    fn spend(
+        &mut self,
+        nodes: usize,
+        alias_cost: usize,
+        position: Position,
+    ) -> Result<(), Diagnostic> {
+        if !self.budget.aliases.spend(alias_cost) {
+            let limit = self.budget.aliases.allowed >> 20;
+            let message = format!("the YAML aliases up to here stand for more than {limit} MiB");
             let help = "use fewer aliases inside anchors, or check fewer files at once";
             return Err(Diagnostic::new(TOO_LARGE, "", position, message).help(help));
         }
-        self.spent += cost;
-        Ok(())
+        self.budget
+            .spend(Limit::Nodes, nodes)
+            .map_err(|limit| limit.at(position))
     }
 
-    /// The expanded size of the aliases in a scalar that is parsed as YAML. Invalid YAML costs nothing, because it is never expanded.
-    fn cost_inside(&self, text: &str) -> usize {
+    /// The expanded size of the aliases in a scalar that is parsed as YAML. Invalid or overlong YAML costs nothing, because it is never
+    /// expanded. The nodes that are read here count in any case, because reading them takes time.
+    fn cost_inside(&mut self, text: &str) -> usize {
         let may_have_alias = self.nested_texts > 0 && text.contains('&') && text.contains('*');
-        let Some(Ok(mut inner)) = may_have_alias.then(|| Reader::new(text)) else {
+        if !may_have_alias || text.len() > MAX_TEXT {
             return 0;
-        };
-        inner.nested_texts = self.nested_texts - 1;
-        inner.budget = AliasBudget::UNLIMITED;
-        // Only the first document of a text is used.
-        match inner.next() {
-            Ok(_) => inner.spent,
-            Err(_) => 0,
         }
+        let outer = std::mem::replace(&mut self.budget.aliases, AliasBudget::UNLIMITED);
+        let nested_texts = self.nested_texts - 1;
+        // Only the first document of a text is used.
+        let first = Reader::new(text, self.budget).and_then(|inner| {
+            Reader {
+                nested_texts,
+                ..inner
+            }
+            .next()
+        });
+        let inner = std::mem::replace(&mut self.budget.aliases, outer);
+        first.map_or(0, |_| inner.spent)
     }
 
     /// The next document; `None` at the end of the text.
@@ -128,7 +141,7 @@ impl<'t> Reader<'t> {
                         let message = format!("aliases stand for more than {limit} MiB");
                         return Err(Diagnostic::new(TOO_LARGE, "", position, message));
                     }
-                    self.spend(target.cost, position)?;
+                    self.spend(target.nodes, target.cost, position)?;
                     if open.len() + target.levels > MAX_LEVELS {
                         return Err(too_deep(position));
                     }
@@ -142,6 +155,7 @@ impl<'t> Reader<'t> {
                 Event::MappingStart(_, anchor, tag) => (NodeValue::Mapping(vec![]), anchor, tag),
                 _ => continue,
             };
+            self.spend(1, 0, position)?;
             let mut node = Node {
                 position,
                 content,
@@ -154,7 +168,7 @@ impl<'t> Reader<'t> {
             let text = match &node.content {
                 NodeValue::Scalar(text, _) => {
                     let inside = self.cost_inside(text);
-                    self.spend(inside, position)?;
+                    self.spend(0, inside, position)?;
                     Some(text.len() + inside)
                 }
                 NodeValue::Sequence(_) | NodeValue::Mapping(_) => None,
@@ -163,6 +177,7 @@ impl<'t> Reader<'t> {
                 node: Subtree {
                     id: document.nodes.len(),
                     cost: decode::COST_OF_VALUE + text.unwrap_or(0),
+                    nodes: 1,
                     levels: 1,
                 },
                 anchor,
@@ -206,6 +221,7 @@ fn attach(document: &mut Document, open: &mut [Open], node: Subtree) {
         return;
     };
     parent.node.cost += node.cost;
+    parent.node.nodes += node.nodes;
     parent.node.levels = parent.node.levels.max(node.levels + 1);
     let index = match &mut document.nodes[parent.node.id].content {
         NodeValue::Sequence(items) => {

@@ -1,14 +1,18 @@
 //! Finds the cause of a syntax error, which is often above the place that the parser reports.
 
-use granit_parser::{ErrorKind, ScanError};
+use granit_parser::{ErrorKind, Marker, ScanError};
 
 use super::reader::{MAX_LEVELS, parser};
 use super::{Diagnostic, Position, comments, invisible};
 
+/// How many characters after an error a corrected text is parsed. No budget counts that work.
+const MAX_LOOKAHEAD: usize = 16 << 10;
+
 pub(super) fn syntax_error(text: &str, error: &ScanError) -> Diagnostic {
     let position = Position::from(error.marker());
     let message = error.info().replace(char::is_control, " ");
-    if let Some(cause) = invisible_cause(text, position).or_else(|| foreign_comment(text, position))
+    if let Some(cause) =
+        invisible_cause(text, error.marker()).or_else(|| foreign_comment(text, error.marker()))
     {
         return cause;
     }
@@ -41,10 +45,10 @@ pub(super) fn syntax_error(text: &str, error: &ScanError) -> Diagnostic {
 }
 
 /// Names a foreign comment in the line of the error, or above it: the parser joins the comment with the line that follows.
-fn foreign_comment(text: &str, error: Position) -> Option<Diagnostic> {
+fn foreign_comment(text: &str, error: &Marker) -> Option<Diagnostic> {
     let (before, line) = (text.lines().zip(1..))
-        .take(error.line)
-        .skip(error.line.saturating_sub(2))
+        .take(error.line())
+        .skip(error.line().saturating_sub(2))
         .find_map(|(content, line)| Some((comments::before_foreign(content)?, line)))?;
     // The marker can also be a valid part of a value, such as a script.
     let without_comments: Vec<&str> = text
@@ -63,15 +67,17 @@ fn foreign_comment(text: &str, error: Position) -> Option<Diagnostic> {
 }
 
 /// Whether a corrected text has a syntax error in the line of the original one, or above it.
-fn still_fails(corrected: &str, error: Position) -> bool {
+fn still_fails(corrected: &str, error: &Marker) -> bool {
     let mut parser = parser(corrected);
+    let end = error.index() + MAX_LOOKAHEAD;
     std::iter::from_fn(|| parser.next_event())
+        .take_while(|event| !matches!(event, Ok((_, span)) if span.start.index() > end))
         .find_map(Result::err)
-        .is_some_and(|remaining| remaining.marker().line() <= error.line)
+        .is_some_and(|remaining| remaining.marker().line() <= error.line())
 }
 
 /// Names an invisible character, if the error is gone without such characters.
-fn invisible_cause(text: &str, error: Position) -> Option<Diagnostic> {
+fn invisible_cause(text: &str, error: &Marker) -> Option<Diagnostic> {
     let seen = invisible::as_seen(text)?;
     if still_fails(&seen, error) {
         return None;
@@ -80,7 +86,7 @@ fn invisible_cause(text: &str, error: Position) -> Option<Diagnostic> {
     let mut found = (text.lines().zip(1..))
         .filter_map(|(content, line)| invisible::in_line(content, line))
         .peekable();
-    let before = std::iter::from_fn(|| found.next_if(|cause| cause.position.line <= error.line));
+    let before = std::iter::from_fn(|| found.next_if(|cause| cause.position.line <= error.line()));
     before.last().or_else(|| found.next())
 }
 

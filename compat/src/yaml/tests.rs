@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::decode::Decoded;
 use super::resolve::{ScalarValue, resolve};
-use super::{Document, MAX_TEXT, NodeRef, Position, decode, emit};
+use super::{Budget, Document, Limit, MAX_TEXT, NodeRef, Position, TOO_LARGE, decode, emit};
 use crate::Format;
 use crate::raw::{ConfigFile, Peer};
 
@@ -291,6 +291,28 @@ fn names_other_causes_than_indentation() {
     }
     let nested = format!("a:\n  b: 1\nc: {}", "[".repeat(300));
     assert_eq!(Document::parse(&nested).unwrap_err().code, "too-large");
+}
+
+#[test]
+fn budget_counts_nodes_with_aliases_over_texts() {
+    let mut budget = Budget::default();
+    let text = "a: &a [b, c]\nd: *a\n";
+    let documents = Document::parse_all_within(text, &mut budget).unwrap();
+    assert_eq!(
+        (
+            budget.used(Limit::Nodes),
+            documents[0].root().unwrap().size()
+        ),
+        (9, 9)
+    );
+
+    budget
+        .spend(Limit::Nodes, Limit::Nodes.maximum() - 18)
+        .unwrap();
+    assert!(Document::parse_all_within(text, &mut budget).is_ok());
+    let error = Document::parse_all_within(text, &mut budget).unwrap_err();
+    assert_eq!((error.code, error.position.line), (TOO_LARGE, 1));
+    assert_eq!(budget.check(), Err(Limit::Nodes));
 }
 
 #[test]

@@ -11,6 +11,9 @@ use serde_json::{Value, json};
 
 use crate::commands::shared::files::{NO_CONFIG, NOT_CHECKED};
 
+/// Further problems of a group are not kept, because dense input can have millions. Errors still count.
+const MAX_PROBLEMS: usize = 100_000;
+
 /// The result for one group of files.
 #[derive(Debug, Default)]
 pub(super) struct Report<'i> {
@@ -19,7 +22,7 @@ pub(super) struct Report<'i> {
     pub(super) problems: Vec<ReportLine<'i>>,
     /// Remarks that change neither the verdict nor the exit code.
     pub(super) notes: Vec<ReportLine<'i>>,
-    /// Errors beyond the number that a parser lists.
+    /// Errors beyond the number that a parser or this report lists.
     pub(super) omitted: usize,
     /// Whether the files have a configuration, even an invalid one.
     pub(super) has_configuration: bool,
@@ -55,6 +58,11 @@ pub(super) struct ReportLine<'i> {
 
 impl<'i> Report<'i> {
     pub(super) fn add(&mut self, severity: &'static str, file: &'i str, diagnostic: Diagnostic) {
+        // The verdict depends on what was skipped.
+        if self.problems.len() >= MAX_PROBLEMS && diagnostic.code != NOT_CHECKED {
+            self.omitted += usize::from(severity == "error");
+            return;
+        }
         self.problems.push(ReportLine {
             severity,
             file,

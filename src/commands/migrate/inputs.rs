@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use ferrolb_compat::names::DEFAULT_CONFIG_MAP;
+use ferrolb_compat::yaml::Budget;
 use ferrolb_core::config::{BgpType, Config};
 use ferrolb_core::prediction::{State, Subject, Unchecked};
 
@@ -33,6 +34,8 @@ pub(super) struct Inputs<'a> {
     args: &'a CommonArgs,
     pub(super) cluster: Option<&'a ClusterReader>,
     stdin: Recorded<'a>,
+    /// The limits apply to the files of all options together.
+    budget: Budget,
     /// The files and folders that have been read.
     paths: Vec<PathBuf>,
     /// The files of the configurations, which can also have Services.
@@ -54,6 +57,7 @@ impl<'a> Inputs<'a> {
                 reader: stdin,
                 bytes: Vec::new(),
             },
+            budget: Budget::default(),
             paths: Vec::new(),
             groups: Vec::new(),
             knows_services: false,
@@ -99,7 +103,13 @@ impl<'a> Inputs<'a> {
         stderr: &mut dyn Write,
     ) -> Result<NamespacedConfig, Errors> {
         let mut warnings = Vec::new();
-        let result = choice::choose(path, is_resources, &mut self.stdin, &mut warnings);
+        let result = choice::choose(
+            path,
+            is_resources,
+            &mut self.stdin,
+            &mut self.budget,
+            &mut warnings,
+        );
         // The commands in the advice must lead back here. `verify` takes the same inputs as these two.
         let command = if is_resources { "reverse" } else { "convert" };
         let pipe = format!("| ferrolb migrate {command} -");
@@ -195,7 +205,7 @@ impl<'a> Inputs<'a> {
         };
         let mut groups = std::mem::take(&mut self.groups);
         if let Some(path) = &self.args.services {
-            groups = repository::read(path, &mut self.stdin)
+            groups = repository::read_within(path, &mut self.stdin, &mut self.budget)
                 .with_context(|| format!("cannot read {}", path.display()))?;
             self.record(path, &groups);
             for group in &groups {

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ferrolb_compat::yaml::resolve::{ScalarValue, resolve};
-use ferrolb_compat::yaml::{AliasBudget, NodeRef, NodeValue, Style, TOO_LARGE};
+use ferrolb_compat::yaml::{Budget, NodeRef, NodeValue, Style, TOO_LARGE};
 use ferrolb_core::config::error::Diagnostic;
 use serde_json::Value;
 
@@ -36,6 +36,7 @@ mod requests;
 mod schemas;
 mod separate_settings;
 mod services;
+mod size;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -84,14 +85,13 @@ impl Input {
     /// Reads a file, the manifests in a folder without its subfolders, or standard input (`-`).
     ///
     /// # Errors
-    /// A file cannot be read, or is not text.
+    /// A file cannot be read or is not text, or the files exceed a limit.
     pub fn read(path: &Path, stdin: &mut dyn Read) -> io::Result<Self> {
-        Self::read_with(path, stdin, &mut AliasBudget::default())
+        Self::read_within(path, stdin, &mut Budget::default())
     }
 
-    /// Like [`Input::read`], for one of several inputs that share the limit on YAML aliases.
-    fn read_with(path: &Path, stdin: &mut dyn Read, aliases: &mut AliasBudget) -> io::Result<Self> {
-        let mut left = SIZE_LIMIT;
+    /// Like [`Input::read`], for one of several inputs that share the limits.
+    fn read_within(path: &Path, stdin: &mut dyn Read, budget: &mut Budget) -> io::Result<Self> {
         let is_folder = path.is_dir();
         let name = match path.to_str() {
             Some("-") => STDIN.to_owned(),
@@ -99,10 +99,11 @@ impl Input {
         };
         let mut read = |path: &Path, name: &str| -> io::Result<Arc<File>> {
             let text = match name {
-                STDIN => read_text(stdin, &mut left),
-                _ => read_text(&mut fs::File::open(path)?, &mut left),
+                STDIN => read_text(stdin, SIZE_LIMIT),
+                _ => read_text(&mut fs::File::open(path)?, SIZE_LIMIT),
             };
-            Ok(Arc::new(File::new(name.to_owned(), text?, aliases)))
+            let file = File::new(name.to_owned(), text?, budget);
+            file.map(Arc::new).map_err(io::Error::other)
         };
         let files: Vec<Arc<File>> = if is_folder {
             let files = manifests(path)?.into_iter().map(|path| {

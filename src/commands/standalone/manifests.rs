@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use ferrolb_compat::yaml::Limit;
 use ferrolb_core::view::{self, ObjectKey};
 use serde::{Deserialize, Deserializer};
 
@@ -90,6 +91,15 @@ impl Objects {
         for object in file.services() {
             self.add_service(ServiceManifest::read(object, "default"))?;
         }
+        // serde_yaml has no limits of its own, and needs several times the memory of the first parser for each document.
+        let nodes = file
+            .largest_document()
+            .map_err(|cause| anyhow!("{cause}"))?;
+        let limit = Limit::ConfigurationNodes.maximum();
+        ensure!(
+            nodes <= limit,
+            "a List has more than {limit} YAML nodes (split it into several documents)"
+        );
         let text = &file.text;
         // The second pass reads each document directly as its type, so that an error has a line number.
         let headers = serde_yaml::Deserializer::from_str(text);

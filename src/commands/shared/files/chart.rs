@@ -12,6 +12,9 @@ use super::releases::OWN_CHARTS;
 use super::tree::Tree;
 use super::{File, Input, Problem};
 
+/// No more unknown values are reported, because finding a similar name for each takes time.
+pub(super) const MAX_UNKNOWN: usize = 10_000;
+
 /// The Helm value that holds the configuration.
 pub(super) const INLINE: &str = "configInline";
 
@@ -113,7 +116,7 @@ pub(super) fn are_values(values: &Tree<'_>, names_metallb: bool, input: &Input) 
     let has_value = |key: &&str| values.get(key).is_some();
     has_mapping("speaker")
         || (has_mapping("controller") || SCALAR_VALUES.iter().any(has_value))
-            && (names_metallb || !input.is_folder && unknown(values).is_empty())
+            && (names_metallb || !input.is_folder && unknown(values, 1).is_empty())
 }
 
 /// The value `settings`, if these are values of FerroLB's chart without pools. Other charts and programs also have this key.
@@ -129,7 +132,7 @@ pub(super) fn settings<'v, 'i>(
 /// Like [`are_values`], but also for values that say nothing about controller and speaker.
 pub(super) fn are_ours(values: &Tree<'_>, names_metallb: bool, input: &Input) -> bool {
     are_values(values, names_metallb, input)
-        || (names_metallb || !input.is_folder) && unknown(values).is_empty()
+        || (names_metallb || !input.is_folder) && unknown(values, 1).is_empty()
 }
 
 /// Whether a values file that the user has named may be meant for the load balancer's chart, even with a value that the chart lacks.
@@ -138,7 +141,7 @@ pub(super) fn may_be_ours(values: &Tree<'_>) -> bool {
         .iter()
         .chain(&OWN_CHARTS)
         .chain(&["speaker"]);
-    own_keys.any(|key| values.get(key).is_some()) || unknown(values).is_empty()
+    own_keys.any(|key| values.get(key).is_some()) || unknown(values, 1).is_empty()
 }
 
 /// The error for a repeated key that decides the pools or the settings.
@@ -175,7 +178,7 @@ pub(super) fn unknown_values<'i>(values: &Tree<'i>, input: &Input) -> Vec<Proble
     if file.is_beside_chart && values.origin.position.column == 1 {
         return Vec::new();
     }
-    let mut found = unknown(values);
+    let mut found = unknown(values, MAX_UNKNOWN);
     match file.publisher() {
         Some(Publisher::Bitnami | Publisher::Stable) => found.clear(),
         None if input.is_folder => found.retain(|(_, warning)| warning.help.is_some()),
@@ -184,25 +187,35 @@ pub(super) fn unknown_values<'i>(values: &Tree<'i>, input: &Input) -> Vec<Proble
     found
 }
 
-fn unknown<'i>(values: &Tree<'i>) -> Vec<Problem<'i>> {
+/// Finds at most `limit` values.
+fn unknown<'i>(values: &Tree<'i>, limit: usize) -> Vec<Problem<'i>> {
     let mut found = Vec::new();
-    compare("", values, &DEFAULTS, &mut found);
+    compare("", values, &DEFAULTS, limit, &mut found);
     found
 }
 
 /// `prefix` is the path of `values`.
-fn compare<'i>(prefix: &str, values: &Tree<'i>, defaults: &Value, found: &mut Vec<Problem<'i>>) {
+fn compare<'i>(
+    prefix: &str,
+    values: &Tree<'i>,
+    defaults: &Value,
+    limit: usize,
+    found: &mut Vec<Problem<'i>>,
+) {
     let Some(known) = defaults.as_object().filter(|known| !known.is_empty()) else {
         return;
     };
     for (key, value) in values.pairs() {
+        if found.len() >= limit {
+            return;
+        }
         let key = key.text();
         let path = format!("{prefix}{key}");
         // By convention, such keys only hold anchors.
         let is_anchor = key == "<<" || key.starts_with(['_', '.']) || key.starts_with("x-");
         let is_switch_of_subchart = path == "frr-k8s" && value.get("enabled").is_some();
         match known.get(key) {
-            Some(defaults) => compare(&format!("{path}."), value, defaults, found),
+            Some(defaults) => compare(&format!("{path}."), value, defaults, limit, found),
             None if is_anchor || UNUSED.contains(&&*path) && !is_switch_of_subchart => {}
             None => {
                 let message = format!("MetalLB's and FerroLB's charts have no value {key:?}");

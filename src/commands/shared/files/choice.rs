@@ -8,6 +8,7 @@ use std::slice;
 
 use anyhow::Context as _;
 use ferrolb_compat::Format;
+use ferrolb_compat::yaml::Budget;
 use ferrolb_core::config::sources::is_address_pool;
 use ferrolb_core::text::list;
 
@@ -23,16 +24,18 @@ pub(crate) fn choose(
     path: &Path,
     is_resources: bool,
     stdin: &mut dyn Read,
+    budget: &mut Budget,
     warnings: &mut Vec<String>,
 ) -> Result<(NamespacedConfig, Vec<Group>), Errors> {
     let name = path.display().to_string();
-    let input = Input::read(path, stdin).with_context(|| format!("cannot read {name}"));
+    let mut read = |budget: &mut Budget| {
+        Input::read_within(path, stdin, budget).with_context(|| format!("cannot read {name}"))
+    };
     if !repository::is_repository(path) {
-        let input = input?;
+        let input = read(budget)?;
         let chosen = choose_in_input(&input, is_resources, warnings)?;
         return Ok((chosen, vec![input.into()]));
     }
-    let groups = repository::read(path, &mut io::empty());
     // A configuration directly in a folder has precedence over those in its subfolders, unless it needs the variables of the repository.
     let has_own = |input: &Input| match input.source(is_resources) {
         Ok(Some(source)) => {
@@ -40,7 +43,15 @@ pub(crate) fn choose(
         }
         _ => false,
     };
-    let (mut chosen, groups) = match (input.ok().filter(has_own), groups) {
+    // The repository has the folder's files too. They count once, so this copy is dropped before the repository is read.
+    let mut without_subfolders = budget.clone();
+    let own = read(&mut budget.clone())
+        .ok()
+        .filter(has_own)
+        .map(|input| choose_in_input(&input, is_resources, warnings))
+        .transpose()?;
+    let groups = repository::read_within(path, &mut io::empty(), budget);
+    let (mut chosen, groups) = match (own, groups) {
         (None, groups) => {
             let groups = groups.with_context(|| format!("cannot read {name}"))?;
             (
@@ -48,13 +59,13 @@ pub(crate) fn choose(
                 groups,
             )
         }
-        (Some(input), Ok(groups)) => {
-            let chosen = choose_in_input(&input, is_resources, warnings)?;
+        (Some(chosen), Ok(groups)) => {
             compare_with_repository(path, &chosen, &groups, warnings)?;
             (chosen, groups)
         }
-        (Some(input), Err(error)) => {
-            let chosen = choose_in_input(&input, is_resources, warnings)?;
+        (Some(chosen), Err(error)) => {
+            let input = read(&mut without_subfolders)?;
+            *budget = without_subfolders;
             let unread =
                 format!("{name}: only the files directly in this folder were read: {error}");
             warnings.push(format!("warning: {unread} [{NOT_CHECKED}]"));

@@ -182,7 +182,9 @@ impl<'i> Contents<'i> {
     /// The warnings about Helm values that the chart does not have.
     pub fn unknown_helm_values(&self) -> impl Iterator<Item = Problem<'i>> {
         let values = self.values.iter();
-        values.flat_map(|values| chart::unknown_values(values, self.input))
+        values
+            .flat_map(|values| chart::unknown_values(values, self.input))
+            .take(chart::MAX_UNKNOWN)
     }
 
     /// Removes and returns the configurations of one format. Those that are closest to what the cluster gets come first.

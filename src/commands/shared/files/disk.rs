@@ -4,8 +4,10 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-/// Maximum total size of the files. 10,000 Services need a tenth of it.
-pub(crate) const SIZE_LIMIT: u64 = 64 << 20;
+use ferrolb_compat::yaml::Limit;
+
+/// No file is read beyond the limit for all files together. 10,000 Services need a tenth of it.
+pub(crate) const SIZE_LIMIT: u64 = Limit::Bytes.maximum() as u64;
 
 /// Larger files are data or binaries, unless they are YAML or JSON.
 pub(super) const MAX_OTHER_FILE: u64 = 1 << 20;
@@ -27,7 +29,7 @@ pub(super) fn folder_of(path: &Path) -> &Path {
 
 /// The text of a file that the user has not asked for. `None` if it is large or cannot be read.
 pub(super) fn small_text(path: &Path) -> Option<String> {
-    read_text(&mut fs::File::open(path).ok()?, &mut { MAX_OTHER_FILE }).ok()
+    read_text(&mut fs::File::open(path).ok()?, MAX_OTHER_FILE).ok()
 }
 
 /// The texts of the manifests in the folder of a file.
@@ -60,12 +62,12 @@ pub(crate) fn manifests(folder: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Reads a text in UTF-8 or UTF-16, as PowerShell writes it.
-pub(super) fn read_text(reader: &mut dyn Read, left: &mut u64) -> io::Result<String> {
+pub(super) fn read_text(reader: &mut dyn Read, limit: u64) -> io::Result<String> {
     let mut bytes = Vec::new();
-    let size = reader.take(*left + 1).read_to_end(&mut bytes)?;
-    *left = left.checked_sub(size as u64).ok_or_else(|| {
-        io::Error::other(format!("the input has more than {} MiB", SIZE_LIMIT >> 20))
-    })?;
+    let size = reader.take(limit + 1).read_to_end(&mut bytes)?;
+    if size as u64 > limit {
+        return Err(io::Error::other(Limit::Bytes));
+    }
     let utf16 = |start: usize, decode: fn([u8; 2]) -> u16| {
         let pairs = bytes.get(start..).unwrap_or_default().chunks_exact(2);
         let units = pairs.map(|pair| decode([pair[0], pair[1]]));

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::{LazyLock, OnceLock};
 
 use ferrolb_compat::names::CONFIG_KEY;
-use ferrolb_compat::yaml::{AliasBudget, Document, NodeRef, invisible};
+use ferrolb_compat::yaml::{Budget, Document, Limit, NodeRef, invisible};
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::SETTINGS_KEY;
 use regex::Regex;
@@ -13,6 +13,7 @@ use regex::Regex;
 use super::chart::{INLINE, Publisher};
 use super::disk::{is_kustomization, is_manifest};
 use super::repeated_keys::{self, KUBECTL_USES_LAST, RepeatedKey};
+use super::size::{self, Size};
 use super::{SECTIONS, STDIN, formats, unchecked};
 
 #[derive(Debug, Default)]
@@ -38,16 +39,17 @@ pub struct File {
     pub(super) notes: Vec<Diagnostic>,
     /// See [`File::publisher`].
     pub(super) publisher: OnceLock<Option<Publisher>>,
+    pub(super) size: Size,
     line_starts: OnceLock<Vec<usize>>,
 }
 
 impl File {
     /// `name` is the path as the user has written it, or `<stdin>`.
-    pub(super) fn new(name: String, text: String, aliases: &mut AliasBudget) -> Self {
-        let mut file = Self::parse(name, text, aliases);
+    pub(super) fn new(name: String, text: String, budget: &mut Budget) -> Result<Self, Limit> {
+        let mut file = Self::parse(name, text, budget)?;
         if (!file.is_yaml() || formats::is_terraform(&file.text))
-            && let Some(embedded) = formats::embedded(&file.text)
-            && let inner = Self::parse(file.name.clone(), embedded.yaml, aliases)
+            && let Some(embedded) = formats::embedded(&file.text, budget)
+            && let inner = Self::parse(file.name.clone(), embedded.yaml, budget)?
             && inner.is_yaml()
         {
             let has_rest = embedded.has_rest;
@@ -67,25 +69,32 @@ impl File {
         }
         let chart = Path::new(&file.name).with_file_name("Chart.yaml");
         file.is_beside_chart = file.name != STDIN && chart.is_file();
-        file
+        budget.check()?;
+        Ok(file)
     }
 
-    fn parse(name: String, text: String, aliases: &mut AliasBudget) -> Self {
+    fn parse(name: String, text: String, budget: &mut Budget) -> Result<Self, Limit> {
         let mut syntax_error = None;
-        let mut documents = Document::parse_all_within(&text, aliases).unwrap_or_else(|error| {
+        let mut documents = Document::parse_all_within(&text, budget).unwrap_or_else(|error| {
             // MetalLB does not read more than the first document of the ConfigMap's text.
-            let mut left = aliases.clone();
-            let first = Document::parse_within(&text, &mut left).ok();
+            let may_be_config = SECTIONS.iter().any(|section| text.contains(section));
+            let first = may_be_config
+                .then(|| Document::parse_within(&text, budget).ok())
+                .flatten();
             let first = first.filter(|first| {
                 let mut keys = first.root().into_iter().flat_map(NodeRef::pairs);
                 keys.any(|(key, _)| SECTIONS.contains(&key))
             });
-            match first {
-                Some(_) => *aliases = left,
-                None => syntax_error = Some(error),
+            if first.is_none() {
+                syntax_error = Some(error);
             }
             first.into_iter().collect()
         });
+        let nodes = size::of_objects(&documents, budget).unwrap_or_else(|error| {
+            (documents, syntax_error) = (Vec::new(), Some(error));
+            0
+        });
+        budget.check()?;
         if !text.is_ascii()
             && formats::has_configuration(&text)
             && let Some(error) = documents.iter().find_map(invisible::in_keys)
@@ -102,7 +111,9 @@ impl File {
         for document in &mut documents {
             file.resolve_duplicate_keys(document);
         }
-        Self { documents, ..file }
+        file.documents = documents;
+        file.size = Size::of(&file, nodes, budget)?;
+        Ok(file)
     }
 
     /// Records the duplicate keys of a document, and keeps the values that kubectl would apply.
@@ -206,6 +217,18 @@ impl File {
             objects
         };
         self.documents.iter().flat_map(of_document).filter(matters)
+    }
+
+    /// The number of nodes in the largest document.
+    ///
+    /// # Errors
+    /// Why the file, or a part of it, was not parsed.
+    pub fn largest_document(&self) -> Result<usize, &Diagnostic> {
+        if let Some(cause) = self.syntax_error.as_ref().or(self.foreign.as_ref()) {
+            return Err(cause);
+        }
+        let roots = self.documents.iter().filter_map(Document::root);
+        Ok(roots.map(NodeRef::size).max().unwrap_or(0))
     }
 
     /// Whether the file has Kubernetes objects, or may have some if there is a syntax error.

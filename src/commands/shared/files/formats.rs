@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use ferrolb_compat::yaml::Document;
+use ferrolb_compat::yaml::{Budget, Document};
 use regex::Regex;
 
 pub(super) fn regex(pattern: &str) -> Regex {
@@ -85,13 +85,14 @@ pub(super) struct Embedded {
 }
 
 /// Whether a block has a configuration, or manifests. A broken manifest of another application must not hide the configuration.
-fn is_wanted(block: &str) -> bool {
+fn is_wanted(block: &str, budget: &mut Budget) -> bool {
     let has_kind = |line: &str| line.trim_start().starts_with("kind:");
-    has_configuration(block) || block.lines().any(has_kind) && Document::parse_all(block).is_ok()
+    has_configuration(block)
+        || block.lines().any(has_kind) && Document::parse_all_within(block, budget).is_ok()
 }
 
 /// Finds the YAML inside Markdown fences, inside here-documents, or below a shell prompt.
-pub(super) fn embedded(text: &str) -> Option<Embedded> {
+pub(super) fn embedded(text: &str, budget: &mut Budget) -> Option<Embedded> {
     static OPENS: LazyLock<Regex> =
         LazyLock::new(|| regex(r#"^\s*(```|~~~)|^(?:[^#]*[^#<])?<<[-~]?\s*["'\\]?([A-Za-z_]\w*)"#));
     static PROMPT: LazyLock<Regex> =
@@ -112,7 +113,7 @@ pub(super) fn embedded(text: &str) -> Option<Embedded> {
     for (number, line) in text.lines().enumerate() {
         if let Some((_, start)) = open.take_if(|(end, _)| line.trim() == *end) {
             let block = start + 1..number;
-            if is_wanted(&rest[block.clone()].join("\n")) {
+            if is_wanted(&rest[block.clone()].join("\n"), budget) {
                 yaml[start] = "---";
                 yaml[block.clone()].swap_with_slice(&mut rest[block]);
             }

@@ -3,9 +3,11 @@
 //! In Kubespray: `roles/kubernetes-apps/metallb/templates`. Up to Kubespray 2.21, `metallb_ip_range` and its neighbours become the ConfigMap.
 //! Later releases make custom resources from `metallb_config`.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 
-use ferrolb_compat::yaml::{Document, NodeRef};
+use ferrolb_compat::yaml::{Document, Limit, NodeRef, TOO_LARGE};
+use ferrolb_core::config::error::Diagnostic;
 
 use super::source::{Form, Source};
 use super::tree::{Shape, Tree};
@@ -66,12 +68,23 @@ pub(super) fn find<'i>(input: &'i Input, contents: &mut Contents<'i>) {
         .flat_map(|(file, root)| root.pairs().map(move |(name, value)| (name, (file, value))))
         .filter(|(name, _)| name.starts_with("metallb_"))
         .collect();
+    // Each mapping with pools gets its own copy of the shared variables.
+    let copied_nodes = Cell::new(0);
     for file in input.files().filter(|file| file.text.contains("metallb_")) {
         let mappings = file.documents.iter().flat_map(Document::mappings);
         for own in mappings.filter(|mapping| has_pools(*mapping)) {
+            if copied_nodes.get() > Limit::ConfigurationNodes.maximum() {
+                let position = own.document.position(own.id);
+                let message = Limit::ConfigurationNodes.to_string();
+                return contents.errors.push((
+                    &file.name,
+                    Diagnostic::new(TOO_LARGE, "", position, message),
+                ));
+            }
             let variable = |name: &str| {
                 let own = own.get(&[name]).map(|node| (file, node));
                 let (file, node) = own.or_else(|| shared.get(name).copied())?;
+                copied_nodes.set(copied_nodes.get() + node.size());
                 Some(Tree::read(file, node))
             };
             let resources = variable(CONFIG).as_ref().and_then(resources);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ferrolb_compat::yaml::{Document, NodeRef, Position, Style};
+use ferrolb_compat::yaml::{Budget, Document, Limit, NodeRef, Position, Style};
 use ferrolb_core::config::error::Diagnostic;
 
 use super::chart::DECIDING_VALUES;
@@ -222,10 +222,19 @@ impl Input {
     /// Reads one file, whose releases can refer to objects in the same file.
     ///
     /// # Errors
-    /// The file cannot be read, or is not text.
+    /// The file cannot be read, is not text, or exceeds a limit.
     pub fn read_with_references(path: &Path) -> io::Result<Self> {
-        let mut groups = [Group::from(Self::read(path, &mut io::empty())?)];
-        resolve(&mut groups, &[path.to_owned()]);
+        let budget = &mut Budget::default();
+        let mut groups = [Group::from(Self::read_within(
+            path,
+            &mut io::empty(),
+            budget,
+        )?)];
+        // `preflight` copies the whole file as JSON.
+        budget
+            .spend(Limit::ConfigurationNodes, budget.used(Limit::Nodes))
+            .and_then(|()| resolve(&mut groups, &[path.to_owned()], budget))
+            .map_err(io::Error::other)?;
         let [group] = groups;
         Ok(group.input)
     }

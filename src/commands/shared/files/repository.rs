@@ -7,13 +7,13 @@
 //! 3. A group with custom resources but no pool joins the nearest groups that have pools, and a k3s HelmChart its HelmChartConfig.
 //! 4. If two files of a group define the same object, they are alternatives, and each is checked with the rest of the group.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ferrolb_compat::yaml::AliasBudget;
+use ferrolb_compat::yaml::{Budget, Limit};
 use ferrolb_core::text::list;
 
 pub use self::group::Group;
@@ -50,7 +50,7 @@ const DOCUMENTATION: [&str; 7] = [
 pub fn is_repository(path: &Path) -> bool {
     path.is_dir()
         || is_kustomization(path)
-            && Kustomization::read(folder_of(path), &mut AliasBudget::default()).is_some()
+            && Kustomization::read(folder_of(path), &mut Budget::default()).is_some()
 }
 
 /// Whether a path is the kustomization of this folder.
@@ -61,20 +61,34 @@ pub fn is_kustomization_of(path: &Path, folder: &Path) -> bool {
 /// Reads a file, standard input (`-`), a kustomization, or a folder with its subfolders.
 ///
 /// # Errors
-/// A file that may have a configuration cannot be read, or is not text.
+/// A file that may have a configuration cannot be read or is not text, or the files exceed a limit.
 pub fn read(path: &Path, stdin: &mut dyn Read) -> io::Result<Vec<Group>> {
-    read_one(path, stdin, |_| false)
+    read_within(path, stdin, &mut Budget::default())
+}
+
+/// Like [`read`], for one of several inputs that share the limits.
+pub(crate) fn read_within(
+    path: &Path,
+    stdin: &mut dyn Read,
+    budget: &mut Budget,
+) -> io::Result<Vec<Group>> {
+    read_one(path, stdin, budget, |_| false)
 }
 
 /// Decides by its text whether to read a manifest in a subfolder, although it does not mention the load balancer.
 pub type Filter = fn(&str) -> bool;
 
-fn read_one(path: &Path, stdin: &mut dyn Read, also: Filter) -> io::Result<Vec<Group>> {
+fn read_one(
+    path: &Path,
+    stdin: &mut dyn Read,
+    budget: &mut Budget,
+    also: Filter,
+) -> io::Result<Vec<Group>> {
     if !is_repository(path) {
-        return Ok(vec![Input::read(path, stdin)?.into()]);
+        return Ok(vec![Input::read_within(path, stdin, budget)?.into()]);
     }
-    let (sets, selected) = read_sets(path, &mut AliasBudget::default(), also)?;
-    Ok(into_groups(sets, selected))
+    let (sets, selected) = read_sets(path, budget, also)?;
+    into_groups(sets, selected, budget).map_err(io::Error::other)
 }
 
 /// Reads several paths as parts of one repository. The files among them belong together, like those of one folder.
@@ -94,21 +108,27 @@ pub fn read_all_with(
     stdin: &mut dyn Read,
     also: Filter,
 ) -> io::Result<Vec<Group>> {
+    let budget = &mut Budget::default();
     let mut groups = match paths {
-        [path] => read_one(path, stdin, also).map_err(named(path))?,
-        _ => read_several(paths, stdin, also)?,
+        [path] => read_one(path, stdin, budget, also).map_err(named(path))?,
+        _ => read_several(paths, stdin, budget, also)?,
     };
-    referenced_values::resolve(&mut groups, paths);
+    referenced_values::resolve(&mut groups, paths, budget)
+        .map_err(|limit| io::Error::other(format!("the referenced Helm values: {limit}")))?;
     Ok(groups)
 }
 
-fn read_several(paths: &[PathBuf], stdin: &mut dyn Read, also: Filter) -> io::Result<Vec<Group>> {
+fn read_several(
+    paths: &[PathBuf],
+    stdin: &mut dyn Read,
+    budget: &mut Budget,
+    also: Filter,
+) -> io::Result<Vec<Group>> {
     let (mut sets, mut selected) = (Vec::<FileSet>::new(), BTreeSet::new());
-    let mut aliases = AliasBudget::default();
     let (repositories, files): (Vec<_>, Vec<_>) =
         paths.iter().partition(|path| is_repository(path));
     for path in repositories {
-        let (mut found, names) = read_sets(path, &mut aliases, also).map_err(named(path))?;
+        let (mut found, names) = read_sets(path, budget, also).map_err(named(path))?;
         // One of the folders may contain another.
         found.retain(|new| {
             !sets
@@ -133,7 +153,7 @@ fn read_several(paths: &[PathBuf], stdin: &mut dyn Read, also: Filter) -> io::Re
         {
             continue;
         }
-        let input = Input::read_with(path, stdin, &mut aliases).map_err(named(path))?;
+        let input = Input::read_within(path, stdin, budget).map_err(named(path))?;
         selected.extend(input.selected.iter().cloned());
         names.push(input.name);
         explicit
@@ -143,20 +163,35 @@ fn read_several(paths: &[PathBuf], stdin: &mut dyn Read, also: Filter) -> io::Re
     explicit.name = list(&names);
     sets.push(explicit);
     sets::attach_parts(&mut sets);
-    Ok(into_groups(sets, selected))
+    into_groups(sets, selected, budget)
+        .map_err(|limit| io::Error::other(format!("the overlays: {limit}")))
 }
 
-fn into_groups(sets: Vec<FileSet>, selected: BTreeSet<String>) -> Vec<Group> {
+fn into_groups(
+    sets: Vec<FileSet>,
+    selected: BTreeSet<String>,
+    budget: &mut Budget,
+) -> Result<Vec<Group>, Limit> {
     let selected = Arc::new(selected);
-    sets.into_iter()
-        .flat_map(|set| set.into_groups(&selected))
-        .collect()
+    let (mut groups, mut seen) = (Vec::new(), HashSet::new());
+    for set in sets {
+        set.into_groups(&selected, |group| {
+            for file in &group.input.files {
+                if !seen.insert(Arc::as_ptr(file)) {
+                    file.size.spend_again(budget)?;
+                }
+            }
+            groups.push(group);
+            Ok(())
+        })?;
+    }
+    Ok(groups)
 }
 
 /// The files of a folder or a kustomization, and the names for [`Input::selected`].
 fn read_sets(
     path: &Path,
-    aliases: &mut AliasBudget,
+    budget: &mut Budget,
     also: Filter,
 ) -> io::Result<(Vec<FileSet>, BTreeSet<String>)> {
     let folder = if path.is_dir() { path } else { folder_of(path) };
@@ -164,8 +199,7 @@ fn read_sets(
     let mut reader = Reader {
         root: root.clone(),
         name: folder,
-        left: SIZE_LIMIT,
-        aliases,
+        budget,
         also,
         files: BTreeMap::new(),
         whole_folders: BTreeMap::new(),
@@ -174,7 +208,7 @@ fn read_sets(
     };
     let sets = if path.is_dir() {
         reader.walk()?;
-        reader.resolve_variables();
+        reader.resolve_variables().map_err(io::Error::other)?;
         let mut sets = reader.kustomized()?;
         sets.extend(reader.others(&sets));
         sets::attach_parts(&mut sets);
@@ -182,6 +216,8 @@ fn read_sets(
     } else {
         vec![reader.follow(root)?]
     };
+    // A kustomization or a patch that cannot be parsed is skipped, also if the cause is a limit.
+    reader.budget.check().map_err(io::Error::other)?;
     Ok((sets, reader.selected))
 }
 
@@ -189,9 +225,8 @@ struct Reader<'a> {
     root: PathBuf,
     /// The root as the user has written it.
     name: &'a Path,
-    /// The bytes that remain of [`SIZE_LIMIT`]. Unrelated files do not count.
-    left: u64,
-    aliases: &'a mut AliasBudget,
+    /// Unrelated files do not count.
+    budget: &'a mut Budget,
     also: Filter,
     /// `None`: the file has nothing to do with a load balancer.
     files: BTreeMap<PathBuf, Option<Arc<File>>>,
@@ -246,33 +281,36 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn resolve_variables(&mut self) {
+    fn resolve_variables(&mut self) -> Result<(), Limit> {
         if !self
             .files
             .values()
             .flatten()
             .any(|file| file.has_variables())
         {
-            return;
+            return Ok(());
         }
-        let manifests = self
+        let paths: Vec<(String, &PathBuf)> = self
             .files
             .keys()
             .filter(|path| is_manifest(path))
-            .filter_map(|path| Some((self.display(path), small_text(path)?)));
-        let variables = flux::Variables::read(manifests);
-        // These files replace ones whose aliases have been counted.
-        let mut aliases = AliasBudget::default();
+            .map(|path| (self.display(path), path))
+            .collect();
+        let manifests = paths
+            .iter()
+            .filter_map(|(name, path)| Some((name.clone(), small_text(path)?)));
+        let variables = flux::Variables::read(manifests, self.budget);
         for file in self
             .files
             .values_mut()
             .flatten()
             .filter(|file| file.has_variables())
         {
-            if let Some(resolved) = variables.substitute(file, &mut aliases) {
+            if let Some(resolved) = variables.substitute(file, self.budget)? {
                 *file = Arc::new(resolved);
             }
         }
+        Ok(())
     }
 
     /// Reads a file once.
@@ -308,8 +346,8 @@ impl Reader<'_> {
             return Ok(None);
         }
         let is_checked_whole = is_yaml && self.is_read_whole(folder_of(path));
-        let mut left = self.left;
-        let text = match fs::File::open(path).and_then(|mut file| read_text(&mut file, &mut left)) {
+        let text = match fs::File::open(path).and_then(|mut file| read_text(&mut file, SIZE_LIMIT))
+        {
             Ok(text) => text,
             Err(error) if is_yaml => {
                 let text = lossy_text(path)?;
@@ -337,15 +375,14 @@ impl Reader<'_> {
         if !is_wanted || kubespray::is_template(&path.to_string_lossy(), &text) {
             return Ok(None);
         }
-        self.left = left;
-        let mut file = File::new(name, text, self.aliases);
+        let mut file = File::new(name, text, self.budget).map_err(io::Error::other)?;
         file.is_incidental = !is_checked_whole && !has_configuration;
         Ok(Some(file))
     }
 
     fn read_kustomization(&mut self, folder: &Path) -> Option<&Kustomization> {
         if !self.kustomizations.contains_key(folder) {
-            let kustomization = Kustomization::read(folder, self.aliases)?;
+            let kustomization = Kustomization::read(folder, self.budget)?;
             self.kustomizations.insert(folder.to_owned(), kustomization);
         }
         self.kustomizations.get(folder)

@@ -9,6 +9,9 @@ use serde_json::json;
 use super::{Input, Problem, to_value};
 use crate::kubernetes::schema::{self, Violation};
 
+/// Each item of a dense list can be an error, and finding a similar field for it takes time.
+const MAX_ERRORS: usize = 10_000;
+
 impl Input {
     /// The names of the Secrets that the BGPPeers in these files take their passwords from.
     pub fn password_secrets(&self) -> BTreeSet<String> {
@@ -49,6 +52,7 @@ impl Input {
                     })
                     .map(move |violation| (&*file.name, locate(object, violation)))
             })
+            .take(MAX_ERRORS)
     }
 }
 

@@ -173,6 +173,17 @@ impl<'i> Tree<'i> {
         Some(value)
     }
 
+    /// The number of keys, values and collections.
+    pub(super) fn size(&self) -> usize {
+        let of_pairs = self
+            .pairs()
+            .iter()
+            .map(|(key, value)| key.size() + value.size());
+        1 + of_pairs
+            .chain(self.items().iter().map(Self::size))
+            .sum::<usize>()
+    }
+
     /// Whether a mapping at any depth has this key.
     pub(super) fn contains_key(&self, key: &str) -> bool {
         let has_key = |(name, value): &(Self, Self)| name.text() == key || value.contains_key(key);

@@ -156,3 +156,11 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn large_list_is_refused_before_the_second_parser_reads_it() {
+    let item = format!("&a {{kind: Other, list: [{}]}}", "x,".repeat(1000));
+    let list = format!("kind: List\nitems: [{item}, {}]\n", "*a,".repeat(1000));
+    let error = read(&[("list.yaml", &list)]).unwrap_err();
+    assert!(error.contains("more than 1000000 YAML nodes"), "{error}");
+}

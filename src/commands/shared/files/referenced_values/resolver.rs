@@ -8,7 +8,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ferrolb_compat::yaml::{AliasBudget, NodeRef};
+use ferrolb_compat::yaml::{Budget, Limit, NodeRef};
 
 use super::references::{self, Reference, Target};
 use super::{Place, ReferencedValues, UnreadReference, Values, position};
@@ -24,21 +24,37 @@ struct Lookup<'i> {
     values: Option<Values>,
 }
 
+impl Lookup<'_> {
+    /// Each reference gets its own copy of the values.
+    fn spend(&self, budget: &mut Budget) -> Result<(), Limit> {
+        let documents = self.values.iter().filter_map(Values::documents).flatten();
+        budget.spend(
+            Limit::ConfigurationNodes,
+            documents.map(|root| root.size()).sum(),
+        )
+    }
+}
+
 /// Gives each group the values that its own releases refer to. `paths` are the files and folders that the user has named.
-pub(in crate::commands::shared::files) fn resolve(groups: &mut [Group], paths: &[PathBuf]) {
+pub(in crate::commands::shared::files) fn resolve(
+    groups: &mut [Group],
+    paths: &[PathBuf],
+    budget: &mut Budget,
+) -> Result<(), Limit> {
     let mut lookups: Vec<Vec<Lookup<'_>>> = groups.iter().map(lookups_of).collect();
     let has_patches = groups.iter().any(|group| !group.values_patches.is_empty());
     if lookups.iter().all(Vec::is_empty) && !has_patches {
-        return;
+        return Ok(());
     }
     let mut resolver = Resolver::new(groups, paths);
     for (group, lookups) in groups.iter().zip(&mut lookups) {
-        resolver.find_targets(group, lookups);
+        resolver.find_targets(group, lookups, budget)?;
     }
     let mut stand_ins = StandIns::new(&resolver.named_files, &lookups);
     for lookup in lookups.iter_mut().flatten() {
         if lookup.values.is_none() {
             lookup.values = stand_ins.take(lookup.reference.target);
+            lookup.spend(budget)?;
         }
     }
     let merged = Arc::new(merged_places(&lookups));
@@ -50,6 +66,7 @@ pub(in crate::commands::shared::files) fn resolve(groups: &mut [Group], paths: &
     for (group, referenced) in groups.iter_mut().zip(results) {
         group.input.referenced = referenced;
     }
+    Ok(())
 }
 
 /// The parts of the releases whose charts have the load balancer's name. Only the values show whether one is a parent chart.
@@ -190,7 +207,6 @@ struct Resolver<'i> {
     named_objects: Objects<'i>,
     /// The files that have been read, by their canonical paths.
     files: HashMap<PathBuf, Arc<File>>,
-    aliases: AliasBudget,
 }
 
 /// Standard input and pipes have no canonical path.
@@ -220,13 +236,17 @@ impl<'i> Resolver<'i> {
                 .into_iter()
                 .map(|(path, file)| (path, file.clone()))
                 .collect(),
-            aliases: AliasBudget::default(),
         }
     }
 
-    fn find_targets(&mut self, group: &'i Group, lookups: &mut [Lookup<'i>]) {
+    fn find_targets(
+        &mut self,
+        group: &'i Group,
+        lookups: &mut [Lookup<'i>],
+        budget: &mut Budget,
+    ) -> Result<(), Limit> {
         if lookups.is_empty() {
-            return;
+            return Ok(());
         }
         let objects = Objects::new(&group.input.files);
         for lookup in lookups {
@@ -238,23 +258,25 @@ impl<'i> Resolver<'i> {
                     .values([kind, name], namespace, key)
                     // An overlay's generator can replace an object of its base.
                     .or_else(|| match group.generated.get(kind, name, key) {
-                        Some(path) => self.read(path?),
+                        Some(path) => self.read(path?, budget),
                         None => objects.values([kind, name], namespace, key),
                     }),
                 _ => target
                     .path_in_repository()
                     .and_then(|path| self.named_paths.locate(lookup.part.file, &path))
-                    .and_then(|path| self.read(&path)),
+                    .and_then(|path| self.read(&path, budget)),
             };
+            lookup.spend(budget)?;
         }
+        Ok(())
     }
 
     /// A file in a subfolder has not been read yet if nothing in it mentions the load balancer. `path` is canonical.
-    fn read(&mut self, path: &Path) -> Option<Values> {
+    fn read(&mut self, path: &Path, budget: &mut Budget) -> Option<Values> {
         if !self.files.contains_key(path) && path.is_file() {
             let working_folder = env::current_dir().unwrap_or_default();
             let name = path.strip_prefix(working_folder).unwrap_or(path).display();
-            let file = File::new(name.to_string(), small_text(path)?, &mut self.aliases);
+            let file = File::new(name.to_string(), small_text(path)?, budget).ok()?;
             self.files.insert(path.to_owned(), Arc::new(file));
         }
         Values::of_file(self.files.get(path)?)

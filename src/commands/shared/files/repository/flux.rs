@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use ferrolb_compat::yaml::{AliasBudget, Document, NodeRef, Position};
+use ferrolb_compat::yaml::{Budget, Document, Limit, NodeRef, Position};
 use ferrolb_core::config::error::Diagnostic;
 use regex::{Captures, Regex};
 
@@ -30,15 +30,17 @@ pub(super) struct Variables(BTreeMap<String, Option<Definition>>);
 
 impl Variables {
     /// `manifests` yields the name and the text of each file. It is read twice, so that only one text is in memory at a time.
-    pub(super) fn read(manifests: impl Iterator<Item = (String, String)> + Clone) -> Self {
+    pub(super) fn read(
+        manifests: impl Iterator<Item = (String, String)> + Clone,
+        budget: &mut Budget,
+    ) -> Self {
         let mut variables = Self::default();
         let mut sources = BTreeSet::new();
-        let mut aliases = AliasBudget::default();
         for (file, text) in manifests
             .clone()
             .filter(|(_, text)| text.contains(API_GROUP))
         {
-            let documents = Document::parse_all_within(&text, &mut aliases).unwrap_or_default();
+            let documents = Document::parse_all_within(&text, budget).unwrap_or_default();
             let post_builds = documents
                 .iter()
                 .flat_map(Document::objects)
@@ -61,7 +63,7 @@ impl Variables {
                 .any(|source| source.iter().all(|word| text.contains(word)))
         };
         for (file, text) in manifests.filter(|(_, text)| may_have_source(text)) {
-            let documents = Document::parse_all_within(&text, &mut aliases).unwrap_or_default();
+            let documents = Document::parse_all_within(&text, budget).unwrap_or_default();
             for object in documents.iter().flat_map(Document::objects) {
                 let (kind, name) = (object.text(&["kind"]), object.text(&["metadata", "name"]));
                 if sources.contains(&[kind, name].map(str::to_owned)) {
@@ -99,7 +101,11 @@ impl Variables {
     }
 
     /// The file with its variables replaced, or `None` if it has none that is known.
-    pub(super) fn substitute(&self, file: &File, aliases: &mut AliasBudget) -> Option<File> {
+    pub(super) fn substitute(
+        &self,
+        file: &File,
+        budget: &mut Budget,
+    ) -> Result<Option<File>, Limit> {
         /// `${NAME}` or `${NAME:=default}`, and the quotes around it. `$${NAME}` is an escape sequence.
         static VARIABLE: LazyLock<Regex> =
             LazyLock::new(|| regex(r#"(["']?)(\$+)\{(\w+)(?::?[=-][^{}\n]*)?\}(["']?)"#));
@@ -107,7 +113,7 @@ impl Variables {
             LazyLock::new(|| regex(r"kustomize\.toolkit\.fluxcd\.io/substitute\W+disabled"));
 
         if DISABLED.is_match(&file.text) {
-            return None;
+            return Ok(None);
         }
         let mut origins = BTreeMap::new();
         let text = VARIABLE.replacen(&file.text, MAX_SUBSTITUTIONS, |found: &Captures<'_>| {
@@ -127,9 +133,9 @@ impl Variables {
             }
         });
         if origins.is_empty() {
-            return None;
+            return Ok(None);
         }
-        let mut resolved = File::new(file.name.clone(), text.into_owned(), aliases);
+        let mut resolved = File::new(file.name.clone(), text.into_owned(), budget)?;
         resolved.is_incidental = file.is_incidental;
         if has_configuration(&file.text) {
             resolved
@@ -140,6 +146,6 @@ impl Variables {
                     Diagnostic::new("flux-variable", "", Position::default(), message)
                 }));
         }
-        Some(resolved)
+        Ok(Some(resolved))
     }
 }

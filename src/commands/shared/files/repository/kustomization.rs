@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ferrolb_compat::yaml::{AliasBudget, Document, NodeRef};
+use ferrolb_compat::yaml::{Budget, Document, NodeRef};
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::RESOURCE_KINDS;
 
@@ -66,14 +66,14 @@ pub(super) struct Kustomization {
 
 impl Kustomization {
     /// Reads the kustomization of a folder, if the folder has a valid one.
-    pub(super) fn read(folder: &Path, aliases: &mut AliasBudget) -> Option<Self> {
+    pub(super) fn read(folder: &Path, budget: &mut Budget) -> Option<Self> {
         let mut paths = KUSTOMIZATIONS.iter().map(|name| folder.join(name));
         let path = paths.find(|path| path.is_file())?;
-        let document = Document::parse_within(&small_text(&path)?, aliases).ok()?;
-        Some(Self::new(path, folder, document.root()?, aliases))
+        let document = Document::parse_within(&small_text(&path)?, budget).ok()?;
+        Some(Self::new(path, folder, document.root()?, budget))
     }
 
-    fn new(path: PathBuf, folder: &Path, root: NodeRef<'_>, aliases: &mut AliasBudget) -> Self {
+    fn new(path: PathBuf, folder: &Path, root: NodeRef<'_>, budget: &mut Budget) -> Self {
         // All values of a repeated key count, because each may lead to the files for which the warning matters.
         let items = |key: &'static str| {
             root.pairs()
@@ -123,7 +123,7 @@ impl Kustomization {
             .any(|keys| keys.contains(&key))
         };
         let (mut service_patches, mut values_patches) = (Vec::new(), Vec::new());
-        patches::for_each(&path, root, &patches, aliases, |patch| {
+        patches::for_each(&path, root, &patches, budget, |patch| {
             service_patches.extend(ServicePatch::of(patch));
             values_patches.extend(ValuesPatch::of(patch));
         });

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use ferrolb_compat::yaml::{AliasBudget, Document, NodeRef, Position};
+use ferrolb_compat::yaml::{Budget, Document, NodeRef, Position};
 use regex::Regex;
 
 use crate::commands::shared::files::disk::{folder_of, small_text};
@@ -57,7 +57,7 @@ pub(super) fn for_each(
     path: &Path,
     root: NodeRef<'_>,
     entries: &[NodeRef<'_>],
-    aliases: &mut AliasBudget,
+    budget: &mut Budget,
     mut visit: impl FnMut(&Patch<'_>),
 ) {
     let mut read = |node: NodeRef<'_>, target: Option<&Target>, file: &Path, place: NodeRef<'_>| {
@@ -74,6 +74,9 @@ pub(super) fn for_each(
         read(annotations, None, path, annotations);
     }
     for &entry in entries {
+        if budget.check().is_err() {
+            return;
+        }
         let target = entry.get(&["target"]).map(Target::of_selector);
         if entry.get(&["targets"]).is_some() {
             read(entry, None, path, entry);
@@ -84,7 +87,7 @@ pub(super) fn for_each(
             let file = folder_of(path).join(value);
             let text_of_file = file.is_file().then(|| small_text(&file)).flatten();
             let text = text_of_file.as_deref().unwrap_or(value);
-            let documents = Document::parse_all_within(text, aliases).unwrap_or_default();
+            let documents = Document::parse_all_within(text, budget).unwrap_or_default();
             for patch in documents.iter().filter_map(Document::root) {
                 match text_of_file {
                     Some(_) => read(patch, target.as_ref(), &file, patch),

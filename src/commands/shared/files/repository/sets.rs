@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ferrolb_compat::yaml::Position;
+use ferrolb_compat::yaml::{Limit, Position};
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::RESOURCE_KINDS;
 
@@ -142,7 +142,12 @@ impl FileSet {
         })
     }
 
-    pub(super) fn into_groups(mut self, selected: &Arc<BTreeSet<String>>) -> Vec<Group> {
+    /// Passes one group at a time to `add`, which can stop before many alternatives have multiplied the shared files.
+    pub(super) fn into_groups(
+        mut self,
+        selected: &Arc<BTreeSet<String>>,
+        mut add: impl FnMut(Group) -> Result<(), Limit>,
+    ) -> Result<(), Limit> {
         if !self.kustomization_warnings.is_empty() && !self.concerns_load_balancer() {
             self.kustomization_warnings.clear();
         }
@@ -174,20 +179,14 @@ impl FileSet {
             unread: None,
         };
         if alternatives.is_empty() {
-            return vec![group(&self.name, shared, None)];
+            return add(group(&self.name, shared, None));
         }
         let message = "another file defines an object with the same name, so each of them is checked as a separate configuration";
         let doubt = Diagnostic::new("several-configurations", "", Position::default(), message)
             .help("if both files are applied to one cluster, rename or remove one of the objects");
-        alternatives
-            .iter()
-            .map(|file| {
-                group(
-                    &file.name,
-                    [std::slice::from_ref(file), &shared].concat(),
-                    Some(doubt.clone()),
-                )
-            })
-            .collect()
+        alternatives.iter().try_for_each(|file| {
+            let files = [std::slice::from_ref(file), &shared].concat();
+            add(group(&file.name, files, Some(doubt.clone())))
+        })
     }
 }
