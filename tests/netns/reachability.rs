@@ -93,6 +93,28 @@ fn reports_addresses_that_no_longer_answer() {
 
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
+fn reports_that_the_setting_excludes_the_interface_in_the_subnet() {
+    let mut lan = Lan::new(1, CONFIG);
+    lan.connect_again();
+    lan.settings = "layer2.interfaces: [eth1]".to_owned();
+    lan.start(0);
+    lan.serve("web", WORKS, false);
+    lan.set_endpoints("web", &["node-1".to_owned()], &[]);
+    let node = &lan.nodes[0];
+    let has_problem = || {
+        let mut out = Exposition::default();
+        node.speaker.as_ref().unwrap().metrics.collect(&mut out);
+        out.into_text().contains(r#"code="interface-missing""#)
+    };
+    eventually("the problem is reported", has_problem);
+    assert!(lan.owners(&[WORKS.to_owned()]).is_empty());
+
+    node.namespace.ip("address flush dev eth1");
+    eventually("an addressless interface is no error", || !has_problem());
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
 fn requests_that_probes_cause_are_not_counted() {
     let mut lan = Lan::with_speakers(2, CONFIG);
     // Only the announcing node has the address, so that the kernel of the other one sends a request before it resets the probe.

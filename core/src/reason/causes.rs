@@ -16,7 +16,7 @@ pub const FAILED_PROBES: [Code; 3] = [
 
 /// The code of a cause, and those of its symptoms. A cause on another object than a Service explains the symptoms of every Service, and
 /// a symptom on such an object is explained by a cause on any Service.
-const SYMPTOMS: [(Code, &[Code]); 13] = [
+const SYMPTOMS: [(Code, &[Code]); 14] = [
     // The speakers cannot reach each other, so each one announces every IP, and takes the other nodes for external devices.
     (
         Code::DuplicateNodeIp,
@@ -34,6 +34,7 @@ const SYMPTOMS: [(Code, &[Code]); 13] = [
     (Code::AddressConflict, &FAILED_PROBES),
     (Code::AddressOnHost, &FAILED_PROBES),
     (Code::AddressTaken, &FAILED_PROBES),
+    (Code::InterfaceMissing, &FAILED_PROBES),
     (Code::NoAnswer, &[Code::IntermittentTimeouts]),
     // While a Service has an IP, speakers without a configuration deliberately do not join memberlist.
     (Code::NoConfiguration, &[Code::NoGossip]),

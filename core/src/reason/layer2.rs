@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use super::advice::EXCLUDE_IP;
 use super::{
     ANNOUNCE_FAILED, AddressConflict, AddressOnHost, Classification, Code, Describe, Facts,
-    ProbeFailure, Reason, Remedy,
+    ProbeFailure, Reason,
 };
 use crate::text::{list, suffix};
 
@@ -89,36 +89,6 @@ impl Describe for Layer2Unavailable {
 
     fn advice(&self) -> String {
         "run the speaker as root with the capability NET_RAW, allow packet and netlink sockets in its seccomp, SELinux or AppArmor profile, and restart its pod".to_owned()
-    }
-}
-
-/// The announcing node has none of the interfaces that the configuration names.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct InterfaceMissing {
-    pub address: IpAddr,
-    pub interfaces: Arc<[String]>,
-    pub node: Arc<str>,
-}
-
-/// # Manual: `interface-missing` (announcement)
-/// Cause: the elected node has none of the interfaces of the L2Advertisement, or of [`layer2.interfaces`](settings.md#layer2)
-///
-/// Fix: select other nodes or interfaces
-impl Describe for InterfaceMissing {
-    fn classification(&self) -> Classification {
-        Classification::error(Code::InterfaceMissing, ANNOUNCE_FAILED).remedy(Remedy::EditConfig)
-    }
-
-    fn message(&self) -> String {
-        let Self { address, node, .. } = self;
-        format!(
-            "the interfaces specified by LB IP \"{address}\" doesn't exist in assigned node \"{node}\": {}",
-            list(&self.interfaces)
-        )
-    }
-
-    fn advice(&self) -> String {
-        "select other nodes or interfaces in the L2Advertisement, or other interfaces in the key `ferrolb`".to_owned()
     }
 }
 

@@ -301,7 +301,11 @@ impl<'a> Diagnosis<'a> {
                 .chain(without_carrier.clone().flatten());
             !is_routed && !on_link.any(|subnet| subnet.contains(*ip))
         };
-        let address = *announced.addresses.iter().find(is_outside)?;
+        let mut outside = announced.addresses.iter().filter(is_outside);
+        if let Some(excluded) = outside.clone().find_map(|ip| self.excluded_interface(*ip)) {
+            return Some(excluded);
+        }
+        let address = *outside.next()?;
         let is_of_pods = |subnet: &IpNet| self.own.pod_networks().contains(subnet);
         let networks = networks
             .filter(|subnet| subnet.addr().is_ipv4() == address.is_ipv4() && !is_of_pods(subnet));
@@ -312,6 +316,33 @@ impl<'a> Diagnosis<'a> {
             networks: networks.take(MAX_NAMES + 1).copied().collect(),
             is_bound_to_pods: service.is_local && shared.has_other_in(&address.into()),
         }))
+    }
+
+    /// Whether `layer2.interfaces` is the cause that `address` is outside the subnets in which this node announces.
+    fn excluded_interface(self, address: IpAddr) -> Option<Reason> {
+        let named = &self.announcer.config()?.settings.layer2.interfaces;
+        let local = &self.conflicts.local;
+        let subnet = local.links.keys().find(|own| own.contains(&address))?;
+        // An interface without a subnet can be on any link, also on that of the excluded interface.
+        let names_addressless = local
+            .lan_interfaces
+            .iter()
+            .any(|interface| !interface.has_subnet && named.contains(&interface.name));
+        // Such an interface may still get an IPv6 subnet from router advertisements, which says nothing about its IPv4 subnet.
+        let has_other_subnet = self
+            .own
+            .networks
+            .subnets()
+            .any(|other| address.is_ipv6() || other.addr().is_ipv4());
+        let is_excluded = !named.is_empty() && has_other_subnet && !names_addressless;
+        is_excluded.then(|| {
+            Reason::new(reason::InterfaceExcluded {
+                address,
+                subnet: subnet.trunc(),
+                interfaces: named.as_slice().into(),
+                node: self.announcer.params.node_name.clone(),
+            })
+        })
     }
 
     /// Clients resolve addresses in their own subnet by ARP or NDP, and do not send those packets to a router.

@@ -33,6 +33,7 @@ mod election;
 mod event;
 mod format_change;
 mod golden;
+mod interfaces;
 mod ip_conflicts;
 mod later_conflicts;
 mod model;
