@@ -42,7 +42,7 @@ pub enum Command {
     UseInterfaces(Vec<String>),
     /// Announces each address again at this interval; `None`: never.
     RefreshEvery(Option<Duration>),
-    /// Whether to reply to ping for announced addresses. Enabled until this command disables it.
+    /// Whether to reply to ping for announced addresses. Disabled until this command enables it.
     AnswerPing(bool),
     /// Replies to ping for this address only to clients in these subnets; `None`: to all clients.
     RestrictPing(IpAddr, Option<Arc<[IpNet]>>),

@@ -108,7 +108,7 @@ struct State {
     on_host: HashSet<IpAddr>,
     /// The addresses that are announced by BGP.
     routed: BTreeSet<IpAddr>,
-    ignores_ping: bool,
+    answers_ping: bool,
     /// See [`Command::RestrictPing`].
     ping_clients: BTreeMap<IpAddr, Arc<[IpNet]>>,
     replies: Replies,
@@ -122,7 +122,7 @@ impl State {
         if protocol == Protocol::Ndp {
             wanted.extend([Icmp::NeighbourSolicitation, Icmp::NeighbourAdvertisement]);
         }
-        if !self.ignores_ping {
+        if self.answers_ping {
             wanted.insert(Icmp::EchoRequest(protocol));
         }
         wanted
@@ -140,7 +140,7 @@ impl State {
             if is_announced {
                 wanted.extend(self.messages_for(protocol));
             }
-            if !self.ignores_ping && self.routed.iter().any(is_of_family) {
+            if self.answers_ping && self.routed.iter().any(is_of_family) {
                 wanted.insert(Icmp::EchoRequest(protocol));
             }
         }

@@ -15,6 +15,7 @@ fn ready() -> (Lan, Running) {
     lan.client.ip("address add 192.0.2.1/24 dev eth0");
     lan.client.ip("address add 2001:db8::1/64 dev eth0 nodad");
     let running = lan.host.layer2(&[]);
+    running.layer2.send(Command::AnswerPing(true));
     running.logged("createARPResponder", "eth0");
     running.logged("createNDPResponder", "eth0");
     (lan, running)
@@ -61,6 +62,24 @@ fn does_not_answer_ping_if_switched_off() {
     eventually("silence", || ping(&lan, VIP, 1, &[]) == 0);
     running.layer2.send(Command::AnswerPing(true));
     eventually("a reply", || ping(&lan, VIP, 1, &[]) == 1);
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn speaker_answers_ping_only_with_the_setting() {
+    const IP: &str = "172.31.0.100";
+    let pool = format!("address-pools: [{{name: a, protocol: layer2, addresses: [{IP}/32]}}]");
+    for (settings, replies) in [("", 0), ("layer2.ping: true", 3)] {
+        let mut lan = crate::lan::Lan::new(1, &pool);
+        lan.settings = settings.to_owned();
+        lan.start(0);
+        lan.serve("web", IP, false);
+        lan.set_endpoints("web", &["node-1".to_owned()], &[]);
+        eventually("the IP is announced", || {
+            !lan.owners(&[IP.to_owned()]).is_empty()
+        });
+        assert_eq!(ping_from(&lan.client, IP, 3, &[]), replies, "{settings}");
+    }
 }
 
 #[test]

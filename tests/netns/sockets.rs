@@ -26,8 +26,9 @@ fn responder_has_only_the_sockets_that_its_ips_need() {
     assert_eq!(sockets(&lan), [0, 0, 0]);
     let [ipv4, ipv6] = ["192.0.2.10", "2001:db8::10"].map(|ip| ip.parse().unwrap());
     for (command, expected) in [
-        (Command::Announce(ipv4), [0, 0, 1]),
-        (Command::Announce(ipv6), [0, 0, 1]),
+        (Command::Announce(ipv4), [0, 0, 0]),
+        (Command::Announce(ipv6), [0, 1, 0]),
+        (Command::AnswerPing(true), [0, 0, 1]),
         (Command::AnswerPing(false), [0, 1, 0]),
         (Command::Withdraw(ipv6), [0, 0, 0]),
         (Command::AnswerPing(true), [0, 0, 1]),

@@ -19,19 +19,26 @@ const PRIORITY: u16 = 0xa000;
 struct Host {
     tap: Tap,
     running: Running,
+    answers_ping: bool,
     sequence: u8,
     _lan: Lan,
 }
 
 impl Host {
+    /// A host with ping and one without, because NDP has another kind of socket on each.
+    fn each(commands: &[&str], responders: &[&str]) -> [Self; 2] {
+        [false, true].map(|answers_ping| Self::new(commands, responders, answers_ping))
+    }
+
     /// Runs `ip link` with each of the commands, and waits for the responders of these interfaces.
-    fn new(commands: &[&str], responders: &[&str]) -> Self {
+    fn new(commands: &[&str], responders: &[&str], answers_ping: bool) -> Self {
         let lan = Lan::new();
         lan.host.unfilter_bridges();
         for command in commands {
             lan.host.ip(&format!("link {command}"));
         }
         let running = lan.host.layer2(&[]);
+        running.layer2.send(Command::AnswerPing(answers_ping));
         for interface in responders {
             running.logged("createNDPResponder", interface);
         }
@@ -44,6 +51,7 @@ impl Host {
         Self {
             tap: lan.client.tap("eth0"),
             running,
+            answers_ping,
             sequence: 0,
             _lan: lan,
         }
@@ -73,7 +81,7 @@ impl Host {
         self.sequence += 1;
         for (client, ip) in [("192.0.2.1", VIP), ("2001:db8::1", VIP6)] {
             let request = echo_request((CLIENT, client), (to, ip), self.sequence);
-            self.assert_replies(request, tag, expected);
+            self.assert_replies(request, tag, if self.answers_ping { expected } else { &[] });
         }
         let solicitation = Solicitation {
             destination_mac: to,
@@ -102,11 +110,12 @@ impl Host {
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
 fn plain_interface_replies_only_to_its_own_frames_also_during_an_exit() {
-    let mut host = Host::new(&[], &["eth0"]);
-    host.assert_unicast(UPPER, None, &[]);
-    host.assert_one_reply_from(HOST);
-    host.running.layer2.send(Command::Leave);
-    host.assert_one_reply_from(HOST);
+    for mut host in Host::each(&[], &["eth0"]) {
+        host.assert_unicast(UPPER, None, &[]);
+        host.assert_one_reply_from(HOST);
+        host.running.layer2.send(Command::Leave);
+        host.assert_one_reply_from(HOST);
+    }
 }
 
 #[test]
@@ -114,7 +123,9 @@ fn plain_interface_replies_only_to_its_own_frames_also_during_an_exit() {
 fn bridge_replies_once() {
     for address in [HOST, UPPER] {
         let add = format!("add upper address {} up type bridge", mac(address));
-        Host::new(&[&add, "set eth0 master upper"], &["upper"]).assert_one_reply_from(address);
+        for mut host in Host::each(&[&add, "set eth0 master upper"], &["upper"]) {
+            host.assert_one_reply_from(address);
+        }
     }
 }
 
@@ -126,11 +137,12 @@ fn macvlan_and_its_parent_each_reply_for_themselves() {
         mac(UPPER)
     );
     // Otherwise the test would have to wait until the macvlan has joined the multicast group.
-    let mut host = Host::new(&[&add, "set upper allmulticast on"], &["eth0", "upper"]);
-    for tag in [None, Some(PRIORITY)] {
-        host.assert_unicast(HOST, tag, &[HOST]);
-        host.assert_unicast(UPPER, tag, &[UPPER]);
-        host.assert_multicast(tag, &[HOST, UPPER]);
+    for mut host in Host::each(&[&add, "set upper allmulticast on"], &["eth0", "upper"]) {
+        for tag in [None, Some(PRIORITY)] {
+            host.assert_unicast(HOST, tag, &[HOST]);
+            host.assert_unicast(UPPER, tag, &[UPPER]);
+            host.assert_multicast(tag, &[HOST, UPPER]);
+        }
     }
 }
 
@@ -154,11 +166,12 @@ mod needs_vlan {
                         mac(address)
                     ),
                 ];
-                let mut host = Host::new(&commands, &["bond0", "upper"]);
-                host.assert_one_reply_from(HOST);
-                for tag in [7, PRIORITY | 7] {
-                    host.assert_unicast(address, Some(tag), &[address]);
-                    host.assert_multicast(Some(tag), &[address]);
+                for mut host in Host::each(&commands, &["bond0", "upper"]) {
+                    host.assert_one_reply_from(HOST);
+                    for tag in [7, PRIORITY | 7] {
+                        host.assert_unicast(address, Some(tag), &[address]);
+                        host.assert_multicast(Some(tag), &[address]);
+                    }
                 }
             }
         }
@@ -172,6 +185,8 @@ mod needs_vrf {
     #[ignore = "needs root: run `tests/run net`"]
     fn member_replies_once() {
         let commands = ["add blue up type vrf table 10", "set eth0 master blue"];
-        Host::new(&commands, &["eth0"]).assert_one_reply_from(HOST);
+        for mut host in Host::each(&commands, &["eth0"]) {
+            host.assert_one_reply_from(HOST);
+        }
     }
 }

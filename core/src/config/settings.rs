@@ -158,7 +158,7 @@ impl Default for Layer2Settings {
             refresh_interval: None,
             is_sticky: false,
             prefers_reachable: true,
-            answers_ping: true,
+            answers_ping: false,
             tests_addresses: true,
             handover_timeout: Some(DEFAULT_HANDOVER_TIMEOUT),
         }

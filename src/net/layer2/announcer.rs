@@ -170,7 +170,7 @@ impl Announcer {
             }
             Command::RefreshEvery(interval) => self.gratuitous.refresh_every(now, interval),
             Command::AnswerPing(is_enabled) => {
-                self.shared.state().ignores_ping = !is_enabled;
+                self.shared.state().answers_ping = is_enabled;
                 self.update_listeners(now);
             }
             Command::RestrictPing(ip, subnets) => {

@@ -65,7 +65,7 @@ pub(super) fn respond(shared: &Shared, id: ResponderId, frame: &[u8]) {
     let content = reply.get(14..).unwrap_or_default();
     if is_ours
         && is_allowed
-        && !state.ignores_ping
+        && state.answers_ping
         && !state.on_host.contains(&ip)
         && state.replies.add(Instant::now(), content)
     {

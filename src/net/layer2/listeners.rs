@@ -107,7 +107,7 @@ impl Listeners {
     }
 }
 
-/// The sockets that receive these messages. NDP alone does not use `ETH_P_ALL`, so that with `layer2.ping: false`, IPv4 packets cost
+/// The sockets that receive these messages. NDP alone does not use `ETH_P_ALL`, so that without `layer2.ping`, IPv4 packets cost
 /// nothing and ingress filters apply, as with MetalLB.
 fn ether_types(messages: &BTreeSet<Icmp>, can_ignore_outgoing: bool) -> BTreeSet<i32> {
     let has_ping = messages

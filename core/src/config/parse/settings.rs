@@ -127,7 +127,7 @@ pub(super) fn parse(
             refresh_interval: refresh_interval.flatten(),
             is_sticky,
             prefers_reachable: is_on(&layer2.prefer_reachable),
-            answers_ping: is_on(&layer2.ping),
+            answers_ping: layer2.ping.value,
             tests_addresses: is_on(&layer2.test_addresses),
             handover_timeout: handover_timeout.filter(|_| is_on(&layer2.handover)),
         },

@@ -606,12 +606,12 @@ fn quotes_only_the_beginning_of_long_texts() {
 #[test]
 fn reports_settings_of_later_releases() {
     let mut fixture = Fixture::running(POOLS);
-    let settings = "telemetry: {level: 3}\nlayer2: {new: 1, ping: false}";
+    let settings = "telemetry: {level: 3}\nlayer2: {new: 1, ping: true}";
     fixture.configure_with(POOLS, settings);
     assert_eq!(fixture.events(), ["config SettingIgnored"]);
     assert!(fixture.controller.refused().is_none());
     let config = fixture.controller.config().unwrap();
-    assert!(!config.settings.layer2.answers_ping);
+    assert!(config.settings.layer2.answers_ping);
     fixture.configure(POOLS);
     assert_eq!(fixture.controller.problems().count(), 0);
 }

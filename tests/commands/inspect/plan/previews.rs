@@ -76,7 +76,7 @@ fn settings_in_values_are_checked_without_config_inline() {
     let mut cluster = with_pools(&[lan()]);
     cluster.serve("default/web", Some("192.0.2.1"));
     for (settings, expected) in [
-        ("{layer2.ping: false}", [0, 0]),
+        ("{layer2.ping: true}", [0, 0]),
         ("{layer2.interfaces: [eth9]}", [0, 1]),
         ("{defaults: other}", [1, 1]),
     ] {
@@ -87,7 +87,7 @@ fn settings_in_values_are_checked_without_config_inline() {
     }
     // These values take the pools out of the ConfigMap.
     assert_eq!(
-        exit_codes(&shop().0, "settings: {layer2.ping: false}"),
+        exit_codes(&shop().0, "settings: {layer2.ping: true}"),
         [1, 1]
     );
 }

@@ -127,10 +127,11 @@ record! {
         /// Whether a node without a link to the clients announces an IP only if no other node can.
         /// Value: boolean. Default: `true`.
         "prefer-reachable" => prefer_reachable: Option<bool>,
-        /// Whether load balancer IPs reply to ping, also those that BGP announces. Clients outside a Service's `loadBalancerSourceRanges`,
+        /// Whether load balancer IPs reply to ping, also those that BGP announces. The replies [get around the node's
+        /// firewall](security.md#packets-that-come-before-the-nodes-firewall). Clients outside a Service's `loadBalancerSourceRanges`,
         /// fragmented requests, and requests of the announcing node itself get no reply.
-        /// Value: boolean. Default: `true`.
-        "ping" => ping: Option<bool>,
+        /// Value: boolean. Default: `false`.
+        "ping" => ping: bool,
         /// Whether speakers send reachability probes to the IPs that other nodes announce. If the nodes are in several subnets, some IPs
         /// are probed only with `prefer-reachable`.
         /// Value: boolean. Default: `true`.

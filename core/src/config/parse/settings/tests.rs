@@ -38,7 +38,7 @@ fn absent_settings_have_defaults() {
 #[test]
 fn defaults_of_metallb_turn_off_all_additions_but_conflict_detection() {
     let one_by_one = valid(
-        "layer2: {handover: false, prefer-reachable: false, test-addresses: false, ping: false}
+        "layer2: {handover: false, prefer-reachable: false, test-addresses: false}
 gossip: {fast-detection: false}
 failover: {dead-nodes: false, network-unavailable-hold-down: 0, reboot-hold-down: 0}
 ",
@@ -62,7 +62,7 @@ failover: {reboot-hold-down: 5s}
 ",
     );
     let settings = config.settings;
-    assert!(settings.layer2.handover_timeout.is_some() && !settings.layer2.answers_ping);
+    assert!(settings.layer2.handover_timeout.is_some() && !settings.layer2.tests_addresses);
     assert_eq!(settings.fast_detection, Some(true));
     assert_eq!(settings.reboot_hold_down, Some(Duration::from_secs(5)));
 }
@@ -80,7 +80,7 @@ fn peer_entries_override_general_settings() {
   - {peer-address: 192.0.2.1, graceful-restart: 0, enabled: no, bfd-multihop: yes, as-path-prepend: 0}
   - {peer-address: 192.0.2.1, peer-port: 1179, graceful-restart: 90.9s, graceful-shutdown: 0, ttl-security: 254}
   - {peer-address: 'fe80::1', interface: eth0, ttl-security: 0}
-layer2: {interfaces: [eth0, br-lan], refresh-interval: 10s, ownership: Sticky, ping: false, test-addresses: false}
+layer2: {interfaces: [eth0, br-lan], refresh-interval: 10s, ownership: Sticky, ping: true, test-addresses: false}
 gossip: {fast-detection: false}
 failover: {dead-nodes: false}
 assignment: {remember-released: true, pools: [{name: a, share: ports}]}
@@ -90,7 +90,7 @@ assignment: {remember-released: true, pools: [{name: a, share: ports}]}
     assert_eq!(config.settings.layer2.interfaces, ["eth0", "br-lan"]);
     let refresh = config.settings.layer2.refresh_interval;
     assert_eq!(refresh, Some(Duration::from_secs(10)));
-    assert!(!config.settings.layer2.answers_ping && !config.settings.layer2.tests_addresses);
+    assert!(config.settings.layer2.answers_ping && !config.settings.layer2.tests_addresses);
     assert!(config.settings.layer2.is_sticky && config.settings.remember_released);
     assert_eq!(config.settings.fast_detection, Some(false));
     assert!(!config.settings.dead_nodes && config.settings.bgp.weight_by_pods);
@@ -232,12 +232,12 @@ fn errors_contain_key_and_field() {
 #[test]
 fn fields_of_later_releases_are_warnings() {
     let settings = "bgp:
-  new: {ping: false}
+  new: {ping: true}
   ttl-security: 2
   peers: [{peer-address: 192.0.2.1, priority: 5, enabled: false}]
 assignment: {pools: [{name: a, share: ports, weight: 3}]}
 telemetry: [1, 2]
-layer2: {ping: false}
+layer2: {ping: true}
 ";
     let fields = [
         "bgp.new",
@@ -254,7 +254,7 @@ layer2: {ping: false}
     assert_eq!(unknown, fields.map(|field| ("ferrolb", field)));
     let config = valid(settings);
     assert_eq!(config.settings.unknown, fields);
-    assert!(!config.settings.layer2.answers_ping && config.pools[0].share_ports);
+    assert!(config.settings.layer2.answers_ping && config.pools[0].share_ports);
     assert!(config.settings.bgp.of(&config.peers[0]).is_disabled);
     assert_eq!(config.settings.bgp.general.ttl_security, Some(2));
 }
@@ -328,15 +328,15 @@ fn every_setting_can_be_written_as_its_path() {
 
 #[test]
 fn paths_and_sections_can_be_mixed() {
-    let expected = valid("layer2: {handover: false, ping: false}\nbgp: {ttl-security: 1}");
+    let expected = valid("layer2: {handover: false, ping: true}\nbgp: {ttl-security: 1}");
     assert_eq!(expected.settings.layer2.handover_timeout, None);
     for settings in [
-        "layer2.handover: false\nbgp.ttl-security: 1\nlayer2.ping: false",
-        "layer2.handover: false\nlayer2: {ping: false}\nbgp: {ttl-security: 1}",
-        "layer2: {ping: false}\r\n'layer2.handover': no\r\nbgp:\r\nbgp.ttl-security: 1\r\n",
-        r#"{"layer2.handover": false, "layer2": {"ping": false}, "bgp.ttl-security": 1}"#,
+        "layer2.handover: false\nbgp.ttl-security: 1\nlayer2.ping: true",
+        "layer2.handover: false\nlayer2: {ping: true}\nbgp: {ttl-security: 1}",
+        "layer2: {ping: true}\r\n'layer2.handover': no\r\nbgp:\r\nbgp.ttl-security: 1\r\n",
+        r#"{"layer2.handover": false, "layer2": {"ping": true}, "bgp.ttl-security": 1}"#,
         // Both spellings agree.
-        "layer2: {handover: no, ping: false}\nlayer2.handover: false\nbgp.ttl-security: 1",
+        "layer2: {handover: no, ping: true}\nlayer2.handover: false\nbgp.ttl-security: 1",
     ] {
         assert_eq!(valid(settings), expected, "{settings}");
     }
@@ -350,7 +350,7 @@ bgp: {peers: [{enabled: false, peer-address: 192.0.2.1}]}",
 #[test]
 fn mistakes_in_paths_are_errors_at_their_line() {
     for (line, code, help) in [
-        ("layer2.ping: true", "duplicate-field", "keep either"),
+        ("layer2.ping: false", "duplicate-field", "keep either"),
         (
             "layer2.interfaces: [eth1]",
             "duplicate-field",
@@ -361,26 +361,26 @@ fn mistakes_in_paths_are_errors_at_their_line() {
         ("layer2.handovr: false", "unknown-field", "`handover`"),
         ("layer.handover: false", "unknown-field", "`layer2`"),
         ("l2.handover: false", "unknown-field", "`layer2.handover`"),
-        ("gossip.ping: false", "unknown-field", "`layer2.ping`"),
+        ("gossip.ping: true", "unknown-field", "`layer2.ping`"),
         ("bgp.peers[0].enabled: no", "unknown-field", "is a list"),
         ("bgp.peers.enabled: no", "unknown-field", "is a list"),
         ("gossip: {layer2.ping: no}", "unknown-field", "top level"),
     ] {
-        let settings = format!("layer2: {{ping: false, interfaces: [eth0]}}\n{line}");
+        let settings = format!("layer2: {{ping: true, interfaces: [eth0]}}\n{line}");
         let error = parse_with_settings(CONFIG, Some(&settings)).unwrap_err();
         let first = error.first();
         assert_eq!((first.code, first.position.line), (code, 2), "{error}");
         assert!(first.help.as_ref().unwrap().contains(help), "{error}");
     }
-    let error = parse_with_settings(CONFIG, Some("layer2: 5\nlayer2.ping: false")).unwrap_err();
+    let error = parse_with_settings(CONFIG, Some("layer2: 5\nlayer2.ping: true")).unwrap_err();
     assert_eq!(error.first().code, "wrong-type");
 }
 
 #[test]
 fn paths_of_later_releases_are_warnings() {
-    let config = valid("layer2.priority: 5\ntelemetry.enabled: true\nlayer2.ping: false");
+    let config = valid("layer2.priority: 5\ntelemetry.enabled: true\nlayer2.ping: true");
     assert_eq!(config.settings.unknown.len(), 2);
-    assert!(!config.settings.layer2.answers_ping);
+    assert!(config.settings.layer2.answers_ping);
 }
 
 #[test]

@@ -130,7 +130,7 @@ mod needs_helm {
         let larger = values.replace("/32", "/31");
         scene.write(
             "values.yaml",
-            &format!("{larger}settings: {{layer2.ping: false}}"),
+            &format!("{larger}settings: {{layer2.ping: true}}"),
         );
         scene.run(&format!("{preview} && {apply}"));
         scene.run("kubectl create service loadbalancer new --tcp=80");
