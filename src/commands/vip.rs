@@ -125,6 +125,16 @@ fn write(args: &Args) -> anyhow::Result<()> {
 /// Prints how to install the files `pod` and `key` with each distribution.
 fn print_steps(address: IpAddr, options: &vip::Options, pod: &str, key: &str) {
     let api_server = SocketAddr::new(address, options.api_server_port);
+    if options.allowed_sources.is_empty() {
+        println!(
+            "If a control plane node runs firewalld, do not install these files: the pod would not start there."
+        );
+        println!(
+            "  Run this command again with --allowed-sources and the subnets of all nodes, pods and clients, or {} for all.",
+            vip::all_sources(address)
+        );
+        println!();
+    }
     println!("On each control plane node:");
     println!("  sudo install -m 0600 -D {key} {KEY_FILE}");
     for (path, kind) in client_mounts(options) {

@@ -28,6 +28,7 @@ use crate::net::{lock, memberlist, sleep_until};
 use crate::telemetry::metrics::{self, Exposition, Registry};
 use connections::Role;
 use discovery::Discovery;
+pub use firewalld::all_sources;
 use health::HealthCheck;
 use host::Host;
 pub use options::Options;
@@ -36,6 +37,7 @@ use rules::{Rules, Translation};
 mod connections;
 mod conntrack;
 mod discovery;
+mod firewalld;
 mod health;
 mod host;
 mod options;
@@ -51,7 +53,7 @@ const HAND_OVER: Duration = Duration::from_millis(300);
 const MESSAGES: usize = 1024;
 
 /// # Errors
-/// The node cannot serve the VIP, a socket cannot be opened, or the kernel rejects an nftables rule.
+/// The node cannot serve the VIP, the VIP would get around firewalld, a socket cannot be opened, or the kernel rejects an nftables rule.
 pub async fn main(
     address: IpAddr,
     key_file: &Path,
@@ -71,6 +73,7 @@ pub async fn main(
         node = %host.ip,
         "starting FerroLB vip"
     );
+    firewalld::check_start(address, &options.allowed_sources)?;
     let key = read_key(key_file)?;
     let name: Name = host.ip.to_string().into();
     let bind = SocketAddr::new(host.ip, options.gossip_port);
@@ -90,8 +93,6 @@ pub async fn main(
     layer2.mark_as_vip();
     let _registration = probe::register_local_vip(address)
         .with_context(|| format!("another ferrolb vip on this node serves {address}"))?;
-    // The kernel replies to ping, because the nftables rules translate echo requests, too.
-    layer2.send(Command::AnswerPing(false));
     let rules = rules::start(&Translation {
         vip: address,
         interface: host.interface.clone(),

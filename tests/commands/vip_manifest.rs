@@ -74,6 +74,23 @@ fn prints_the_steps_for_each_distribution() {
 }
 
 #[test]
+fn names_the_option_for_firewalld_before_any_file_is_installed() {
+    for (vip, all) in [("192.0.2.10", "0.0.0.0/0"), ("2001:db8::10", "::/0")] {
+        let (_, steps) = write(&[vip]);
+        let (before, _) = steps.split_once("sudo install").unwrap();
+        for word in ["firewalld", "--allowed-sources", all] {
+            assert!(before.contains(word), "{word}: {steps}");
+        }
+
+        let option = format!("--allowed-sources={all}");
+        let (spec, steps) = write(&[vip, &option]);
+        let args = spec["containers"][0]["args"].as_array().unwrap();
+        assert!(args.contains(&json!(option)), "{args:?}");
+        assert!(!steps.contains("firewalld"), "{steps}");
+    }
+}
+
+#[test]
 fn can_be_repeated_after_a_failed_write_and_quotes_its_paths() {
     let folder = tempfile::tempdir().unwrap();
     let run = |setup: &str| {

@@ -25,7 +25,7 @@ pub struct Options {
     /// More TCP ports of the VIP, separated by commas: 9345 for RKE2, or 8443:6443 to send port 8443 to the node's 6443
     #[arg(long, value_name = "PORT[:TARGET]", value_delimiter = ',')]
     pub extra_ports: Vec<Port>,
-    /// The only source ranges that may connect to the VIP, separated by commas; include those of all nodes [default: all]
+    /// The only source ranges that may connect to the VIP, separated by commas; include those of all nodes and pods. Required with firewalld [default: all]
     #[arg(long, value_name = "CIDRS", value_delimiter = ',', value_parser = parse_range)]
     pub allowed_sources: Vec<IpNet>,
     /// Client certificate on the node for the health check, if the API server rejects anonymous requests

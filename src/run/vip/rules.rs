@@ -34,10 +34,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ipnet::IpNet;
-use netlink_bindings::nftables::{Nfgenmsg, Request, SetFlags};
+use netlink_bindings::nftables::{Request, SetFlags};
 use netlink_bindings::traits::Pusher as _;
 
 use super::conntrack::{self, Entries};
+use super::firewalld;
 use super::options::Port;
 use crate::net::netfilter;
 use crate::net::netfilter::expressions::{self as nft, Expressions, octets};
@@ -86,6 +87,7 @@ impl Translation {
             IpAddr::V4(_) => libc::IPPROTO_ICMP,
             IpAddr::V6(_) => libc::IPPROTO_ICMPV6,
         };
+        // With this rule, the kernel replies to ping for the VIP.
         let ping = [nft::protocol_is(icmp), nft::dnat_to(self.node_ip, None)].concat();
         let translations: Vec<Expressions> = self
             .ports
@@ -149,12 +151,9 @@ pub(super) fn start(translation: &Translation) -> anyhow::Result<Rules> {
     let run = move |commands: Commands<bool>| {
         let mut is_owner = false;
         loop {
-            if warns_of_firewalld && table.has_firewalld() {
+            if warns_of_firewalld && firewalld::is_running(&mut table.socket) {
                 warns_of_firewalld = false;
-                tracing::warn!(
-                    event = "firewallBypassed",
-                    "firewalld accepts all translated connections, so its rules do not apply to the VIP; restrict the clients with --allowed-sources"
-                );
+                firewalld::warn_of_start(table.address);
             }
             commands.wait(iter::empty(), Some(REFRESH));
             let Some(changes) = commands.take() else {
@@ -242,16 +241,6 @@ impl Table {
             count += 1;
         }
         Ok(count)
-    }
-
-    fn has_firewalld(&mut self) -> bool {
-        let mut header = Nfgenmsg::new();
-        header.nfgen_family = u8::try_from(libc::NFPROTO_INET).unwrap_or_default();
-        let mut request = Request::new().op_gettable_do(&header);
-        request.encode().push_name(c"firewalld");
-        self.socket
-            .request(&request)
-            .is_ok_and(|mut reply| reply.recv_one().is_ok())
     }
 
     fn refresh(&mut self, is_owner: bool) {

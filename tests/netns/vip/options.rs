@@ -27,6 +27,15 @@ fn started(node: &Namespace, secret: &str, options: &[&str]) -> Running {
 
 const KEY: &str = "0123456789abcdef";
 
+/// The rules of firewalld that matter here, with the API server's port closed.
+const FIREWALLD: &str = "table inet firewalld {
+    chain filter_INPUT {
+        type filter hook input priority 10
+        ct status dnat accept
+        iifname eth0 tcp dport 6443 reject
+    }
+}";
+
 fn connects(client: &Namespace, ip: &str, port: u16) -> bool {
     let address = SocketAddr::new(ip.parse().unwrap(), port);
     client.enter(|| TcpStream::connect_timeout(&address, Duration::from_millis(500)).is_ok())
@@ -61,18 +70,46 @@ fn only_the_configured_ports_and_sources_reach_the_node() {
 
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
-fn vip_warns_when_firewalld_starts() {
+fn vip_starts_with_firewalld_only_if_sources_are_named() {
+    for (vip, all) in [(VIP, "0.0.0.0/0"), ("fd00::100", "::/0")] {
+        let lan = Lan::new(1, "");
+        let node = &lan.nodes[0].namespace;
+        node.ip("addr add fd00::10/64 dev eth0 nodad");
+        lan.client.ip("addr add fd00::250/64 dev eth0 nodad");
+        nft(node, FIREWALLD);
+        let folder = tempfile::tempdir().unwrap();
+        let mut refused = start(node, &key(folder.path(), KEY), &["--address", vip]);
+        eventually("the process exits", || {
+            refused.0.try_wait().unwrap().is_some()
+        });
+        assert_eq!(refused.0.wait().unwrap().code(), Some(1));
+        let error = refused.logs("startup", "error")["error"].to_string();
+        let option = format!("--allowed-sources={all}");
+        assert!(
+            error.contains(&option) && error.contains("vip.yaml"),
+            "{error}"
+        );
+
+        let _running = started(node, KEY, &["--address", vip, &option]);
+        eventually("the client connects", || connects(&lan.client, vip, 6443));
+    }
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn vip_keeps_serving_and_warns_when_firewalld_starts() {
     let lan = Lan::new(1, "");
     let node = &lan.nodes[0].namespace;
     let mut running = started(node, KEY, &["--address", VIP]);
-    nft(node, "add table inet firewalld");
-    let warning = running.logs("firewallBypassed", "warn");
+    nft(node, FIREWALLD);
+    let warning = running.logs("firewallBypassed", "warn")["msg"].to_string();
     assert!(
-        warning["msg"]
-            .as_str()
-            .unwrap()
-            .contains("--allowed-sources")
+        warning.contains("--allowed-sources") && warning.contains("next start"),
+        "{warning}"
     );
+    eventually("the client connects", || connects(&lan.client, VIP, 6443));
+    assert!(!connects(&lan.client, "172.31.0.11", 6443));
+    assert!(running.0.try_wait().unwrap().is_none());
 }
 
 #[test]
