@@ -1,5 +1,8 @@
 # Lets the pods of a dead node leave their Services within a second: docs/dead-nodes.md. Apply it after one of the others.
 # For Kubernetes 1.30 and later. Older releases have no ValidatingAdmissionPolicy: see docs/security.md first.
+#
+# Each role is bound to the user name that its policy matches, and not to a ServiceAccount, whose namespace Kustomize would change.
+# With another namespace or other ServiceAccounts, change all those user names, or this file grants FerroLB nothing.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -180,9 +183,9 @@ roleRef:
   kind: ClusterRole
   name: metallb-system:dead-nodes
 subjects:
-- kind: ServiceAccount
-  name: controller
-  namespace: metallb-system
+- apiGroup: rbac.authorization.k8s.io
+  kind: User
+  name: 'system:serviceaccount:metallb-system:controller'
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -212,8 +215,9 @@ roleRef:
   kind: Role
   name: dead-nodes-controller
 subjects:
-- kind: ServiceAccount
-  name: controller
+- apiGroup: rbac.authorization.k8s.io
+  kind: User
+  name: 'system:serviceaccount:metallb-system:controller'
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -244,5 +248,6 @@ roleRef:
   kind: Role
   name: dead-nodes-speaker
 subjects:
-- kind: ServiceAccount
-  name: speaker
+- apiGroup: rbac.authorization.k8s.io
+  kind: User
+  name: 'system:serviceaccount:metallb-system:speaker'

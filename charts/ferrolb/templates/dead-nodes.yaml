@@ -8,12 +8,13 @@
 {{- $manifest = replace $before (print $fullname $after) $manifest }}
 {{- end }}
 {{- $manifest = replace "name: dead-nodes-" (printf "name: %s-dead-nodes-" $fullname) $manifest }}
+{{- /* The placeholder keeps a user name from being replaced twice, if the controller's account is called speaker. */ -}}
+{{- $manifest = replace "serviceaccount:metallb-system:" "serviceaccount:NAMESPACE:" $manifest }}
 {{- $accounts := dict }}
 {{- range $component := list "controller" "speaker" }}
 {{- $account := include "ferrolb.serviceAccountName" (list $ $component) }}
 {{- $_ := set $accounts $account true }}
-{{- $manifest = replace (printf ":metallb-system:%s'" $component) (printf ":%s:%s'" $.Release.Namespace $account) $manifest }}
-{{- $manifest = replace (printf "ServiceAccount\n  name: %s" $component) (printf "ServiceAccount\n  name: %s" $account) $manifest }}
+{{- $manifest = replace (printf ":NAMESPACE:%s'" $component) (printf ":%s:%s'" $.Release.Namespace $account) $manifest }}
 {{- end }}
 {{- $manifest = replace "namespace: metallb-system" (print "namespace: " .Release.Namespace) $manifest }}
 {{- range splitList "\n---\n" $manifest }}

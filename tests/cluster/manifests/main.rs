@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod blocks;
+mod dead_nodes;
 mod helm;
 mod in_place;
 #[expect(dead_code, reason = "shared with other tests")]

@@ -26,9 +26,12 @@ impl Account {
         let objects: Vec<Value> = serde_yaml::Deserializer::from_str(manifest)
             .map(|document| Value::deserialize(document).unwrap())
             .collect();
+        let user = format!("system:serviceaccount:{NAMESPACE}:{name}");
         let bindings = objects.iter().filter(|binding| {
             let subjects = binding["subjects"].as_array().into_iter().flatten();
-            subjects.into_iter().any(|subject| subject["name"] == name)
+            subjects
+                .into_iter()
+                .any(|subject| subject["name"] == name || subject["name"] == user)
         });
         let mut rules = Vec::new();
         for binding in bindings {
