@@ -314,11 +314,12 @@ fn session_advice(error: &SessionError) -> String {
     match error.cause {
         Cause::NoVrf => "create the VRF on this node, or correct spec.vrf or spec.nodeSelectors of the BGPPeer".to_owned(),
         Cause::SourceAddress => "set sourceAddress (source-address) of the peer to an IP of this node, and select only this node with nodeSelectors (node-selectors)".to_owned(),
+        Cause::NoTcpMd5 => "boot this node with a kernel that has TCP MD5 (CONFIG_TCP_MD5SIG, not in FIPS mode), or remove the password from the peer and from the router".to_owned(),
         Cause::NoRouter => "check spec.interface of the BGPPeer, and enable IPv6 router advertisements on the router's port".to_owned(),
         Cause::Unreachable => "check peerAddress (peer-address) of the peer, that the router is running, and the node's route to it".to_owned(),
         Cause::Refused => format!("enable BGP on the router with {node} as a neighbor, and check peerPort (peer-port) of the peer"),
         Cause::ConnectTimeout => format!("check that firewalls allow TCP port 179 from {node} to the router, and that both sides have the same password and TTL security"),
-        Cause::UnknownNeighbor => format!("the router probably has no neighbor {node}, or has shut it down: add or enable that neighbor on the router"),
+        Cause::UnknownNeighbor => format!("the router probably has no neighbor {node}, or has shut it down: add or enable that neighbor on the router. After a session error, BIRD also refuses the node for 60 s or more, unless it has `error wait time 1, 5;`"),
         Cause::OtherDaemon => format!("peer with that BGP daemon instead of the router: {MANUAL}/bgp.md#beside-another-bgp-program-on-the-node"),
         Cause::NoOpen => format!("the router's packets do not reach the node: if they pass another router, enable eBGP multihop for the neighbor {node} on the router"),
         Cause::NoKeepalive => format!("the node's packets do not reach the router: remove TTL security from the neighbor {node} on the router, or set bgp.ttl-security in FerroLB's settings"),

@@ -17,6 +17,8 @@ pub enum Cause {
     NoVrf,
     /// The node does not have the configured source address.
     SourceAddress,
+    /// The peer has a password, and the node's kernel rejects TCP MD5.
+    NoTcpMd5,
     /// No router advertisement arrives on the interface of an unnumbered peer.
     NoRouter,
     /// The node has no route to the peer, or the peer does not reply to ARP or NDP.

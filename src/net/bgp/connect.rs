@@ -244,7 +244,9 @@ fn socket(params: &Params, peer: SocketAddr) -> anyhow::Result<Socket> {
             length <= MAX_PASSWORD,
             "password has {length} bytes, TCP MD5 allows {MAX_PASSWORD}"
         );
-        set_md5_password(&socket, peer, password).context("cannot enable TCP MD5")?;
+        set_md5_password(&socket, peer, password).map_err(|error| {
+            SessionError::new(Cause::NoTcpMd5, format!("cannot enable TCP MD5: {error}"))
+        })?;
     }
     if let Some(source) = params.source_address {
         if source.is_ipv4() != peer.is_ipv4() {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::Read as _;
 use std::net::TcpStream;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::bgp::lan::{Host, Lan, TIMEOUT, holds_for, until};
 use crate::bgp::multihop::Networks;
@@ -145,6 +145,27 @@ fn example_for_bird_works() {
         output.contains("requires explicit import policy"),
         "{output}"
     );
+}
+
+/// Without `error wait time`, BIRD refuses the node for 60 s after a BFD failure.
+#[test]
+#[ignore = "needs root, FRR, BIRD and GoBGP"]
+fn example_for_bird_accepts_a_node_soon_after_a_bfd_failure() {
+    let lan = Lan::new();
+    let (host, speaker) = setup(&lan);
+    let bird = Bird::with_file(host, &example(ROUTERS, "# /etc/bird/bird.conf"));
+    let forwards = || bird.host().next_hops(ROUTE) == [NODE];
+    let state = || format!("{}\n{}", bird.state(), speaker.state());
+    let has_bfd = || bird.birdc("show bfd sessions").contains(" Up ");
+    until("BFD is up", || forwards() && has_bfd(), state);
+
+    speaker.freeze(true);
+    until("BFD removes the route", || !forwards(), || bird.state());
+    let failed_at = Instant::now();
+    speaker.freeze(false);
+    until("the route is back", forwards, state);
+    let took = failed_at.elapsed();
+    assert!(took < Duration::from_secs(45), "{took:?}: {}", state());
 }
 
 #[test]
