@@ -39,7 +39,7 @@ impl fmt::Display for Inactive {
             ),
             Self::Kernel(error) => write!(
                 f,
-                "it needs the kernel modules nf_conntrack_netlink, nf_tables, nft_ct, nft_dup_ipv4 and nft_dup_ipv6 ({error})"
+                "{error}; if the kernel lacks a feature, load the modules nf_conntrack_netlink, nf_tables, nft_ct, nft_dup_ipv4 and nft_dup_ipv6"
             ),
             Self::NoTranslation => write!(
                 f,
