@@ -1,6 +1,9 @@
 # BGP tutorial, step 1: a test router. It runs FRR in a pod with the cluster IP 10.96.0.100 (change this if your cluster has another
 # Service network) and accepts iBGP sessions in AS 64512.
 #
+# If you have run the layer 2 tutorial, first run `kubectl delete -f manifests/tutorial-2.yaml`. Otherwise FerroLB rejects the new
+# ConfigMap, which lacks the IP of that Service. Also delete any IPAddressPool and L2Advertisement, or FerroLB ignores the ConfigMap.
+#
 #   kubectl apply -f manifests/tutorial-1.yaml
 #   kubectl apply -f manifests/tutorial-3.yaml      # a configuration with this router as peer
 #   kubectl apply -f manifests/tutorial-2.yaml      # an nginx with a LoadBalancer Service

@@ -67,9 +67,10 @@ recipe_single_node() {
   fi
   local -x METALLB=$METALLB
   METALLB=$(realpath "$METALLB")
-  on_release 1.24.3 1 with_single_node
+  together "on_release 1.24.3 1 with_single_node" "on_release 1.24.3 1 without_speakers"
 }
 with_single_node() { test_modules "replacement on a single node whose IP is the pool" e2e --nocapture recipes::single_node; }
+without_speakers() { test_modules "replacement without speakers" e2e --nocapture recipes::without_speakers; }
 
 on_release() { # KUBERNETES NODES FUNCTION
   local -x KUBERNETES=$1 PATH=$PATH

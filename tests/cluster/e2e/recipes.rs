@@ -12,3 +12,4 @@ mod replacement;
 mod single_node;
 mod uninstalling;
 mod upgrade;
+mod without_speakers;

@@ -23,7 +23,7 @@ impl fmt::Display for IncompatiblePools {
         let services: Vec<String> = services.chain(more).collect();
         write!(
             f,
-            "new config not compatible with assigned IPs: {}. To renumber, add the new range, move the services, then remove the old range",
+            "new config not compatible with assigned IPs: {}. To renumber, list the new range before the old one, move the services, then remove the old range",
             services.join("; ")
         )
     }

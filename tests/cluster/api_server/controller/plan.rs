@@ -270,8 +270,13 @@ mod slow {
 
             write("public", &[new]);
             scene.run("! ferrolb plan pools.yaml");
-            write("public", &[old, new]);
+            write("public", &[new, old]);
             scene.run(&apply);
+            keeps("192.0.2.70");
+            scene.run("kubectl create service loadbalancer later --tcp=80");
+            wait_for("a new Service gets an IP of the new range", TIMEOUT, || {
+                (lab::ingress("default", "later") == ["198.51.100.0"]).then_some(())
+            });
             scene.run(&request.replace("192.0.2.70", "198.51.100.7"));
             keeps("198.51.100.7");
             write("public", &[new]);
