@@ -10,7 +10,10 @@ use super::page::Method;
 use crate::manual::helm_3_folder;
 use crate::metallb::load_programs;
 use crate::routers::ROUTER;
-use crate::{apply, apply_file, config_map, get, kubectl, lab, old_chart, stack, wait_for_rollout};
+use crate::{
+    apply, apply_file, config_map, get, kubectl, lab, old_chart, stack, wait_for_rollout,
+    wait_for_rollout_of,
+};
 
 const NAMESPACE: &str = "--namespace=metallb-system";
 
@@ -137,6 +140,8 @@ fn install_chart(registry: &str, config: &Value, folder: &Path) {
             &format!("--set=psp.create={}", has_pod_security_policies()),
         ],
     );
+    // `helm --wait` accepts a DaemonSet with one pod that is not ready yet.
+    wait_for_rollout_of("daemonset/metallb-speaker");
 }
 
 /// MetalLB's own manifest if METALLB has it, or else an imitation.
