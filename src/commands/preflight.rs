@@ -10,9 +10,9 @@ use ferrolb_core::reason::{Code, Description, MANUAL, REMOVE_EXCLUDE_LABEL, Seve
 use ferrolb_core::text::counted;
 use ferrolb_core::view::ObjectKey;
 
-use crate::commands::shared::cluster::legacy::Replay;
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
 use crate::commands::shared::cluster::other_load_balancers::possible_competitors;
+use crate::commands::shared::cluster::replay::Replay;
 use crate::commands::shared::cluster::{
     Assignments, ClusterSnapshot, Component, Components, Finding, Purpose, applications, handover,
     installation, names, object, permissions,

@@ -35,7 +35,8 @@ pub struct ComponentState {
     pub sessions: Vec<Session>,
     /// How many ARP requests and neighbor solicitations were received for each announced IP.
     pub requests: BTreeMap<String, u64>,
-    /// When the IPs of other nodes last replied to a reachability probe, in seconds since 1970. 0: never.
+    /// When the IPs of other nodes last replied to a reachability probe, in seconds since 1970. 0: never, which no other field
+    /// says.
     pub probe_replies: BTreeMap<String, u64>,
     /// The seconds since those replies, because the reader's clock may differ from the node's.
     pub probe_reply_ages: BTreeMap<String, u64>,
@@ -62,13 +63,13 @@ pub struct HandoverState {
     pub is_needed: bool,
     /// Why the speaker does without fast detection, although no setting turns that off.
     pub why_slow: Option<String>,
-    /// The layer 2 pools that have IPs outside the subnets of all nodes. `None`: the speaker is of an early build, which omits them.
-    pub uncovered_pools: Option<BTreeSet<String>>,
+    /// The layer 2 pools that have IPs outside the subnets of all nodes.
+    pub uncovered_pools: BTreeSet<String>,
     /// The IPs that several nodes have connections to, or that this node has stopped announcing.
     pub moved: BTreeMap<IpAddr, MovedIp>,
     /// Whether the speaker follows `ferrolb drain --reset`.
     pub resets_connections: bool,
-    /// A number that grows while the speaker works on that reset. `None`: it has finished, or is of an early build without this field.
+    /// A number that grows while the speaker works on that reset. `None`: no reset is in progress.
     pub reset_progress: Option<u64>,
     /// How many rounds of tickle ACKs this process could not send.
     pub failed_tickle_rounds: u64,
@@ -118,8 +119,8 @@ pub struct VipState {
     pub is_readiness_unknown: bool,
 }
 
-/// The route `/problems`.
-#[derive(Debug, Serialize, Deserialize)]
+/// The route `/problems`, which is for users. The commands read `/state`.
+#[derive(Debug, Serialize)]
 pub struct ProblemList {
     pub problems: Vec<ProblemReport>,
 }

@@ -20,6 +20,7 @@ mod baseline;
 mod chart_name;
 mod closed_pipe;
 mod command_line;
+mod components;
 mod controller_only;
 mod controllers;
 mod deleted_config_map;
@@ -67,12 +68,12 @@ const CONFIG: &str =
 #[derive(Clone)]
 struct Cluster {
     objects: Vec<Value>,
-    /// By the name of the pod. Absent: they cannot be read.
+    /// The metrics of the pods that run MetalLB, by the name of the pod. Such a pod serves none of the `routes`.
     metrics: BTreeMap<String, String>,
-    /// The pages `/problems`, by the name of the pod.
-    problems: BTreeMap<String, String>,
-    /// The other routes, by `POD/PATH`.
+    /// What the pods that run FerroLB serve, by `POD/PATH`. A pod without `POD/state` and without `metrics` cannot be reached.
     routes: BTreeMap<String, Value>,
+    /// What FerroLB's speakers reply about each `NAMESPACE/SERVICE`, unless `routes` has another reply.
+    decisions: BTreeMap<String, Value>,
     /// Parts of paths that answer 403.
     forbidden: Vec<&'static str>,
     /// Parts of paths that answer 429.
@@ -96,7 +97,7 @@ struct Successor {
 }
 
 impl Cluster {
-    /// With a controller, and a speaker on node-1 that announces nothing.
+    /// With FerroLB's controller, and a speaker on node-1 that announces nothing.
     fn new(namespace: &str) -> Self {
         let mut cluster = Self {
             objects: vec![
@@ -104,8 +105,8 @@ impl Cluster {
                 json!({"kind": "Node", "metadata": {"name": "node-1"}}),
             ],
             metrics: BTreeMap::new(),
-            problems: BTreeMap::new(),
             routes: BTreeMap::new(),
+            decisions: BTreeMap::new(),
             forbidden: Vec::new(),
             throttled: Vec::new(),
             successor: None,
@@ -117,8 +118,7 @@ impl Cluster {
         cluster.add(&config_map(namespace, "config", CONFIG));
         for name in ["controller", "speaker"] {
             cluster.add(&pod(namespace, name));
-            cluster.report(name, "ferrolb_build_info{version=\"0.1.0\"} 1");
-            cluster.report(name, "metallb_k8s_client_config_loaded_bool 1");
+            cluster.run_ferrolb(name);
         }
         let speakers = pod(namespace, "speaker")["spec"].clone();
         cluster.add(&json!({
@@ -143,18 +143,6 @@ impl Cluster {
         self.objects.retain(|other| id(other) != id(object));
     }
 
-    /// Adds a line to the metrics of a pod.
-    fn report(&mut self, pod: &str, line: &str) {
-        let page = self.metrics.entry(pod.to_owned()).or_default();
-        *page += &format!("{line}\n");
-    }
-
-    /// Adds an announcement to the metrics of a speaker pod.
-    fn announce(&mut self, pod: &str, service: &str, ip: &str, protocol: &str) {
-        let labels = format!("ip=\"{ip}\",protocol=\"{protocol}\",service=\"{service}\"");
-        self.report(pod, &format!("metallb_speaker_announced{{{labels}}} 1"));
-    }
-
     /// Adds a Service with a ready pod on node-1, which announces it if it has an address.
     fn serve(&mut self, key: &str, address: Option<&str>) -> Value {
         let (namespace, name) = key.split_once('/').unwrap();
@@ -165,6 +153,10 @@ impl Cluster {
         }));
         if let Some(ip) = address {
             self.announce("speaker", key, ip, "layer2");
+            let nodes = ["node-1"];
+            let decision =
+                json!({"hasEndpoint": true, "endpointNodes": nodes, "candidates": nodes});
+            self.decisions.insert(key.to_owned(), decision);
         }
         let ingress: Vec<Value> = address.iter().map(|ip| json!({"ip": ip})).collect();
         let service = json!({
@@ -316,18 +308,7 @@ impl Cluster {
         }
         if let Some((pod, page)) = path.split_once("/proxy/") {
             let pod = pod.rsplit('/').next().unwrap().split(':').next().unwrap();
-            if let Some(route) = self.routes.get(&format!("{pod}/{page}")) {
-                return (200, route.to_string());
-            }
-            let (pages, error) = match page {
-                "metrics" => (&self.metrics, 503),
-                "problems" => (&self.problems, 404),
-                _ => return refuse(404),
-            };
-            return match pages.get(pod) {
-                Some(page) => (200, page.clone()),
-                None => refuse(error),
-            };
+            return self.page(pod, page).map_or_else(refuse, |page| (200, page));
         }
         // Such as `/apis/apps/v1/namespaces/NAMESPACE/daemonsets/NAME`.
         let start = if path.starts_with("/api/") { 3 } else { 4 };
@@ -481,17 +462,19 @@ fn codes(output: &Value) -> Vec<&str> {
 #[test]
 fn shows_which_node_answers_for_the_api_servers() {
     let mut cluster = Cluster::new(NAMESPACE);
-    for (node, is_owner, is_ready) in [("node-1", 0, 1), ("node-2", 1, 1), ("node-3", 0, 0)] {
+    for (node, is_owner, is_ready) in [
+        ("node-1", false, true),
+        ("node-2", true, true),
+        ("node-3", false, false),
+    ] {
         let name = format!("ferrolb-vip-{node}");
         let mut pod = pod("kube-system", "vip");
         pod["metadata"]["name"] = json!(name);
         pod["spec"]["nodeName"] = json!(node);
         pod["spec"]["containers"][0]["args"] = json!(["vip", "run", "--metrics-port=7474"]);
         cluster.add(&pod);
-        for (metric, value) in [("owner", is_owner), ("api_server_ready", is_ready)] {
-            let line = format!("ferrolb_vip_{metric}{{ip=\"192.0.2.200\"}} {value}");
-            cluster.report(&name, &line);
-        }
+        cluster.run_ferrolb(&name)["vip"] =
+            json!({"address": "192.0.2.200", "isOwner": is_owner, "isReady": is_ready});
     }
     // `kubeadm reset` has deleted the static pod of this one.
     let labels = json!({"node-role.kubernetes.io/control-plane": ""});
@@ -547,12 +530,6 @@ fn preflight_only_warns_of_slow_failover() {
 fn shows_what_the_programs_report() {
     let mut cluster = Cluster::new(NAMESPACE);
     cluster.serve("shop/web", Some("192.0.2.1"));
-    let metric = "ferrolb_problem{code=\"status-refused\",object=\"Service shop/web\"} 1";
-    cluster.report("controller", metric);
-    // The earliest builds have the metric, but do not serve `/problems`.
-    for args in [&["status"][..], &["explain", "shop/web"]] {
-        assert_eq!(codes(&cluster.read(args)), ["status-refused"]);
-    }
     let problem = json!({
         "object": {"kind": "Service", "namespace": "shop", "name": "web", "uid": "u"},
         "code": "status-refused",
@@ -560,12 +537,10 @@ fn shows_what_the_programs_report() {
         "message": "denied\u{1b}[2K by a webhook",
         "fix": "correct the role",
     });
-    let page = json!({"problems": [problem]}).to_string();
     // Both replicas report it.
     cluster.add(&pod(NAMESPACE, "controller-2"));
-    cluster.report("controller-2", metric);
     for controller in ["controller", "controller-2"] {
-        cluster.problems.insert(controller.to_owned(), page.clone());
+        cluster.run_ferrolb(controller)["problems"] = json!([problem]);
     }
     for args in [&["status"][..], &["explain", "shop/web"]] {
         let output = cluster.read(args);
@@ -644,7 +619,7 @@ fn reports_a_deleted_configuration_at_once() {
     cluster.serve("default/web", Some("192.0.2.1"));
     cluster.remove(&config_map(NAMESPACE, "config", ""));
     for pod in ["controller", "speaker"] {
-        cluster.report(pod, "metallb_k8s_client_config_stale_bool 1");
+        cluster.state(pod)["isConfigStale"] = json!(true);
     }
     let status = cluster.read(&["status"]);
     assert_eq!(codes(&status), ["config-missing"]);
@@ -657,7 +632,7 @@ fn reports_a_deleted_configuration_at_once() {
 #[test]
 fn names_a_config_map_with_another_name() {
     let mut cluster = Cluster::new(NAMESPACE);
-    cluster.metrics.clear();
+    cluster.disconnect_all();
     cluster.remove(&config_map(NAMESPACE, "config", ""));
     cluster.add(&config_map(NAMESPACE, "metallb-config", CONFIG));
     cluster.add(&config_map(NAMESPACE, "other", "a: b"));
@@ -680,7 +655,7 @@ fn names_a_config_map_with_another_name() {
 #[test]
 fn finds_configurations_and_services_of_others() {
     let mut cluster = Cluster::new(NAMESPACE);
-    cluster.metrics.clear();
+    cluster.disconnect_all();
     cluster.remove(&config_map(NAMESPACE, "config", ""));
     cluster.add(&config_map("default", "config", CONFIG));
     let mut web = cluster.serve("default/web", None);
@@ -697,7 +672,25 @@ fn finds_configurations_and_services_of_others() {
 
 #[test]
 fn judges_services_only_by_the_configuration_in_use() {
-    let mut cluster = Cluster::new(NAMESPACE);
+    let mut ferrolb = Cluster::new(NAMESPACE);
+    let controller = ferrolb.state("controller");
+    controller["isConfigStale"] = json!(true);
+    controller["pools"] = json!({"default": {"used": 1, "total": 9}});
+    let mut metallb = instructions::metallb("v0.12.1");
+    for line in [
+        "metallb_k8s_client_config_stale_bool 1",
+        "metallb_allocator_addresses_in_use_total{pool=\"default\"} 1",
+        "metallb_allocator_addresses_total{pool=\"default\"} 9",
+    ] {
+        metallb.report("controller", line);
+    }
+    for cluster in [ferrolb, metallb] {
+        assert_only_the_rejection_is_reported(cluster);
+    }
+}
+
+/// The controller of `cluster` rejects the newest configuration, and keeps [`CONFIG`].
+fn assert_only_the_rejection_is_reported(mut cluster: Cluster) {
     cluster.serve("default/web", Some("192.0.2.1"));
     let mut new = cluster.serve("default/new", None);
     new["metadata"]["annotations"] = json!({"metallb.universe.tf/address-pool": "default"});
@@ -707,13 +700,6 @@ fn judges_services_only_by_the_configuration_in_use() {
         .replace("default", "games")
         .replace("192.0.2", "203.0.113");
     cluster.add(&config_map(NAMESPACE, "config", &config));
-    for line in [
-        "metallb_k8s_client_config_stale_bool 1",
-        "metallb_allocator_addresses_in_use_total{pool=\"default\"} 1",
-        "metallb_allocator_addresses_total{pool=\"default\"} 9",
-    ] {
-        cluster.report("controller", line);
-    }
     let status = cluster.read(&["status"]);
     assert_eq!(codes(&status), ["config-refused"]);
     assert_eq!(
@@ -755,7 +741,7 @@ fn does_not_explain_an_address_by_an_ignored_annotation() {
 fn does_not_know_what_is_announced_without_metrics() {
     let mut cluster = Cluster::new(NAMESPACE);
     cluster.serve("default/web", Some("192.0.2.1"));
-    cluster.metrics.clear();
+    cluster.disconnect_all();
     let status = cluster.read(&["status"]);
     assert_eq!(status["services"]["notAnnounced"], 0);
     assert_eq!(status["services"]["unknown"], 1);
@@ -807,8 +793,7 @@ fn printed_command_is_safe_in_a_shell() {
 fn node_without_the_interface_announces_nothing() {
     let mut cluster = Cluster::new(NAMESPACE);
     cluster.serve("default/web", Some("192.0.2.1"));
-    let problem = "ferrolb_problem{code=\"interface-missing\",object=\"Service default/web\"} 1";
-    cluster.report("speaker", problem);
+    cluster.report_error("speaker", "default/web", "interface-missing");
     let explanation = cluster.read(&["explain", "web"]);
     assert_eq!(codes(&explanation), ["interface-missing"]);
     assert_eq!(explanation["announcedBy"], json!([]));
@@ -844,19 +829,17 @@ fn says_whether_an_address_answers() {
     other["metadata"]["name"] = json!("speaker-2");
     other["spec"]["nodeName"] = json!("node-2");
     cluster.add(&other);
-    cluster.report("speaker-2", "ferrolb_build_info{version=\"0.1.0\"} 1");
+    cluster.run_ferrolb("speaker-2");
     assert_eq!(untried(&cluster), 2);
-    let metric = "ferrolb_layer2_last_answer_timestamp_seconds{ip=\"192.0.2.1\"}";
-    cluster.report("speaker", &format!("{metric} 0"));
-    assert!(answer(&cluster).contains("node-1"));
-    cluster.report("speaker-2", &format!("{metric} 1.780272123e+09"));
+    cluster.state("speaker")["probeReplies"] = json!({"192.0.2.1": 0});
+    assert!(answer(&cluster).contains("has not answered node-1"));
+    cluster.state("speaker-2")["probeReplies"] = json!({"192.0.2.1": 1_780_272_123});
+    cluster.state("speaker-2")["probeReplyAges"] = json!({"192.0.2.1": 3});
     assert!(answer(&cluster).contains("node-2"));
     assert_eq!(untried(&cluster), 1);
 
     // MetalLB's speakers test nothing.
-    cluster
-        .metrics
-        .insert("speaker-2".to_owned(), String::new());
+    cluster.run_metallb("speaker-2");
     assert_eq!(
         (untried(&cluster), answer(&cluster)),
         (json!(0), String::new())
@@ -873,8 +856,7 @@ fn hints_at_an_address_outside_the_networks_of_its_node() {
         details(&explanation, "network").len()
     };
     assert_eq!(hints(&cluster), 0);
-    let metric = "ferrolb_layer2_outside_networks{ip=\"192.0.2.1\"} 1";
-    cluster.report("speaker", metric);
+    cluster.state("speaker")["outsideSubnets"] = json!(["192.0.2.1"]);
     assert_eq!(hints(&cluster), 1);
 }
 
@@ -883,7 +865,7 @@ fn knows_the_stored_configuration_in_use() {
     let mut cluster = Cluster::new(NAMESPACE);
     cluster.serve("default/web", Some("192.0.2.1"));
     let details = cluster.read(&["explain", "web"])["details"].clone();
-    cluster.report("controller", "metallb_k8s_client_config_stale_bool 1");
+    cluster.state("controller")["isConfigStale"] = json!(true);
     cluster.add(&json!({
         "kind": "Deployment",
         "metadata": {
@@ -924,25 +906,20 @@ fn address_without_a_route_is_not_announced() {
     let config = format!("{peers}{}", CONFIG.replace("layer2", "bgp"));
     cluster.add(&config_map(NAMESPACE, "config", &config));
     cluster.serve("default/web", Some("192.0.2.1"));
-    for page in cluster.metrics.values_mut() {
-        *page = page.replace("layer2", "bgp");
-    }
-    let without_session = cluster.clone();
-    let session = |is_up: u8, carries_ipv4: u8| {
+    let without_session = cluster;
+    for (is_up, has_route) in [(false, false), (true, false), (true, true)] {
         let mut cluster = without_session.clone();
-        for (name, value) in [
-            ("metallb_bgp_session_up", is_up),
-            ("ferrolb_bgp_session_ipv4", carries_ipv4),
-            ("ferrolb_bgp_session_ipv6", 0),
-        ] {
-            let line = format!("{name}{{peer=\"10.0.0.9:179\"}} {value}");
-            cluster.report("speaker", &line);
+        let speaker = cluster.state("speaker");
+        speaker["sessions"] = json!([{"peer": "10.0.0.9:179", "isUp": is_up}]);
+        speaker["announced"][0]["protocol"] = json!("bgp");
+        speaker["announced"][0]["isEffective"] = json!(has_route);
+        let mut decision = json!({"usesBgp": true, "hasEndpoint": true, "peers": ["10.0.0.9:179"]});
+        if has_route {
+            decision["routers"] = json!({"10.0.0.9:179": ["node-1"]});
+        } else {
+            cluster.report_error("speaker", "default/web", "no-route");
         }
-        cluster
-    };
-    for (is_up, carries_ipv4) in [(0, 0), (1, 0), (1, 1)] {
-        let cluster = session(is_up, carries_ipv4);
-        let has_route = carries_ipv4 == 1;
+        cluster.decisions.insert("default/web".to_owned(), decision);
         let explanation = cluster.read(&["explain", "web"]);
         let problem: &[&str] = if has_route { &[] } else { &["no-route"] };
         assert_eq!(codes(&explanation), problem);
@@ -1057,8 +1034,8 @@ fn explain_shows_only_the_sessions_of_the_service() {
     let config = format!("{peers}{}", CONFIG.replace("layer2", "bgp"));
     cluster.add(&config_map(NAMESPACE, "config", &config));
     cluster.serve("default/web", Some("192.0.2.1"));
-    let metric = "ferrolb_problem{code=\"bgp-session-down\",object=\"Node node-1\"} 1";
-    cluster.report("speaker", metric);
+    let decision = json!({"usesBgp": true, "hasEndpoint": true, "peers": ["10.0.0.9:179"]});
+    cluster.decisions.insert("default/web".to_owned(), decision);
     for (peer, is_shown) in [
         ("10.0.0.9:179", true),
         ("10.0.0.9:1790", false),
@@ -1071,12 +1048,8 @@ fn explain_shows_only_the_sessions_of_the_service() {
         });
         assert!(down.fix().starts_with("peer with that BGP daemon"));
         for reason in [down, Reason::new(reason::BfdSessionDown(peer.into()))] {
-            let problem = json!({
-                "object": {"kind": "Node", "name": "node-1"},
-                "code": reason.code().as_str(), "message": reason.to_string(), "fix": reason.fix(),
-            });
-            let page = json!({"problems": [problem]}).to_string();
-            cluster.problems.insert("speaker".to_owned(), page);
+            let mut cluster = cluster.clone();
+            cluster.report_reason("speaker", "node-1", &reason);
             let explanation = cluster.read(&["explain", "web"]);
             assert_eq!(
                 codes(&explanation).contains(&reason.code().as_str()),
@@ -1193,9 +1166,9 @@ fn three_speakers(members: [Option<u8>; 3]) -> Cluster {
         speaker["spec"]["nodeName"] = json!(node);
         cluster.add(&speaker);
         cluster.add(&json!({"kind": "Node", "metadata": {"name": node}}));
-        if let Some(members) = members {
-            cluster.report(&name, "ferrolb_build_info{version=\"0.1.0\"} 1");
-            cluster.report(&name, &format!("ferrolb_memberlist_members {members}"));
+        match members {
+            Some(members) => cluster.run_ferrolb(&name)["members"] = json!(members),
+            None => cluster.disconnect(&name),
         }
     }
     cluster
@@ -1267,17 +1240,13 @@ fn services_without_a_class_are_ours_if_the_controller_watches_them() {
 #[test]
 fn cause_replaces_its_symptoms() {
     for (cause, object) in [
-        ("address-conflict", "Service default/web"),
-        ("strict-arp-off", "Node node-1"),
+        ("address-conflict", "default/web"),
+        ("strict-arp-off", "node-1"),
     ] {
         let mut cluster = Cluster::new(NAMESPACE);
         cluster.serve("default/web", Some("192.0.2.1"));
-        for (code, object) in [("no-answer", "Service default/web"), (cause, object)] {
-            cluster.report(
-                "speaker",
-                &format!("ferrolb_problem{{code=\"{code}\",object=\"{object}\"}} 1"),
-            );
-        }
+        cluster.report_error("speaker", "default/web", "no-answer");
+        cluster.report_error("speaker", object, cause);
         assert_eq!(codes(&cluster.read(&["status"])), [cause]);
         assert_eq!(codes(&cluster.read(&["explain", "web"])), [cause]);
     }
@@ -1286,8 +1255,7 @@ fn cause_replaces_its_symptoms() {
 #[test]
 fn strict_arp_that_a_speaker_finds_off_blocks_preflight() {
     let mut cluster = Cluster::new(NAMESPACE);
-    let problem = "ferrolb_problem{code=\"strict-arp-off\",object=\"Node node-1\"} 1";
-    cluster.report("speaker", problem);
+    cluster.report_error("speaker", "node-1", "strict-arp-off");
     let output = cluster.run(&["preflight"]);
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stdout).contains("error[strict-arp-off]"));
@@ -1320,10 +1288,7 @@ fn policies_are_judged_by_the_source_ips_that_pods_see() {
             cluster.add(&object);
         }
         if policy == "Local" {
-            cluster.report(
-                "speaker",
-                "ferrolb_problem{code=\"no-answer\",object=\"Service default/web\"} 1",
-            );
+            cluster.report_error("speaker", "default/web", "no-answer");
             assert_eq!(cluster.read(&["status"])["healthy"], true);
         }
         assert_eq!(
@@ -1356,7 +1321,6 @@ fn explain_prints_what_the_speakers_serve() {
     });
     let decision =
         json!({"candidates": ["node-1", "node-7"], "passedOver": [["node-8", "a new reason"]]});
-    cluster.metrics.remove("speaker");
     cluster.routes.insert("speaker/state".to_owned(), state);
     cluster
         .routes

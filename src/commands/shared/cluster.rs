@@ -1,7 +1,7 @@
 //! Reads what a cluster's load balancer does and why, for `ferrolb status`, `explain`, `preflight`, `drain` and `rebalance`.
 //!
-//! The components serve their decisions and problems as JSON (see [`crate::telemetry::state`]); `legacy` covers those that do not. The commands
-//! also run the controller's decisions on the cluster's objects (`assignments`).
+//! The components serve their decisions and problems as JSON (see [`crate::telemetry::state`]). For MetalLB's, `metallb_metrics` and
+//! `replay` take that place. The commands also run the controller's decisions on the cluster's objects (`assignments`).
 //!
 //! [`ClusterSnapshot`] only holds what was read. Each kind of finding is a function of the parts that it needs, and `problems` calls them all.
 //! The snapshot also has what the components may not read, such as the pods and NetworkPolicies behind a Service.
@@ -30,7 +30,7 @@ mod formats;
 pub(crate) mod handover;
 pub(crate) mod installation;
 mod ip_changes;
-pub(crate) mod legacy;
+mod metallb_metrics;
 pub(crate) mod moves;
 pub(crate) mod node_ips;
 mod nodes;
@@ -46,6 +46,7 @@ mod problems;
 pub(crate) mod reachability;
 pub(crate) mod reader;
 pub(crate) mod replacement;
+pub(crate) mod replay;
 pub(crate) mod report;
 mod resource_access;
 mod routed_ips;
@@ -60,11 +61,11 @@ use backends::Backends;
 pub(crate) use component::Component;
 pub(crate) use components::Components;
 pub(crate) use finding::Finding;
-use legacy::Replay;
 use nodes::Nodes;
 use parked::Parked;
 use port_conflicts::PortConflicts;
 use replacement::Replacement;
+use replay::Replay;
 use report::Report;
 use vip::Vips;
 
@@ -194,7 +195,7 @@ impl ClusterSnapshot {
         if assignments.controller.is_controller_only() && !has_speakers {
             replay = None;
         }
-        legacy::correct_announcements(&mut components, &assignments, replay.as_ref());
+        replay::announcements::correct(&mut components, &assignments, replay.as_ref());
         let mut snapshot = Self {
             components,
             assignments,

@@ -25,7 +25,7 @@ pub(super) fn without_endpoint(selector: &Value) -> Cluster {
     service["spec"]["selector"] = selector.clone();
     service["status"]["loadBalancer"]["ingress"] = json!([{"ip": "192.0.2.2"}]);
     cluster.add(&service);
-    cluster.remove(&json!({"kind": "Endpoints", "metadata": service["metadata"]}));
+    cluster.remove_endpoints("shop/staging", "192.0.2.2");
     cluster
 }
 

@@ -20,6 +20,7 @@ fn exit_code(cluster: &Cluster, args: &[&str]) -> Option<i32> {
 fn exit_code_and_standard_error_stay_the_same() {
     let mut cluster = Cluster::new(NAMESPACE);
     cluster.serve("default/web", Some("198.51.100.1"));
+    cluster.report_error("speaker", "default/web", "address-outside-pools");
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str, content: &str| {
         let path = folder.path().join(name);

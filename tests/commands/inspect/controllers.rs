@@ -158,8 +158,11 @@ fn two_controllers_are_a_warning_only_if_both_are_metallb_for_the_same_services(
         let mut second = second_controller("controller:v0.12.1");
         second["spec"]["containers"][0]["args"] = json!([flag]);
         cluster.add(&second);
-        let metrics = cluster.metrics["controller"].clone();
-        cluster.metrics.insert("controller-2".to_owned(), metrics);
+        if cluster.metrics.contains_key("controller") {
+            cluster.run_metallb("controller-2");
+        } else {
+            cluster.run_ferrolb("controller-2");
+        }
         assert_eq!(
             codes(&cluster.read(&["status"])).contains(&"two-controllers"),
             is_warned,

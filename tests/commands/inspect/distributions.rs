@@ -146,9 +146,8 @@ fn webhook_of_a_running_metallb_blocks_preflight_only_if_our_manifest_leaves_it(
     ] {
         let mut cluster = with_webhooks(VALIDATING, name, &[metallb_webhook()]);
         assert_eq!(cluster.read(&["status"])["healthy"], false);
-        for page in cluster.metrics.values_mut() {
-            *page = page.replace("ferrolb_build_info", "go_info");
-        }
+        cluster.run_metallb("controller");
+        cluster.run_metallb("speaker");
         assert_eq!(codes(&cluster.read(&["status"])), [""; 0]);
         let (code, output) = preflight(&cluster);
         assert!(

@@ -143,7 +143,7 @@ fn without_gossip_names_the_cause_and_fails_unless_routers_prefer_another_node()
     });
 }
 
-/// Older speakers withdraw their IPs also without gossip.
+/// The command does not rely on a speaker to keep its IPs while the others cannot learn of the drain.
 #[test]
 fn is_undone_if_an_ip_has_lost_its_last_announcer() {
     for protocol in ["layer2", "bgp"] {

@@ -82,7 +82,7 @@ fn does_not_hide_a_crashing_controller_after_the_switch() {
     let state = json!({"waiting": {"reason": "CrashLoopBackOff"}});
     controller["status"] = json!({"containerStatuses": [{"name": "controller", "state": state}]});
     cluster.add(&controller);
-    cluster.metrics.remove("controller");
+    cluster.disconnect("controller");
     assert_frr_k8s_changes_nothing(&cluster, "status", 1);
 }
 

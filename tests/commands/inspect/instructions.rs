@@ -14,8 +14,7 @@ pub(super) fn metallb(tag: &str) -> Cluster {
         pod["spec"]["containers"][0]["image"] =
             json!(format!("registry.example.com:5000/{name}:{tag}"));
         cluster.add(&pod);
-        let page = "metallb_k8s_client_config_loaded_bool 1\n".to_owned();
-        cluster.metrics.insert(name.to_owned(), page);
+        cluster.run_metallb(name);
     }
     speakers(&mut cluster)["spec"]["selector"] = json!({"matchLabels": {"component": "speaker"}});
     cluster
@@ -227,7 +226,7 @@ fn rollout_from_the_older_election_is_named_as_the_cause() {
     ours["metadata"]["name"] = json!("speaker-2");
     ours["spec"]["nodeName"] = json!("node-2");
     cluster.add(&ours);
-    cluster.report("speaker-2", "ferrolb_build_info{version=\"0.1.0\"} 1");
+    cluster.run_ferrolb("speaker-2");
     // Each speaker leaves this Service to the other.
     let mut service = cluster.serve("default/web", None);
     service["metadata"]["creationTimestamp"] = json!("2000-01-01T00:00:00Z");

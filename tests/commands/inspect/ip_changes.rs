@@ -24,10 +24,6 @@ pub(super) fn with_pools(pools: &[Value]) -> Cluster {
     }
     let resources = [lan(), spare(), advertisement];
     store(&mut cluster, json!({"resources": resources}));
-    // The speaker, too, keeps the IP during the delay.
-    let announced = json!({"service": "default/web", "ip": "192.0.2.1", "protocol": "layer2", "isEffective": true});
-    let state = json!({"version": "0.1.0", "hasConfig": true, "announced": [announced]});
-    cluster.routes.insert("speaker/state".to_owned(), state);
     cluster
 }
 
@@ -110,8 +106,7 @@ fn advice_fits_the_only_format_that_metallb_reads() {
         controller["spec"]["containers"][0]["image"] =
             json!(format!("metallb/controller:{release}"));
         cluster.add(&controller);
-        let metrics = "metallb_k8s_client_config_loaded_bool 1\n".to_owned();
-        cluster.metrics.insert("controller".to_owned(), metrics);
+        cluster.run_metallb("controller");
 
         let status = cluster.run(&["status"]).stdout;
         let is_in_use = |line: &str| line.starts_with("configuration") && line.contains(in_use);

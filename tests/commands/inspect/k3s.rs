@@ -14,7 +14,6 @@ fn servicelb_is_one_error_although_the_status_is_right() {
     cluster.serve("default/web", Some("192.0.2.1"));
     cluster.add(&daemon_set("svclb-web-0a1b2c3d"));
     cluster.add(&daemon_set("svclb-traefik-4e5f6a7b"));
-    let symptom = "ferrolb_problem{code=\"other-writer\",object=\"Service default/web\"} 1";
     for _ in 0..2 {
         for command in [&["status"][..], &["explain", "web"], &["preflight"]] {
             let output = cluster.run(command);
@@ -24,7 +23,7 @@ fn servicelb_is_one_error_although_the_status_is_right() {
             assert!(output.contains("error[other-load-balancer]"), "{output}");
             assert!(output.contains("disable: [servicelb]"), "{output}");
         }
-        cluster.report("controller", symptom);
+        cluster.report_error("controller", "default/web", "other-writer");
     }
 }
 
@@ -40,8 +39,7 @@ fn kube_vip_is_only_a_warning_of_preflight_and_hides_no_error() {
 
     service["metadata"]["annotations"] = json!({"kube-vip.io/vipHost": "node-1"});
     cluster.add(&service);
-    let problem = "ferrolb_problem{code=\"other-writer\",object=\"Service default/web\"} 1";
-    cluster.report("controller", problem);
+    cluster.report_error("controller", "default/web", "other-writer");
     let status = cluster.read(&["status"]);
     assert_eq!(codes(&status), ["other-writer", "other-load-balancer"]);
 }
@@ -101,8 +99,7 @@ fn preflight_warns_that_k3s_would_restore_metallb() {
         output.contains("warning[reapplied-manifest]") && output.contains("load-balancer.yaml")
     };
     assert!(!warns(&cluster));
-    for page in cluster.metrics.values_mut() {
-        *page = page.replace("ferrolb_build_info", "go_info");
-    }
+    cluster.run_metallb("controller");
+    cluster.run_metallb("speaker");
     assert!(warns(&cluster));
 }

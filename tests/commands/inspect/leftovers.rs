@@ -11,8 +11,7 @@ fn after_rollback(pools: &[Value], was_assigned_by_ferrolb: bool) -> Cluster {
     let mut controller = pod(NAMESPACE, "controller");
     controller["spec"]["containers"][0]["image"] = json!("metallb/controller:v0.12.1");
     cluster.add(&controller);
-    let metrics = "metallb_k8s_client_config_loaded_bool 1\n".to_owned();
-    cluster.metrics.insert("controller".to_owned(), metrics);
+    cluster.run_metallb("controller");
     let mut service = cluster.serve("default/web", Some("192.0.2.1"));
     if was_assigned_by_ferrolb {
         service["metadata"]["annotations"] =
@@ -50,9 +49,7 @@ fn leftovers_also_block_while_the_controller_is_scaled_to_zero() {
         let mut speaker = pod(NAMESPACE, "speaker");
         speaker["spec"]["containers"][0]["image"] = json!("metallb/speaker:v0.12.1");
         cluster.add(&speaker);
-        let metrics = cluster.metrics["controller"].clone();
-        cluster.metrics.insert("speaker".to_owned(), metrics);
-        cluster.routes.clear();
+        cluster.run_metallb("speaker");
         let output = cluster.run(&["preflight"]);
         assert_eq!(output.status.code(), Some(is_blocked.into()));
         assert_eq!(
@@ -79,7 +76,8 @@ fn permission_is_not_advised_for_resources_that_differ() {
 #[test]
 fn stored_configuration_is_outdated_while_metallb_runs() {
     let mut cluster = after_rollback(&[lan()], false);
-    cluster.routes.clear();
+    cluster.run_metallb("speaker");
+    cluster.announce("speaker", "default/web", "192.0.2.1", "layer2");
     cluster.add(&config_map(
         NAMESPACE,
         "config",

@@ -1,4 +1,4 @@
-//! The commands on a cluster that still runs MetalLB 0.12.
+//! The commands on a cluster that still runs MetalLB 0.12, on all nodes or on some.
 
 use super::*;
 
@@ -7,8 +7,7 @@ fn metallb() -> Cluster {
     let mut cluster = three_speakers([None; 3]);
     cluster.serve("default/web", Some("192.0.2.1"));
     for pod in ["controller", "speaker", "speaker-2", "speaker-3"] {
-        let page = "metallb_k8s_client_config_loaded_bool 1\n".to_owned();
-        cluster.metrics.insert(pod.to_owned(), page);
+        cluster.run_metallb(pod);
     }
     cluster
 }
@@ -40,7 +39,74 @@ fn metric_of_a_former_announcer_is_not_a_second_announcer() {
 
     let metadata = json!({"namespace": "default", "name": "web"});
     cluster.add(&json!({"kind": "Endpoints", "metadata": metadata}));
-    assert_eq!(cluster.read(&["status"])["services"]["announced"], 0);
+    let status = cluster.read(&["status"]);
+    assert_eq!(status["services"]["announced"], 0);
+    assert_eq!(codes(&status), ["no-endpoint"]);
+}
+
+/// MetalLB and FerroLB both rank the nodes by the SHA-256 of `NODE#IP`.
+#[test]
+fn failover_order_is_the_same_for_each_mix_of_speakers() {
+    const IP: &str = "192.0.2.6";
+
+    // Each bit says whether a speaker is still MetalLB's.
+    for mix in (1..8).rev() {
+        let mut cluster = three_speakers([Some(3); 3]);
+        cluster.serve("default/web", Some(IP));
+        for (bit, pod) in ["speaker", "speaker-2", "speaker-3"]
+            .into_iter()
+            .enumerate()
+        {
+            if mix & (1 << bit) == 0 {
+                cluster.run_ferrolb(pod)["members"] = json!(3);
+            } else {
+                cluster.run_metallb(pod);
+            }
+        }
+        cluster.announce("speaker-2", "default/web", IP, "layer2");
+        let explanation = cluster.read(&["explain", "web"]);
+        assert_eq!(explanation["announcedBy"], json!(["node-2"]), "{mix:03b}");
+        assert_eq!(
+            details(&explanation, "next"),
+            ["node-3, node-1 would take over in a failover, in this order"],
+            "{mix:03b}"
+        );
+        assert!(!explanation.to_string().contains("comes last"), "{mix:03b}");
+    }
+}
+
+#[test]
+fn bgp_announcement_counts_only_if_a_peer_selects_the_node() {
+    for (selectors, announcers) in [
+        ("[]", json!(["node-1"])),
+        ("[{match-labels: {rack: other}}]", json!([])),
+    ] {
+        let mut cluster = metallb();
+        let peer =
+            format!("my-asn: 1, peer-asn: 2, peer-address: 10.0.0.9, node-selectors: {selectors}");
+        let config = format!("peers: [{{{peer}}}]\n{}", CONFIG.replace("layer2", "bgp"));
+        cluster.add(&config_map(NAMESPACE, "config", &config));
+        cluster.announce("speaker", "default/web", "192.0.2.1", "bgp");
+        assert_eq!(cluster.read(&["explain", "web"])["announcedBy"], announcers);
+    }
+}
+
+/// Only the speaker of node-1 advertises the IP, and that speaker is already FerroLB's.
+#[test]
+fn route_beside_metallb_needs_a_session_that_is_up() {
+    for is_up in [false, true] {
+        let mut cluster = metallb();
+        let peers = "peers: [{my-asn: 1, peer-asn: 2, peer-address: 10.0.0.9}]\n";
+        let config = format!("{peers}{}", CONFIG.replace("layer2", "bgp"));
+        cluster.add(&config_map(NAMESPACE, "config", &config));
+        let mut service = cluster.serve("default/web", Some("192.0.2.1"));
+        service["spec"]["externalTrafficPolicy"] = json!("Local");
+        cluster.add(&service);
+        let speaker = cluster.run_ferrolb("speaker");
+        speaker["sessions"] = json!([{"peer": "10.0.0.9:179", "isUp": is_up}]);
+        let explanation = cluster.read(&["explain", "web"]);
+        assert_eq!(codes(&explanation).contains(&"no-route"), !is_up);
+    }
 }
 
 fn node(name: &str, taint: &str, effect: &str) -> Value {

@@ -4,8 +4,8 @@ use super::ip_changes::store;
 use super::*;
 
 fn unload_configuration(cluster: &mut Cluster) {
-    for page in cluster.metrics.values_mut() {
-        *page = page.replace("config_loaded_bool 1", "config_loaded_bool 0");
+    for state in cluster.routes.values_mut() {
+        state["hasConfig"] = json!(false);
     }
 }
 
@@ -26,7 +26,7 @@ fn config_map_with_another_name_than_metallb_reads_is_reported() {
         pod["spec"]["containers"][0]["image"] = json!(format!("metallb/{name}:v0.12.1"));
         pod["spec"]["containers"][0]["args"] = json!(["--config=metallb"]);
         cluster.add(&pod);
-        cluster.metrics.remove(name);
+        cluster.disconnect(name);
         cluster.report(name, "metallb_k8s_client_config_loaded_bool 0");
     }
     cluster.serve("default/web", None);
@@ -42,7 +42,7 @@ fn advice_for_a_deleted_config_map_names_the_stored_copy() {
     let mut cluster = Cluster::new(NAMESPACE);
     cluster.api_groups.push("metallb.io");
     cluster.remove(&config_map(NAMESPACE, "config", ""));
-    cluster.report("controller", "metallb_k8s_client_config_stale_bool 1");
+    cluster.state("controller")["isConfigStale"] = json!(true);
     store(&mut cluster, json!({"config": CONFIG}));
     let status = cluster.read(&["status"]);
     assert_eq!(codes(&status), ["config-missing"]);

@@ -44,36 +44,16 @@ pub(super) fn set_node(cluster: &mut Cluster, number: u8, is_ready: bool, ip: &s
 }
 
 fn state(cluster: &mut Cluster, number: u8) -> &mut Value {
-    cluster
-        .routes
-        .get_mut(&format!("speaker-{number}/state"))
-        .unwrap()
+    cluster.state(&format!("speaker-{number}"))
 }
 
 fn announce(cluster: &mut Cluster, number: u8, service: &str, ip: &str) {
-    let announced =
-        json!({"service": service, "ip": ip, "protocol": "layer2", "isEffective": true});
-    state(cluster, number)["announced"]
-        .as_array_mut()
-        .unwrap()
-        .push(announced);
+    cluster.announce(&format!("speaker-{number}"), service, ip, "layer2");
 }
 
 /// `object` is a Service as `NAMESPACE/NAME`, or a Node.
 fn report(cluster: &mut Cluster, number: u8, object: &str, reason: impl reason::Describe) {
-    let reason = Reason::new(reason);
-    let object = match object.split_once('/') {
-        Some((namespace, name)) => json!({"kind": "Service", "namespace": namespace, "name": name}),
-        None => json!({"kind": "Node", "name": object}),
-    };
-    let problem = json!({
-        "object": object, "code": reason.code().as_str(), "severity": reason.severity().name(),
-        "message": reason.to_string(), "fix": reason.fix(), "subject": reason.subject(), "facts": reason.facts(),
-    });
-    state(cluster, number)["problems"]
-        .as_array_mut()
-        .unwrap()
-        .push(problem);
+    cluster.report_reason(&format!("speaker-{number}"), object, &Reason::new(reason));
 }
 
 fn failed_probe(ip: &str, why: Outcome) -> reason::NoAnswer {
@@ -291,14 +271,10 @@ fn nodes_with_the_ip_of_docker0_are_not_down() {
     assert_eq!(codes(&cluster.read(&["status"])), ["duplicate-node-ip"]);
 }
 
-/// The first problem of a speaker as a later release may word it, and as early builds serve it: without `facts`.
-fn in_other_releases(cluster: &Cluster, number: u8, released_message: &str) -> [Cluster; 2] {
-    let (mut later, mut released) = (cluster.clone(), cluster.clone());
-    state(&mut later, number)["problems"][0]["message"] = json!("reworded");
-    let problem = &mut state(&mut released, number)["problems"][0];
-    problem["message"] = json!(released_message);
-    problem.as_object_mut().unwrap().remove("facts");
-    [later, released]
+/// The first problem of a speaker as a later release may word it.
+fn reworded(mut cluster: Cluster, number: u8) -> Cluster {
+    state(&mut cluster, number)["problems"][0]["message"] = json!("reworded");
+    cluster
 }
 
 #[test]
@@ -312,13 +288,10 @@ fn verdicts_do_not_depend_on_the_wording_of_a_release() {
             mentions_policies,
         )
     };
-    for (why, released_message) in [
-        (Outcome::Refused, "refuses connections to TCP port 80"),
-        (
-            Outcome::NoConnection,
-            "does not answer connections to TCP port 80",
-        ),
-        (Outcome::NoNeighbour, "does not answer ARP requests"),
+    for why in [
+        Outcome::Refused,
+        Outcome::NoConnection,
+        Outcome::NoNeighbour,
     ] {
         let mut cluster = healthy();
         let mut service = cluster.serve("default/web", Some("192.0.2.1"));
@@ -332,15 +305,11 @@ fn verdicts_do_not_depend_on_the_wording_of_a_release() {
             failed_probe("192.0.2.1", why),
         );
         let expected = verdict(&cluster);
-        for other in in_other_releases(&cluster, 2, released_message) {
-            assert_eq!(verdict(&other), expected, "{why:?}");
-        }
+        assert_eq!(verdict(&reworded(cluster, 2)), expected, "{why:?}");
     }
 
     let mut cluster = with_outdated_speaker();
     cluster.routes.remove("speaker-1/state");
-    let conflict = "address 192.0.2.1 is also used by node node-1 with MAC address 02:00:00:00:02:00 on interface eth0";
-    for other in in_other_releases(&cluster, 3, conflict) {
-        assert_eq!(codes(&other.read(&["status"])), ["node-not-ready"]);
-    }
+    let status = reworded(cluster, 3).read(&["status"]);
+    assert_eq!(codes(&status), ["node-not-ready"]);
 }

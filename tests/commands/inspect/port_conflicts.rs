@@ -48,10 +48,7 @@ fn evicted_in(namespace: &str) -> Cluster {
     controller["metadata"]["name"] = json!("metallb-controller");
     controller["spec"]["containers"][0]["image"] = json!("metallb/controller:v0.12.1");
     cluster.add(&controller);
-    cluster.report(
-        "metallb-controller",
-        "metallb_k8s_client_config_loaded_bool 1",
-    );
+    cluster.run_metallb("metallb-controller");
     cluster
 }
 

@@ -59,8 +59,7 @@ fn different_products_are_a_warning_and_are_in_the_first_line() {
         let mut cluster = Cluster::new(NAMESPACE);
         for name in of_metallb {
             set_image(&mut cluster, name, &format!("metallb/{name}:v0.12.1"));
-            cluster.metrics.remove(*name);
-            cluster.report(name, "metallb_k8s_client_config_loaded_bool 1");
+            cluster.run_metallb(name);
         }
         let output = cluster.run(&["status", "--wait=1m"]);
         assert_eq!(output.status.code(), Some(0));
@@ -86,7 +85,7 @@ fn image_names_the_product_of_a_pod_that_cannot_be_read() {
     ] {
         let mut cluster = Cluster::new(NAMESPACE);
         set_image(&mut cluster, "speaker", image);
-        cluster.metrics.remove("speaker");
+        cluster.disconnect("speaker");
         assert_eq!(is_mixed(&cluster), expected, "{image}");
     }
 }
@@ -130,10 +129,9 @@ fn first_line_of_a_stalled_switch_names_the_controller_that_runs() {
 #[test]
 fn reply_of_a_replaced_speaker_does_not_get_the_version_of_the_new_image() {
     let mut cluster = metallb("v0.12.1");
-    cluster.report("controller", "ferrolb_build_info{version=\"0.1.0\"} 1");
+    cluster.run_ferrolb("controller");
     cluster.add(&starting_pod("speaker"));
-    let of_metallb = cluster.metrics["speaker"].clone();
-    cluster.metrics.insert("speaker-new".to_owned(), of_metallb);
+    cluster.run_metallb("speaker-new");
     assert_eq!(
         first_line_of_status(&cluster),
         "controller 1/1 (FerroLB 0.1.0), speakers 1/2 (MetalLB 0.12.1)"

@@ -6,7 +6,7 @@ fn status(speaker_state: Value) -> Value {
     let mut cluster = Cluster::new(NAMESPACE);
     cluster.serve("shop/web", Some("198.51.100.1"));
     cluster.serve("shop/mail", Some("198.51.100.2"));
-    cluster.report("controller", "metallb_k8s_client_config_stale_bool 1");
+    cluster.state("controller")["isConfigStale"] = json!(true);
     cluster
         .routes
         .insert("speaker/state".to_owned(), speaker_state);

@@ -37,7 +37,7 @@ fn set_tag(cluster: &mut Cluster, tag: &str) {
 #[test]
 fn controller_goes_first_only_from_metallb_before_0_14() {
     let mut unreadable = metallb("v0.12.1");
-    unreadable.metrics.clear();
+    unreadable.disconnect_all();
     for (cluster, goes_first) in [
         (metallb("v0.12.1"), true),
         (metallb("v0.13.12"), true),

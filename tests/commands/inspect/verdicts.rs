@@ -1,5 +1,7 @@
 //! Severity follows the effect, one cause gives one message, and `explain` begins with its verdict.
 
+use ferrolb_core::ip::IpFamily;
+
 use super::*;
 
 const PEERS: &str = "peers:\n- {my-asn: 1, peer-asn: 2, peer-address: 10.0.0.9}\n";
@@ -11,20 +13,6 @@ fn stdout(cluster: &Cluster, args: &[&str]) -> String {
 fn verdict(cluster: &Cluster) -> String {
     let output = stdout(cluster, &["explain", "web"]);
     output.lines().next().unwrap().to_owned()
-}
-
-/// Lets the speaker of node-1 report a problem of the Service `web`.
-fn report_reason(cluster: &mut Cluster, reason: &Reason) {
-    let code = reason.code().as_str();
-    let metric = format!("ferrolb_problem{{code=\"{code}\",object=\"Service default/web\"}} 1");
-    cluster.report("speaker", &metric);
-    let problem = json!({
-        "object": {"kind": "Service", "namespace": "default", "name": "web"},
-        "code": code, "severity": reason.severity().name(), "subject": reason.subject(),
-        "message": reason.to_string(), "fix": reason.fix(), "facts": reason.facts(),
-    });
-    let page = json!({"problems": [problem]}).to_string();
-    cluster.problems.insert("speaker".to_owned(), page);
 }
 
 /// A cluster in which the IP of the Service `web` has never replied to a probe.
@@ -43,7 +31,7 @@ pub(super) fn never_answered(why: Outcome) -> Cluster {
         why,
         never: Some("node-2".into()),
     });
-    report_reason(&mut cluster, &reason);
+    cluster.report_reason("speaker", "default/web", &reason);
     cluster
 }
 
@@ -72,10 +60,7 @@ fn unanswered_arp_is_an_error_and_received_requests_rule_out_the_interfaces() {
         status["problems"][0]["fix"].as_str().unwrap().to_owned()
     };
     assert!(fix(&cluster).contains("interfaces"));
-    cluster.report(
-        "speaker",
-        "metallb_layer2_requests_received{ip=\"192.0.2.1\"} 1",
-    );
+    cluster.state("speaker")["requests"] = json!({"192.0.2.1": 1});
     let fix = fix(&cluster);
     assert!(
         fix.contains("port security") && !fix.contains("interfaces"),
@@ -118,10 +103,10 @@ fn services_that_lack_the_class_are_one_error_with_the_text_of_explain() {
     let mut controller = pod(NAMESPACE, "controller");
     controller["spec"]["containers"][0]["args"] = json!(["--lb-class=example.com/lb"]);
     cluster.add(&controller);
-    let silent = cluster.metrics.clone();
+    let silent = cluster.routes.clone();
     cluster.serve("default/web", Some("192.0.2.1"));
     cluster.serve("default/mail", Some("192.0.2.2"));
-    cluster.metrics = silent;
+    cluster.routes = silent;
     let status = cluster.read(&["status"]);
     assert_eq!(codes(&status), ["other-class"]);
     assert_eq!(status["healthy"], false);
@@ -170,17 +155,18 @@ fn explain_begins_with_its_verdict() {
     );
 }
 
-/// Three speakers with BGP sessions that carry only IPv4, and a pool with these fields.
+/// Three speakers with a BGP session, and a pool with these fields.
 fn with_bgp(pool: &str) -> Cluster {
     let mut cluster = three_speakers([Some(3); 3]);
     let config = format!("{PEERS}address-pools:\n- {{name: routed, protocol: bgp, {pool}}}\n");
     cluster.add(&config_map(NAMESPACE, "config", &config));
     for pod in ["speaker", "speaker-2", "speaker-3"] {
-        cluster.report(pod, "ferrolb_build_info{version=\"0.1.0\"} 1");
-        for name in ["metallb_bgp_session_up", "ferrolb_bgp_session_ipv4"] {
-            cluster.report(pod, &format!("{name}{{peer=\"10.0.0.9:179\"}} 1"));
-        }
+        cluster.state(pod)["sessions"] = json!([{"peer": "10.0.0.9:179", "isUp": true}]);
     }
+    // The decision has every node with a session, including those that do not advertise the route.
+    let routers = json!({"10.0.0.9:179": ["node-1", "node-2", "node-3"]});
+    let decision = json!({"usesBgp": true, "hasEndpoint": true, "peers": ["10.0.0.9:179"], "routers": routers});
+    cluster.decisions.insert("default/web".to_owned(), decision);
     cluster
 }
 
@@ -195,6 +181,17 @@ fn verdict_names_only_the_announced_family() {
     for ip in ["198.51.100.1", "2001:db8::1"] {
         cluster.announce("speaker", "default/web", ip, "bgp");
     }
+    // The sessions carry only IPv4.
+    cluster.state("speaker")["announced"][1]["isEffective"] = json!(false);
+    let no_route = Reason::new(reason::NoRoute {
+        address: "2001:db8::1".parse().unwrap(),
+        has_layer2: false,
+        peers: vec![(
+            "10.0.0.9:179".to_owned(),
+            reason::PeerReason::NoFamily(IpFamily::V6),
+        )],
+    });
+    cluster.report_reason("speaker", "default/web", &no_route);
     assert_eq!(
         verdict(&cluster),
         "Service default/web: 198.51.100.1 is announced by node-1; 2001:db8::1 is not announced, and has 1 error"
@@ -257,10 +254,7 @@ fn client_outside_the_source_ranges_needs_no_speaker_pod() {
 #[test]
 fn isolated_speaker_is_one_message() {
     let mut cluster = three_speakers([Some(2), Some(2), Some(1)]);
-    for pod in ["speaker-2", "speaker-3"] {
-        cluster.report(pod, "ferrolb_build_info{version=\"0.1.0\"} 1");
-    }
-    let silent = cluster.metrics.clone();
+    let silent = cluster.routes.clone();
     let services = [
         ("default/web", "192.0.2.1", "speaker"),
         ("default/mail", "192.0.2.2", "speaker-2"),
@@ -268,17 +262,14 @@ fn isolated_speaker_is_one_message() {
     for (key, ip, _) in services {
         cluster.serve(key, Some(ip));
     }
-    cluster.metrics = silent;
+    cluster.routes = silent;
     for (key, ip, owner) in services {
         for pod in [owner, "speaker-3"] {
             cluster.announce(pod, key, ip, "layer2");
-            let conflict =
-                format!("ferrolb_problem{{code=\"address-conflict\",object=\"Service {key}\"}} 1");
-            cluster.report(pod, &conflict);
+            cluster.report_error(pod, key, "address-conflict");
         }
     }
-    let of_node = "ferrolb_problem{code=\"address-conflict\",object=\"Node node-1\"} 1";
-    cluster.report("speaker", of_node);
+    cluster.report_error("speaker", "node-1", "address-conflict");
     let output = stdout(&cluster, &["status"]);
     assert_eq!(output.matches("fix:").count(), 1, "{output}");
     assert!(output.contains("error[two-announcers]") && output.contains("speaker on node-3"));
@@ -289,18 +280,11 @@ fn problem_that_differs_only_in_the_ip_is_printed_once() {
     let mut cluster = Cluster::new(NAMESPACE);
     let config = CONFIG.replace("192.0.2.9", "192.0.2.99");
     cluster.add(&config_map(NAMESPACE, "config", &config));
-    let silent = cluster.metrics.clone();
     for number in 1..=13 {
-        let name = format!("web-{number}");
-        cluster.serve(
-            &format!("default/{name}"),
-            Some(&format!("192.0.2.{number}")),
-        );
-        cluster.remove(
-            &json!({"kind": "Endpoints", "metadata": {"namespace": "default", "name": name}}),
-        );
+        let (key, ip) = (format!("default/web-{number}"), format!("192.0.2.{number}"));
+        cluster.serve(&key, Some(&ip));
+        cluster.remove_endpoints(&key, &ip);
     }
-    cluster.metrics = silent;
     let output = stdout(&cluster, &["status"]);
     assert_eq!(output.matches("error[no-endpoint]").count(), 1, "{output}");
     assert!(
@@ -313,9 +297,6 @@ fn problem_that_differs_only_in_the_ip_is_printed_once() {
 #[test]
 fn one_of_a_kind_is_singular() {
     let mut cluster = three_speakers([Some(3); 3]);
-    for pod in ["speaker-2", "speaker-3"] {
-        cluster.report(pod, "ferrolb_build_info{version=\"0.1.0\"} 1");
-    }
     let mut service = cluster.serve("default/web", Some("192.0.2.1"));
     service["spec"]["selector"] = json!({"app": "web"});
     cluster.add(&service);
@@ -389,16 +370,21 @@ fn speaker_of_a_renamed_node_is_not_a_second_announcer() {
     let metric = r#"metallb_speaker_announced{ip="192.0.2.1",node="node-2",protocol="layer2",service="default/web"} 1"#;
     for serves_state in [true, false] {
         let mut cluster = three_speakers([Some(2); 3]);
-        let silent = cluster.metrics.clone();
+        let silent = cluster.routes.clone();
         cluster.serve("default/web", Some("192.0.2.1"));
-        cluster.metrics = silent;
+        cluster.routes = silent;
+        if !serves_state {
+            cluster.run_metallb("controller");
+            cluster.run_metallb("speaker");
+        }
         // node-3 is the former name of node-2.
         cluster.add(&nodes::node("node-3", "Unknown", "192.0.2.100"));
         for pod in ["speaker-2", "speaker-3"] {
-            cluster.report(pod, "ferrolb_build_info{version=\"0.1.0\"} 1");
-            cluster.report(pod, metric);
             if serves_state {
-                cluster.routes.insert(format!("{pod}/state"), state.clone());
+                *cluster.state(pod) = state.clone();
+            } else {
+                cluster.run_metallb(pod);
+                cluster.report(pod, metric);
             }
         }
         let status = cluster.read(&["status"]);

@@ -8,8 +8,7 @@ use super::*;
 fn waits_for_a_bgp_session_that_is_not_reported_yet() {
     let with_session = |is_up: bool| {
         let mut cluster = Cluster::new(NAMESPACE);
-        let metric = "metallb_bgp_session_up{peer=\"10.0.0.9:179\"}";
-        cluster.report("speaker", &format!("{metric} {}", u8::from(is_up)));
+        cluster.state("speaker")["sessions"] = json!([{"peer": "10.0.0.9:179", "isUp": is_up}]);
         cluster
     };
     let mut cluster = with_session(false);
@@ -35,7 +34,7 @@ fn waits_for_a_node_that_is_down_but_not_for_a_closed_port() {
     // A firewall can block a speaker's port, and the API server of some clusters has no route to the pod network.
     for pod in ["speaker", "controller"] {
         let mut cluster = Cluster::new(NAMESPACE);
-        cluster.metrics.remove(pod);
+        cluster.disconnect(pod);
         assert_eq!(cluster.run(&["status", "--wait=1m"]).status.code(), Some(0));
     }
 }

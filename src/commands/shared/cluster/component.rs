@@ -4,8 +4,7 @@ use ferrolb_core::reason::Code;
 use ferrolb_core::view::ObjectKey;
 use tokio::time::error::Elapsed;
 
-use super::is_forbidden;
-use super::legacy::{self, ElectionInputs};
+use super::{is_forbidden, metallb_metrics};
 use crate::kubernetes::{Observer, Pod};
 use crate::telemetry::state::{ComponentState, ProblemReport, ServiceDecision};
 
@@ -20,7 +19,8 @@ pub(crate) struct Component {
 pub(crate) enum StateOrigin {
     /// The route `/state`.
     State,
-    Metrics(ElectionInputs),
+    /// The metrics of MetalLB.
+    Metrics,
     /// The speaker runs, but requests do not reach it: another node has the same IP, or its node is partitioned from the API server.
     Hidden,
     /// RBAC does not let this account send requests to pods.
@@ -37,7 +37,7 @@ impl Component {
     }
 
     pub(crate) fn is_reachable(&self) -> bool {
-        matches!(self.source, StateOrigin::State | StateOrigin::Metrics(_))
+        matches!(self.source, StateOrigin::State | StateOrigin::Metrics)
     }
 
     /// Whether the pod is Ready, and does not reply although no fault of its node is known.
@@ -66,9 +66,9 @@ impl Component {
             .find(|problem| problem.is(Code::NoApiServer))
     }
 
-    /// Whether the component is known to be MetalLB's, which reports no version.
+    /// Whether the component is known to be MetalLB's.
     pub(crate) fn is_metallb(&self) -> bool {
-        self.is_reachable() && self.state.version.is_none()
+        matches!(self.source, StateOrigin::Metrics)
     }
 
     /// The minor number of MetalLB's release, such as 12 for 0.12.1, if the image's tag shows it.
@@ -118,11 +118,11 @@ impl Component {
 
 async fn read_state(observer: &Observer, pod: &Pod) -> Option<(ComponentState, StateOrigin)> {
     match observer.page(pod, "state").await {
-        // Another server may reply to every path.
-        Ok(page) => match serde_json::from_str::<ComponentState>(&page) {
-            Ok(state) if state.version.is_some() => return Some((state, StateOrigin::State)),
-            _ => {}
-        },
+        Ok(page) => {
+            if let Some(state) = parse_state(&page) {
+                return Some((state, StateOrigin::State));
+            }
+        }
         // After a timeout, do not try the metrics, which are on the same port.
         Err(error) if error.is::<Elapsed>() => return None,
         // MetalLB 0.16 protects its metrics, so a 403 can also come from the pod.
@@ -131,6 +131,17 @@ async fn read_state(observer: &Observer, pod: &Pod) -> Option<(ComponentState, S
         }
         Err(_) => {}
     }
-    let (state, inputs) = legacy::read(observer, pod).await?;
-    Some((state, StateOrigin::Metrics(inputs)))
+    let metrics = observer.page(pod, "metrics").await.ok()?;
+    if let Some(state) = metallb_metrics::parse(&metrics) {
+        return Some((state, StateOrigin::Metrics));
+    }
+    // The component is FerroLB's, so the first request has failed by chance.
+    let page = observer.page(pod, "state").await.ok()?;
+    Some((parse_state(&page)?, StateOrigin::State))
+}
+
+/// Requires a version, because another server may reply to every path.
+fn parse_state(page: &str) -> Option<ComponentState> {
+    let state: ComponentState = serde_json::from_str(page).ok()?;
+    state.version.is_some().then_some(state)
 }

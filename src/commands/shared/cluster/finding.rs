@@ -6,7 +6,6 @@ use ferrolb_core::reason::{Code, Description, Facts, ProbeFailure, Problem, Seve
 use ferrolb_core::view::ObjectReference;
 use serde_json::{Value, json};
 
-use super::legacy::facts_in_message;
 use super::object;
 use crate::telemetry::state::ProblemReport;
 
@@ -75,10 +74,7 @@ impl Finding {
             fix: report.fix.clone(),
             command: None,
             subject: report.subject.clone(),
-            facts: report
-                .facts
-                .clone()
-                .unwrap_or_else(|| facts_in_message(report)),
+            facts: report.facts.clone().unwrap_or_default(),
             is_stopped_metallb: false,
         })
     }

@@ -99,7 +99,7 @@ fn why_slow(components: &Components) -> Option<&str> {
 /// The pools that handover does not cover. All speakers must agree, because one that has just started knows only its own subnets.
 fn uncovered_pools(components: &Components) -> Vec<String> {
     let common = handover_states(components)
-        .filter_map(|(_, state)| state.uncovered_pools.clone())
+        .map(|(_, state)| state.uncovered_pools.clone())
         .reduce(|common, pools| &common & &pools);
     Vec::from_iter(common.unwrap_or_default())
 }

@@ -9,8 +9,8 @@ use ferrolb_core::reason::causes::remove_symptoms;
 use ferrolb_core::reason::{self, Code, Description, Problem, Reason};
 use ferrolb_core::view::{ObjectKey, ObjectReference, Service};
 
-use super::legacy::Replay;
 use super::parked::{self, Parked};
+use super::replay::Replay;
 use super::{
     Assignments, ClusterSnapshot, Component, Components, Finding, ServiceDetails, classes,
     degraded, installation, ip_changes, is_in_scope, lacks_speaker_daemon_set, node_ips, nodes,

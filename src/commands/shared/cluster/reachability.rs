@@ -48,18 +48,10 @@ pub(super) fn has_only_open_port(
 
 /// When an IP last replied to a speaker's reachability probe.
 pub(crate) fn last_answer(components: &Components, service: &Service, ip: &str) -> String {
-    let now = crate::process::system::time().as_second().unsigned_abs();
     let newest = components
         .speakers()
-        .filter_map(|Component { pod, state, .. }| {
-            let time = *state.probe_replies.get(ip)?;
-            // Speakers of early builds send only the time of the reply, not its age.
-            let by_clock = (time > 0).then(|| now.saturating_sub(time));
-            Some((
-                state.probe_reply_ages.get(ip).copied().or(by_clock),
-                &pod.node,
-            ))
-        })
+        .filter(|speaker| speaker.state.probe_replies.contains_key(ip))
+        .map(|Component { pod, state, .. }| (state.probe_reply_ages.get(ip).copied(), &pod.node))
         .min_by_key(|(age, _)| age.unwrap_or(u64::MAX));
     match newest {
         None => format!("no speaker has probed {ip} yet"),

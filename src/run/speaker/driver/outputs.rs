@@ -187,7 +187,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             why_inactive: why_inactive.map(ToString::to_string),
             is_needed: why_inactive != Some(&Inactive::NoLayer2),
             why_slow: self.speaker.why_slow(),
-            uncovered_pools: Some(self.speaker.pools_without_handover()),
+            uncovered_pools: self.speaker.pools_without_handover(),
             moved: moved.collect(),
             resets_connections: self.speaker.resets_connections(),
             reset_progress: self.speaker.is_resetting().then_some(work.steps),

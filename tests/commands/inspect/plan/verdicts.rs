@@ -39,7 +39,7 @@ fn rejected_configs() -> [String; 2] {
 pub(super) fn rejecting(config: &str) -> Cluster {
     let (mut cluster, _) = shop();
     cluster.add(&config_map(NAMESPACE, "config", config));
-    cluster.report("controller", "metallb_k8s_client_config_stale_bool 1");
+    cluster.state("controller")["isConfigStale"] = json!(true);
     cluster
 }
 

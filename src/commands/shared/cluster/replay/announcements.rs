@@ -1,23 +1,48 @@
-//! Removes the announcements that MetalLB's metrics still list although they have ended.
-//!
-//! MetalLB 0.12 never deletes a series of `metallb_speaker_announced`, so the metric lists everything that a speaker has announced since
-//! it started. An image's tag need not show the release, so this applies to every speaker of MetalLB.
+//! Corrects the announcements that MetalLB's metrics list, with the Services and the [`Replay`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ferrolb_core::view::ObjectKey;
 
-use super::{Assignments, Components, Replay};
+use super::Replay;
+use crate::commands::shared::cluster::{Assignments, Components};
 
 /// A Service, its IP, and a node whose metrics list that IP.
 type Claim = (ObjectKey, String, Arc<str>);
 
-pub(super) fn remove_announcements(
+pub(crate) fn correct(
     components: &mut Components,
     assignments: &Assignments,
     replay: Option<&Replay>,
 ) {
+    let replay = replay.filter(|_| !assignments.has_earlier_config);
+    if let Some(replay) = replay {
+        mark_ineffective(components, replay);
+    }
+    remove_ended(components, assignments, replay);
+}
+
+/// Marks the BGP announcements for which the node has no peer. The metrics list them like the others.
+fn mark_ineffective(components: &mut Components, Replay(replay): &Replay) {
+    for component in &mut components.0 {
+        if !component.is_metallb() {
+            continue;
+        }
+        for announced in &mut component.state.announced {
+            if announced.protocol == "bgp"
+                && let Ok(ip) = announced.ip.parse()
+            {
+                announced.is_effective =
+                    replay.has_route(&component.pod.node, &announced.service, ip);
+            }
+        }
+    }
+}
+
+/// MetalLB 0.12 never deletes a series of `metallb_speaker_announced`, so the metric lists everything that a speaker has announced since
+/// it started. An image's tag need not show the release, so this applies to every speaker of MetalLB.
+fn remove_ended(components: &mut Components, assignments: &Assignments, replay: Option<&Replay>) {
     if !components.speakers().any(|speaker| speaker.is_metallb()) {
         return;
     }
@@ -75,7 +100,7 @@ fn current_claims(
                     .position(|candidate| **candidate == **node);
                 position.unwrap_or(usize::MAX)
             };
-            // The metrics of FerroLB's speakers are current, so their claims come first.
+            // The state of FerroLB's speakers is current, so their claims come first.
             let is_metallb = |node: &Arc<str>| {
                 components
                     .speaker_on(node)
