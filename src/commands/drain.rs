@@ -281,7 +281,7 @@ async fn drainable_speaker<'a>(
     let unable = nodes_where(|speaker| speaker.state.is_drained.is_none());
     anyhow::ensure!(
         unable.is_empty(),
-        "the speakers on {} cannot hand addresses over, because they are MetalLB's or of another release: finish their update first",
+        "the speakers on {} cannot hand addresses over, because they are MetalLB's: finish the switch to FerroLB first",
         names(&unable)
     );
     if let Some(problem) = speaker.api_server_problem() {

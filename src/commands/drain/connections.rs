@@ -131,7 +131,7 @@ pub async fn reset(observer: &Observer, node: &str, out: &mut dyn Write) -> anyh
     let state = handover_state(&after);
     anyhow::ensure!(
         state.resets_connections,
-        "the speaker on {node} has not confirmed the reset: it is of an older release, or gets no changes from the API server. The node stays drained"
+        "the speaker on {node} has not confirmed the reset, probably because it gets no changes from the API server. The node stays drained"
     );
     anyhow::ensure!(
         state.failed_tickle_rounds <= handover_state(&speaker).failed_tickle_rounds,
@@ -197,7 +197,6 @@ fn why_not_reset(cluster: &ClusterSnapshot, state: &HandoverState) -> &'static s
     if uses_bgp {
         ", to IPs that BGP announces too"
     } else {
-        // Speakers of early builds do not report the progress of a reset, so they may still be working on it.
-        ": no other node with handover announces their IPs, or the speaker is of an older release and needs more time"
+        ": no other node with handover announces their IPs"
     }
 }
