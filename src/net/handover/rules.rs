@@ -56,14 +56,10 @@ impl Rules {
                     declare(&self.table, header, batch, like);
                     if was_enabled {
                         self.table.enable(header, batch, like);
-                    } else {
-                        // Older speakers also filled the set of a table without next hops.
-                        sets::flush_other_interfaces(&self.table.name, header, batch);
                     }
                 })
             })
             .map_err(why_inactive)?;
-        self.table.remove_leftover_set(&mut self.socket);
         Ok(self.table.moved_ips(&mut self.socket))
     }
 

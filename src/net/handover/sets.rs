@@ -15,9 +15,11 @@
 //! set received { type ipv4_addr; flags dynamic, timeout; timeout 10s; }
 //! ```
 //!
-//! The first three serve the interfaces with an address in the IP's subnet. Older speakers, which cover only those interfaces, have the
-//! same three, so an update and a rollback both inherit the next hops. The second group serves all other interfaces, without an element
-//! for each pair of IP and interface. `moved` and `default_moved` repeat the keys of a map, because older kernels cannot use a map as a set.
+//! The first three serve the interfaces with an address in the IP's subnet. The second group serves all other interfaces, without an
+//! element for each pair of IP and interface. `moved` and `default_moved` repeat the keys of a map, because older kernels cannot use a map
+//! as a set.
+//!
+//! Keep the names and types: in an upgrade and in a rollback, the next speaker inherits its next hops from these sets.
 
 use std::collections::BTreeSet;
 use std::ffi::CStr;
@@ -282,21 +284,13 @@ pub(super) fn add_next_hops(
     }
 }
 
-pub(super) fn flush_other_interfaces(
-    table: &CStr,
-    header: &Nfgenmsg,
-    batch: &mut Chained<'static>,
-) {
-    flush(table, OTHER_INTERFACES, header, batch);
-}
-
 pub(super) fn replace_other_interfaces(
     table: &CStr,
     header: &Nfgenmsg,
     batch: &mut Chained<'static>,
     indexes: &BTreeSet<u32>,
 ) {
-    flush_other_interfaces(table, header, batch);
+    flush(table, OTHER_INTERFACES, header, batch);
     for chunk in Vec::from_iter(indexes).chunks(CHUNK) {
         let mut request = batch.request().set_create().op_newsetelem_do(header);
         let mut list = request

@@ -32,7 +32,8 @@
 //! `invalid` also matches out-of-window packets of this node's own connections, which must stay here. But conntrack begins no entry for a
 //! FIN, a RST or an ICMP error, so those of other nodes' connections are `invalid` too.
 //!
-//! The rules repeat the timeout of their sets, because before Linux 6.2, a set keeps the timeout with which an earlier build has created it.
+//! The rules repeat the timeout of their sets, because the table outlives the speaker, and before Linux 6.2, declaring a set again
+//! does not change its timeout.
 //!
 //! The TTL is the budget of a packet: it only ever falls, so no disagreement between the nodes can cause a loop.
 //!
@@ -109,7 +110,9 @@ impl Table {
         Self {
             name,
             exemption,
-            // Older speakers used one table for all classes. Their elements stay until they expire, and the new ones come first.
+            // When an installation gets a class, its next hops stay in the table without a class until they expire, so the new ones must
+            // come first. Keep both priorities: the table outlives the speaker, and the kernel rejects an existing chain with another
+            // priority. After an upgrade, the speaker would then delete the table with its next hops.
             priority: libc::NF_IP_PRI_MANGLE - i32::from(class.is_some()),
         }
     }
@@ -137,21 +140,6 @@ impl Table {
 
     pub(super) fn is_enabled(&self, socket: &mut NetlinkSocket, like: IpAddr) -> bool {
         has_rule_in(&self.name, PREROUTING, socket, like)
-    }
-
-    /// Deletes the set in which older speakers recorded passed connections. After a rollback, they would tickle the stale entries.
-    /// The kernel permits this once no rule refers to the set.
-    pub(super) fn remove_leftover_set(&self, socket: &mut NetlinkSocket) {
-        for like in families() {
-            // The set exists only at the first start after an update.
-            let _ = transaction(socket, like, |header, batch| {
-                let mut request = batch.request().op_delset_do(header);
-                request
-                    .encode()
-                    .push_table(&self.name)
-                    .push_name(c"connections");
-            });
-        }
     }
 
     /// Deletes the tables, if they exist and this process may.

@@ -292,7 +292,7 @@ fn speaker_of_another_class_leaves_the_rules_alone() {
     exchange(&mut connection);
 }
 
-/// An older speaker leaves the next hops of all classes in the table without a class.
+/// When an installation gets a class, its previous speaker leaves next hops in the table without a class.
 #[test]
 #[ignore = "needs root: run `tests/run net`"]
 fn rules_of_a_class_come_before_those_of_its_predecessor() {

@@ -155,11 +155,7 @@ fn tables_name_interfaces_only_while_they_have_a_next_hop() {
         assert_eq!(transactions(&node) - before, 1);
     }
 
-    // Older speakers also filled the set of a table without next hops.
-    nft(
-        &node,
-        "add element ip ferrolb-handover other_interfaces { br0 }",
-    );
+    // A new speaker keeps the interfaces of the next hops that it inherits.
     let mut rules = start_speaker();
     assert_eq!(names_the_bridge(), [false, true]);
     set(&mut rules, &[]);

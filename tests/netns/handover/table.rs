@@ -115,29 +115,3 @@ fn rules_that_a_firewall_restores_after_the_handover_are_removed() {
     set_no_next_hops();
     assert_eq!(transactions(&node), before);
 }
-
-/// Older speakers recorded passed connections in a set, and would tickle its stale entries after a rollback.
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn start_deletes_the_set_of_an_earlier_build_and_keeps_its_next_hops() {
-    for family in FAMILIES {
-        let ring = Ring::new(family);
-        let mut connection = ring.connect(0);
-        ring.close();
-        ring.move_to(1);
-        let (node, table) = (&ring.nodes[1], format!("{} ferrolb-handover", family.table));
-        nft(
-            node,
-            &format!("add set {table} connections {{ type inet_service; flags dynamic; }}"),
-        );
-        nft(
-            node,
-            &format!("insert rule {table} pass update @connections {{ tcp sport }}"),
-        );
-        exchange(&mut connection);
-        let inherited = node.enter(|| Rules::default().install().unwrap());
-        assert_eq!(inherited, [ring.ip(100)].into());
-        assert!(!nft(node, "list ruleset").contains("connections"));
-        exchange(&mut connection);
-    }
-}
