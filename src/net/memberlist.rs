@@ -420,24 +420,9 @@ impl Gossiper {
 
     /// The key that this member encrypts with.
     fn key_for(&self, member: SocketAddr) -> Option<Key> {
-        let derivation = match self.derivations.get(&member.ip()) {
-            // Two of FerroLB's speakers would keep the key of a MetalLB speaker that one of them has replaced. After a rollback of either
-            // to a build without that key, that speaker could not decrypt the other's packets.
-            Some(Derivation::Hashed) if self.is_ferrolb(member.ip()) => Derivation::default(),
-            learned => learned.copied().unwrap_or_default(),
-        };
+        let learned = self.derivations.get(&member.ip()).copied();
         let key = self.key.as_ref()?;
-        Some(key.with_derivation(derivation))
-    }
-
-    /// Whether the member with this IP sends FerroLB's metadata. MetalLB's speakers send none.
-    fn is_ferrolb(&self, ip: IpAddr) -> bool {
-        let Status::Members(members) = &*self.status.borrow() else {
-            return false;
-        };
-        members.values().any(|metadata| {
-            metadata.gossip_ip == Some(ip) && (metadata.can_drain || metadata.fast_detection)
-        })
+        Some(key.with_derivation(learned.unwrap_or_default()))
     }
 
     /// Remembers how a member encrypts, after `key` has decrypted its message.

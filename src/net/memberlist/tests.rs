@@ -144,28 +144,28 @@ fn reports_a_port_in_use() {
     }
 }
 
-/// A speaker learns the hashed key from its peers after it has replaced one of MetalLB's. Older speakers do not know that key.
+/// Each release of MetalLB decrypts only with its own key.
 #[tokio::test]
-async fn hashed_key_is_not_sent_to_speakers_of_ferrolb() {
-    let hosts = [host(7, 1, SECRET), host(7, 2, SECRET)];
-    join(&hosts);
-    hosts[0].until(members(7, &[1, 2])).await;
+async fn reply_has_the_key_of_the_request() {
+    let host = host(7, 1, SECRET);
+    host.handle.set_peers(Some(BTreeSet::new()));
+    host.until(members(7, &[1])).await;
     let ping = Message::Ping {
         seq_no: 1,
         node: "node-1".into(),
     };
-    for (node, expected) in [(2, Derivation::Short), (3, Derivation::Hashed)] {
+    let socket = tokio::net::UdpSocket::bind((ip(7, 2), 0)).await.unwrap();
+    for derivation in [Derivation::Hashed, Derivation::Long, Derivation::Short] {
         let key = Key::from_secret(SECRET.as_bytes()).unwrap();
-        let mut key = key.with_derivation(Derivation::Hashed);
-        let socket = tokio::net::UdpSocket::bind((ip(7, node), 0)).await.unwrap();
+        let mut key = key.with_derivation(derivation);
         let packet = key.encrypt(nonce(), &[], &ping.encode());
-        let to = hosts[0].handle.address();
+        let to = host.handle.address();
         socket.send_to(&packet, to).await.unwrap();
         let mut reply = [0; 1500];
         let received = tokio::time::timeout(Duration::from_secs(30), socket.recv(&mut reply));
         let length = received.await.unwrap().unwrap();
         let messages = decode_datagram(&reply[..length], Some(&mut key));
         assert!(messages.contains(&Ok(Message::Ack { seq_no: 1 })));
-        assert_eq!(key.derivation(), expected);
+        assert_eq!(key.derivation(), derivation);
     }
 }
