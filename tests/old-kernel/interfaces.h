@@ -13,7 +13,6 @@ CALL(statx, "4.11")                          // Rust uses newfstatat
 PRCTL(PR_GET_AUXV, "6.4")                    // rustix reads /proc/self/auxv
 OPTION(SOL_SOCKET, SO_MEMINFO, "4.12")       // the forwarding check is inactive
 OPTION(IPPROTO_TCP, TCP_RTO_MAX_MS, "6.15")  // BGP retransmits with the default backoff
-OPTION(SOL_NETLINK, NETLINK_EXT_ACK, "4.12") // only older speakers use it, and then have no layer 2
 OPTION(SOL_PACKET, PACKET_IGNORE_OUTGOING, "4.20") // ping and NDP have a packet socket for each IP family
 
 // Processes, threads and signals

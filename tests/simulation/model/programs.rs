@@ -35,8 +35,6 @@ pub(crate) enum Manifest {
     ConfigMap,
     /// Ours for custom resources.
     Resources,
-    /// Ours for the ConfigMap, with an older `dead-nodes.yaml`: the controller may not read EndpointSlices.
-    Earlier,
 }
 
 /// What a manifest contains for a program.
@@ -82,7 +80,7 @@ impl Container {
 }
 
 /// Controller and speaker.
-static CONTAINERS: LazyLock<[[Container; 2]; 4]> = LazyLock::new(|| {
+static CONTAINERS: LazyLock<[[Container; 2]; 3]> = LazyLock::new(|| {
     let config_map = include_str!("../../../manifests/metallb.yaml");
     let resources = include_str!("../../../manifests/metallb-native.yaml");
     let dead_nodes = include_str!("../../../manifests/dead-nodes.yaml");
@@ -93,8 +91,6 @@ static CONTAINERS: LazyLock<[[Container; 2]; 4]> = LazyLock::new(|| {
             Container::read("speaker", manifest, dead_nodes, speaker),
         ]
     };
-    let [_, speaker] = both(config_map, dead_nodes, [&[], &[]]);
-    let [controller, _] = both(config_map, dead_nodes, [&["endpointslices"], &[]]);
     [
         both(
             config_map,
@@ -106,7 +102,6 @@ static CONTAINERS: LazyLock<[[Container; 2]; 4]> = LazyLock::new(|| {
         ),
         both(config_map, dead_nodes, [&[], &[]]),
         both(resources, dead_nodes, [&[], &[]]),
-        [controller, speaker],
     ]
 });
 

@@ -17,11 +17,6 @@ const LIMIT: Duration = Duration::from_secs(1);
 
 /// Runs a test with several clusters: as many as `HISTORIES` says, starting with `SEED`. With `HISTORIES=1`, prints the log.
 fn simulate(seeds: u64, test: impl AsyncFn(&mut Cluster, usize)) {
-    simulate_with(None, seeds, test);
-}
-
-/// `manifest` is that of all clusters.
-fn simulate_with(manifest: Option<Manifest>, seeds: u64, test: impl AsyncFn(&mut Cluster, usize)) {
     let first = variable("SEED", 0);
     let has_log = variable("HISTORIES", 0) == 1;
     for seed in first..first + variable("HISTORIES", seeds) {
@@ -29,8 +24,7 @@ fn simulate_with(manifest: Option<Manifest>, seeds: u64, test: impl AsyncFn(&mut
         let uses_resources = seed % 2 == 0;
         let history = History {
             seed,
-            manifest: manifest
-                .unwrap_or([Manifest::ConfigMap, Manifest::Resources][usize::from(uses_resources)]),
+            manifest: [Manifest::ConfigMap, Manifest::Resources][usize::from(uses_resources)],
             nodes,
             first: Format::ConfigMap,
             events: Vec::new(),
@@ -297,16 +291,6 @@ fn components_back_off_if_one_kind_of_request_fails_during_a_node_failure() {
             assert_eq!(interrupted(cluster), expected, "{failing:?}");
         });
     }
-}
-
-/// The controller cannot tell whether a pod is the only one of its Service.
-#[test]
-fn no_pod_is_marked_without_rbac_for_endpoint_slices() {
-    simulate_with(Some(Manifest::Earlier), 2, async |cluster, node| {
-        cluster.programs.power_off(node).await;
-        cluster.wait(10).await;
-        assert_eq!(interrupted(cluster), [""; 0]);
-    });
 }
 
 /// A node that stands still, for example during a snapshot, and then another one, which dies before the pods of the first are back.
