@@ -77,7 +77,7 @@ pub(crate) fn create_service(ip: &str, policy: &str) {
     wait_for_kube_proxy(ip);
 }
 
-pub(super) fn apply_service(name: &str, class: Option<&str>, ip: &str, policy: &str) {
+pub(crate) fn apply_service(name: &str, class: Option<&str>, ip: &str, policy: &str) {
     let class = class.unwrap_or("null");
     apply(&format!(
         "apiVersion: v1
@@ -100,7 +100,7 @@ spec:
     ));
 }
 
-pub(super) fn wait_for_kube_proxy(ip: &str) {
+pub(crate) fn wait_for_kube_proxy(ip: &str) {
     let has_rule = format!("{{ iptables-save; nft list table ip kube-proxy; }} | grep -Fw {ip}");
     for node in stack::nodes() {
         wait_for("kube-proxy has rules for the IP", LATER, || {
