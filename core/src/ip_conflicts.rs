@@ -169,7 +169,7 @@ pub struct ProbeRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Registration {
     pub node: Arc<str>,
-    /// The default gateways of the nodes in the subnet. Older speakers do not look for gateways, and report none.
+    /// The default gateways of the nodes in the subnet.
     pub gateways: BTreeSet<IpAddr>,
     /// The [`ProbeRequest::id`] that the report is for.
     pub request: Option<u32>,

@@ -263,7 +263,7 @@ pub enum DrainRequest {
 }
 
 impl DrainRequest {
-    /// Speakers that do not know `drain --reset` read every value but `false` as a drain, and so does this function.
+    /// Every value but `false` is a drain, because users also set the annotation by hand, and the Node keeps it across upgrades.
     pub fn of_annotation(value: Option<&str>) -> Self {
         match value {
             None | Some("false") => Self::None,

@@ -76,8 +76,9 @@ impl Member {
         Self { readiness, claim }
     }
 
-    /// Of two nodes with a claim, the one with the higher precedence is the owner. [`Readiness::Unknown`] counts as ready here, because
-    /// older members, which do not know that state, must come to the same result.
+    /// Of two nodes with a claim, the one with the higher precedence is the owner. [`Readiness::Unknown`] counts as ready here.
+    ///
+    /// Each member computes this by itself, so a change of the order can give the VIP two owners during an upgrade.
     fn precedence(self, name: &Name) -> (bool, Option<u32>, &Name) {
         (self.readiness != Readiness::NotReady, self.claim, name)
     }

@@ -180,7 +180,7 @@ fn client_mounts(options: &vip::Options) -> BTreeSet<(&Path, &'static str)> {
 /// Writes a new key, but keeps an existing one, which nodes may already use. Returns whether the key is new.
 fn write_key(path: &Path) -> std::io::Result<bool> {
     match fs::metadata(path) {
-        // Early builds left an empty key file if the disk was full.
+        // No node can use an empty key file, such as one that was written to a full disk.
         Ok(existing) if existing.is_file() && existing.len() == 0 => fs::remove_file(path)?,
         Ok(_) => return Ok(false),
         Err(_) => {}

@@ -1,6 +1,6 @@
 //! Leader election. Only one controller may write, because two could assign the same IP to two Services.
 //!
-//! Controllers of an older revision of the Deployment take precedence, because MetalLB and early builds of FerroLB use no Lease.
+//! Controllers of an older revision of the Deployment take precedence, because MetalLB uses no Lease.
 //! After them, the holder of the Lease writes. MetalLB's RBAC does not permit Leases; with that RBAC, the only replica of the newest
 //! revision writes.
 //!
@@ -34,8 +34,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How often the holder renews the Lease. Each renewal is a write to etcd, which wears out the SD cards of small clusters.
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The longest `leaseDurationSeconds` that a standby controller respects. Early builds have the same limit, so a higher one would
-/// allow two leaders during an upgrade.
+/// The longest `leaseDurationSeconds` that a standby controller respects. The leader and the standby controller can be of different
+/// releases, so a change of this limit would allow two leaders during an upgrade.
 const MAX_DURATION: Duration = Duration::from_secs(32);
 
 /// How long an attempt to check or renew the Lease may take: longer while the API server is slow. After an attempt has succeeded, no other
@@ -387,7 +387,7 @@ impl Lock {
             return Ok(spec.lease_transitions);
         }
         let is_ours = spec.holder_identity.as_ref() == Some(&self.identity);
-        // Early builds use only the common Lease, and so do controllers without permission for this one.
+        // A controller without permission for this Lease uses the common one, as with our manifests.
         if !is_ours
             && let Some(common) = &mut common
             && common.is_held_by_same_deployment().await?

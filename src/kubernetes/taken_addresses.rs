@@ -164,7 +164,7 @@ const fn kind_of(reply: Reply) -> &'static str {
     }
 }
 
-/// Every release reads a kind that it does not know as a device.
+/// An unknown kind counts as a device, because the ConfigMap keeps what a later release has written.
 fn decode_reply(kind: &str, mac: &str) -> Option<Reply> {
     let mac = mac.trim().parse().ok()?;
     Some(match kind {
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_the_annotations_of_1cc7f43e() {
+    fn reads_annotations_without_the_optional_fields() {
         let map = json!({"metadata": {"annotations": {
             "probes.ferrolb.io/request": r#"{"id":7,"ips":["192.0.2.1"]}"#,
             "probes.ferrolb.io/subnet-192.0.2.0_24":

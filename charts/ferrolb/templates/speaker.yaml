@@ -112,7 +112,7 @@ spec:
           readOnlyRootFilesystem: true
           capabilities:
             drop: [ALL]
-            {{- /* `helm upgrade --reuse-values` leaves a new value unset. */}}
+            {{- /* `helm upgrade --reuse-values` from MetalLB's chart leaves this value unset. */}}
             add: [NET_RAW{{ if ne (toString .Values.speaker.netAdmin) "false" }}, NET_ADMIN{{ end }}]
         volumeMounts:
         - name: metallb-excludel2

@@ -212,7 +212,7 @@ impl Sources {
         resources
     }
 
-    /// Whether MetalLB, or an earlier FerroLB, has used the custom resources although there is a ConfigMap.
+    /// Whether the previous controller, MetalLB's or FerroLB's, has used the custom resources although there is a ConfigMap.
     fn used_resources(&self) -> bool {
         let evidence = &self.newest.evidence;
         if evidence.uses_resources.is_some() || !has_pool(&self.kept) {

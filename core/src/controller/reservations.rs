@@ -39,7 +39,7 @@ impl Controller {
             self.probes.start_request(now, awaited.into_iter(), random);
         }
         let mut update = self.probes.update();
-        // After a rollback, an older controller would renumber a Service whose IP has an entry.
+        // An assigned IP gets no entry, because the speakers would withhold that IP at its next failover while the device replies.
         update
             .taken
             .retain(|ip, entry| entry.is_none() || !self.is_in_a_status(*ip));

@@ -258,7 +258,7 @@ pub enum NodeReason {
     NewLink,
     /// It cannot forward yet after a reboot.
     Rebooted,
-    /// One of the two. Older speakers gossip a reboot as a new link.
+    /// One of the two. The gossip cannot tell them apart if the word `fwd` does not fit into a speaker's metadata.
     NewLinkOrReboot,
 }
 

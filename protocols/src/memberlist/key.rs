@@ -31,7 +31,7 @@ pub enum Derivation {
     Short,
     /// The first 32 bytes, as in MetalLB 0.14 to 0.16.
     Long,
-    /// The SHA-256 of the secret (metallb/metallb#3102). Older FerroLB speakers do not know this key.
+    /// The SHA-256 of the secret (metallb/metallb#3102).
     Hashed,
 }
 

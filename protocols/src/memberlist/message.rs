@@ -74,7 +74,7 @@ pub struct HeldMessage {
     /// The process number of the speaker that holds the addresses.
     pub(super) process: u32,
     pub(super) content: HeldPayload,
-    /// Left out for sticky ownership, the only topic of speakers without handover.
+    /// A message without this field is about sticky ownership.
     #[serde(default, skip_serializing_if = "Topic::is_ownership")]
     pub(super) topic: Topic,
 }

@@ -63,7 +63,7 @@ pub struct Metadata {
     pub is_drained: bool,
     /// Only for `ferrolb vip`. A ready API server has no word in the encoding, so [`Readiness::Ready`] arrives as `None`.
     pub api_server: Option<Readiness>,
-    /// `None`: an older speaker, which reports a reboot only as [`Reach::Recently`].
+    /// `None`: the speaker is MetalLB's, or the word did not fit. A reboot then shows only as [`Reach::Recently`].
     pub forwarding: Option<Forwarding>,
     /// Whether the node's condition `NetworkUnavailable` is set, and is not held down. It is sent only together with `networks`.
     pub has_no_network: bool,
@@ -110,7 +110,7 @@ impl Metadata {
             (self.fast_detection, "fast"),
             (self.can_drain, "drain"),
             (self.is_drained, "drained"),
-            // `ferrolb vip` has always used this word, but never together with "drain".
+            // Without "drain", this word says that the API server of a member of `ferrolb vip` is not ready.
             (self.api_server == Some(Readiness::NotReady), "drained"),
             (self.api_server == Some(Readiness::Unknown), "unsure"),
             (self.pod_network == Some(PodNetwork::Up), "cni=up"),
@@ -173,8 +173,8 @@ impl Metadata {
                 return shorter.encode([process, handover_process]);
             }
         }
-        // These words come last, so that they never displace a word that older speakers read. If a word does not fit, all speakers
-        // ignore its signal.
+        // These words come last, so that they never displace the word for handover, on which open connections depend. If a word does
+        // not fit, all speakers ignore its signal.
         let words = [
             self.forwarding.map(|forwarding| match forwarding {
                 Forwarding::Ready => " fwd=ready".to_owned(),
@@ -191,7 +191,8 @@ impl Metadata {
         text.into_bytes()
     }
 
-    /// The value of the word `networks`, from which older speakers also learn of `NetworkUnavailable` and of a reboot.
+    /// The value of the word `networks`. No other word carries `NetworkUnavailable`. A reboot shows here too, because `fwd` may not fit,
+    /// and so that a rebooted node ranks behind one that only has a new link.
     fn encode_networks(&self, networks: &Networks) -> String {
         if self.has_no_network {
             return NO_NETWORK.to_owned();

@@ -17,7 +17,7 @@ pub const EVERYWHERE: [IpNet; 2] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
     Yes,
-    /// The interface has only just come back. For older speakers, a rebooted node that cannot forward yet is sent as this, too.
+    /// The interface has only just come back. A rebooted node that cannot forward yet is sent as this, too.
     Recently,
     No,
 }

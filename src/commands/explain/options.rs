@@ -68,8 +68,8 @@ impl Args {
         Ok(services)
     }
 
-    /// Finds the load balancer and the Service. As for kubectl, the namespace is that of the Service. Early releases expected the
-    /// load balancer's namespace, which is accepted too.
+    /// Finds the load balancer and the Service. As for kubectl, the namespace is that of the Service. The load balancer's
+    /// namespace is accepted too, because -n means that in the other commands.
     ///
     /// Also returns the error with which RBAC has denied the search for the load balancer.
     pub(super) async fn locate(

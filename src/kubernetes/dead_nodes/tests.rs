@@ -493,7 +493,7 @@ fn endpoint_with_an_overlong_pod_name_is_not_kept() {
     }
 }
 
-/// The Lease is as an older controller writes it, and its holder runs on node-1.
+/// The Lease names only its holder's pod, which runs on node-1.
 #[tokio::test(start_paused = true)]
 async fn follower_marks_pods_if_the_leader_was_on_the_dead_node() {
     for (holder, is_marked) in [

@@ -133,7 +133,7 @@ impl Discovery {
     }
 
     /// Replaces the end of a nonce with a hash of its beginning and the VIP. The nonce is not encrypted, so a node with the wrong key can
-    /// tell its own cluster from another one in the subnet. To older members, it is a nonce like any other.
+    /// tell its own cluster from another one in the subnet.
     fn tag(&self, mut nonce: Nonce) -> Nonce {
         let (random, tag) = nonce.split_at_mut(size_of::<Nonce>() - TAG_LENGTH);
         let hash = digest(&SHA256, &[&*random, self.name.as_bytes()].concat());

@@ -157,7 +157,7 @@ impl Options {
         Ok(())
     }
 
-    /// The same options as arguments. Newer flags appear only if they are set, so that older images still work.
+    /// The same options as arguments. An optional flag appears only if it is set, because the image can be of a release that lacks it.
     pub fn to_args(&self) -> Vec<String> {
         fn list(name: &str, values: &[impl ToString]) -> Option<String> {
             let values: Vec<String> = values.iter().map(ToString::to_string).collect();

@@ -58,7 +58,7 @@ impl Devices {
         before: &BTreeMap<IpAddr, Reply>,
         now: &BTreeMap<IpAddr, Reply>,
     ) {
-        // A user can remove an entry, and so can an older speaker that keeps the list itself, or the controller of another class.
+        // A user can remove an entry, and so can the controller of another class.
         self.0.retain(|ip, device| {
             now.contains_key(ip) || !before.contains_key(ip) || !device.reply.is_exclusive()
         });

@@ -3,8 +3,8 @@
 //! Winners differ if the Services match different L2Advertisements, have their ready endpoints on different nodes, or share an IP that is
 //! the second one of a dual-stack Service. One of the winners then announces the IP for all of these Services.
 //!
-//! The choice is for each IP, and only among the winners, because MetalLB's speakers and FerroLB's older ones announce exactly the Services
-//! that they win. The IP therefore has an announcer whichever release runs on the chosen node.
+//! The choice is for each IP, and only among the winners, because MetalLB's speakers announce exactly the Services that they win. The IP
+//! therefore has an announcer whether MetalLB or FerroLB runs on the chosen node.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -34,8 +34,8 @@ pub(crate) struct Gossip {
     gateways: ByNode<BTreeSet<IpAddr>>,
 }
 
-/// Each speaker's value of a signal, or no values if a speaker does not send the signal. Such a speaker is MetalLB's or
-/// older than the signal, and elects without the signal.
+/// Each speaker's value of a signal, or no values if a speaker does not send the signal. MetalLB's speakers send no signal, and
+/// elect without. FerroLB's leave out a signal that does not fit into their metadata.
 fn sent_by_all<T>(
     speakers: &ByNode<Metadata>,
     signal: impl Fn(&Metadata) -> Option<T>,

@@ -40,7 +40,7 @@ async fn leader_notices_another_holder_between_two_renewals() {
     assert_eq!(first.role(), Role::Follower);
 }
 
-/// A standby controller of an early build takes the Lease when it has not changed for its duration, or for 32 s.
+/// A standby controller takes the Lease when it has not changed for its duration, or for 32 s.
 #[tokio::test(start_paused = true)]
 async fn leader_with_slow_requests_may_always_write_but_never_beyond_the_stored_duration() {
     for (read_seconds, write_seconds) in [(0, 0), (0, 3), (3, 0), (0, 12), (6, 6)] {

@@ -157,7 +157,7 @@ fn second_ip_of_a_node_counts_only_while_all_speakers_send_theirs() {
     assert_eq!(all.announcers(), ["a"]);
 }
 
-/// Older speakers do not send their IPs, but elect the member that has the IP.
+/// MetalLB's speakers do not send their IPs, but elect the member that has the IP.
 #[test]
 fn gossip_ip_of_a_node_counts_with_any_speakers() {
     for node in NODES {
