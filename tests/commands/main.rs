@@ -4,6 +4,7 @@
 
 mod check_advice;
 mod dense_input;
+mod encodings;
 mod encrypted_secrets;
 mod folder;
 mod golden;

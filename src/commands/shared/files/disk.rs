@@ -61,35 +61,20 @@ pub(crate) fn manifests(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Reads a text in UTF-8 or UTF-16, as PowerShell writes it.
-pub(super) fn read_text(reader: &mut dyn Read, limit: u64) -> io::Result<String> {
+/// Reads a text in UTF-8, or in UTF-16 with a byte order mark, as PowerShell writes it and kubectl reads it.
+pub(crate) fn read_text(reader: &mut dyn Read, limit: u64) -> io::Result<String> {
     let mut bytes = Vec::new();
     let size = reader.take(limit + 1).read_to_end(&mut bytes)?;
     if size as u64 > limit {
         return Err(io::Error::other(Limit::Bytes));
     }
-    let utf16 = |start: usize, decode: fn([u8; 2]) -> u16| {
-        let pairs = bytes.get(start..).unwrap_or_default().chunks_exact(2);
-        let units = pairs.map(|pair| decode([pair[0], pair[1]]));
-        let text: Result<String, _> = char::decode_utf16(units).collect();
-        text.map_err(|_| io::Error::other("invalid UTF-16 text"))
+    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
+    let cause = if is_malformed {
+        format!("the file is not {} text", encoding.name())
+    } else if text.contains('\0') {
+        "the file has a NUL character, as in UTF-16 without a byte order mark".to_owned()
+    } else {
+        return Ok(text.into_owned());
     };
-    match bytes.as_slice() {
-        [0xff, 0xfe, ..] => return utf16(2, u16::from_le_bytes),
-        [0xfe, 0xff, ..] => return utf16(2, u16::from_be_bytes),
-        [first, 0, ..] if *first != 0 => return utf16(0, u16::from_le_bytes),
-        [0, second, ..] if *second != 0 => return utf16(0, u16::from_be_bytes),
-        _ => {}
-    }
-    if bytes.starts_with("\u{feff}".as_bytes()) {
-        bytes.drain(..3);
-    }
-    String::from_utf8(bytes).map_err(|error| {
-        let valid = error.utf8_error().valid_up_to();
-        let before = error.as_bytes().get(..valid).unwrap_or_default();
-        let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-        io::Error::other(format!(
-            "line {line}: not UTF-8 text (save the file as UTF-8)"
-        ))
-    })
+    Err(io::Error::other(format!("{cause} (save it as UTF-8)")))
 }

@@ -351,7 +351,9 @@ impl Reader<'_> {
             Ok(text) => text,
             Err(error) if is_yaml => {
                 let text = lossy_text(path)?;
-                let matters = formats::has_configuration(&text)
+                // In UTF-16, a NUL beside each letter hides MetalLB's keys.
+                let matters = text.contains('\0')
+                    || formats::has_configuration(&text)
                     || is_checked_whole && formats::is_related(&text);
                 return if matters { Err(error) } else { Ok(None) };
             }

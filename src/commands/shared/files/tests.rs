@@ -115,12 +115,9 @@ fn reads_files_from_windows() {
         format!("\u{feff}{text}").into_bytes(),
         utf16("\u{feff}", u16::to_le_bytes),
         utf16("\u{feff}", u16::to_be_bytes),
-        utf16("", u16::to_le_bytes),
     ] {
         assert_eq!(config(bytes), expected);
     }
-    let error = Input::read(Path::new("-"), &mut &b"a: 1\nb: \xe9\n"[..]).unwrap_err();
-    assert!(error.to_string().contains("line 2"), "{error}");
 }
 
 #[test]
