@@ -1,9 +1,8 @@
 //! Reads and writes a baseline. It has one line for each entry, such as `shop/web 192.0.2.10`.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::net::IpAddr;
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -11,20 +10,10 @@ use ferrolb_core::view::ObjectKey;
 use tempfile::NamedTempFile;
 
 use super::Entries;
-use crate::commands::shared::files::SIZE_LIMIT;
+use crate::commands::shared::files::{SIZE_LIMIT, read_text};
 
 pub(super) fn read(path: &Path) -> anyhow::Result<Entries> {
-    let mut bytes = Vec::new();
-    let size = File::open(path)?
-        .take(SIZE_LIMIT + 1)
-        .read_to_end(&mut bytes)?;
-    anyhow::ensure!(
-        size as u64 <= SIZE_LIMIT,
-        "the file has more than {} MiB",
-        SIZE_LIMIT >> 20
-    );
-    std::str::from_utf8(&bytes)
-        .context("the file is not UTF-8 text")?
+    read_text(&mut File::open(path)?, SIZE_LIMIT)?
         .lines()
         .zip(1..)
         .filter(|(line, _)| !line.trim().is_empty())
@@ -63,18 +52,34 @@ pub(super) fn create(path: &Path, entries: &Entries) -> io::Result<()> {
 
 pub(super) fn append(path: &Path, entries: &Entries) -> io::Result<()> {
     let mut file = OpenOptions::new().read(true).append(true).open(path)?;
-    let length = file.metadata()?.len();
+    // Fails for UTF-16, which the new lines would corrupt.
+    let saved = io::read_to_string(&file)?;
     let mut text = lines(entries);
     // Users edit the file, and some editors write no final line break.
-    let mut last = *b"\n";
-    if length > 0 {
-        file.read_exact_at(&mut last, length - 1)?;
-    }
-    if last != *b"\n" {
+    if !saved.is_empty() && !saved.ends_with('\n') {
         text.insert(0, '\n');
     }
     file.write_all(text.as_bytes()).inspect_err(|_| {
         // On a full disk, a partial line could name a wrong IP. The first error is the one to report.
-        let _ = file.set_len(length);
+        let _ = file.set_len(saved.len() as u64);
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_from_windows_is_read_and_never_corrupted() {
+        let line = "\u{feff}shop/web 192.0.2.1\r\n";
+        let expected: Entries = parse_entry("shop/web 192.0.2.1").into_iter().collect();
+        let utf16: Vec<u8> = line.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for (bytes, can_append) in [(line.as_bytes(), true), (&utf16[..], false)] {
+            let file = NamedTempFile::new().unwrap();
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(read(file.path()).unwrap(), expected);
+            assert_eq!(append(file.path(), &expected).is_ok(), can_append);
+            assert_eq!(read(file.path()).unwrap(), expected);
+        }
+    }
 }
