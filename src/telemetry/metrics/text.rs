@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use ferrolb_compat::go::float::format_float;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Type {
     Counter,
@@ -48,7 +46,7 @@ impl Exposition {
             // Writing to a String cannot fail.
             let _ = writeln!(text, "# HELP {name} {}\n# TYPE {name} {kind}", family.help);
             for (labels, value) in &family.samples {
-                let _ = writeln!(text, "{name}{labels} {}", format_float(*value));
+                let _ = writeln!(text, "{name}{labels} {value}");
             }
         }
         text
