@@ -32,7 +32,7 @@ pub(crate) fn stderr() -> Colored<ErrorOutput> {
 }
 
 /// Decides as clap does for the help: by the kind of stream, `TERM`, `NO_COLOR` and `CLICOLOR_FORCE`.
-fn supports_color(stream: &impl RawStream) -> bool {
+pub(crate) fn supports_color(stream: &impl RawStream) -> bool {
     AutoStream::choice(stream) != ColorChoice::Never
 }
 

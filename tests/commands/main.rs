@@ -10,6 +10,7 @@ mod folder;
 mod golden;
 mod images;
 mod inspect;
+mod log_colors;
 mod migrate;
 mod nothing_checked;
 mod other_class;

@@ -1,11 +1,11 @@
 //! Log formats: go-kit's JSON, and text for terminals.
 
-use std::io::IsTerminal;
-
+use anstream::stream::RawStream;
 use ferrolb_compat::go::json_log::{self, Value};
 use tracing::Level;
 
 use super::Line;
+use crate::terminal::color::supports_color;
 use crate::terminal::plain;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,10 +15,8 @@ pub enum Format {
 }
 
 impl Format {
-    /// Coloured on terminals, see <https://no-color.org>.
-    pub fn text(stream: &impl IsTerminal) -> Self {
-        let is_allowed = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        let colour = is_allowed && stream.is_terminal();
+    pub fn text(stream: &impl RawStream) -> Self {
+        let colour = supports_color(stream);
         Self::Terminal { colour }
     }
 }
