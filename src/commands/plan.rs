@@ -1,25 +1,26 @@
 //! `ferrolb plan`: what would change in a cluster if some files were applied.
 //!
-//! The command reads the cluster's state, makes a copy with the files' objects ([`edit`]), judges the prediction ([`verdict`]), and
-//! prints it ([`output`]).
+//! The command reads the cluster's state, makes a copy with the files' objects ([`edit`]) and Helm [`values`], judges the prediction
+//! ([`verdict`]), and prints it ([`output`]).
 
 use std::io::{Read, Write};
 use std::path::PathBuf;
-use std::time::Instant;
 
 use anyhow::{Context as _, anyhow, bail};
 use clap::ArgAction;
-use ferrolb_core::prediction::{Subject, predict};
+use ferrolb_core::prediction::Subject;
 
 use self::edit::Edit;
 pub use self::namespace::DefaultNamespaces;
-use self::removed_config::Removal;
+use self::predictor::Predictor;
+use self::remarks::Remarks;
+use self::values::Values;
 use self::verdict::{Plan, Verdict};
 use crate::commands::check::Format;
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
 use crate::commands::shared::cluster::reader::{ClusterReader, Wanted};
-use crate::commands::shared::files::NamedPaths;
 use crate::commands::shared::files::repository::{self, Group};
+use crate::commands::shared::files::{Contents, NamedPaths};
 use crate::kubernetes::Observer;
 use crate::terminal::plain::write_json;
 
@@ -29,12 +30,12 @@ mod flux;
 mod namespace;
 mod output;
 mod pods;
+mod predictor;
 mod releases;
 mod remarks;
-mod removed_config;
 mod services;
+mod values;
 mod verdict;
-mod workload_values;
 
 const ABOUT: &str = "Show what would change in the cluster if these files were applied";
 
@@ -58,7 +59,8 @@ For a Kustomization of Flux, include its patches and its targetNamespace:
 `plan` then misses fields that were set only in the cluster, and may not know whether the cluster has a second IP family. It renders no \
 HelmRelease, HelmChart, Application or ApplicationSet itself, and does not see the Services that other controllers create.
 
-For FerroLB's own chart, name the values. That covers pools, settings, classes and the speakers' nodes:
+For FerroLB's own chart, name the values. That covers pools, settings, classes, the speakers' nodes, and objects in use that the \
+upgrade would delete. An absent key has the effect that it has in Helm, so name all values files of the release:
 
   ferrolb plan values.yaml
 
@@ -145,14 +147,34 @@ pub async fn run_with(
         before.speaker_nodes = before.all_nodes();
     }
 
-    let removal = match args.delete {
-        true => Removal::None,
-        false => removed_config::find(groups, &cluster, &before)
+    let mut contents: Vec<Contents<'_>> =
+        groups.iter().map(|group| group.input.contents()).collect();
+    let installed = match args.delete {
+        true => None,
+        false => values::read_installed(&contents, &cluster)
             .await
             .context("cannot read the configuration")?,
     };
-    let mut edit = Edit::new(&before, config_map, cluster.workloads(), args.delete);
-    edit.read(groups, &NamedPaths::new(&args.files), defaults, removal)?;
+    if let Some(installed) = &installed {
+        for (contents, group) in contents.iter_mut().zip(groups) {
+            *contents = group.input.contents_for(installed.destination());
+        }
+    }
+    let values = installed
+        .as_ref()
+        .map(|installed| Values::select(groups, &contents, installed));
+    let mut remarks = Remarks::default();
+    if let Some(values) = &values {
+        values.report(&before, &mut remarks);
+    }
+    let mut edit = Edit::new(
+        &before,
+        config_map,
+        cluster.workloads(),
+        args.delete,
+        remarks,
+    );
+    edit.read(groups, &contents, &NamedPaths::new(&args.files), defaults)?;
     cluster
         .add_secrets(
             &mut edit.source,
@@ -160,10 +182,23 @@ pub async fn run_with(
             &mut edit.state.unchecked,
         )
         .await?;
-    let (mut after, mut remarks, values) = edit.finish();
-    values.apply(&mut after, &cluster, &mut remarks).await?;
+    let (edited, mut remarks) = edit.finish();
 
-    let mut prediction = predict(Instant::now(), &before, &after);
+    let predictor = Predictor {
+        before: &before,
+        observer: cluster.observer(),
+        workloads: match args.delete {
+            true => Vec::new(),
+            false => pods::workloads(groups, &defaults.services),
+        },
+    };
+    let (after, prediction) = match values.filter(Values::are_for_release) {
+        Some(values) => values.predict(edited, &predictor, &mut remarks).await?,
+        None => {
+            let prediction = predictor.predict(&edited).await;
+            (edited, prediction)
+        }
+    };
     if prediction
         .after
         .controller
@@ -172,17 +207,6 @@ pub async fn run_with(
     {
         namespaces.context("a pool selects namespaces by their labels")?;
     }
-    let workloads = match args.delete {
-        true => Vec::new(),
-        false => pods::workloads(groups, &defaults.services),
-    };
-    pods::add_to(
-        &mut prediction,
-        [&before, &after],
-        cluster.observer(),
-        &workloads,
-    )
-    .await;
     let plan = Plan::new(prediction, [&before, &after], &remarks, &cluster);
     let verdict = plan.verdict(args.strict);
     let is_safe = matches!(verdict, Verdict::Safe);

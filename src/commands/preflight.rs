@@ -9,6 +9,7 @@ use ferrolb_core::config::Config;
 use ferrolb_core::reason::{Code, Description, MANUAL, REMOVE_EXCLUDE_LABEL, Severity};
 use ferrolb_core::text::counted;
 use ferrolb_core::view::ObjectKey;
+use serde_json::Value;
 
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
 use crate::commands::shared::cluster::other_load_balancers::possible_competitors;
@@ -17,17 +18,16 @@ use crate::commands::shared::cluster::{
     Assignments, ClusterSnapshot, Component, Components, Finding, Purpose, applications, handover,
     installation, names, object, permissions,
 };
-use crate::commands::shared::placement::Placement;
+use crate::commands::shared::helm::Installed;
+use crate::commands::shared::helm::placement::Placement;
 use crate::kubernetes::{DaemonSet, Observer};
 use crate::terminal::plain::Plain;
 
 mod architectures;
 mod changed_ips;
-mod chart;
 mod chart_name;
 mod classes;
 mod first_installation;
-mod installed_chart;
 mod instructions;
 mod kernels;
 mod leftovers;
@@ -43,7 +43,6 @@ mod values;
 mod values_file;
 
 pub use first_installation::FirstInstallation;
-use owner::Installed;
 use values_file::ValuesFile;
 
 /// Scripts look for these words, so no other line may contain them.
@@ -71,8 +70,9 @@ const TO_MARK_PODS: [(&str, &str, &str); 3] = [
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// The Helm values with which you will upgrade, also inside a HelmRelease, HelmChart, Application or the values of a parent chart. Only configInline, existingConfigMap, settings, loadBalancerClass,
-    /// watchServicesWithoutClass, nameOverride, fullnameOverride and the values that choose the speakers' nodes are checked [default: those of the release]
+    /// The Helm values with which you will upgrade, also inside a HelmRelease, HelmChart, Application or the values of a parent chart. The
+    /// command checks configInline, existingConfigMap, settings, loadBalancerClass, watchServicesWithoutClass, and the values that choose the
+    /// speakers' nodes or delete objects in use [default: those of the release]
     #[arg(long, value_name = "FILE")]
     values: Option<PathBuf>,
     #[command(flatten)]
@@ -156,7 +156,7 @@ impl Preflight {
     async fn read(
         observer: &Observer,
         options: &ClusterOptions,
-        values: Option<ValuesFile>,
+        values: Option<ValuesFile<Value>>,
     ) -> anyhow::Result<Self> {
         let mut cluster = ClusterSnapshot::read_for(observer, None, Purpose::Preflight).await?;
         cluster.ensure_resource_access(observer).await?;
@@ -183,17 +183,22 @@ impl Preflight {
             .collect();
         problems.extend(namespace::other_applications(observer, &pods).await?);
         problems.extend(newer_fields::findings(observer).await);
-        let installed = Installed::read(observer, components).await?;
+        let pods = components.iter().map(|component| component.pod.clone());
+        let installed = Installed::read(observer, pods.collect(), components).await?;
         let values = values.map(|file| file.for_chart(&installed)).transpose()?;
         let values = values.as_ref();
         if let Some(release) = &installed.release {
-            problems.extend(release.failure());
-            problems.extend(release.removed_kinds(&kubernetes, &options.helm_flags()));
+            problems.extend(release::failure(release));
+            problems.extend(release::removed_kinds(
+                release,
+                &kubernetes,
+                &options.helm_flags(),
+            ));
         }
-        problems.extend(chart_name::findings(&installed, components, values));
+        problems.extend(chart_name::findings(&installed, values));
         let upgrade = values::compare(observer, &cluster, &installed, values, &kubernetes).await?;
         problems.extend(upgrade.findings);
-        if !installed.is_later_metallb {
+        if !owner::is_later_metallb(components) {
             problems.extend(classes::no_longer_handled(&cluster));
         }
         let (mut summary, of_nodes) = if assignments.controller.is_controller_only()
@@ -229,7 +234,7 @@ impl Preflight {
         let needs_dead_nodes = problems
             .iter()
             .any(|finding| finding.is(Code::SlowFailover));
-        installed.adapt_advice(&mut problems, &observer.namespace);
+        owner::adapt_advice(&installed, &mut problems);
         cluster.findings.extend(problems);
         installation::tolerate_stopped_metallb(&mut cluster.findings);
         let mut faulty_services = applications::tolerate_faults(&mut cluster.findings);

@@ -1,6 +1,6 @@
-//! What several commands have in common: reading [`files`], reading a [`cluster`], and predicting the speakers' nodes.
+//! What several commands have in common: reading [`files`], reading a [`cluster`], and what [`helm`] values do to that cluster.
 
 pub mod cluster;
 pub(crate) mod configuration;
 pub mod files;
-pub(crate) mod placement;
+pub(crate) mod helm;

@@ -29,6 +29,7 @@ mod drain;
 mod explain;
 mod frr_k8s;
 mod helm;
+mod helm_values;
 mod instructions;
 mod ip_changes;
 mod k3s;
@@ -331,6 +332,8 @@ impl Cluster {
             Some("deployments") => "Deployment",
             Some("statefulsets") => "StatefulSet",
             Some("secrets") => "Secret",
+            Some("serviceaccounts") => "ServiceAccount",
+            Some("rolebindings") => "RoleBinding",
             Some("namespaces") => "Namespace",
             Some("leases") => "Lease",
             Some("events") => "Event",

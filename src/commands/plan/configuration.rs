@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::remarks::{Remarks, in_file};
 use crate::commands::shared::files::repository::Group;
 use crate::commands::shared::files::{
-    Causes, Contents, NOT_CHECKED, Origin, Release, Role, SHOW_ONLY_POOLS, Source, to_value,
+    Causes, Contents, NOT_CHECKED, Origin, Role, Source, to_value,
 };
 use crate::kubernetes::schema;
 use crate::terminal::output::ErrorOutput;
@@ -41,8 +41,6 @@ pub(super) struct ConfigEdit {
     default_namespace: String,
     live_data: ConfigMapData,
     is_deletion: bool,
-    /// Whether the load balancer's release no longer has the ConfigMap's configuration, whatever other Helm values the files have.
-    pub(super) is_removed_by_helm: bool,
     /// The objects of the files that the load balancer would read, each with its file.
     objects: BTreeMap<Id, (String, Value)>,
 }
@@ -59,7 +57,6 @@ impl ConfigEdit {
             default_namespace,
             live_data,
             is_deletion,
-            is_removed_by_helm: false,
             objects: BTreeMap::new(),
         }
     }
@@ -122,47 +119,12 @@ impl ConfigEdit {
             let object =
                 json!({"kind": CONFIG_MAP, "metadata": {"name": self.key.name()}, "data": data});
             self.add(&group.input.name, object)?;
-        } else if !has_inline_config
-            && !self.is_removed_by_helm
-            && contents.has_helm_values()
-            && !self.keeps_config_map(group, contents)
-        {
-            let advice = if group.input.releases().iter().any(Release::is_own) {
-                "name only the files with the pools, and give the release to `ferrolb preflight --values`".to_owned()
-            } else {
-                format!("if a chart of your own makes the pools, use: {SHOW_ONLY_POOLS}")
-            };
-            let message = format!(
-                "{}: these Helm values have neither configInline nor settings, so their pools are unknown ({advice})",
-                group.input.name
-            );
-            remarks.skipped.insert(message);
         }
         Ok(())
     }
 
-    /// Empties the ConfigMap if Helm removes its configuration, unless [`ConfigEdit::read`] has already left it only the settings.
-    pub(super) fn finish_removal(&mut self) {
-        if self.is_removed_by_helm {
-            let name = self.key.name();
-            let object = json!({"kind": CONFIG_MAP, "metadata": {"name": name}, "data": {}});
-            self.objects
-                .entry(id(&object))
-                .or_insert((String::new(), object));
-        }
-    }
-
-    /// Whether values without `configInline` and `settings` are known to leave the configuration as it is: they are those of the load
-    /// balancer's own release, and the chart has no ConfigMap to remove.
-    fn keeps_config_map(&self, group: &Group, contents: &Contents<'_>) -> bool {
-        let releases = group.input.releases();
-        releases
-            .iter()
-            .any(|release| release.has_referenced_values() && release.is_own())
-            && (self.live_data.is_none() || contents.has_existing_config_map(self.key.name()))
-    }
-
-    /// The data of the chart's ConfigMap for values that have settings and no `configInline`.
+    /// The data of the chart's ConfigMap for values that have settings and no `configInline`. [`super::values`] decides whether the
+    /// pools stay.
     fn data_with_settings(
         &self,
         settings: String,
@@ -171,16 +133,16 @@ impl ConfigEdit {
         remarks: &mut Remarks,
     ) -> Value {
         let mut data = json!({SETTINGS_KEY: settings});
-        if !self.is_deletion
-            && let Some((file, warning)) = contents.referenced_values()
-            && let Some(config) = self
-                .live_data
-                .as_ref()
-                .and_then(|live| live.get(CONFIG_KEY))
-        {
+        let config = self
+            .live_data
+            .as_ref()
+            .and_then(|live| live.get(CONFIG_KEY));
+        if let Some(config) = config.filter(|_| !self.is_deletion) {
             data[CONFIG_KEY] = config.clone();
             // The load balancer's own release gets a warning for each reference instead.
-            if group.input.unread_values().next().is_none() {
+            if let Some((file, warning)) = contents.referenced_values()
+                && group.input.unread_values().next().is_none()
+            {
                 remarks.skip(file, warning);
             }
         }
@@ -237,7 +199,6 @@ impl ConfigEdit {
         let Some(config) = view
             .config
             .filter(|text| !["{}", "null", ""].contains(&text.trim()))
-            .filter(|_| !self.is_removed_by_helm)
         else {
             return Ok(false);
         };

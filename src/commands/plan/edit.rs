@@ -12,8 +12,6 @@ use ferrolb_core::view::{Change, ConfigSource};
 use super::configuration::{ConfigEdit, ConfigMapData};
 use super::namespace::DefaultNamespaces;
 use super::remarks::{PREVIEWS, Remarks};
-use super::removed_config::Removal;
-use super::workload_values::WorkloadValues;
 use super::{releases, services};
 use crate::commands::shared::cluster::reader::namespace;
 use crate::commands::shared::files::repository::Group;
@@ -31,7 +29,6 @@ pub(super) struct Edit {
     workloads: [String; 2],
     is_deletion: bool,
     remarks: Remarks,
-    values: WorkloadValues,
 }
 
 impl Edit {
@@ -40,6 +37,7 @@ impl Edit {
         config_map: ConfigMapData,
         workloads: [String; 2],
         is_deletion: bool,
+        remarks: Remarks,
     ) -> Self {
         Self {
             state: before.clone(),
@@ -48,19 +46,20 @@ impl Edit {
             config_map,
             workloads,
             is_deletion,
-            remarks: Remarks::default(),
-            values: WorkloadValues::default(),
+            remarks,
         }
     }
 
+    /// `contents` are those of `groups`.
+    ///
     /// # Errors
     /// The files have different versions of one object.
     pub(super) fn read(
         &mut self,
         groups: &[Group],
+        contents: &[Contents<'_>],
         named_paths: &NamedPaths,
         namespaces: &DefaultNamespaces,
-        removal: Removal,
     ) -> anyhow::Result<()> {
         let services = Services::read(groups, &namespaces.services);
         let mut has_input = !services.found.is_empty();
@@ -77,26 +76,16 @@ impl Edit {
             self.config_map.take(),
             self.is_deletion,
         );
-        config.is_removed_by_helm = removal.is_certain();
-        match removal {
-            Removal::Lost(file, error) => self.remarks.errors.push((file, error)),
-            Removal::Possible(message) => _ = self.remarks.caveats.insert(message),
-            Removal::None | Removal::Replaced => {}
-        }
         let password_secrets = self.password_secrets(groups);
-        for group in groups {
-            let contents = group.input.contents();
-            self.report_problems(group, &contents, &password_secrets);
-            config.read(group, &contents, &mut self.remarks)?;
-            if !self.is_deletion && !group.is_patched {
-                self.values.read(&contents);
-            }
+        for (group, contents) in groups.iter().zip(contents) {
+            self.report_problems(group, contents, &password_secrets);
+            config.read(group, contents, &mut self.remarks)?;
             for (file, object) in group.input.objects() {
                 has_input |= self.read_other_object(&file.name, object, namespaces);
             }
         }
-        config.finish_removal();
         has_input |= !config.is_empty()
+            || self.remarks.has_values
             || !self.remarks.skipped.is_empty()
             || !self.remarks.errors.is_empty()
             || !self.remarks.ignored.is_empty();
@@ -125,11 +114,11 @@ impl Edit {
         Ok(())
     }
 
-    pub(super) fn finish(mut self) -> (State, Remarks, WorkloadValues) {
+    pub(super) fn finish(mut self) -> (State, Remarks) {
         if let Some(newest) = self.state.configs.last_mut() {
             newest.source = self.source;
         }
-        (self.state, self.remarks, self.values)
+        (self.state, self.remarks)
     }
 
     /// The names of the Secrets that a BGPPeer of the cluster or of the files takes its password from.

@@ -32,6 +32,8 @@ pub(super) struct Remarks {
     pub(super) services: BTreeSet<ObjectKey>,
     /// Whether the prediction includes a ConfigMap or a custom resource of the files.
     pub(super) has_configuration: bool,
+    /// Whether the files have Helm values without pools that were checked.
+    pub(super) has_values: bool,
     /// Whether the files have nothing that concerns the load balancer.
     pub(super) lacks_input: bool,
     /// Why the prediction lacks a Service, a request or a configuration of the files.
@@ -48,7 +50,10 @@ impl Remarks {
     }
 
     pub(super) fn has_skipped_everything(&self) -> bool {
-        !self.skipped.is_empty() && self.services.is_empty() && !self.has_configuration
+        !self.skipped.is_empty()
+            && self.services.is_empty()
+            && !self.has_configuration
+            && !self.has_values
     }
 }
 

@@ -1,13 +1,11 @@
 //! The Services that the load balancer serves now, and that FerroLB would leave out because of their `loadBalancerClass`.
 
-use ferrolb_core::classes::Classes;
 use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::view::Service;
-use serde_json::Value;
 
-use super::chart::non_empty;
 use super::values_file::{ValuesFile, values_differ};
 use crate::commands::shared::cluster::{Assignments, ClusterSnapshot, Component, Finding};
+use crate::commands::shared::helm::ChartValues;
 
 /// # Manual: `class-not-handled` (installation)
 /// Cause: `ferrolb preflight` found a Service with a `loadBalancerClass` and an IP of a pool. MetalLB 0.12 ignores the class. With FerroLB,
@@ -26,14 +24,11 @@ pub(super) fn no_longer_handled(cluster: &ClusterSnapshot) -> Vec<Finding> {
 /// The errors for the Services that an upgrade with these Helm values would leave unserved.
 pub(super) fn dropped_by_values(
     cluster: &ClusterSnapshot,
-    values: &Value,
+    values: &ChartValues,
     file: Option<&ValuesFile>,
 ) -> Vec<Finding> {
     let assignments = &cluster.assignments;
-    let next = Classes {
-        class: non_empty(&values["loadBalancerClass"]).map(str::to_owned),
-        includes_services_without_class: values["watchServicesWithoutClass"] == true,
-    };
+    let next = values.classes();
     // With the ConfigMap, speakers announce the IPs of all classes, until they get a class of their own.
     let drops_other_classes = assignments.classes.class.is_none()
         && next.class.is_some()

@@ -10,7 +10,7 @@ use crate::commands::shared::cluster::options::ClusterOptions;
 use crate::commands::shared::cluster::other_load_balancers::{possible_competitors, servicelb};
 use crate::commands::shared::cluster::report::Report;
 use crate::commands::shared::cluster::{Finding, strict_arp};
-use crate::commands::shared::placement::Placement;
+use crate::commands::shared::helm::placement::Placement;
 use crate::kubernetes::Observer;
 
 pub struct FirstInstallation {

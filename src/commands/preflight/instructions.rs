@@ -7,16 +7,15 @@ use ferrolb_compat::Format;
 use ferrolb_core::reason::MANUAL;
 use serde_json::Value;
 
-use super::chart::Names;
-use super::owner::{Installed, OTHER_NAMESPACE, OTHER_TOOLS, Owner};
-use super::release::Revision;
+use super::owner::{self, OTHER_NAMESPACE, OTHER_TOOLS, Owner};
 use super::script::Script;
 use super::values_file::ValuesFile;
-use super::{ADMISSION_POLICIES_SINCE, WITHOUT_POD_SECURITY_POLICIES, is_at_least};
+use super::{ADMISSION_POLICIES_SINCE, WITHOUT_POD_SECURITY_POLICIES, is_at_least, release};
 use crate::BUILD_VERSION;
 use crate::commands::shared::cluster::backends::labels;
 use crate::commands::shared::cluster::options::ClusterOptions;
 use crate::commands::shared::cluster::{ClusterSnapshot, Component, Components, older_election};
+use crate::commands::shared::helm::{ChartValues, Installed, Names, Release};
 use crate::kubernetes::{DEFAULT_NAMESPACE, Observer, shell_word};
 
 const LATER_GUIDE: &str = "replace-later-metallb.md";
@@ -90,8 +89,8 @@ pub(super) fn for_replacement(
     needs_dead_nodes: bool,
 ) -> Vec<String> {
     let (components, config) = (&cluster.components, cluster.assignments.config());
-    let (speakers, is_later_metallb) = (&installed.speakers, installed.is_later_metallb);
-    let owner = installed.owner();
+    let (speakers, is_later_metallb) = (&installed.speakers, owner::is_later_metallb(components));
+    let owner = owner::of(installed);
     let mut switch = Switch {
         script: Script::new(observer, options),
         speakers,
@@ -115,8 +114,8 @@ pub(super) fn for_replacement(
     } else if let Some(why) = obstacle(speakers, &owner, is_later_metallb) {
         switch.refer_to(if is_later_metallb { LATER_GUIDE } else { GUIDE }, why);
     } else if let Owner::Helm(release, revision) = owner {
-        let has_removed_kinds = installed.has_removed_kinds(kubernetes);
-        switch.with_helm(release, revision, values, has_removed_kinds);
+        let next = values.map_or(&revision.values, |file| &file.values);
+        switch.with_helm(release, next, values);
     } else {
         let needs_crds =
             is_later_metallb || config.is_some_and(|config| config.format == Format::Resources);
@@ -255,15 +254,9 @@ impl Switch<'_> {
     }
 
     /// `checked` is the file of `--values`.
-    fn with_helm(
-        &mut self,
-        release: &str,
-        revision: &Revision,
-        checked: Option<&ValuesFile>,
-        has_removed_kinds: bool,
-    ) {
+    fn with_helm(&mut self, stored: &Release, values: &ChartValues, checked: Option<&ValuesFile>) {
+        let release = &stored.name;
         let file = shell_word(checked.map_or(VALUES, |file| &file.name));
-        let values = checked.map_or(&revision.values, |file| &file.values);
         let (namespace, name) = (self.script.namespace(), shell_word(release));
 
         self.save_baseline();
@@ -288,7 +281,7 @@ impl Switch<'_> {
         self.script.command(&format!("test -s {file}"));
         self.script.command(CHOOSE_APPLY_METHOD);
         self.install_chart("upgrade", &chart, &controller);
-        if !has_removed_kinds {
+        if !release::has_removed_kinds(stored, self.kubernetes) {
             return;
         }
 
@@ -305,10 +298,10 @@ impl Switch<'_> {
         self.install_chart("upgrade --install --force", &chart, &controller);
     }
 
-    fn advise_on_values(&mut self, values: &Value, file: &str) {
-        if ["controller", "speaker"]
+    fn advise_on_values(&mut self, values: &ChartValues, file: &str) {
+        if ["controller.image", "speaker.image"]
             .iter()
-            .any(|component| values[component]["image"].is_object())
+            .any(|image| values.given(image).is_some_and(Value::is_object))
         {
             self.script.say(&format!(
                 "Remove controller.image and speaker.image from {file}."

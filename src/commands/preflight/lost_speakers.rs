@@ -1,20 +1,22 @@
-//! Reports the nodes that have a speaker now, and would have none with FerroLB's DaemonSet.
+//! Reports the nodes that have a speaker now, and would have none with FerroLB's DaemonSet, or one that announces nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use ferrolb_compat::names::LABEL_EXCLUDED_NODE;
 use ferrolb_core::prediction::State;
 use ferrolb_core::reason::{Code, Description, MANUAL};
 use ferrolb_core::view::ObjectKey;
 
 use crate::commands::shared::cluster::{ClusterSnapshot, Finding, names, object};
-use crate::commands::shared::placement::{Obstacle, Placement, Taint};
+use crate::commands::shared::helm::key;
+use crate::commands::shared::helm::placement::{Obstacle, Placement, Taint, move_speakers};
 
 /// `lost` has the nodes that lose their speaker, and `gained` those that get their first one.
 ///
 /// # Manual: `speaker-lost` (installation)
 /// Cause: `ferrolb preflight` found a node that would lose its speaker, usually because of a taint. It is an error if Helm values leave a
-/// Service without a node that can announce it. With manifests, which the command cannot see, the warning stays after your edit
+/// Service without a node that can announce it, also by dropping `speaker.ignoreExcludeLB`. With manifests, which the command cannot see, the warning stays after your edit
 ///
 /// Fix: [add the toleration](install.md#taints), correct the value that the message names, or
 /// [set `controller-only`](install.md#without-speakers)
@@ -25,15 +27,36 @@ pub(super) fn findings(
     lost: &BTreeMap<&str, Obstacle<'_>>,
     gained: &[&str],
 ) -> Vec<Finding> {
-    if lost.is_empty() {
+    let excluded_again = cluster
+        .replacement
+        .as_ref()
+        .and_then(|replacement| stops_ignoring_label(&replacement.after, placement));
+    if lost.is_empty() && excluded_again.is_none() {
         return Vec::new();
     }
-    let services = unannounced_services(cluster, lost, gained);
-    lost.iter()
-        .map(|(node, obstacle)| {
-            let (cause, advice) = cause_and_advice(placement, obstacle);
-            let mut message = format!("would lose its speaker, because {cause}");
-            let services = services.get(*node);
+    let services = unannounced_services(cluster, lost, gained, excluded_again.is_some());
+    let without_speaker = lost.iter().map(|(node, obstacle)| {
+        let (cause, advice) = cause_and_advice(placement, obstacle);
+        (
+            *node,
+            format!("would lose its speaker, because {cause}"),
+            advice,
+        )
+    });
+    let excluded = services
+        .keys()
+        .filter(|node| !lost.contains_key(node.as_str()))
+        .filter_map(|node| {
+            let name = excluded_again.as_ref()?;
+            let message = format!(
+                "would announce nothing, because it has the label {LABEL_EXCLUDED_NODE}, and the Helm value {name} is not true"
+            );
+            Some((node.as_str(), message, format!("set {name} to true in your values")))
+        });
+    without_speaker
+        .chain(excluded)
+        .map(|(node, mut message, advice)| {
+            let services = services.get(node);
             if let Some(services) = services {
                 message += ". No node that keeps its speaker can announce ";
                 message += &names(services);
@@ -52,11 +75,23 @@ pub(super) fn findings(
         .collect()
 }
 
-/// By node: the Services that this node can announce now, and that only nodes which lose their speaker can announce.
+/// The name of the Helm value, if the speakers ignore the label that excludes nodes from load balancers now, and would no longer do so.
+fn stops_ignoring_label(present: &State, placement: Placement<'_>) -> Option<String> {
+    let Placement::Chart(values) = placement else {
+        return None;
+    };
+    let is_ignored =
+        present.program.params.ignore_exclude_label && !present.speaker_nodes.is_empty();
+    (is_ignored && !values.is_on(key::IGNORE_EXCLUDE_LABEL))
+        .then(|| values.name_of(key::IGNORE_EXCLUDE_LABEL))
+}
+
+/// By node: the Services that this node can announce now, and that no node can announce afterwards.
 fn unannounced_services<'a>(
     cluster: &'a ClusterSnapshot,
     lost: &BTreeMap<&str, Obstacle<'_>>,
     gained: &[&str],
+    stops_ignoring_label: bool,
 ) -> BTreeMap<String, Vec<&'a str>> {
     let mut services: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     let Some((replay, replacement)) = cluster.replay.as_ref().zip(cluster.replacement.as_ref())
@@ -64,20 +99,10 @@ fn unannounced_services<'a>(
         return services;
     };
     let present = &replacement.after;
-    let mut future = State {
-        speaker_nodes: present.all_nodes(),
-        ..present.clone()
-    };
-    future
-        .speaker_nodes
-        .retain(|node| gained.contains(&&*node.name));
-    future.speaker_nodes.extend(
-        present
-            .speaker_nodes
-            .iter()
-            .filter(|node| !lost.contains_key(&*node.name))
-            .cloned(),
-    );
+    let mut future = present.clone();
+    let gained: BTreeSet<&str> = gained.iter().copied().collect();
+    move_speakers(&mut future, &lost.keys().copied().collect(), &gained);
+    future.program.params.ignore_exclude_label &= !stops_ignoring_label;
     let [eligible_now, eligible_afterwards] =
         [present, &future].map(|state| state.eligible_nodes(Instant::now()));
 
@@ -96,7 +121,7 @@ fn unannounced_services<'a>(
             .get(key)
             .into_iter()
             .flatten()
-            .filter(|node| gained.contains(&&***node))
+            .filter(|node| gained.contains(&***node))
             .any(|node| !needs_local_pod || decision.endpoint_nodes.contains(&node.to_string()));
         let mut announcers: BTreeSet<String> = decision
             .candidates
@@ -108,7 +133,15 @@ fn unannounced_services<'a>(
             let eligible = eligible_now.get(key).into_iter().flatten();
             announcers.extend(eligible.map(ToString::to_string));
         }
-        if !has_new_announcer && announcers.iter().all(|node| lost.contains_key(&**node)) {
+        let stops_announcing = |node: &String| {
+            let [now, afterwards] = [&eligible_now, &eligible_afterwards].map(|eligible| {
+                eligible
+                    .get(key)
+                    .is_some_and(|nodes| nodes.contains(&**node))
+            });
+            lost.contains_key(&**node) || now && !afterwards
+        };
+        if !has_new_announcer && announcers.iter().all(stops_announcing) {
             for node in announcers {
                 services.entry(node).or_default().push(key.as_str());
             }

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{architectures, kernels, lost_speakers};
 use crate::commands::shared::cluster::{ClusterSnapshot, Finding, names, node_ips};
-use crate::commands::shared::placement::{Obstacle, Placement, linux_nodes};
+use crate::commands::shared::helm::placement::{Obstacle, Placement, linux_nodes};
 use crate::kubernetes::Observer;
 
 /// With fewer speakers, a broken link looks the same as a dead node.

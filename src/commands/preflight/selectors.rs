@@ -3,9 +3,9 @@
 use ferrolb_core::reason::{Code, Description, MANUAL};
 use ferrolb_core::view::Labels;
 
-use super::chart::{NAME_LABEL, Names};
 use crate::commands::shared::cluster::backends::labels;
 use crate::commands::shared::cluster::{Finding, by_name, object};
+use crate::commands::shared::helm::{NAME_LABEL, Names};
 use crate::kubernetes::Observer;
 
 /// The component, and the kind and resource of its workload.

@@ -1,22 +1,17 @@
-//! Whether an upgrade with Helm keeps the configuration, the settings, and the Services that the load balancer handles.
+//! Whether an upgrade with Helm keeps the configuration, the settings, the objects in use, and the Services that the load balancer handles.
 //!
 //! The rest of `preflight` judges the live ConfigMap, but Helm writes that again from the values, and so undoes every edit by hand.
 
 use ferrolb_compat::Format;
-use ferrolb_compat::names::CONFIG_KEY;
-use ferrolb_compat::yaml::emit;
 use ferrolb_core::config::parse::{parse, parse_resources, parse_with_settings};
 use ferrolb_core::reason::{Code, Description, Severity};
-use ferrolb_core::view::SETTINGS_KEY;
-use serde_json::Value;
 
-use super::chart::{Names, non_empty};
-use super::owner::Installed;
 use super::values_file::{ValuesFile, values_differ};
-use super::{classes, release, selectors};
-use crate::commands::shared::cluster::chart_config_map::deleting_release;
-use crate::commands::shared::cluster::{ClusterSnapshot, Finding, by_name, object};
-use crate::commands::shared::placement::Placement;
+use super::{classes, owner, release, selectors};
+use crate::commands::shared::cluster::{ClusterSnapshot, Finding, object};
+use crate::commands::shared::helm::deletions::{self, Deletion};
+use crate::commands::shared::helm::placement::Placement;
+use crate::commands::shared::helm::{ChartValues, Installed, Texts, key};
 use crate::kubernetes::Observer;
 
 mod differences;
@@ -44,17 +39,20 @@ pub(super) async fn compare(
     kubernetes: &str,
 ) -> anyhow::Result<Upgrade> {
     let mut upgrade = Upgrade::default();
-    let Some(release) = installed.release_name() else {
+    if installed.release_name().is_none() {
         anyhow::ensure!(file.is_none(), NO_RELEASE);
         return Ok(upgrade);
-    };
-    let config_map = object("ConfigMap", &observer.namespace, &installed.config_map_name);
+    }
+    let config_map = object(
+        "ConfigMap",
+        &observer.namespace,
+        installed.config_key.name(),
+    );
     let finding = |description| Finding::new(config_map.clone(), description);
-    let uses_resources = uses_custom_resources(cluster, installed);
-    let values = match (file, revision(installed)) {
-        (Some(file), _) => &file.values,
-        (None, Ok(revision)) => &revision.values,
-        (None, Err(why)) => {
+    let uses_resources = uses_custom_resources(cluster);
+    let values = match next_values(installed, file) {
+        Ok(values) => values,
+        Err(why) => {
             if !uses_resources {
                 upgrade.findings.push(finding(not_checked(&why)));
             }
@@ -64,20 +62,11 @@ pub(super) async fn compare(
     upgrade.findings = classes::dropped_by_values(cluster, values, file);
     upgrade
         .findings
-        .extend(selectors::findings(observer, &Names::new(release, values)).await);
-    upgrade
-        .findings
-        .extend(without_rollout(values, file).map(|description| {
-            let speakers = cluster.components.workload("speaker");
-            Finding::new(
-                object("DaemonSet", &observer.namespace, &speakers),
-                description,
-            )
-        }));
+        .extend(of_workloads(observer, installed, values, file).await);
 
     let live = Texts::of(&installed.config_map);
-    let mut next = Texts::after_upgrade(observer, installed, release, values).await?;
-    if next.settings.is_none() && keeps_settings_key(installed, release, values, kubernetes) {
+    let mut next = Texts::after_upgrade(observer, installed, values).await?;
+    if next.settings.is_none() && keeps_settings_key(installed, values, kubernetes) {
         next.settings.clone_from(&live.settings);
     }
     if !uses_resources && let Some(change) = config_change(&live, &next) {
@@ -108,10 +97,50 @@ pub(super) async fn compare(
     Ok(upgrade)
 }
 
+/// The findings about workloads that Helm would delete, could not update, or would not roll out.
+async fn of_workloads(
+    observer: &Observer,
+    installed: &Installed,
+    values: &ChartValues,
+    file: Option<&ValuesFile>,
+) -> Vec<Finding> {
+    let about = |kind, component| object(kind, &observer.namespace, &installed.workload(component));
+    let mut findings = match installed.names(values) {
+        Some(names) => selectors::findings(observer, &names).await,
+        None => Vec::new(),
+    };
+    for deletion in deletions::find(observer, installed, values).await {
+        let workload = match deletion.key {
+            key::SPEAKER_ACCOUNT => about("DaemonSet", "speaker"),
+            _ => about("Deployment", "controller"),
+        };
+        findings.push(Finding::new(workload, deleted_objects(&deletion, file)));
+    }
+    let stalled = without_rollout(values, file);
+    findings.extend(
+        stalled.map(|description| Finding::new(about("DaemonSet", "speaker"), description)),
+    );
+    findings
+}
+
+fn deleted_objects(deletion: &Deletion, file: Option<&ValuesFile>) -> Description {
+    match &deletion.doubt {
+        None => values_differ(&deletion.change, &deletion.fix, file),
+        Some(doubt) => Description::warning(
+            Code::ValuesNotChecked,
+            format!("a Helm upgrade may {}, and {doubt}", deletion.change),
+            format!(
+                "unless the installation already has that value, {}",
+                deletion.fix
+            ),
+        ),
+    }
+}
+
 /// After a switch that has stalled, `helm get values` prints the overrides of its first upgrade. This is no error, because some users
 /// replace their speakers by hand.
-fn without_rollout(values: &Value, file: Option<&ValuesFile>) -> Option<Description> {
-    (values["speaker"]["updateStrategy"]["type"] == "OnDelete").then(|| Description {
+fn without_rollout(values: &ChartValues, file: Option<&ValuesFile>) -> Option<Description> {
+    (values.text("speaker.updateStrategy.type") == Some("OnDelete")).then(|| Description {
         severity: Severity::Warning,
         ..values_differ(
             "replace no speaker, because speaker.updateStrategy.type is OnDelete",
@@ -129,38 +158,46 @@ pub(super) fn placement<'a>(
     if installed.release_name().is_none() {
         return Placement::Manifests;
     }
-    let values = match (file, revision(installed)) {
-        (Some(file), _) => &file.values,
-        (None, Ok(revision)) => &revision.values,
-        (None, Err(_)) => &Value::Null,
-    };
-    Placement::Chart(&values["speaker"])
+    Placement::Chart(next_values(installed, file).unwrap_or(ChartValues::defaults()))
 }
 
-/// The newest revision of the release, or why it is unknown.
-fn revision(installed: &Installed) -> Result<&release::Revision, String> {
-    match &installed.release {
-        Some(release) => release.revision.as_ref().map_err(ToString::to_string),
-        None => Err("the chart was applied without a Helm release".to_owned()),
+/// The values of `file`, or else those of the release's newest revision, or why those are unknown.
+fn next_values<'a>(
+    installed: &'a Installed,
+    file: Option<&'a ValuesFile>,
+) -> Result<&'a ChartValues, String> {
+    match (
+        file,
+        installed.release.as_ref().map(|release| &release.revision),
+    ) {
+        (Some(file), _) => Ok(&file.values),
+        (None, None) => Err("the chart was applied without a Helm release".to_owned()),
+        (None, Some(Err(why))) => Err(why.to_string()),
+        // A parent chart can have further values among its own defaults.
+        (None, Some(Ok(revision))) if revision.is_of_parent_chart() => Err(format!(
+            "the load balancer is part of the Helm chart {}",
+            revision.chart
+        )),
+        (None, Some(Ok(revision))) => Ok(&revision.values),
     }
 }
 
 /// Whether the live settings stay although `values` has none. Helm keeps a key that was added by hand, if it patches the same ConfigMap.
-fn keeps_settings_key(
-    installed: &Installed,
-    release: &str,
-    values: &Value,
-    kubernetes: &str,
-) -> bool {
-    let has_same_config_map = rendered(&values["configInline"]).is_some()
-        && Names::new(release, values).config_map() == installed.config_map_name;
+fn keeps_settings_key(installed: &Installed, values: &ChartValues, kubernetes: &str) -> bool {
+    let has_same_config_map = values.rendered(key::CONFIG_INLINE).is_some()
+        && installed
+            .names(values)
+            .is_some_and(|names| names.config_map() == installed.config_key.name());
+    let can_be_patched = installed
+        .release
+        .as_ref()
+        .is_some_and(|release| !release::has_removed_kinds(release, kubernetes));
     has_same_config_map
-        && !installed.has_removed_kinds(kubernetes)
-        && revision(installed)
-            .is_ok_and(|revision| rendered(&revision.values["settings"]).is_none())
+        && can_be_patched
+        && next_values(installed, None).is_ok_and(|stored| stored.rendered(key::SETTINGS).is_none())
 }
 
-fn uses_custom_resources(cluster: &ClusterSnapshot, installed: &Installed) -> bool {
+fn uses_custom_resources(cluster: &ClusterSnapshot) -> bool {
     let has_resources = cluster
         .assignments
         .config()
@@ -170,58 +207,7 @@ fn uses_custom_resources(cluster: &ClusterSnapshot, installed: &Installed) -> bo
         .components
         .iter()
         .any(|component| component.metallb_release().is_some());
-    installed.is_later_metallb || has_resources && !runs_older_metallb
-}
-
-/// The keys of the load balancer's ConfigMap.
-#[derive(Default)]
-struct Texts {
-    config: Option<String>,
-    settings: Option<String>,
-}
-
-impl Texts {
-    fn of(config_map: &Value) -> Self {
-        let [config, settings] = [CONFIG_KEY, SETTINGS_KEY]
-            .map(|key| config_map["data"][key].as_str().map(str::to_owned));
-        Self { config, settings }
-    }
-
-    /// Follows `charts/ferrolb/templates/config.yaml`.
-    async fn after_upgrade(
-        observer: &Observer,
-        installed: &Installed,
-        release: &str,
-        values: &Value,
-    ) -> anyhow::Result<Self> {
-        let [config, settings] = ["configInline", "settings"].map(|key| rendered(&values[key]));
-        // For settings alone, the chart renders its ConfigMap without pools. No annotation protects the key `config` from that update.
-        let is_rendered = config.is_some()
-            || settings.is_some() && non_empty(&values["existingConfigMap"]).is_none();
-        if is_rendered {
-            return Ok(Self { config, settings });
-        }
-        let existing =
-            by_name::config_map(observer, &Names::new(release, values).config_map()).await?;
-        let kept = if deleting_release(&existing, &installed.speakers) == Some(release) {
-            Self::default()
-        } else {
-            Self::of(&existing)
-        };
-        Ok(Self {
-            config: kept.config,
-            settings: settings.or(kept.settings),
-        })
-    }
-}
-
-/// The text that the chart writes into the ConfigMap for a value.
-fn rendered(value: &Value) -> Option<String> {
-    match value {
-        Value::Object(fields) if !fields.is_empty() => Some(emit::to_string(value)),
-        // Bitnami's chart has the configuration as a text.
-        other => non_empty(other).map(str::to_owned),
-    }
+    owner::is_later_metallb(&cluster.components) || has_resources && !runs_older_metallb
 }
 
 /// What the upgrade would do to the configuration, as the end of a sentence.
@@ -244,7 +230,8 @@ fn config_change(live: &Texts, next: &Texts) -> Option<String> {
 
 /// # Manual: `values-not-checked` (installation)
 /// Cause: `ferrolb preflight` cannot read the load balancer's Helm values, so it does not know whether an upgrade keeps the configuration.
-/// Or the values add the setting `layer2.interfaces`, whose names the command cannot check
+/// Or the values add the setting `layer2.interfaces`, whose names the command cannot check. Or they turn off ServiceAccounts or RBAC, and
+/// the command may not list those objects
 ///
 /// Fix: run `ferrolb preflight --values FILE` with the values for the upgrade. Compare interface names with `ip link` on each node
 fn not_checked(why: &str) -> Description {

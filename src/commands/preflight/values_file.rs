@@ -8,8 +8,8 @@ use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::reason::{Code, Description};
 use serde_json::Value;
 
-use super::owner::Installed;
-use crate::commands::shared::files::{HELM_USES_LAST, Input, to_value};
+use crate::commands::shared::files::{HELM_USES_LAST, Input, helm_value};
+use crate::commands::shared::helm::{ChartValues, Installed, key};
 use crate::kubernetes::shell_word;
 
 mod parent;
@@ -18,22 +18,10 @@ mod variables;
 
 pub(super) use release::ReleaseObject;
 
-/// The top-level values that `preflight` reads.
-const READ_VALUES: [&str; 9] = [
-    "configInline",
-    "existingConfigMap",
-    "settings",
-    "loadBalancerClass",
-    "watchServicesWithoutClass",
-    "nameOverride",
-    "fullnameOverride",
-    "controller",
-    "speaker",
-];
-
-pub(super) struct ValuesFile {
+/// `Values` is the whole of a file's values, until [`ValuesFile::for_chart`] has taken the chart's part out of them.
+pub(super) struct ValuesFile<Values = ChartValues> {
     pub(super) name: String,
-    pub(super) values: Value,
+    pub(super) values: Values,
     /// `None` for a file of plain values.
     pub(super) release: Option<ReleaseObject>,
     /// Whether Helm gets other values than the file has, because Flux replaces variables. Known after [`ValuesFile::for_chart`].
@@ -42,26 +30,29 @@ pub(super) struct ValuesFile {
     pub(super) repeated_key: Option<Diagnostic>,
 }
 
-impl ValuesFile {
-    /// The values may still be those of a parent chart, which [`ValuesFile::for_chart`] can tell once the cluster has been read.
-    pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
-        read_values(path).with_context(|| unreadable(&path.display().to_string()))
-    }
-
+impl<Values> ValuesFile<Values> {
     /// The warning about a `configInline` in a field of the release that its tool ignores.
     pub(super) fn ignored_pools(&self) -> Option<&Diagnostic> {
         self.release.as_ref()?.ignored_pools.as_ref()
     }
+}
+
+impl ValuesFile<Value> {
+    pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
+        read_values(path).with_context(|| unreadable(&path.display().to_string()))
+    }
 
     /// Keeps only the values that the installed chart would get.
-    pub(super) fn for_chart(self, installed: &Installed) -> anyhow::Result<Self> {
-        let values = parent::values_of_chart(&self, installed)
-            .with_context(|| unreadable(&self.name))?
-            .clone();
-        Ok(Self {
+    pub(super) fn for_chart(self, installed: &Installed) -> anyhow::Result<ValuesFile> {
+        let keys =
+            parent::keys_of_chart(&self, installed).with_context(|| unreadable(&self.name))?;
+        let values = ChartValues::below(&self.values, &keys);
+        Ok(ValuesFile {
             has_variables: variables::are_in(&values, &installed.config_map),
             values,
-            ..self
+            name: self.name,
+            release: self.release,
+            repeated_key: self.repeated_key,
         })
     }
 }
@@ -70,21 +61,22 @@ fn unreadable(name: &str) -> String {
     format!("cannot read Helm values from {name}")
 }
 
-fn read_values(path: &Path) -> anyhow::Result<ValuesFile> {
+fn read_values(path: &Path) -> anyhow::Result<ValuesFile<Value>> {
     // The printed commands read the file again, which rules out a pipe.
     anyhow::ensure!(path.metadata()?.is_file(), "it is not a regular file");
     let input = Input::read_with_references(path)?;
-    let text: String = input.files().map(|file| &*file.text).collect();
-    let documents = Document::parse_all(&text).map_err(|error| anyhow::anyhow!("{error}"))?;
+    let file = input.files().next().context("it is not a regular file")?;
+    let documents = Document::parse_all(&file.text).map_err(|error| anyhow::anyhow!("{error}"))?;
     let repeated_key = documents
         .iter()
         .filter_map(Document::root)
-        .find_map(|root| root.duplicate_key(|key| READ_VALUES.contains(&key)))
+        .find_map(|root| root.duplicate_key(key::is_judged))
         .map(|warning| warning.help(HELM_USES_LAST));
     // `helm get values` prints `null` for a release without values.
     let mut roots: Vec<Value> = documents
         .iter()
-        .map(root_value)
+        .filter_map(Document::root)
+        .map(|root| helm_value(file, root))
         .filter(|root| !root.is_null())
         .collect();
     let (values, release) = if roots.iter().any(release::is_other_than_values) {
@@ -106,15 +98,11 @@ fn read_values(path: &Path) -> anyhow::Result<ValuesFile> {
     })
 }
 
-pub(super) fn root_value(document: &Document) -> Value {
-    document.root().map(to_value).unwrap_or_default()
-}
-
 /// # Manual: `values-differ` (installation)
 /// Cause: `ferrolb preflight` found that the Helm values have another configuration than the ConfigMap, usually after `kubectl edit`.
 /// The upgrade would overwrite the ConfigMap, which can take IPs and BGP sessions away. Or the values lack a setting that is in use, have
-/// invalid settings, or have a `loadBalancerClass` that leaves out a Service. It is a warning if they have the update strategy `OnDelete`,
-/// with which the upgrade replaces no speaker
+/// invalid settings, have a `loadBalancerClass` that leaves out a Service, or delete a running workload, its ServiceAccount or its roles.
+/// It is a warning if they have the update strategy `OnDelete`, with which the upgrade replaces no speaker
 ///
 /// Fix: in a file with your values, copy the ConfigMap's configuration to `configInline`, or correct the value that the message names.
 /// Then run `ferrolb preflight --values FILE`. If the values have variables of Flux, check a copy in which `envsubst` has replaced them

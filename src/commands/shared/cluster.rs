@@ -20,7 +20,6 @@ pub(crate) mod applications;
 mod assignments;
 pub(crate) mod backends;
 pub(crate) mod by_name;
-pub(crate) mod chart_config_map;
 pub(crate) mod classes;
 mod component;
 mod components;

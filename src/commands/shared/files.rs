@@ -3,7 +3,7 @@
 //! This list is closed: for any other form, `unchecked` advises to check the rendered output.
 //!
 //! `ferrolb check`, `plan`, `migrate` and `standalone` read an [`Input`], or the inputs of a [`repository`], and then ask for its [`Contents`].
-//! `plan` and `preflight` also ask for each [`Release`].
+//! `plan` and `preflight` also ask for each [`Release`], and `plan` for all [`HelmValues`].
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -25,6 +25,7 @@ mod disk;
 mod file;
 mod formats;
 mod helm;
+mod helm_values;
 mod kinds;
 mod kubespray;
 mod named_paths;
@@ -42,13 +43,15 @@ mod source;
 mod tests;
 mod tree;
 mod unchecked;
+mod unknown_values;
 mod value_fields;
 
 pub use causes::Causes;
-pub use chart::HELM_USES_LAST;
+pub use chart::{HELM_USES_LAST, default_value, is_for_all_charts, is_for_anchors};
 pub use contents::{Contents, NO_CONFIG};
 pub(crate) use disk::{SIZE_LIMIT, manifests, read_text};
 pub use file::File;
+pub use helm_values::{Destination, HelmValues, Holder, KEYS_OF_OTHER_FILES, helm_value};
 pub use named_paths::NamedPaths;
 use referenced_values::ReferencedValues;
 pub use referenced_values::UnreadReference;

@@ -40,6 +40,7 @@ pub struct Pod {
     pub bgp_type: BgpType,
     /// The name of its service account.
     pub account: String,
+    pub tolerations: Vec<Value>,
     pub address: String,
     pub(super) port: u16,
     pub(super) container: String,
@@ -98,6 +99,7 @@ impl Pod {
                 .and_then(|variable| text(&variable["value"]).parse().ok())
                 .unwrap_or_default(),
             account: text(&pod["spec"]["serviceAccountName"]),
+            tolerations: list(&pod["spec"]["tolerations"]),
             address: text(&pod["status"]["podIP"]),
             port: port
                 .and_then(|port| port["containerPort"].as_u64()?.try_into().ok())

@@ -14,6 +14,7 @@ fn under_flux(chart: &str) -> Cluster {
 /// `spec` gets the values.
 fn helm_release(mut spec: Value) -> String {
     spec["values"] = inline(CONFIG);
+    spec["releaseName"] = json!("lb");
     json!({"apiVersion": "helm.toolkit.fluxcd.io/v2", "kind": "HelmRelease", "metadata": {"name": "metallb"}, "spec": spec})
         .to_string()
 }

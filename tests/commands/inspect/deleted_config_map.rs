@@ -149,8 +149,10 @@ fn advice_for_an_existing_config_map_leads_to_a_verdict() {
     let application = argo_cd("valuesObject: {existingConfigMap: pools}");
     let folder = crate::folder::Folder::new(&[("lb.yaml", &application)]);
     let output = text(&cluster.run(&["plan", &folder.path("lb.yaml")]).stdout).to_owned();
-    assert!(output.contains("first create") && output.contains("`ferrolb preflight --values`"));
+    assert!(output.contains("first create"));
     preflight(&cluster, Some(&application), 1);
     cluster.add(&config_map(NAMESPACE, "pools", CONFIG));
     preflight(&cluster, Some(&application), 0);
+    let output = cluster.run(&["plan", &folder.path("lb.yaml")]);
+    assert!(output.status.success());
 }

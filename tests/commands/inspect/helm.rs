@@ -19,7 +19,7 @@ pub(super) fn release(values: &Value) -> Value {
     json!({"chart": {"metadata": {"name": "metallb"}}, "config": values})
 }
 
-fn add_revision(cluster: &mut Cluster, number: u32, status: &str, release: &Value) {
+pub(super) fn add_revision(cluster: &mut Cluster, number: u32, status: &str, release: &Value) {
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(release.to_string().as_bytes()).unwrap();
     let labels = json!({"name": "lb", "version": number.to_string(), "status": status});
@@ -100,7 +100,8 @@ fn last_of_two_keys_counts_as_in_helm_and_is_reported() {
     for (values, code, is_reported) in [
         (format!("{other}{same}"), 0, true),
         (format!("{same}{other}"), 1, true),
-        (format!("{same}rbac: {{}}\nrbac: {{}}\n"), 0, false),
+        (format!("{same}rbac: {{}}\nrbac: {{}}\n"), 0, true),
+        (format!("{same}psp: {{}}\npsp: {{}}\n"), 0, false),
     ] {
         let output = preflight(&cluster, Some(&values), code);
         assert_eq!(output.contains("[duplicate-key]"), is_reported, "{values}");

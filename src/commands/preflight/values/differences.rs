@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferrolb_compat::yaml::Document;
 use serde_json::Value;
 
-use crate::commands::preflight::values_file::root_value;
+use crate::commands::shared::files::to_value;
 
 /// At most this many differences are shown.
 const MAX_DIFFERENCES: usize = 10;
@@ -14,7 +14,8 @@ const MAX_DIFFERENCES: usize = 10;
 const IDENTIFIERS: [&str; 2] = ["name", "peer-address"];
 
 pub(super) fn parse(text: &str) -> Value {
-    Document::parse(text).map_or(Value::Null, |document| root_value(&document))
+    let document = Document::parse(text).unwrap_or_default();
+    document.root().map(to_value).unwrap_or_default()
 }
 
 /// Takes the texts of two valid configurations. No password appears in the result.

@@ -7,9 +7,9 @@ use ferrolb_core::config::error::ConfigError;
 use ferrolb_core::reason::{Code, Description, MANUAL};
 use serde_json::Value;
 
-use super::{Texts, differences, rendered};
-use crate::commands::preflight::chart::non_empty;
+use super::differences;
 use crate::commands::preflight::values_file::{ValuesFile, values_differ};
+use crate::commands::shared::helm::{ChartValues, Texts, key};
 
 #[derive(Default)]
 pub(super) struct Comparison {
@@ -75,9 +75,12 @@ pub(super) fn compare(
 }
 
 /// Follows the check in `charts/ferrolb/templates/config.yaml`.
-pub(super) fn rejected_by_chart(values: &Value, file: Option<&ValuesFile>) -> Option<Description> {
-    let name = non_empty(&values["existingConfigMap"])?;
-    if rendered(&values["settings"]).is_none() || rendered(&values["configInline"]).is_some() {
+pub(super) fn rejected_by_chart(
+    values: &ChartValues,
+    file: Option<&ValuesFile>,
+) -> Option<Description> {
+    let name = values.text(key::EXISTING_CONFIG_MAP)?;
+    if values.rendered(key::SETTINGS).is_none() || values.rendered(key::CONFIG_INLINE).is_some() {
         return None;
     }
     Some(values_differ(

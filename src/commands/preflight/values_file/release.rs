@@ -6,11 +6,8 @@ use anyhow::Context as _;
 use ferrolb_core::config::error::Diagnostic;
 use serde_json::Value;
 
-use super::READ_VALUES;
-use crate::commands::shared::files::{Chart, Input, Release, UnreadReference};
-
-/// Top-level keys that the chart's values never have: those of an object or a `Chart.yaml`, a kustomization, Fleet and helmfile.
-const KEYS_OF_OTHER_FILES: [&str; 5] = ["kind", "apiVersion", "helmCharts", "helm", "releases"];
+use crate::commands::shared::files::{Chart, Input, KEYS_OF_OTHER_FILES, Release, UnreadReference};
+use crate::commands::shared::helm::{FluxRelease, key};
 
 const NO_RELEASE: &str = "it has neither Helm values, nor a HelmRelease, HelmChart or Application that installs the chart metallb or \
     ferrolb from a chart repository. Save that chart's values in a file of their own, and name that file. For a parent chart, save all its values, \
@@ -20,10 +17,9 @@ const NO_RELEASE: &str = "it has neither Helm values, nor a HelmRelease, HelmCha
 pub(in crate::commands::preflight) struct ReleaseObject {
     /// Such as `the HelmRelease metallb`.
     pub(in crate::commands::preflight) title: String,
-    /// The name of the chart, if the object is a HelmRelease without `chartRef`.
-    pub(in crate::commands::preflight) flux_chart: Option<String>,
-    /// Whether Flux upgrades the release even if the chart's name changes.
-    pub(in crate::commands::preflight) may_change_chart: bool,
+    /// Whether the object names the load balancer's chart itself, and not only an object that may have a parent chart.
+    pub(super) names_own_chart: bool,
+    pub(in crate::commands::preflight) flux: Option<FluxRelease>,
     /// See [`Release::ignored_pools`].
     pub(super) ignored_pools: Option<Diagnostic>,
 }
@@ -54,17 +50,10 @@ pub(super) fn read(input: &Input) -> anyhow::Result<(ReleaseObject, Value)> {
     let values = release
         .values()
         .map_err(|problem| anyhow::anyhow!("{title}: {}", problem.1))?;
-    let (_, object) = release.object();
-    let flux_chart = match release.chart() {
-        // In an OCI repository, the name can have a path.
-        Chart::Packaged(chart) if release.is_of_flux() => chart.rsplit('/').next(),
-        _ => None,
-    };
-    let strategy = object.text(&["spec", "upgrade", "chartNameChangeStrategy"]);
     let object = ReleaseObject {
         title,
-        flux_chart: flux_chart.map(str::to_owned),
-        may_change_chart: strategy == "InPlaceUpdate",
+        names_own_chart: release.is_own(),
+        flux: FluxRelease::of(&release),
         ignored_pools: release.ignored_pools().map(|(_, warning)| warning),
     };
     Ok((object, values))
@@ -87,11 +76,9 @@ fn only_release(input: &Input) -> anyhow::Result<Release<'_>> {
     Ok(release)
 }
 
-/// The images and the controller's values are read only for the commands of Helm, which are not printed for these tools.
 fn matters(unread: &UnreadReference) -> bool {
-    unread.single_value.as_ref().is_none_or(|path| {
-        let mut keys = path.split(['.', '[']);
-        keys.clone().any(|key| READ_VALUES.contains(&key))
-            && !keys.any(|key| ["controller", "image"].contains(&key))
-    })
+    unread
+        .single_value
+        .as_ref()
+        .is_none_or(|path| key::overlapping(path).next().is_some())
 }

@@ -6,18 +6,16 @@ use std::sync::LazyLock;
 use regex::Regex;
 use serde_json::Value;
 
-use super::READ_VALUES;
+use crate::commands::shared::helm::{ChartValues, key};
 
 /// Whether a value that `preflight` compares has a variable such as `${NAME}`. `config_map` is the cluster's: a text that it has too is no
 /// variable, but for example a part of a password.
-pub(super) fn are_in(values: &Value, config_map: &Value) -> bool {
+pub(super) fn are_in(values: &ChartValues, config_map: &Value) -> bool {
     let live = config_map["data"].to_string();
     let literal: BTreeSet<&str> = variables(&live).collect();
-    READ_VALUES
+    key::ALL
         .iter()
-        // Their variables are usually in images, which are not compared.
-        .filter(|key| !["controller", "speaker"].contains(key))
-        .map(|key| values[key].to_string())
+        .map(|key| values.get(key).to_string())
         .any(|text| variables(&text).any(|variable| !literal.contains(variable)))
 }
 

@@ -14,6 +14,7 @@ use serde_json::Value;
 pub(crate) use self::state::{Wanted, installation, namespace};
 use super::{Components, formats};
 use crate::commands::shared::configuration::{Errors, NamespacedConfig, nothing_to_convert};
+use crate::commands::shared::helm::Installed;
 use crate::kubernetes::{Observer, Pod, RESOURCES, http_status};
 
 mod history;
@@ -108,6 +109,13 @@ impl ClusterReader {
             manifest: None,
             view,
         })
+    }
+
+    /// # Errors
+    /// The ConfigMap cannot be read.
+    pub(crate) async fn installed(&self) -> anyhow::Result<Installed> {
+        let pods = self.pods.iter().flatten().cloned().collect();
+        Installed::read(&self.observer, pods, &self.controllers).await
     }
 
     pub(crate) fn speakers(&self) -> impl Iterator<Item = &Pod> {

@@ -13,8 +13,8 @@ use ferrolb_core::view::{RESOURCE_KINDS, SETTINGS_KEY};
 use super::source::{Form, Settings, Source};
 use super::tree::Tree;
 use super::{
-    File, Input, Problem, Role, SECTIONS, chart, config_map, helm, is_null, kinds, kubespray,
-    unchecked,
+    Destination, File, Holder, Input, Problem, Role, SECTIONS, config_map, helm, is_null, kinds,
+    kubespray, unchecked, unknown_values,
 };
 
 /// The code of the error for an input without a configuration.
@@ -24,6 +24,7 @@ pub const NO_CONFIG: &str = "no-config";
 #[derive(Debug)]
 pub struct Contents<'i> {
     pub(super) input: &'i Input,
+    pub(super) destination: Destination,
     pub sources: Vec<Source<'i>>,
     /// The errors in what looks like a configuration, which prevent it from being found.
     pub errors: Vec<Problem<'i>>,
@@ -31,6 +32,8 @@ pub struct Contents<'i> {
     pub skipped: Vec<Problem<'i>>,
     /// The values of MetalLB's chart, with or without a configuration.
     pub(super) values: Vec<Tree<'i>>,
+    /// The top-level values in other places than a [`Release`](super::Release) or a file of plain values.
+    pub(super) fields: Vec<(Holder<'i>, Tree<'i>)>,
     /// The settings of all values without `configInline`. Only the first are used.
     pub(super) settings: Vec<HelmSettings<'i>>,
     /// Values whose `configInline` is empty, as in the chart's defaults.
@@ -49,12 +52,19 @@ pub(super) struct HelmSettings<'i> {
 
 impl Input {
     pub fn contents(&self) -> Contents<'_> {
+        self.contents_for(Destination::Anywhere)
+    }
+
+    /// Like [`Input::contents`], without the Helm values that do not reach the installed chart.
+    pub fn contents_for(&self, destination: Destination) -> Contents<'_> {
         let mut contents = Contents {
             input: self,
+            destination,
             sources: Vec::new(),
             errors: self.syntax_errors().collect(),
             skipped: Vec::new(),
             values: Vec::new(),
+            fields: Vec::new(),
             settings: Vec::new(),
             empty_values: None,
             understood: HashSet::new(),
@@ -143,23 +153,6 @@ impl<'i> Contents<'i> {
         !self.values.is_empty()
     }
 
-    /// The Helm value with this path, from each file or release that has it.
-    pub fn helm_values(&self, path: &[&str]) -> Vec<serde_json::Value> {
-        self.values
-            .iter()
-            .filter_map(|values| path.iter().try_fold(values, |parent, key| parent.get(key)))
-            .map(Tree::to_value)
-            .collect()
-    }
-
-    /// Whether Helm values make the load balancer read this ConfigMap, which then is no part of the release.
-    pub fn has_existing_config_map(&self, name: &str) -> bool {
-        self.values
-            .iter()
-            .filter_map(|values| values.get("existingConfigMap"))
-            .any(|existing| existing.text() == name)
-    }
-
     /// The text of the ConfigMap's key `ferrolb`, if Helm values have settings and no `configInline`.
     pub fn settings_of_values(&self) -> Option<String> {
         Some(Settings::Helm(self.settings.first()?.value.clone()).text())
@@ -183,8 +176,8 @@ impl<'i> Contents<'i> {
     pub fn unknown_helm_values(&self) -> impl Iterator<Item = Problem<'i>> {
         let values = self.values.iter();
         values
-            .flat_map(|values| chart::unknown_values(values, self.input))
-            .take(chart::MAX_UNKNOWN)
+            .flat_map(|values| unknown_values::find(values, self.input))
+            .take(unknown_values::MAX_UNKNOWN)
     }
 
     /// Removes and returns the configurations of one format. Those that are closest to what the cluster gets come first.
@@ -268,6 +261,9 @@ impl<'i> Contents<'i> {
     fn is_config_text(&self, file: &File, document: NodeRef<'_>) -> bool {
         let keys = || document.pairs().map(|(key, _)| key);
         let has_other_keys = keys().any(|key| !SECTIONS.contains(&key));
+        if self.are_values_of_installed_chart(keys()) {
+            return false;
+        }
         if keys().any(|key| key != "peers" && SECTIONS.contains(&key)) {
             return !(file.is_beside_chart && has_other_keys);
         }
@@ -319,7 +315,9 @@ impl<'i> Contents<'i> {
     fn explain_values(&mut self) {
         let existing = (self.values.iter())
             .filter_map(|values| values.get("existingConfigMap"))
-            .find(|name| !name.text().is_empty());
+            .find(|name| !name.text().is_empty())
+            // With an installed chart, the caller reads that ConfigMap from the cluster.
+            .filter(|_| self.destination == Destination::Anywhere);
         let Some(file) = self.input.files().next() else {
             return;
         };

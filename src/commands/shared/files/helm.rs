@@ -5,15 +5,13 @@ use std::collections::HashSet;
 
 use ferrolb_compat::yaml::{NodeRef, Position};
 
-use super::chart::{INLINE, Publisher};
+use super::chart::{COMPONENTS, INLINE, Publisher};
+use super::helm_values::describes_releases;
 use super::releases::{self, OWN_CHARTS, Release};
 use super::source::{Form, Source};
 use super::tree::{Origin, Shape, Tree};
 use super::value_fields::{self, MAX_NESTED_TEXTS, Merged, PARAMETERS, VALUES, may_have_values};
-use super::{Contents, File, Input, Problem, chart, formats, unchecked};
-
-/// The values below which a `configInline` is always a mistake, usually one of indentation.
-const COMPONENTS: [&str; 2] = ["controller", "speaker"];
+use super::{Contents, File, Holder, Input, Problem, SECTIONS, chart, formats, unchecked};
 
 /// Further top-level values of the chart. A `configInline` counts as misplaced only directly below them, because a parent chart can have
 /// values with these names too.
@@ -32,6 +30,8 @@ pub(super) fn is_for_other_chart(input: &Input, file: &File) -> bool {
 struct Context {
     /// Whether the node is in a place for the values of a chart.
     is_values: bool,
+    /// Whether the node is a part of values that [`Contents::helm_values`] lists.
+    is_listed: bool,
     /// Whether a name says that the chart is MetalLB's.
     names_metallb: bool,
     /// Whether the node has the top-level values of the load balancer's own release, which count whatever keys they have.
@@ -100,7 +100,12 @@ pub(super) fn find<'i>(input: &'i Input, contents: &mut Contents<'i>) {
                     names_metallb: names_metallb(file, object),
                     ..Context::default()
                 };
-                finder.search(&Tree::read(file, object), context);
+                let document = Tree::read(file, object);
+                if finder.contents.is_values_file(&document) {
+                    finder.search_values(&document, context);
+                } else {
+                    finder.search(&document, context);
+                }
             }
         }
     }
@@ -114,14 +119,52 @@ fn names_metallb(file: &File, object: NodeRef<'_>) -> bool {
 }
 
 impl<'i> Finder<'i, '_> {
-    fn search(&mut self, node: &Tree<'i>, context: Context) {
+    /// Searches the top-level values of a release, a file or a field.
+    fn search_values(&mut self, top: &Tree<'i>, context: Context) {
+        if !context.is_own_release && describes_releases(top) {
+            return self.search(top, context);
+        }
+        let context = Context {
+            is_listed: true,
+            ..context
+        };
+        match self.contents.destination.keys(context.is_own_release) {
+            Some(keys) => self.search_below(top, Vec::from(keys), context),
+            None => self.search(top, context),
+        }
+    }
+
+    /// Reads only the values that the installed chart gets, and reports pools in other places.
+    fn search_below(&mut self, top: &Tree<'i>, keys: Vec<String>, context: Context) {
+        let context = Context {
+            names_metallb: context.names_metallb || !keys.is_empty(),
+            ..context
+        };
+        if !keys.is_empty()
+            && let Some(error) = chart::repeated_value(top, || false)
+        {
+            return self.contents.errors.push(error);
+        }
+        let values = top.at(&keys);
+        if values.is_some_and(|values| self.read_level(values, context)) {
+            return;
+        }
+        if let Some(pools) = top.find(INLINE).or_else(|| values?.get(SECTIONS[0])) {
+            let warning = unchecked::ignored_pools(&keys);
+            self.contents.skipped.push(pools.origin.problem(warning));
+        }
+    }
+
+    /// Reads a node if it has values of the chart. Returns whether that has ended the search, with a configuration or an error.
+    fn read_level(&mut self, node: &Tree<'i>, context: Context) -> bool {
         let input = self.input;
         let are_ours =
             || context.is_own_release || chart::are_ours(node, context.names_metallb, input);
         if (context.is_values || node.get(INLINE).is_some())
             && let Some(error) = chart::repeated_value(node, are_ours)
         {
-            return self.contents.errors.push(error);
+            self.contents.errors.push(error);
+            return true;
         }
         if context.is_values
             && let Some(settings) = chart::settings(node, are_ours)
@@ -132,10 +175,18 @@ impl<'i> Finder<'i, '_> {
                 .add_settings(settings, context.has_references && !removes_pools);
         }
         if let Some(inline) = node.get(INLINE) {
-            return self.add_configuration(node, inline, context);
+            self.add_configuration(node, inline, context);
+            return true;
         }
         if context.is_values && chart::are_values(node, context.names_metallb, self.input) {
             self.contents.values.push(node.clone());
+        }
+        false
+    }
+
+    fn search(&mut self, node: &Tree<'i>, context: Context) {
+        if self.read_level(node, context) {
+            return;
         }
         if node.text().contains("configInline:") && context.nested_texts < MAX_NESTED_TEXTS {
             let context = Context {
@@ -143,7 +194,10 @@ impl<'i> Finder<'i, '_> {
                 ..context
             };
             return match node.parse_text() {
-                Ok(values) => self.search(&values, context),
+                Ok(values) => {
+                    self.list_field(&values, false, context);
+                    self.search_values(&values, context);
+                }
                 // Any text can mention the key, such as a shell script.
                 Err(error)
                     if node
@@ -169,7 +223,12 @@ impl<'i> Finder<'i, '_> {
         for item in node.items() {
             self.search(item, below);
         }
-        for (key, value) in node.pairs() {
+        // The place of an anchor is only a copy of the one that counts, and lacks the values that `<<` is merged with.
+        let (anchors, others): (Vec<_>, Vec<_>) = node
+            .pairs()
+            .iter()
+            .partition(|(key, _)| chart::is_for_anchors(key.text()));
+        for (key, value) in others.into_iter().chain(anchors) {
             let is_section_with_pools = context.is_values
                 && OTHER_SECTIONS.contains(&key.text())
                 && value.get(INLINE).is_some();
@@ -229,9 +288,25 @@ impl<'i> Finder<'i, '_> {
             nested_texts: context.nested_texts,
         };
         match value_fields::merge(&[holder], options) {
-            Ok(Some(merged)) => self.search_merged(merged, context),
+            Ok(Some(merged)) => {
+                let names_own_chart = ["chart", "chart_ref", "name"]
+                    .iter()
+                    .find_map(|key| holder.get(key))
+                    .is_some_and(|name| releases::is_own_chart(name.text()));
+                self.list_field(&merged.values, names_own_chart, context);
+                self.search_merged(merged, context);
+            }
             Ok(None) => {}
             Err(problem) => self.add_problem(*problem),
+        }
+    }
+
+    /// Records top-level values for [`Contents::helm_values`]. Many objects have a field `values` that is not for Helm, such as a selector.
+    fn list_field(&mut self, top: &Tree<'i>, names_own_chart: bool, context: Context) {
+        let has_values = names_own_chart || !top.pairs().is_empty();
+        if has_values && !context.is_listed && !describes_releases(top) {
+            let holder = Holder::Field { names_own_chart };
+            self.contents.fields.push((holder, top.clone()));
         }
     }
 
@@ -244,7 +319,7 @@ impl<'i> Finder<'i, '_> {
             ..context
         };
         self.contents.skipped.extend(merged.ignored);
-        self.search(&merged.values, context);
+        self.search_values(&merged.values, context);
     }
 
     fn add_problem(&mut self, problem: Problem<'i>) {
@@ -266,6 +341,7 @@ impl<'i> Finder<'i, '_> {
             return self.contents.skipped.push(inline.origin.problem(warning));
         }
         self.contents.values.push(values.clone());
+        self.list_field(values, false, context);
         let config = match &inline.shape {
             Shape::Scalar(..) if inline.text().trim().is_empty() => None,
             Shape::Mapping(pairs) if pairs.is_empty() => None,

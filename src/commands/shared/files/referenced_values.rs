@@ -182,7 +182,7 @@ impl Layers {
         };
         let [before, after] = [&self.before_inline, &self.after_inline].map(|values| {
             let documents = values.iter().filter_map(Values::documents).flatten();
-            let merged = origin.merge_all(documents.map(Tree::without_merge_key));
+            let merged = origin.merge_all(documents);
             origin.mapping([("values", Some(merged))])
         });
         [Some(before), inline, Some(after)].into_iter().flatten()

@@ -16,7 +16,7 @@ use super::{File, Input, Problem};
 
 mod charts;
 
-use charts::mentions_own_chart;
+pub(super) use charts::mentions_own_chart;
 pub use charts::{Chart, OWN_CHARTS, is_own_chart};
 
 pub(super) const FLUX_RELEASE: &str = "HelmRelease";
@@ -31,7 +31,7 @@ pub(super) const KINDS: [&str; 4] = [FLUX_RELEASE, K3S_CHART, K3S_OVERRIDES, APP
 const FLUX_SOURCES: &str = "source.toolkit.fluxcd.io/";
 
 /// One installation of a chart. An Application has one for each of its sources.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Release<'i> {
     input: &'i Input,
     main: Part<'i>,
@@ -192,13 +192,6 @@ impl<'i> Release<'i> {
         self.parts()
             .filter_map(|part| self.input.referenced.of(&part))
             .flat_map(|layers| &layers.unread)
-    }
-
-    /// Whether the release refers to values that were read.
-    pub fn has_referenced_values(&self) -> bool {
-        self.parts()
-            .filter_map(|part| self.input.referenced.of(&part))
-            .any(|layers| layers.files().next().is_some())
     }
 
     /// The files of the objects and of the referenced values.

@@ -1,7 +1,7 @@
 //! YAML that a tool puts together from several places, such as Helm values with their overrides. Each node remembers where the user
 //! wrote it, so that an error in the result points into the user's file.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use ferrolb_compat::yaml::resolve::{ScalarValue, resolve};
@@ -10,6 +10,8 @@ use ferrolb_core::config::error::Diagnostic;
 use serde_json::Value;
 
 use super::{File, Problem, to_value};
+
+mod merge_keys;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Origin<'i> {
@@ -88,6 +90,7 @@ impl<'i> Origin<'i> {
 }
 
 impl<'i> Tree<'i> {
+    /// The result has the pairs that YAML's merge key `<<` stands for, and not that key.
     pub(super) fn read(file: &'i File, node: NodeRef<'_>) -> Self {
         Self::copy(node, &|position| Origin { file, position })
     }
@@ -101,7 +104,7 @@ impl<'i> Tree<'i> {
             }
             Some(NodeValue::Mapping(pairs)) => {
                 let pairs = pairs.iter().map(|(key, value)| (copy(key), copy(value)));
-                Shape::Mapping(Arc::new(pairs.collect()))
+                Shape::Mapping(Arc::new(merge_keys::resolve(pairs.collect())))
             }
             None => Shape::Mapping(Arc::default()),
         };
@@ -173,6 +176,15 @@ impl<'i> Tree<'i> {
         Some(value)
     }
 
+    /// Follows a path of keys. Of repeated keys, the last one counts, as in Helm.
+    pub(super) fn at(&self, keys: impl IntoIterator<Item: AsRef<str>>) -> Option<&Self> {
+        keys.into_iter().try_fold(self, |parent, key| {
+            let mut pairs = parent.pairs().iter();
+            let (_, value) = pairs.rfind(|(name, _)| name.text() == key.as_ref())?;
+            Some(value)
+        })
+    }
+
     /// The number of keys, values and collections.
     pub(super) fn size(&self) -> usize {
         let of_pairs = self
@@ -186,8 +198,14 @@ impl<'i> Tree<'i> {
 
     /// Whether a mapping at any depth has this key.
     pub(super) fn contains_key(&self, key: &str) -> bool {
-        let has_key = |(name, value): &(Self, Self)| name.text() == key || value.contains_key(key);
-        self.pairs().iter().any(has_key) || self.items().iter().any(|item| item.contains_key(key))
+        self.find(key).is_some()
+    }
+
+    /// The first value of this key in a mapping at any depth.
+    pub(super) fn find(&self, key: &str) -> Option<&Self> {
+        let values = self.pairs().iter().map(|(_, value)| value);
+        self.get(key)
+            .or_else(|| values.chain(self.items()).find_map(|child| child.find(key)))
     }
 
     /// The first key that this mapping repeats, among those that `is_read` selects.
@@ -222,30 +240,6 @@ impl<'i> Tree<'i> {
             }
             (_, shape) => *self = overrides.origin.tree(shape),
         }
-    }
-
-    /// Replaces YAML's merge key `<<` in this mapping by the pairs that it stands for. Keys that the mapping already has stay.
-    pub(super) fn without_merge_key(self) -> Self {
-        let Shape::Mapping(pairs) = self.shape else {
-            return self;
-        };
-        let (merges, mut pairs): (Vec<_>, Vec<_>) = pairs
-            .iter()
-            .cloned()
-            .partition(|(key, _)| key.text() == "<<");
-        let mut known: HashSet<String> =
-            pairs.iter().map(|(key, _)| key.text().to_owned()).collect();
-        let mappings = merges.into_iter().flat_map(|(_, value)| match value.shape {
-            Shape::List(items) => Arc::unwrap_or_clone(items),
-            _ => vec![value],
-        });
-        for mapping in mappings {
-            if let Shape::Mapping(others) = mapping.without_merge_key().shape {
-                let is_new = |(key, _): &(Self, Self)| known.insert(key.text().to_owned());
-                pairs.extend(Arc::unwrap_or_clone(others).into_iter().filter(is_new));
-            }
-        }
-        self.origin.tree(Shape::Mapping(Arc::new(pairs)))
     }
 
     pub(super) fn to_value(&self) -> Value {

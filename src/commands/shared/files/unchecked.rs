@@ -227,6 +227,21 @@ pub(super) fn misplaced_configuration() -> Diagnostic {
     not_checked(message, help)
 }
 
+/// `keys` lead to the values that the installed chart gets.
+pub(super) fn ignored_pools(keys: &[String]) -> Diagnostic {
+    let help = match keys {
+        [] => "move them to a configInline at the top level of the values".to_owned(),
+        _ => format!(
+            "the installed parent chart passes on only {}.configInline, so move them there",
+            keys.join(".")
+        ),
+    };
+    not_checked(
+        "the load balancer's chart ignores pools in this place",
+        &help,
+    )
+}
+
 pub(super) fn beside_values_object() -> Diagnostic {
     let message =
         "Argo CD ignores `values` and its configInline, because there is also a `valuesObject`";

@@ -122,7 +122,7 @@ impl<'i> Merged<'i> {
         // As YAML, the placeholder `{{ name }}` of a template is a mapping whose key is a mapping.
         let has_name = |(key, _): &(Tree<'_>, Tree<'_>)| matches!(key.shape, Shape::Scalar(..));
         if matches!(&values.shape, Shape::Mapping(pairs) if pairs.iter().all(has_name)) {
-            self.values.merge(values.without_merge_key());
+            self.values.merge(values);
         } else if !values.is_null() {
             let message = "the Helm values must be a YAML mapping";
             let error = Diagnostic::new(Diagnostic::WRONG_TYPE, "", Position::default(), message);

@@ -88,32 +88,3 @@ fn referenced_values_without_pools_pass_only_if_the_config_map_is_no_part_of_the
         );
     }
 }
-
-#[test]
-fn inline_values_without_pools_are_left_to_preflight() {
-    let cluster = with_pools(&[lan()]);
-    let folder = Folder::new(&[
-        (
-            "release.yaml",
-            &flux_release(&format!("values: {{{LOG_LEVEL}}}")),
-        ),
-        ("values.yaml", LOG_LEVEL),
-        ("pools.yaml", &lan().to_string()),
-    ]);
-    for (file, advice) in [
-        (
-            "release.yaml",
-            "name only the files with the pools, and give the release to `ferrolb preflight --values`",
-        ),
-        // Plain values can be those of a parent chart.
-        ("values.yaml", "--show-only"),
-    ] {
-        let (status, json) = plan_path(
-            &cluster,
-            folder.path(file).as_ref(),
-            &[&folder.path("pools.yaml")],
-        );
-        assert!(status == 1 && json["unchecked"].to_string().contains(advice));
-    }
-    assert_eq!(exit_codes_in(&cluster, &folder, &["pools.yaml"]), [0, 0]);
-}

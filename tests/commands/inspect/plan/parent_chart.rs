@@ -43,13 +43,9 @@ fn assert_exit_codes(cluster: &Cluster, values: &str, expected: [i32; 2]) {
 
 #[test]
 fn values_for_the_templates_of_a_chart_from_git_are_not_approved() {
-    for (of_dependency, expected) in [
-        ("rbac: {create: true}", [0, 1]),
-        // These count as skipped, and the input has nothing else to preview.
-        ("speaker: {logLevel: debug}", [2, 2]),
-    ] {
+    for of_dependency in ["rbac: {create: true}", "speaker: {logLevel: debug}"] {
         let values = format!("{{range: 192.0.2.20/30, metallb: {{{of_dependency}}}}}");
-        assert_exit_codes(&with_pools(&[lan()]), &values, expected);
+        assert_exit_codes(&with_pools(&[lan()]), &values, [0, 1]);
     }
 }
 

@@ -85,11 +85,11 @@ fn settings_in_values_are_checked_without_config_inline() {
             expected
         );
     }
-    // These values take the pools out of the ConfigMap.
-    assert_eq!(
-        exit_codes(&shop().0, "settings: {layer2.ping: true}"),
-        [1, 1]
-    );
+    // These values take the pools out of the ConfigMap, unless another values file has them.
+    for (pools, expected) in [("", [0, 1]), ("configInline: null", [1, 1])] {
+        let values = format!("settings: {{layer2.ping: true}}\n{pools}");
+        assert_eq!(exit_codes(&shop().0, &values), expected);
+    }
 }
 
 #[test]

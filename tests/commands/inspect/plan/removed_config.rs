@@ -9,22 +9,30 @@ use crate::own_release::{flux_release, release};
 pub(super) const POOLS: &str =
     "{address-pools: [{name: default, protocol: layer2, addresses: [192.0.2.1-192.0.2.9]}]}";
 
+const OF_CHART: [&str; 2] = ["DaemonSet", "ConfigMap"];
+
 const REFERENCE: &str = "valuesFrom: [{kind: ConfigMap, name: site}]";
 
-/// The ConfigMap has these fields of `metadata`.
-fn with_marks(marks: &Value) -> Cluster {
+/// The objects of these kinds have these fields of `metadata`.
+fn with_marks(kinds: &[&str], marks: &Value) -> Cluster {
     let (mut cluster, _) = shop();
-    let mut config_map = config_map(NAMESPACE, "config", CONFIG);
-    for (field, value) in marks.as_object().unwrap() {
-        config_map["metadata"][field] = value.clone();
+    for object in &mut cluster.objects {
+        if kinds.iter().any(|kind| object["kind"] == *kind) {
+            for (field, value) in marks.as_object().unwrap() {
+                object["metadata"][field] = value.clone();
+            }
+        }
     }
-    cluster.add(&config_map);
     cluster
 }
 
-/// The pools come from the Helm release with this name.
+fn of_helm(release: &str) -> Value {
+    json!({"annotations": {"meta.helm.sh/release-name": release}})
+}
+
+/// The speakers and the pools come from the Helm release with this name.
 pub(super) fn from_release(name: &str) -> Cluster {
-    with_marks(&json!({"annotations": {"meta.helm.sh/release-name": name}}))
+    with_marks(&OF_CHART, &of_helm(name))
 }
 
 fn generated(values: &str) -> String {
@@ -91,7 +99,7 @@ fn release_is_recognised_as_each_tool_names_it() {
             release("HelmChart", "lb", "{chart: metallb}"),
         ),
         (
-            with_marks(&json!({"labels": labels})),
+            with_marks(&OF_CHART, &json!({"labels": labels})),
             release("Application", "lb", "{source: {chart: metallb}}"),
         ),
     ] {
@@ -106,8 +114,8 @@ fn release_passes_if_the_pools_are_no_part_of_it() {
     for cluster in [
         shop().0,
         with_pools(&[lan()]),
-        from_release("pools"),
-        with_marks(&json!({"annotations": kept})),
+        with_marks(&["ConfigMap"], &of_helm("pools")),
+        with_marks(&["ConfigMap"], &json!({"annotations": kept})),
     ] {
         assert_eq!(exit_codes(&cluster, &input), [0, 0]);
     }

@@ -87,7 +87,7 @@ fn pools_are_assumed_to_stay_if_a_release_refers_to_other_values() {
         let release = json!({
             "apiVersion": "helm.toolkit.fluxcd.io/v2", "kind": "HelmRelease",
             "metadata": {"name": "metallb", "namespace": NAMESPACE},
-            "spec": {"valuesFrom": references, "values": values},
+            "spec": {"chart": {"spec": {"chart": "ferrolb"}}, "valuesFrom": references, "values": values},
         });
         assert_eq!(
             exit_codes(&cluster, &release.to_string()),

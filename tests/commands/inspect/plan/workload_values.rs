@@ -87,7 +87,7 @@ fn lost_speaker_fails_only_if_a_service_needs_it() {
 }
 
 #[test]
-fn taint_counts_only_if_the_input_has_a_value_about_it() {
+fn without_a_chart_a_taint_counts_only_if_the_input_has_a_value_about_it() {
     let control_plane = "node-role.kubernetes.io/control-plane";
     for (taint, speaker, expected) in [
         ("dedicated", "enabled: true", [0, 0]),
@@ -105,6 +105,9 @@ fn taint_counts_only_if_the_input_has_a_value_about_it() {
         cluster.add(
             &json!({"kind": "Node", "metadata": {"name": "node-1"}, "spec": {"taints": taints}}),
         );
+        let mut running = pod(NAMESPACE, "speaker");
+        running["spec"]["tolerations"] = json!([{"key": taint, "operator": "Exists"}]);
+        cluster.add(&running);
         let input = format!("{}speaker: {{{speaker}}}", values());
         assert_eq!(exit_codes(&cluster, &input), expected, "{speaker}");
     }

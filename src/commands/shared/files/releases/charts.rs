@@ -82,6 +82,6 @@ pub fn is_own_chart(chart: &str) -> bool {
     }
 }
 
-pub(super) fn mentions_own_chart(text: &str) -> bool {
+pub(in crate::commands::shared::files) fn mentions_own_chart(text: &str) -> bool {
     OWN_CHARTS.iter().any(|name| text.contains(name))
 }

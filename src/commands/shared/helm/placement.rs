@@ -2,12 +2,15 @@
 //!
 //! This follows `charts/ferrolb/templates/speaker.yaml`, and the rules of the DaemonSet controller.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use anyhow::Context as _;
 use ferrolb_compat::names::LABELS_CONTROL_PLANE;
+use ferrolb_core::prediction::State;
 use serde_json::Value;
 
+use super::{ChartValues, key};
 use crate::commands::shared::cluster::backends::{items, text};
 use crate::kubernetes::Observer;
 
@@ -36,15 +39,6 @@ const TAINTS_WHILE_NOT_READY: [&str; 3] = [
     "node.cloudprovider.kubernetes.io/uninitialized",
 ];
 
-/// The keys of the chart's value `speaker` that choose the nodes.
-pub(crate) const SPEAKER_VALUES: [&str; 5] = [
-    "enabled",
-    "nodeSelector",
-    "affinity",
-    "tolerations",
-    "tolerateMaster",
-];
-
 /// The manifests and the chart select only these nodes.
 pub(crate) async fn linux_nodes(observer: &Observer) -> anyhow::Result<Vec<Value>> {
     let nodes = observer.list("/api/v1/nodes?resourceVersion=0").await;
@@ -56,12 +50,22 @@ pub(crate) async fn linux_nodes(observer: &Observer) -> anyhow::Result<Vec<Value
     Ok(nodes)
 }
 
+/// Takes the speakers off the `lost` nodes of a state, and starts them on the `gained` ones.
+pub(crate) fn move_speakers(state: &mut State, lost: &BTreeSet<&str>, gained: &BTreeSet<&str>) {
+    let mut new_nodes = state.all_nodes();
+    new_nodes.retain(|node| gained.contains(&*node.name));
+    state
+        .speaker_nodes
+        .retain(|node| !lost.contains(&*node.name));
+    state.speaker_nodes.extend(new_nodes);
+    state.has_no_speakers = !lost.is_empty() && state.speaker_nodes.is_empty();
+}
+
 /// What will define the DaemonSet.
 #[derive(Clone, Copy)]
 pub(crate) enum Placement<'a> {
     Manifests,
-    /// With the value `speaker`, which is `null` if the values lack it or are unknown.
-    Chart(&'a Value),
+    Chart(&'a ChartValues),
 }
 
 /// What keeps the speaker off a node.
@@ -105,7 +109,7 @@ impl<'a> Taint<'a> {
     }
 
     /// An empty key or effect of a toleration matches all taints.
-    fn is_tolerated_by(&self, toleration: &Value) -> bool {
+    pub(crate) fn is_tolerated_by(&self, toleration: &Value) -> bool {
         let matches = |field: &str, own: &str| ["", own].contains(&text(&toleration[field]));
         matches("key", self.key)
             && matches("effect", self.effect)
@@ -122,8 +126,8 @@ impl fmt::Display for Taint<'_> {
 impl Placement<'_> {
     /// `None`: the node gets a speaker.
     pub(crate) fn obstacle(self, node: &Value) -> Option<Obstacle<'_>> {
-        if let Self::Chart(speaker) = self
-            && let Some(name) = excluding_value(speaker, node)
+        if let Self::Chart(values) = self
+            && let Some(name) = excluding_value(values, node)
         {
             return Some(Obstacle::Value(name));
         }
@@ -135,41 +139,40 @@ impl Placement<'_> {
     }
 
     fn tolerates(self, taint: &Taint<'_>) -> bool {
-        let Taint { key, effect, .. } = *taint;
-        if effect == "PreferNoSchedule" || ADDED_TOLERATIONS.contains(&(key, effect)) {
+        if taint.effect == "PreferNoSchedule"
+            || ADDED_TOLERATIONS.contains(&(taint.key, taint.effect))
+        {
             return true;
         }
         match self {
             Self::Manifests => taint.is_of_control_plane(),
-            Self::Chart(speaker) => {
-                taint.is_of_control_plane() && is_on(speaker, "tolerateMaster")
-                    || items(&speaker["tolerations"])
+            Self::Chart(values) => {
+                taint.is_of_control_plane() && values.is_on(key::TOLERATE_MASTER)
+                    || items(values.get(key::TOLERATIONS))
                         .any(|toleration| taint.is_tolerated_by(toleration))
             }
         }
     }
 }
 
-/// For a value that is true by default. In Helm, `null` removes the default.
-fn is_on(speaker: &Value, name: &str) -> bool {
-    speaker.get(name).is_none_or(|value| *value == true)
-}
-
 /// The chart's value that keeps the speaker off a node, whatever its taints. In Helm, `null` removes a label from the selector.
-fn excluding_value(speaker: &Value, node: &Value) -> Option<&'static str> {
-    let mut selector = speaker["nodeSelector"].as_object().into_iter().flatten();
-    let required =
-        &speaker["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
-    if !is_on(speaker, "enabled") {
-        Some("speaker.enabled")
+fn excluding_value(values: &ChartValues, node: &Value) -> Option<&'static str> {
+    let mut selector = values
+        .get(key::NODE_SELECTOR)
+        .as_object()
+        .into_iter()
+        .flatten();
+    let required = &values.get(key::AFFINITY)["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+    if !values.is_on(key::SPEAKERS) {
+        Some(key::SPEAKERS)
     } else if selector
         .any(|(key, value)| !value.is_null() && node["metadata"]["labels"][key] != *value)
     {
-        Some("speaker.nodeSelector")
+        Some(key::NODE_SELECTOR)
     } else if required.is_object()
         && !items(&required["nodeSelectorTerms"]).any(|term| matches_term(node, term))
     {
-        Some("speaker.affinity")
+        Some(key::AFFINITY)
     } else {
         None
     }
@@ -213,9 +216,9 @@ mod tests {
     #[test]
     fn manifests_have_the_assumed_tolerations() {
         for manifest in [
-            include_str!("../../../manifests/metallb.yaml"),
-            include_str!("../../../manifests/metallb-native.yaml"),
-            include_str!("../../../manifests/metallb-frr.yaml"),
+            include_str!("../../../../manifests/metallb.yaml"),
+            include_str!("../../../../manifests/metallb-native.yaml"),
+            include_str!("../../../../manifests/metallb-frr.yaml"),
         ] {
             let daemon_set = serde_yaml::Deserializer::from_str(manifest)
                 .map(|document| Value::deserialize(document).unwrap())

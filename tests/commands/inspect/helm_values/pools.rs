@@ -1,0 +1,110 @@
+//! Values without `configInline`.
+
+use super::*;
+
+const LOG_LEVEL: &str = "speaker: {logLevel: debug}";
+
+#[test]
+fn absent_pools_are_no_fault_while_custom_resources_provide_them() {
+    let cluster = Installation::new("{}").cluster();
+    for entries in [
+        "",
+        LOG_LEVEL,
+        "prometheus: {scrapeAnnotations: true}",
+        "configInline: {}, global: {site: a}, x-shared: {a: b}, controller: {securityContext: {runAsGroup: 1}}",
+    ] {
+        assert_verdicts(&cluster, &mapping(&[entries]), HEALTHY);
+    }
+    assert_eq!(plan(&cluster, &["null"]).0, Passes);
+    assert_verdicts(&cluster, "{speaker: {enabled: false}}", HARMFUL);
+}
+
+#[test]
+fn values_with_a_key_that_the_charts_lack_are_not_checked() {
+    let cluster = Installation::new("{}").cluster();
+    for (values, key) in [
+        (
+            "controller: {service: {type: LoadBalancer}}",
+            "controller.service",
+        ),
+        (&*mapping(&[LOG_LEVEL, "range: 192.0.2.0/28"]), "range"),
+    ] {
+        let (verdict, output) = plan(&cluster, &[values]);
+        assert!(verdict == NotChecked && output.contains(key), "{values}");
+    }
+}
+
+#[test]
+fn parent_that_has_values_of_its_own_may_make_the_pools() {
+    let only_dependency = format!("ferrolb: {{{LOG_LEVEL}}}");
+    let with_range = mapping(&[&only_dependency, "range: 192.0.2.0/28"]);
+    for (parent_values, expected) in [
+        (json!({}), Passes),
+        (json!({"range": "192.0.2.0/28"}), NotChecked),
+    ] {
+        let cluster = Installation {
+            parent_values,
+            ..Installation::in_parent("{}", "")
+        }
+        .cluster();
+        assert_eq!(plan(&cluster, &[&only_dependency]).0, expected);
+        assert_eq!(plan(&cluster, &[&with_range]).0, NotChecked);
+    }
+}
+
+#[test]
+fn absent_settings_go_with_the_config_map() {
+    let installed = "{settings: {defaults: metallb}}";
+    let cluster = Installation::new(installed).cluster();
+    assert_verdicts(&cluster, installed, HEALTHY);
+    let [_, of_release, _] = assert_verdicts(&cluster, "{}", (Passes, Passes, 1));
+    assert!(of_release.contains("key \"ferrolb\"") && of_release.contains("the settings change"));
+}
+
+#[test]
+fn absent_config_inline_deletes_the_pools() {
+    let cluster = Installation::new(&mapping(&[POOLS])).cluster();
+    let outside = POOLS
+        .strip_prefix("configInline: {")
+        .unwrap()
+        .strip_suffix('}')
+        .unwrap();
+    for entries in [
+        &[LOG_LEVEL][..],
+        &[LOG_LEVEL, outside],
+        &["settings: {defaults: metallb}"],
+    ] {
+        let [of_values, of_release, _] =
+            assert_verdicts(&cluster, &mapping(entries), HARMED_BY_ABSENCE);
+        assert!(of_values.contains("configInline") && of_release.contains("error[config-missing]"));
+    }
+}
+
+#[test]
+fn existing_config_map_has_to_stay_in_the_values() {
+    let installed = "{existingConfigMap: pools}";
+    let mut cluster = Installation::new(installed).cluster();
+    assert_verdicts(&cluster, installed, HEALTHY);
+    for output in assert_verdicts(&cluster, &mapping(&[LOG_LEVEL]), HARMED_BY_ABSENCE) {
+        assert!(output.contains("existingConfigMap"));
+    }
+    for (config, expected) in [
+        (CONFIG.to_owned(), HEALTHY),
+        (CONFIG.replace("2.1-", "2.2-"), HARMFUL),
+    ] {
+        cluster.add(&config_map(NAMESPACE, "other", &config));
+        assert_verdicts(&cluster, "{existingConfigMap: other}", expected);
+    }
+}
+
+#[test]
+fn text_of_the_config_map_is_not_checked_if_config_inline_owns_it() {
+    for (installed, expected) in [(POOLS, NotChecked), ("existingConfigMap: pools", Passes)] {
+        let cluster = Installation::new(installed).cluster();
+        assert_eq!(
+            plan(&cluster, &[&format!("# for the speakers\n{CONFIG}")]).0,
+            expected
+        );
+        assert_eq!(plan(&cluster, &[&CONFIG.replace("2.1-", "2.2-")]).0, Fails);
+    }
+}
