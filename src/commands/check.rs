@@ -1,5 +1,6 @@
 //! `ferrolb check`: validates a configuration without a cluster.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 
@@ -144,6 +145,8 @@ struct CheckedGroup<'i> {
     has_unknown_config: bool,
     /// The remarks on Helm settings that are in none of the group's configurations.
     separate_settings: Vec<Problem<'i>>,
+    /// The classes that the load balancer's Helm values set.
+    own_classes: Vec<String>,
 }
 
 /// `name` is the file or folder that the user has named.
@@ -154,9 +157,13 @@ fn check_all<'i>(name: &'i str, groups: &'i [Group], mode: Option<BgpType>) -> V
         .collect();
     report_separate_settings(&mut checked);
     let only = only_configuration(&checked);
+    let own_classes: BTreeSet<String> = checked
+        .iter()
+        .flat_map(|group| group.own_classes.clone())
+        .collect();
     let reports: Vec<Report<'_>> = checked
         .into_iter()
-        .map(|group| check_objects(group, only.as_ref()))
+        .map(|group| check_objects(group, only.as_ref(), &own_classes))
         .collect();
     let clashes = match &only {
         Some((_, config)) if groups.len() > 1 => clashes::find(groups, config, &reports),
@@ -251,6 +258,7 @@ fn check_configurations(group: &Group, mode: Option<BgpType>) -> CheckedGroup<'_
         || !contents.skipped.is_empty()
         || group.is_patched;
     let separate_settings = contents.separate_settings(None);
+    let own_classes = classes::of_helm_values(&contents);
     for (file, warning) in contents.unknown_helm_values().chain(input.duplicate_keys()) {
         report.add("warning", file, warning);
     }
@@ -288,6 +296,7 @@ fn check_configurations(group: &Group, mode: Option<BgpType>) -> CheckedGroup<'_
         configs,
         has_unknown_config,
         separate_settings,
+        own_classes,
     }
 }
 
@@ -325,6 +334,7 @@ fn check_source<'i>(
 fn check_objects<'i>(
     checked: CheckedGroup<'i>,
     only: Option<&(&'i str, ValidConfig)>,
+    own_classes: &BTreeSet<String>,
 ) -> Report<'i> {
     let CheckedGroup {
         group, mut report, ..
@@ -336,7 +346,7 @@ fn check_objects<'i>(
         }
         _ => &checked.configs,
     };
-    report.services = objects::check(&group.input, configs, &mut report);
+    report.services = objects::check(&group.input, configs, own_classes, &mut report);
     indirect::report_patches(group, &mut report);
     objects::check_schemas(&group.input, &mut report);
     excuse_errors(group, &mut report);

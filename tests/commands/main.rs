@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod check_advice;
+mod check_values;
 mod dense_input;
 mod encodings;
 mod encrypted_secrets;

@@ -1,6 +1,8 @@
 //! Tells the Services of another load balancer, such as Tailscale's operator, from those with a `loadBalancerClass` that may be ours.
 //!
-//! The controller's flags are not in the files, so a Service's requests decide.
+//! Unless the input has the load balancer's Helm values, the controller's flags are not in the files, so a Service's requests decide.
+
+use std::collections::BTreeSet;
 
 use ferrolb_compat::yaml::NodeRef;
 use ferrolb_core::config::Pool;
@@ -8,17 +10,28 @@ use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::{FOREIGN_ANNOTATIONS, is_for_us};
 
 use super::manifest::Manifest;
-use crate::commands::shared::files::{OWN_CHARTS, to_value};
+use crate::commands::shared::files::{Contents, OWN_CHARTS, to_value};
+use crate::commands::shared::helm::key;
 
 const OTHER_CLASS: &str = "other-class";
 
 pub(super) enum Class {
-    /// The Service has no class.
-    None,
+    /// The Service has no class, or one that the load balancer's Helm values set.
+    Ours,
     /// The Service is meant for FerroLB, and is checked like one without a class. With the warning.
     MayBeOurs(Diagnostic),
     /// The Service is not checked. With the note.
     Other(Diagnostic),
+}
+
+/// The classes that the load balancer's Helm values set. Applications have a value with this name too.
+pub(super) fn of_helm_values(contents: &Contents<'_>) -> Vec<String> {
+    contents
+        .helm_values()
+        .iter()
+        .filter(|values| values.are_for_own_chart())
+        .filter_map(|values| Some(values.get(key::CLASS)?.as_str()?.to_owned()))
+        .collect()
 }
 
 impl Manifest<'_> {
@@ -29,9 +42,13 @@ impl Manifest<'_> {
             .filter(|node| !to_value(*node).is_null())
     }
 
-    pub(super) fn class(&self, pools: &[&Pool]) -> Class {
-        let Some(node) = self.class_field() else {
-            return Class::None;
+    /// `own_classes` are those [of the Helm values](of_helm_values).
+    pub(super) fn class(&self, pools: &[&Pool], own_classes: &BTreeSet<String>) -> Class {
+        let Some(node) = self
+            .class_field()
+            .filter(|node| !own_classes.contains(node.text(&[])))
+        else {
+            return Class::Ours;
         };
         let class = node.text(&[]);
         let message =

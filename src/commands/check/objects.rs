@@ -16,6 +16,7 @@ use crate::commands::shared::files::Input;
 pub(super) fn check<'i>(
     input: &'i Input,
     configs: &[ValidConfig],
+    own_classes: &BTreeSet<String>,
     report: &mut Report<'i>,
 ) -> usize {
     let pools: Vec<&Pool> = configs
@@ -39,8 +40,8 @@ pub(super) fn check<'i>(
             "Service" => {
                 if object.text(&["spec", "type"]) == "LoadBalancer" {
                     load_balancers += 1;
-                    match place.class(&pools) {
-                        Class::None => {}
+                    match place.class(&pools, own_classes) {
+                        Class::Ours => {}
                         Class::MayBeOurs(warning) => report.add("warning", &file.name, warning),
                         Class::Other(note) => {
                             report.add_notes([(&*file.name, note)]);
