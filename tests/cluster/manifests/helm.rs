@@ -15,9 +15,9 @@ mod nulls;
 const LATER: Duration = Duration::from_secs(120);
 
 /// Objects by kind and name.
-type Objects = BTreeMap<String, Value>;
+pub(crate) type Objects = BTreeMap<String, Value>;
 
-fn objects(yaml: &str) -> Objects {
+pub(crate) fn objects(yaml: &str) -> Objects {
     let documents = serde_yaml::Deserializer::from_str(yaml);
     let values = documents.map(|document| Value::deserialize(document).unwrap());
     let mut objects = Objects::new();

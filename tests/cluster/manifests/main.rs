@@ -18,3 +18,4 @@ mod monitoring;
 mod old_chart;
 #[path = "../../support/renamed_chart.rs"]
 mod renamed_chart;
+mod values;
