@@ -122,11 +122,20 @@ fn with_helm() {
     let pools = page("Keep the pools");
     let values = pools.blocks("yaml")[0].replace("192.0.2.10-192.0.2.50", "172.30.0.128/26");
     std::fs::write(older.folder.join("values.yaml"), &values).unwrap();
-    older.run(&pools.commands("helm upgrade"));
+    let block = pools.commands("helm upgrade");
+    older.run(&block);
+    let harmful = format!("{values}controller: {{enabled: false}}\n");
+    std::fs::write(older.folder.join("values.yaml"), harmful).unwrap();
+    older.run(&format!(
+        "if {block}then exit 1; fi\nkubectl get {ONLY_OURS} deployment/metallb-controller"
+    ));
+    std::fs::write(older.folder.join("values.yaml"), &values).unwrap();
     std::fs::write(newer.folder.join("dist/values.yaml"), &values).unwrap();
     let upgrade = Section::of("docs/install.md", "Upgrade the Helm release").blocks("sh");
     let go_back = || older.run(&format!("helm rollback {ONLY_OURS} metallb --wait"));
     upgrade_and_go_back(&builds, || newer.upgrade(&upgrade[0]), go_back);
-    older.run(&format!("helm uninstall {ONLY_OURS} metallb --wait"));
+    let uninstall = format!("helm uninstall {ONLY_OURS} metallb --wait");
+    // Without a release, the block installs one.
+    older.run(&format!("{uninstall}\n{block}{uninstall}"));
     kubectl(&["delete", "namespace", "metallb-system"]);
 }
