@@ -258,7 +258,7 @@ fn check_configurations(group: &Group, mode: Option<BgpType>) -> CheckedGroup<'_
         || !contents.skipped.is_empty()
         || group.is_patched;
     let separate_settings = contents.separate_settings(None);
-    let own_classes = classes::of_helm_values(&contents);
+    let own_classes = classes::of_helm_values(input, &contents);
     for (file, warning) in contents.unknown_helm_values().chain(input.duplicate_keys()) {
         report.add("warning", file, warning);
     }

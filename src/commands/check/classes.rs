@@ -10,7 +10,7 @@ use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::{FOREIGN_ANNOTATIONS, is_for_us};
 
 use super::manifest::Manifest;
-use crate::commands::shared::files::{Contents, OWN_CHARTS, to_value};
+use crate::commands::shared::files::{Contents, Input, OWN_CHARTS, to_value};
 use crate::commands::shared::helm::key;
 
 const OTHER_CLASS: &str = "other-class";
@@ -25,7 +25,12 @@ pub(super) enum Class {
 }
 
 /// The classes that the load balancer's Helm values set. Applications have a value with this name too.
-pub(super) fn of_helm_values(contents: &Contents<'_>) -> Vec<String> {
+pub(super) fn of_helm_values(input: &Input, contents: &Contents<'_>) -> Vec<String> {
+    // Listing the values copies each of them. A release can refer to values outside its input.
+    let has_release = !input.releases().is_empty();
+    if !has_release && !input.files().any(|file| file.text.contains(key::CLASS)) {
+        return Vec::new();
+    }
     contents
         .helm_values()
         .iter()

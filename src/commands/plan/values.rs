@@ -23,6 +23,7 @@ mod pools;
 mod reading;
 mod selection;
 mod speakers;
+mod unknown_pools;
 
 /// Reads the installed release only if the input has something that can be meant for it.
 ///
@@ -69,8 +70,8 @@ impl<'a> Values<'a> {
 
     /// Reports what needs no prediction.
     pub(super) fn report(&self, before: &State, remarks: &mut Remarks) {
-        pools::report_unknown(self, before, remarks);
-        pools::report_texts(self, remarks);
+        unknown_pools::report_values(self, before, remarks);
+        unknown_pools::report_texts(self, remarks);
         self.report_reinstallations(remarks);
     }
 

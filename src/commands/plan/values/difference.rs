@@ -93,7 +93,7 @@ impl<'a> Difference<'a> {
         }
         let keys = match names.is_empty() {
             true => "a value that chooses the speakers' nodes".to_owned(),
-            false => names.join(" and "),
+            false => names.join(", "),
         };
         let counted = &input.selection.counted;
         messages.push(if counted.iter().any(|one| one.extent == Extent::Doubtful) {

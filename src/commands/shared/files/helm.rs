@@ -11,7 +11,9 @@ use super::releases::{self, OWN_CHARTS, Release};
 use super::source::{Form, Source};
 use super::tree::{Origin, Shape, Tree};
 use super::value_fields::{self, MAX_NESTED_TEXTS, Merged, PARAMETERS, VALUES, may_have_values};
-use super::{Contents, File, Holder, Input, Problem, SECTIONS, chart, formats, unchecked};
+use super::{
+    Contents, Destination, File, Holder, Input, Problem, SECTIONS, chart, formats, unchecked,
+};
 
 /// Further top-level values of the chart. A `configInline` counts as misplaced only directly below them, because a parent chart can have
 /// values with these names too.
@@ -34,6 +36,8 @@ struct Context {
     is_listed: bool,
     /// Whether a name says that the chart is MetalLB's.
     names_metallb: bool,
+    /// Whether the node is in a release of Flux, Argo CD or k3s, which says by its names whether it is the load balancer's.
+    is_in_release: bool,
     /// Whether the node has the top-level values of the load balancer's own release, which count whatever keys they have.
     is_own_release: bool,
     /// Whether the load balancer's chart ignores a `configInline` in this place.
@@ -150,13 +154,22 @@ impl<'i> Finder<'i, '_> {
             return;
         }
         if let Some(pools) = top.find(INLINE).or_else(|| values?.get(SECTIONS[0])) {
-            let warning = unchecked::ignored_pools(&keys);
+            let warning = match self.contents.destination {
+                Destination::Below(_) => unchecked::ignored_pools(&keys),
+                // Only the release's name for its chart says that there is no parent chart.
+                Destination::Either(_) | Destination::Anywhere => {
+                    unchecked::misplaced_configuration()
+                }
+            };
             self.contents.skipped.push(pools.origin.problem(warning));
         }
     }
 
     /// Reads a node if it has values of the chart. Returns whether that has ended the search, with a configuration or an error.
     fn read_level(&mut self, node: &Tree<'i>, context: Context) -> bool {
+        if context.is_in_release && !context.names_metallb && node.get(INLINE).is_none() {
+            return false;
+        }
         let input = self.input;
         let are_ours =
             || context.is_own_release || chart::are_ours(node, context.names_metallb, input);
@@ -270,6 +283,7 @@ impl<'i> Finder<'i, '_> {
             names_metallb: release
                 .parts()
                 .any(|part| releases::may_have_own_values(part.object)),
+            is_in_release: true,
             is_own_release: release.is_own_with(Some(&merged)),
             ..Context::default()
         };

@@ -137,3 +137,17 @@ fn values_of_other_charts_and_releases_remove_no_speaker() {
         Passes
     );
 }
+
+#[test]
+fn settings_of_another_chart_are_not_the_load_balancers() {
+    let cluster = Installation::new("{}").cluster();
+    let own = helm_release("{settings: {defaults: other}}", "");
+    assert_eq!(plan(&cluster, &[&own]).0, Fails);
+    let other = own
+        .replace("ferrolb", "mail")
+        .replace("name: lb", "name: mail");
+    assert_eq!(
+        plan(&cluster, &[&helm_release("{}", ""), &other]).0,
+        NotChecked
+    );
+}
