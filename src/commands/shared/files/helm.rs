@@ -132,14 +132,18 @@ impl<'i> Finder<'i, '_> {
             is_listed: true,
             ..context
         };
-        match self.contents.destination.keys(context.is_own_release) {
-            Some(keys) => self.search_below(top, Vec::from(keys), context),
+        match self
+            .contents
+            .destination
+            .keys_in(top, context.is_own_release)
+        {
+            Some(keys) => self.search_below(top, &keys, context),
             None => self.search(top, context),
         }
     }
 
     /// Reads only the values that the installed chart gets, and reports pools in other places.
-    fn search_below(&mut self, top: &Tree<'i>, keys: Vec<String>, context: Context) {
+    fn search_below(&mut self, top: &Tree<'i>, keys: &[String], context: Context) {
         let context = Context {
             names_metallb: context.names_metallb || !keys.is_empty(),
             ..context
@@ -149,14 +153,14 @@ impl<'i> Finder<'i, '_> {
         {
             return self.contents.errors.push(error);
         }
-        let values = top.at(&keys);
+        let values = top.at(keys);
         if values.is_some_and(|values| self.read_level(values, context)) {
             return;
         }
         if let Some(pools) = top.find(INLINE).or_else(|| values?.get(SECTIONS[0])) {
             let warning = match self.contents.destination {
-                Destination::Below(_) => unchecked::ignored_pools(&keys),
-                // Only the release's name for its chart says that there is no parent chart.
+                Destination::Below(_) => unchecked::ignored_pools(keys),
+                // Without a readable release, there may still be a parent chart.
                 Destination::Either(_) | Destination::Anywhere => {
                     unchecked::misplaced_configuration()
                 }

@@ -21,8 +21,9 @@ pub enum Destination {
     /// No chart is installed, or the command reads no cluster. The values count wherever they are.
     #[default]
     Anywhere,
-    /// From the top level, or as a dependency of a parent chart, from below this key. Only a readable release tells which.
-    Either(String),
+    /// From the top level, or as a dependency of a parent chart, from below the chart's name. Only a readable release tells which. The name
+    /// is known if the workloads can be read.
+    Either(Option<String>),
     /// From below these keys. Empty without a parent chart.
     Below(Vec<String>),
 }
@@ -38,11 +39,27 @@ impl Destination {
         }
     }
 
+    /// Like [`Destination::keys`], and takes the shape of the values into account. Helm passes a dependency only the key with its name.
+    pub(super) fn keys_in(&self, top: &Tree<'_>, names_own_chart: bool) -> Option<Vec<String>> {
+        match (self.keys(names_own_chart), self) {
+            (Some(keys), _) => Some(keys.to_vec()),
+            (None, Self::Either(Some(name))) => {
+                let keys = likely_keys(top, self);
+                Some(if keys.last() == Some(name) {
+                    keys
+                } else {
+                    Vec::new()
+                })
+            }
+            (None, _) => None,
+        }
+    }
+
     /// The keys below which a parent chart usually has the load balancer's values.
     fn dependency_names(&self) -> impl Iterator<Item = &str> {
         let installed = match self {
             Self::Anywhere => None,
-            Self::Either(key) => Some(key),
+            Self::Either(name) => name.as_ref(),
             Self::Below(keys) => keys.first(),
         };
         installed.map(String::as_str).into_iter().chain(OWN_CHARTS)
@@ -137,8 +154,8 @@ impl<'i> Contents<'i> {
 
     fn values_of(&self, holder: Holder<'i>, file: &'i File, top: Tree<'i>) -> HelmValues<'i> {
         let names_own_chart = matches!(&holder, Holder::Release(release) if release.is_own());
-        let keys = match self.destination.keys(names_own_chart) {
-            Some(keys) => keys.to_vec(),
+        let keys = match self.destination.keys_in(&top, names_own_chart) {
+            Some(keys) => keys,
             None if names_own_chart => Vec::new(),
             None => likely_keys(&top, &self.destination),
         };

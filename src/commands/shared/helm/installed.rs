@@ -110,7 +110,10 @@ impl Installed {
     pub(crate) fn destination(&self) -> Destination {
         match (self.revision(), self.release_name()) {
             (Some(revision), _) => Destination::Below(revision.keys.clone()),
-            (None, Some(_)) => Destination::Either(self.chart.name.clone()),
+            (None, Some(_)) => {
+                let has_label = self.mark(CHART).is_some_and(|label| !label.is_empty());
+                Destination::Either(has_label.then(|| self.chart.name.clone()))
+            }
             (None, None) => Destination::Anywhere,
         }
     }

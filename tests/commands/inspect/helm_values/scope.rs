@@ -70,10 +70,38 @@ fn without_a_readable_release_plan_accepts_both_shapes() {
         (installed.clone(), Passes),
         (installed.replace("example", "other"), Fails),
     ] {
-        for shape in [below("metallb", &values), below("edge", &values), values] {
+        for shape in [
+            below("network", &below("ferrolb", &values)),
+            below("ferrolb", &values),
+            values,
+        ] {
             assert_eq!(plan(&cluster, &[&shape]).0, expected, "{shape}");
         }
     }
+}
+
+/// Even as a dependency, the chart gets only the key with the name in its label.
+#[test]
+fn without_a_readable_release_another_key_is_absent_if_the_charts_name_is_known() {
+    for installed in [
+        mapping(&[POOLS]),
+        mapping(&[CLASS, "settings: {defaults: metallb}"]),
+    ] {
+        let cluster = Installation {
+            tool: Tool::ArgoCd,
+            ..Installation::new(&installed)
+        }
+        .cluster();
+        for key in ["metallb", "values"] {
+            assert_eq!(plan(&cluster, &[&below(key, &installed)]).0, NotChecked);
+        }
+    }
+    let mut cluster = Installation::new("{}").cluster();
+    cluster.forbidden = vec!["/daemonsets", "/deployments"];
+    assert_eq!(
+        plan(&cluster, &["metallb: {settings: {defaults: metallb}}"]).0,
+        Passes
+    );
 }
 
 #[test]
