@@ -21,9 +21,12 @@ use kube::{Client, Resource};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::time::sleep;
 
 use super::client::compression::{self, KeepCompressed};
+use super::client::{describe, status_code};
 use super::decode::{self, Decoded};
+use super::retry::{Backoff, Limits};
 
 /// The number of objects in a page. A page is in memory twice while it is decoded, and leaves gaps in the heap that cannot be returned to
 /// the system.
@@ -280,6 +283,7 @@ impl<K: DeserializeOwned + Clone + Send + 'static> Api<K> {
     }
 }
 
+/// Starts again, after a backoff, if the list expires between two pages because etcd was compacted.
 async fn read_pages<K: Clone, T, F>(
     params: &ListParams,
     read: impl Fn(ListParams) -> F,
@@ -290,8 +294,22 @@ where
 {
     let mut params = params.clone().limit(PAGE_SIZE);
     let mut reduced = Vec::new();
+    let mut backoff = Backoff::new(Limits::DEFAULT);
     loop {
-        let page = read(params.clone()).await?;
+        let page = match read(params.clone()).await {
+            Err(error) if params.continue_token.is_some() && status_code(&error) == Some(410) => {
+                tracing::warn!(
+                    op = "apiRequest",
+                    error = describe(&error),
+                    "a list has expired between two pages, starting it again"
+                );
+                params.continue_token = None;
+                reduced.clear();
+                sleep(backoff.delay_after(&error)).await;
+                continue;
+            }
+            page => page?,
+        };
         reduced.extend(page.items.into_iter().filter_map(&reduce));
         params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
         if params.continue_token.is_none() {

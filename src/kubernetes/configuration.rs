@@ -25,6 +25,7 @@ use super::client::{Server, status_code};
 use super::first_installation::SpeakerPods;
 use super::objects::{self, resource};
 use super::resource_status::{CONFIGURATION, api_resource};
+use super::retry::{Backoff, Limits};
 use super::watch::{self, Watch};
 use super::{Tasks, name_for_class, secrets};
 use crate::cluster::{Change, Kind};
@@ -342,19 +343,34 @@ impl Reader<'_> {
 
     /// Reads the objects that show whether the ConfigMap or the custom resources were the active configuration.
     async fn read_evidence(self) -> Evidence {
-        let (server, all) = (self.server, ListParams::default());
-        let operation = "read the configuration in use";
+        let addresses = self.list_assigned_ips().await;
         // Each speaker has a ConfigurationState, and any of them is enough.
         let states = self.api(&api_resource(CONFIGURATION));
-        let first = all.clone().limit(1);
-        let states = server.ask(operation, || states.list(&first)).await;
-        let services: Api<Service> = Api::all(server.client.clone());
-        let list = || services.list_in_pages(&all, |service| self.assigned_ips(service));
-        let assigned = server.ask(operation, list).await.unwrap_or_default();
+        let first = ListParams::default().limit(1);
+        let operation = "read the configuration in use";
+        let states = self.server.ask(operation, || states.list(&first)).await;
         Evidence {
             has_state: states.is_ok_and(|list| !list.items.is_empty()),
-            addresses: assigned.concat(),
+            addresses,
             ..Evidence::default()
+        }
+    }
+
+    /// Retries after every error. A failed list would look as if no Service had an IP, and then a stale ConfigMap could change all IPs.
+    /// Waiting costs nothing, because no component works without the Services.
+    async fn list_assigned_ips(self) -> Vec<(IpAddr, Option<String>)> {
+        let services: Api<Service> = Api::all(self.server.client.clone());
+        let all = ListParams::default();
+        let mut backoff = Backoff::new(Limits::DEFAULT);
+        loop {
+            let list = services.list_in_pages(&all, |service| self.assigned_ips(service));
+            match list.await {
+                Ok(assigned) => return assigned.concat(),
+                Err(error) => {
+                    self.server.log_rejection("list services", &error);
+                    self.server.pause(&mut backoff, &error).await;
+                }
+            }
         }
     }
 

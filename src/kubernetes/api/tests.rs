@@ -80,3 +80,36 @@ async fn list_in_pages_reduces_the_objects_of_all_pages() {
         .await;
     assert_eq!(names.unwrap(), ["a", "b", "c"]);
 }
+
+/// Lists two pages of Services. The first `failures` requests for the second page get this status code.
+async fn list_with_failing_page(code: u16, failures: usize) -> kube::Result<Vec<String>> {
+    let (server, _) = fake::server(move |number, request| {
+        let page = |name: &str, next| fake::list(1, &[json!({"metadata": {"name": name}})], next);
+        match (request.contains("continue="), number < 2 * failures) {
+            (false, true) => page("deleted", "expired"),
+            (false, false) => page("a", "valid"),
+            (true, _) if request.contains("continue=valid") => page("b", ""),
+            (true, _) => fake::status(code, "the page has failed"),
+        }
+    });
+    let name = |service: Service| Some(service.name_any());
+    Api::all(server.client)
+        .list_in_pages(&ListParams::default(), name)
+        .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_list_starts_again_after_a_backoff() {
+    let start = tokio::time::Instant::now();
+    assert_eq!(list_with_failing_page(410, 8).await.unwrap(), ["a", "b"]);
+    let seconds = start.elapsed().as_secs();
+    assert!((25..=51).contains(&seconds), "{seconds} s");
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_failure_of_a_page_is_left_to_the_caller() {
+    for code in [403, 500] {
+        let error = list_with_failing_page(code, 1).await.unwrap_err();
+        assert_eq!(status_code(&error), Some(code));
+    }
+}

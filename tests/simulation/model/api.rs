@@ -74,6 +74,8 @@ struct State {
     continuations: BTreeMap<(String, String), (usize, Vec<Value>)>,
     /// The share of list requests that get HTTP 429, in percent.
     throttled_lists: u64,
+    /// Whether each continue token has expired when it is used.
+    expires_lists: bool,
     has_definitions: bool,
     /// Whether kube-controller-manager updates the EndpointSlices.
     has_controller_manager: bool,
@@ -172,6 +174,7 @@ impl Api {
             watches: Vec::new(),
             continuations: BTreeMap::new(),
             throttled_lists: 0,
+            expires_lists: false,
             has_definitions: true,
             has_controller_manager: true,
             clients: BTreeMap::new(),
@@ -327,6 +330,11 @@ impl Api {
     /// From now on, this share of the pages of all lists gets HTTP 429. Watches keep working.
     pub(crate) fn throttle_lists(&self, percent: u64) {
         self.lock().throttled_lists = percent;
+    }
+
+    /// While this is set, every list expires after its first page, as if etcd were compacted all the time.
+    pub(crate) fn expire_lists(&self, expires_lists: bool) {
+        self.lock().expires_lists = expires_lists;
     }
 
     pub(crate) fn take_moves(&self) -> BTreeMap<String, Vec<String>> {

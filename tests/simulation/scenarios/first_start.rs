@@ -12,6 +12,7 @@ use crate::model::checks::Format;
 use crate::model::conditions::Conditions;
 use crate::model::history::in_virtual_time;
 use crate::model::lan::Lan;
+use crate::model::nodes::create_endpoints;
 use crate::model::objects::{create_nodes, write};
 use crate::model::programs::{Manifest, Programs};
 
@@ -60,6 +61,64 @@ fn copied_service_does_not_select_the_configuration() {
             }
         });
     }
+}
+
+/// Starts with a ConfigMap that has the pool `lan` and custom resources that have the pool `new`. Only the Services show which of them is in
+/// use. `set_fault` is called with `true` at the start, and with `false` some seconds later.
+fn assert_first_start_keeps_the_ips(set_fault: fn(&Api, bool)) {
+    for (pool_in_use, subnet) in [("new", "10.9.0"), ("lan", "10.1.0")] {
+        for seconds in [1, 20] {
+            in_virtual_time(seconds, async {
+                let api = Api::new(false);
+                create_nodes(&api, 3);
+                write(&api, Format::ConfigMap, 1);
+                let new = json!({"spec": {"addresses": ["10.9.0.0/24"]}});
+                api.put("ipaddresspools", NAMESPACE, "new", new);
+                api.put("l2advertisements", NAMESPACE, "new", json!({"spec": {}}));
+                let ips = [4, 5, 6, 7].map(|number| format!("{subnet}.{number}"));
+                for (number, ip) in ips.iter().enumerate() {
+                    let name = format!("web-{number}");
+                    let mut web = copied("", json!({"type": "LoadBalancer"}), Some(ip));
+                    web["metadata"] = json!({});
+                    create_endpoints(&api, ("shop", &name), "app-");
+                    api.put("services", "shop", &name, web);
+                }
+                let lan = Lan::new(api.clone(), 3, 1, Conditions::default());
+                let mut programs = Programs::new(api.clone(), lan, Manifest::ConfigMap, 3);
+                set_fault(&api, true);
+                programs.run_for(Duration::from_secs(seconds)).await;
+                set_fault(&api, false);
+                programs.run_for(Duration::from_secs(60)).await;
+
+                let case = format!("pool {pool_in_use}, fault for {seconds} s");
+                assert_eq!(api.take_moves(), [].into(), "{case}");
+                for (pod, pools) in programs.pools() {
+                    assert!(pools.contains(pool_in_use), "{case}: {}", pod.client);
+                }
+                for ip in ips {
+                    let owners = programs.lan.owners(ip.parse().unwrap());
+                    assert_eq!(owners.len(), 1, "{case}: {ip}");
+                }
+            });
+        }
+    }
+}
+
+#[test]
+fn ips_of_the_services_select_the_configuration() {
+    assert_first_start_keeps_the_ips(|_, _| {});
+}
+
+#[test]
+fn expired_list_of_services_does_not_select_the_configuration() {
+    assert_first_start_keeps_the_ips(Api::expire_lists);
+}
+
+#[test]
+fn forbidden_list_of_services_does_not_select_the_configuration() {
+    assert_first_start_keeps_the_ips(|api, is_revoked| {
+        api.revoke(is_revoked.then_some("services"));
+    });
 }
 
 #[test]

@@ -324,7 +324,7 @@ impl State {
                 let is_interrupted = std::mem::take(&mut faults.interrupt_list);
                 let key = (client.to_owned(), token.clone());
                 match self.continuations.remove(&key) {
-                    Some(rest) if !is_interrupted => rest,
+                    Some(rest) if !is_interrupted && !self.expires_lists => rest,
                     _ => return status(410, "the continue token is too old"),
                 }
             }
