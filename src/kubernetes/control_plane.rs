@@ -68,7 +68,7 @@ pub(super) fn watch_endpoint(tasks: &Tasks) -> FirstList {
                 },
                 () = sleep(LOOKUP_INTERVAL), if host.is_some() => {}
             }
-            // During an outage, this lookup would only delay those for the API server.
+            // During an outage, the lookups for the API server may need the thread that this lookup would block.
             if let Some(host) = &host
                 && server.is_reachable()
                 && let Some(ips) = resolve(host).await

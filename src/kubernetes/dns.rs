@@ -1,35 +1,49 @@
 //! Looks up the names of the API server, its proxy and the control plane endpoint.
 //!
 //! `getaddrinfo` blocks a thread of Tokio's pool and cannot be cancelled. While DNS is silent, every retry of a request would take another
-//! thread, until BGP and the probes have none. So only one lookup runs at a time, and all callers that wait for its name share its result.
+//! thread, until BGP and the probes have none. So all callers that wait for a name share one lookup. A second lookup starts only if the
+//! first is slow, because the first may never return: glibc's DNS over TCP has no timeout once it is connected.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
-use std::sync::Arc;
-use std::time::Instant;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
-use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
+use futures::future::{BoxFuture, Shared};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use tokio::task::{AbortHandle, spawn_blocking};
+use tokio::time::{Instant, sleep};
+
+/// A component looks up two names: that of the API server or its proxy, and that of the control plane endpoint. One of them can have a
+/// second lookup. `process::runtime` has a thread for each lookup.
+const MAX_LOOKUPS: usize = 3;
+
+/// A lookup that has taken this long is slow. By default, glibc gives up on a silent name server after two attempts of 5 s.
+const SLOW: Duration = Duration::from_secs(10);
+
+/// How often a waiting caller checks whether it may start a lookup.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The addresses of a host, with the port 0.
 type Addresses = Result<Vec<SocketAddr>, Arc<io::Error>>;
 
+type SharedAddresses = Shared<BoxFuture<'static, Addresses>>;
+
 struct Lookup {
     name: String,
-    ended_at: Instant,
-    addresses: Addresses,
+    started_at: Instant,
+    /// Tells whether the lookup has ended, also if all its callers have given up.
+    task: AbortHandle,
+    addresses: SharedAddresses,
 }
 
-struct Resolver {
-    /// The running lookup holds this lock until it ends, also if its caller has given up.
-    last: Mutex<Option<Lookup>>,
-    resolve: fn(&str) -> io::Result<Vec<SocketAddr>>,
+struct Resolver<F = fn(&str) -> io::Result<Vec<SocketAddr>>> {
+    running: Mutex<Vec<Lookup>>,
+    resolve: F,
 }
 
-static SYSTEM: Resolver = Resolver {
-    last: Mutex::const_new(None),
-    resolve: |name| Ok((name, 0).to_socket_addrs()?.collect()),
-};
+static SYSTEM: Resolver = Resolver::new(|name| Ok((name, 0).to_socket_addrs()?.collect()));
 
 /// `host` is a name or an IP. An IPv6 address may have the brackets that it has in a URL.
 pub(super) async fn lookup(host: &str) -> Addresses {
@@ -39,67 +53,61 @@ pub(super) async fn lookup(host: &str) -> Addresses {
     }
 }
 
-impl Resolver {
-    async fn lookup(&'static self, name: &str) -> Addresses {
-        let requested_at = Instant::now();
-        let mut last = self.last.lock().await;
-        if let Some(last) = &*last
-            && last.name == name
-            && last.ended_at > requested_at
-        {
-            return last.addresses.clone();
+impl<F: Fn(&str) -> io::Result<Vec<SocketAddr>> + Sync> Resolver<F> {
+    const fn new(resolve: F) -> Self {
+        Self {
+            running: Mutex::new(Vec::new()),
+            resolve,
         }
-        let name = name.to_owned();
-        let resolve = move || {
-            let addresses = (self.resolve)(&name).map_err(Arc::new);
-            *last = Some(Lookup {
-                name,
-                ended_at: Instant::now(),
-                addresses: addresses.clone(),
-            });
-            addresses
+    }
+
+    /// Returns the result of the first lookup of this name that ends.
+    async fn lookup(&'static self, name: &str) -> Addresses {
+        loop {
+            let mut lookups = self.start_or_share(name);
+            tokio::select! {
+                biased;
+                Some(addresses) = lookups.next() => return addresses,
+                () = sleep(CHECK_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Starts a lookup if the limits allow it, and returns all running lookups of this name.
+    fn start_or_share(&'static self, name: &str) -> FuturesUnordered<SharedAddresses> {
+        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        running.retain(|lookup| !lookup.task.is_finished());
+        let has_name = |lookup: &&Lookup| lookup.name == name;
+        let is_needed = match running.iter().filter(has_name).collect::<Vec<_>>()[..] {
+            [] => true,
+            [only] => only.started_at.elapsed() >= SLOW,
+            // A third lookup would leave none for the other name.
+            _ => false,
         };
-        spawn_blocking(resolve).await.map_err(io::Error::from)?
+        if is_needed && running.len() < MAX_LOOKUPS {
+            running.push(self.start(name));
+        }
+        running
+            .iter()
+            .filter(has_name)
+            .map(|lookup| lookup.addresses.clone())
+            .collect()
+    }
+
+    fn start(&'static self, name: &str) -> Lookup {
+        let host = name.to_owned();
+        let task = spawn_blocking(move || (self.resolve)(&host));
+        Lookup {
+            name: name.to_owned(),
+            started_at: Instant::now(),
+            task: task.abort_handle(),
+            addresses: task
+                .map(|ended| ended.map_err(io::Error::from)?.map_err(Arc::new))
+                .boxed()
+                .shared(),
+        }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::net::Ipv4Addr;
-    use std::sync::atomic::{AtomicU16, Ordering};
-
-    use futures::FutureExt as _;
-    use futures::future::join_all;
-
-    use super::*;
-
-    static LOOKUPS: AtomicU16 = AtomicU16::new(0);
-
-    /// The name server is silent while the test holds this lock.
-    static SILENCE: Mutex<()> = Mutex::const_new(());
-
-    /// Returns the number of the lookup as the port.
-    static SLOW: Resolver = Resolver {
-        last: Mutex::const_new(None),
-        resolve: |_| {
-            let number = LOOKUPS.fetch_add(1, Ordering::SeqCst) + 1;
-            drop(SILENCE.blocking_lock());
-            Ok(vec![(Ipv4Addr::LOCALHOST, number).into()])
-        },
-    };
-
-    #[tokio::test]
-    async fn waiting_callers_share_a_lookup_whose_caller_has_given_up() {
-        let number = |name| SLOW.lookup(name).map(|found| found.unwrap()[0].port());
-        let silence = SILENCE.lock().await;
-        for name in ["api", "api", "other"] {
-            assert_eq!(number(name).now_or_never(), None);
-        }
-        let mut waiting = join_all(["api", "api", "other"].map(number));
-        assert_eq!((&mut waiting).now_or_never(), None);
-        drop(silence);
-        assert_eq!(waiting.await, [1, 1, 2]);
-        // A result is not cached.
-        assert_eq!(number("other").await, 3);
-    }
-}
+mod tests;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 
-/// The limit for the threads of a blocking pool. A speaker probes three nodes at once, and name lookups hold one thread.
-const BLOCKING_THREADS: usize = 4;
+/// The limit for the threads of a blocking pool. A speaker probes three nodes at once, and name lookups hold up to three threads.
+const BLOCKING_THREADS: usize = 6;
 
 /// The blocking pool works in the network namespace of the calling thread.
 pub(crate) fn build(builder: &mut Builder) -> io::Result<Runtime> {
