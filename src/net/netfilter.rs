@@ -13,6 +13,7 @@ use super::netlink::NetlinkSocket;
 
 pub(crate) mod conntrack;
 pub(crate) mod expressions;
+pub(crate) mod legacy;
 
 /// More than the requests of any transaction. The largest installs the VIP's table with the highest number of ports.
 const MAX_REQUESTS: u32 = 128;

@@ -126,26 +126,33 @@ pub(super) fn set_option<T>(socket: &Socket, level: i32, name: i32, value: &T) -
     Ok(())
 }
 
-/// How many packets for this socket the kernel has dropped. Needs Linux 4.12.
+/// Reads an option into `value`. For some options, the kernel first reads a request from there.
 #[expect(unsafe_code, reason = "getsockopt")]
-pub(super) fn dropped_packets(socket: &Socket) -> io::Result<u32> {
-    const DROPS: usize = libc::SK_MEMINFO_DROPS as usize;
-    let mut counters = [0_u32; DROPS + 1];
-    let mut length = libc::socklen_t::try_from(size_of_val(&counters)).map_err(io::Error::other)?;
-    // SAFETY: the kernel writes at most `length` bytes, which is the size of `counters`.
+pub(super) fn get_option(
+    socket: &Socket,
+    level: i32,
+    name: i32,
+    value: &mut [u8],
+) -> io::Result<()> {
+    let mut length = libc::socklen_t::try_from(value.len()).map_err(io::Error::other)?;
+    // SAFETY: the kernel reads and writes at most `length` bytes, which is the size of `value`.
     let result = unsafe {
-        libc::getsockopt(
-            socket.as_raw_fd(),
-            libc::SOL_SOCKET,
-            libc::SO_MEMINFO,
-            counters.as_mut_ptr().cast(),
-            &raw mut length,
-        )
+        let value = value.as_mut_ptr().cast();
+        libc::getsockopt(socket.as_raw_fd(), level, name, value, &raw mut length)
     };
     if result < 0 {
         return Err(io::Error::last_os_error());
     }
-    Ok(counters[DROPS])
+    Ok(())
+}
+
+/// How many packets for this socket the kernel has dropped. Needs Linux 4.12.
+pub(super) fn dropped_packets(socket: &Socket) -> io::Result<u32> {
+    const DROPS: usize = libc::SK_MEMINFO_DROPS as usize;
+    let mut counters = [[0; size_of::<u32>()]; DROPS + 1];
+    let bytes = counters.as_flattened_mut();
+    get_option(socket, libc::SOL_SOCKET, libc::SO_MEMINFO, bytes)?;
+    Ok(u32::from_ne_bytes(counters[DROPS]))
 }
 
 /// Switches the interface to promiscuous mode until the packet socket is closed.

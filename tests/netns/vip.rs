@@ -20,6 +20,7 @@ use crate::latency;
 use crate::world::{Namespace, TIMEOUT, eventually, ip, now};
 
 mod failover;
+mod firewalls;
 mod members;
 mod options;
 mod threads;

@@ -27,6 +27,7 @@ prepare_lab() { :; }
 prepare_go() { :; }
 prepare_guest() { :; }
 prefetch() { :; }
+unpack_firewalld() { :; }
 build_helm() { echo /nonexistent; }
 # Only the guest's kernel is sure to have VLANs, VRFs and bonds.
 has_link_kind() { false; }

@@ -151,7 +151,7 @@ pub(super) fn start(translation: &Translation) -> anyhow::Result<Rules> {
     let run = move |commands: Commands<bool>| {
         let mut is_owner = false;
         loop {
-            if warns_of_firewalld && firewalld::is_running(&mut table.socket) {
+            if warns_of_firewalld && firewalld::is_in_nftables(&mut table.socket, table.address) {
                 warns_of_firewalld = false;
                 firewalld::warn_of_start(table.address);
             }

@@ -5,12 +5,12 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
-use super::{ApiServer, Running, VIP, key, nft, start};
+use super::{ApiServer, Running, VIP, key, start};
 use crate::lan::Lan;
 use crate::world::{Namespace, eventually};
 
 /// Runs `ferrolb vip run` until it has read its key and checked the API server.
-fn started(node: &Namespace, secret: &str, options: &[&str]) -> Running {
+pub(super) fn started(node: &Namespace, secret: &str, options: &[&str]) -> Running {
     let folder = tempfile::tempdir().unwrap();
     ApiServer::start(node, 0);
     let mut running = start(node, &key(folder.path(), secret), options);
@@ -25,18 +25,9 @@ fn started(node: &Namespace, secret: &str, options: &[&str]) -> Running {
     running
 }
 
-const KEY: &str = "0123456789abcdef";
+pub(super) const KEY: &str = "0123456789abcdef";
 
-/// The rules of firewalld that matter here, with the API server's port closed.
-const FIREWALLD: &str = "table inet firewalld {
-    chain filter_INPUT {
-        type filter hook input priority 10
-        ct status dnat accept
-        iifname eth0 tcp dport 6443 reject
-    }
-}";
-
-fn connects(client: &Namespace, ip: &str, port: u16) -> bool {
+pub(super) fn connects(client: &Namespace, ip: &str, port: u16) -> bool {
     let address = SocketAddr::new(ip.parse().unwrap(), port);
     client.enter(|| TcpStream::connect_timeout(&address, Duration::from_millis(500)).is_ok())
 }
@@ -66,50 +57,6 @@ fn only_the_configured_ports_and_sources_reach_the_node() {
     eventually("the node's own IP is not affected", || {
         connects(outsider, "172.31.0.11", 6443)
     });
-}
-
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn vip_starts_with_firewalld_only_if_sources_are_named() {
-    for (vip, all) in [(VIP, "0.0.0.0/0"), ("fd00::100", "::/0")] {
-        let lan = Lan::new(1, "");
-        let node = &lan.nodes[0].namespace;
-        node.ip("addr add fd00::10/64 dev eth0 nodad");
-        lan.client.ip("addr add fd00::250/64 dev eth0 nodad");
-        nft(node, FIREWALLD);
-        let folder = tempfile::tempdir().unwrap();
-        let mut refused = start(node, &key(folder.path(), KEY), &["--address", vip]);
-        eventually("the process exits", || {
-            refused.0.try_wait().unwrap().is_some()
-        });
-        assert_eq!(refused.0.wait().unwrap().code(), Some(1));
-        let error = refused.logs("startup", "error")["error"].to_string();
-        let option = format!("--allowed-sources={all}");
-        assert!(
-            error.contains(&option) && error.contains("vip.yaml"),
-            "{error}"
-        );
-
-        let _running = started(node, KEY, &["--address", vip, &option]);
-        eventually("the client connects", || connects(&lan.client, vip, 6443));
-    }
-}
-
-#[test]
-#[ignore = "needs root: run `tests/run net`"]
-fn vip_keeps_serving_and_warns_when_firewalld_starts() {
-    let lan = Lan::new(1, "");
-    let node = &lan.nodes[0].namespace;
-    let mut running = started(node, KEY, &["--address", VIP]);
-    nft(node, FIREWALLD);
-    let warning = running.logs("firewallBypassed", "warn")["msg"].to_string();
-    assert!(
-        warning.contains("--allowed-sources") && warning.contains("next start"),
-        "{warning}"
-    );
-    eventually("the client connects", || connects(&lan.client, VIP, 6443));
-    assert!(!connects(&lan.client, "172.31.0.11", 6443));
-    assert!(running.0.try_wait().unwrap().is_none());
 }
 
 #[test]
