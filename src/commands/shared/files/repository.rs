@@ -351,10 +351,14 @@ impl Reader<'_> {
             Ok(text) => text,
             Err(error) if is_yaml => {
                 let text = lossy_text(path)?;
-                // In UTF-16, a NUL beside each letter hides MetalLB's keys.
-                let matters = text.contains('\0')
-                    || formats::has_configuration(&text)
-                    || is_checked_whole && formats::is_related(&text);
+                let matters = if text.contains('\0') {
+                    // In UTF-16, a NUL beside each letter hides MetalLB's keys. Encrypted files, as those of git-crypt, have NULs too.
+                    let text = text.replace('\0', "");
+                    formats::has_configuration(&text) || self.is_related(&text)
+                } else {
+                    formats::has_configuration(&text)
+                        || is_checked_whole && formats::is_related(&text)
+                };
                 return if matters { Err(error) } else { Ok(None) };
             }
             // For example a binary, or a private key that only its owner may read.
@@ -369,10 +373,9 @@ impl Reader<'_> {
             (has_configuration || has_request)
                 && kustomization.is_none_or(|found| !found.has_own_patch)
         } else {
-            let is_related = lowercase.contains("metallb")
-                || formats::is_related(&text)
-                || releases::may_have_own(&text);
-            is_checked_whole || has_configuration || is_yaml && (is_related || (self.also)(&text))
+            is_checked_whole
+                || has_configuration
+                || is_yaml && (lowercase.contains("metallb") || self.is_related(&text))
         };
         if !is_wanted || kubespray::is_template(&path.to_string_lossy(), &text) {
             return Ok(None);
@@ -380,6 +383,11 @@ impl Reader<'_> {
         let mut file = File::new(name, text, self.budget).map_err(io::Error::other)?;
         file.is_incidental = !is_checked_whole && !has_configuration;
         Ok(Some(file))
+    }
+
+    /// Whether a manifest without a configuration may have a Service or a release that the command reads.
+    fn is_related(&self, text: &str) -> bool {
+        formats::is_related(text) || releases::may_have_own(text) || (self.also)(text)
     }
 
     fn read_kustomization(&mut self, folder: &Path) -> Option<&Kustomization> {
