@@ -39,7 +39,7 @@ pub const USAGE: u8 = 2;
 /// Reads a ConfigMap or its text, Helm values and parameters (also in a HelmRelease, an Argo CD Application or a k3s HelmChart), Kubespray's
 /// variables, custom resources, and the annotations of Services.
 ///
-/// Exit codes: 0 no errors, 1 errors or neither pools nor Services were checked, 2 usage error or unreadable file.
+/// Exit codes: 0 no errors, 1 errors or nothing was checked, 2 usage error or unreadable file.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
     /// Files, or folders with their subfolders, which are checked together; `-` for standard input
@@ -193,9 +193,9 @@ fn check_all<'i>(name: &'i str, groups: &'i [Group], mode: Option<BgpType>) -> V
     reports
 }
 
-/// The error for input that is meant for the load balancer, but whose pools are absent or were skipped.
+/// The error for input that is meant for the load balancer, but whose configuration is absent or was skipped.
 fn nothing_checked() -> Diagnostic {
-    let message = "neither address pools nor Services were checked";
+    let message = "neither a configuration nor Services were checked";
     let help = "follow the warnings if there are any, or also name the files that have the pools";
     Diagnostic::new(NO_CONFIG, "", Position::default(), message).help(help)
 }
@@ -308,6 +308,7 @@ fn check_source<'i>(
     report: &mut Report<'i>,
 ) -> Option<ValidConfig> {
     let checked = source.check(mode);
+    report.has_valid_part |= source.has_valid_part(&checked);
     report.omitted += checked.omitted;
     for (file, error) in checked.errors {
         report.add("error", file, error);

@@ -26,6 +26,8 @@ pub(super) struct Report<'i> {
     pub(super) omitted: usize,
     /// Whether the files have a configuration, even an invalid one.
     pub(super) has_configuration: bool,
+    /// Whether a configuration or a custom resource is valid, with or without pools.
+    pub(super) has_valid_part: bool,
     pub(super) has_helm_values: bool,
     pub(super) pools: Pools<'i>,
     /// The number of Services of type LoadBalancer.
@@ -95,9 +97,9 @@ impl<'i> Report<'i> {
         skipped.count()
     }
 
-    /// Whether pools or Services were checked, or an error was found.
+    /// Whether a configuration, a custom resource or Services were checked, or an error was found.
     pub(super) fn has_result(&self) -> bool {
-        matches!(self.pools, Pools::Own { .. }) || self.services > 0 || self.errors() > 0
+        self.has_valid_part || self.services > 0 || self.errors() > 0
     }
 
     /// Other groups are unrelated to the load balancer or only have Services without errors. They share one line.

@@ -1,6 +1,6 @@
 //! Validates a configuration in each of its forms, with positions in the files.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use ferrolb_compat::names::{CONFIG_KEY, DEFAULT_CONFIG_MAP};
@@ -203,6 +203,25 @@ impl<'i> Source<'i> {
         checked
     }
 
+    /// Whether the configuration, or one of its custom resources, is valid. `checked` is the result of [`Source::check`].
+    pub fn has_valid_part(&self, checked: &Checked<'_>) -> bool {
+        match &self.form {
+            // For an empty `configInline`, the chart renders no configuration.
+            Form::Assembled { config, .. } if config.pairs().is_empty() => false,
+            Form::Resources(objects, _) if checked.config.is_none() => {
+                let invalid: HashSet<&str> = checked
+                    .errors
+                    .iter()
+                    .map(|(_, error)| &*error.path)
+                    .collect();
+                objects.iter().any(|(_, object)| {
+                    object.text(&["kind"]) != "Secret" && !invalid.contains(&*error_path(*object))
+                })
+            }
+            _ => checked.config.is_some(),
+        }
+    }
+
     /// The warnings about a name or a namespace that controller and speaker do not read by default.
     fn check_location(&self) -> Vec<Diagnostic> {
         let mut warnings = Vec::new();
@@ -240,8 +259,7 @@ impl<'i> Source<'i> {
         // The first and the last file with an object of this name.
         let mut files: HashMap<String, (&'i str, &'i str)> = HashMap::new();
         for (file, object) in objects {
-            let (kind, name) = (object.text(&["kind"]), object.text(&["metadata", "name"]));
-            let entry = files.entry(format!("{kind} {name}"));
+            let entry = files.entry(error_path(*object));
             entry.or_insert((&file.name, &file.name)).1 = &file.name;
         }
         let objects: Vec<_> = objects.iter().map(|(_, object)| *object).collect();
@@ -303,6 +321,12 @@ impl<'i> Source<'i> {
             _ => Vec::new(),
         }
     }
+}
+
+/// The `path` of the errors in a custom resource.
+fn error_path(object: NodeRef<'_>) -> String {
+    let (kind, name) = (object.text(&["kind"]), object.text(&["metadata", "name"]));
+    format!("{kind} {name}")
 }
 
 impl File {
