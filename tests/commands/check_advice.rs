@@ -15,6 +15,8 @@ fn rejection(text: &str) -> String {
         .unwrap();
     let printed = String::from_utf8(output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(1), "{printed}");
+    // The command also fails if it has skipped the whole file.
+    assert!(!printed.contains("[no-config]"), "{printed}");
     printed
 }
 

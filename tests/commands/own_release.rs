@@ -69,7 +69,12 @@ pub(crate) fn flux_release(fields: &str) -> String {
 
 /// The exit codes without and with `--strict`.
 fn exit_codes(folder: &Folder, files: &str) -> [i32; 2] {
-    ["check", "check --strict"].map(|command| folder.run(&format!("{command} {files}")).0)
+    ["check", "check --strict"].map(|command| {
+        let (code, output) = folder.run(&format!("{command} {files}"));
+        // The command also fails if it has skipped all values.
+        assert!(!output.contains("[no-config]"), "{output}");
+        code
+    })
 }
 
 #[test]

@@ -323,7 +323,7 @@ fn the_variables_of_a_file_are_one_warning_with_advice_for_its_objects() {
 #[test]
 fn a_password_with_a_dollar_sign_excuses_no_error_below_it() {
     let (code, output) = check("peers:\n- password: pa$sword\n    my-asn: 1\n", &[]);
-    assert_eq!(code, INVALID, "{output}");
+    assert!(code == INVALID && output.contains("[syntax]"), "{output}");
 }
 
 #[test]
