@@ -146,8 +146,11 @@ impl Verification<'_, '_> {
                 Subject::Nodes if !nodes_matter => continue,
                 Subject::Nodes => true,
                 Subject::Access => false,
-                // A rollback compares nothing else, so a verdict without the Services would be worthless.
-                Subject::AllServices => self.args.strict || self.args.rollback,
+                // MetalLB can take the IP of a Service although the configurations are equivalent, so no verdict on MetalLB holds
+                // without the Services.
+                Subject::AllServices => {
+                    self.args.strict || self.args.rollback || self.args.target.is_some()
+                }
                 Subject::SomeServices | Subject::Configuration => self.args.strict,
             };
             self.unchecked += 1;

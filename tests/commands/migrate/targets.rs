@@ -185,6 +185,26 @@ fn strict_needs_access_to_the_services_but_no_service() {
 }
 
 #[test]
+fn target_needs_access_to_the_services_of_a_cluster() {
+    let command = ["verify", "--target=0.16"];
+    let with_config_map = with_services(&[plain("web", "192.0.2.1")]);
+    let migrated = with_config_map.clone().failing(CONFIG_MAP, 404);
+    for cluster in [with_config_map, migrated] {
+        let (status, _, stderr) = cluster.migrate(&command);
+        assert_eq!((status, messages(&stderr)), (0, 0), "{stderr}");
+
+        let forbidden = cluster.failing(SERVICES, 403);
+        let (status, stdout, stderr) = forbidden.migrate(&command);
+        assert_eq!((status, &*stdout), (1, ""), "{stderr}");
+        assert!(stderr.contains("[services-not-checked]"), "{stderr}");
+        assert_eq!(accept(&forbidden, &stderr).0, 0, "{stderr}");
+
+        let from_file = [&command[..], &["--services=/dev/null"]].concat();
+        assert_eq!(forbidden.migrate(&from_file).0, 0);
+    }
+}
+
+#[test]
 fn flag_for_excluded_nodes_counts_and_is_advised_only_if_the_target_has_it() {
     const FLAG: &str = "--ignore-exclude-lb";
     for (target, has_flag) in [("--target=0.14.3", false), ("--target=0.14.4", true)] {
