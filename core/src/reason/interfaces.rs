@@ -18,8 +18,8 @@ pub struct InterfaceMissing {
 }
 
 /// # Manual: `interface-missing` (announcement)
-/// Cause: the elected node has none of the interfaces of the L2Advertisement, or of [`layer2.interfaces`](settings.md#layer2); or that
-/// setting excludes the interface in the IP's subnet, and names only interfaces in other subnets
+/// Cause: the elected node has none of the interfaces of the L2Advertisement, or of [`layer2.interfaces`](settings.md#layer2); or one
+/// of those lists excludes the interface in the IP's subnet, and names only interfaces in other subnets
 ///
 /// Fix: select other nodes or interfaces. If the subnets share a link, add the IP's subnet to `layer2.on-link-subnets`
 impl Describe for InterfaceMissing {
@@ -40,13 +40,23 @@ impl Describe for InterfaceMissing {
     }
 }
 
-/// `layer2.interfaces` excludes the announcing node's interface in the IP's subnet, and names only interfaces in other subnets.
+/// A list that limits the interfaces on which an IP is announced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum InterfaceList {
+    /// `layer2.interfaces`.
+    Setting,
+    /// The `interfaces` of all L2Advertisements with which the node announces the IP.
+    Advertisements,
+}
+
+/// A list excludes the announcing node's interface in the IP's subnet, and names only interfaces in other subnets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InterfaceExcluded {
     pub address: IpAddr,
     /// The subnet of the excluded interface.
     pub subnet: IpNet,
-    /// The value of the setting.
+    pub excluded_by: InterfaceList,
+    /// The names in that list.
     pub interfaces: Arc<[String]>,
     pub node: Arc<str>,
 }
@@ -63,18 +73,27 @@ impl Describe for InterfaceExcluded {
         let Self {
             address,
             subnet,
+            excluded_by,
             interfaces,
             node,
         } = self;
+        let cause = match excluded_by {
+            InterfaceList::Setting => "layer2.interfaces",
+            InterfaceList::Advertisements => "the L2Advertisement",
+        };
         format!(
-            "node {node} does not announce {address} on its interface in {subnet}, because layer2.interfaces names only interfaces in other subnets: {}",
+            "node {node} does not announce {address} on its interface in {subnet}, because {cause} names only interfaces in other subnets: {}",
             list(interfaces)
         )
     }
 
     fn advice(&self) -> String {
+        let field = match self.excluded_by {
+            InterfaceList::Setting => "layer2.interfaces in FerroLB's settings",
+            InterfaceList::Advertisements => "spec.interfaces of the L2Advertisement",
+        };
         format!(
-            "add the node's interface in {} to layer2.interfaces in FerroLB's settings; if a named interface is on the same link, add that subnet to layer2.on-link-subnets instead",
+            "add the node's interface in {} to {field}; if a named interface is on the same link, add that subnet to the setting layer2.on-link-subnets instead",
             self.subnet
         )
     }

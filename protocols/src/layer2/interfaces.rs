@@ -53,6 +53,8 @@ pub struct LocalNetwork {
     /// Those of the addresses that will stay on this node, and that other nodes in their subnet can use as a next hop.
     pub links: BTreeMap<IpNet, Link>,
     pub lan_interfaces: Vec<LanInterface>,
+    /// The subnets of each interface that uses ARP and has any, by the interface's name.
+    pub subnets: BTreeMap<String, BTreeSet<IpNet>>,
     /// The indexes of those `links` that have strict reverse path filtering. Whoever reads the sysctls fills this in.
     pub strict_links: BTreeSet<u32>,
     pub bond_ports: BTreeSet<MacAddr>,
@@ -83,6 +85,11 @@ impl LocalNetwork {
                     Some((interface.address_near(network.addr())?, link))
                 })
             });
+        let subnets = interfaces
+            .iter()
+            .filter(|interface| interface.serves(Protocol::Arp))
+            .map(|interface| (interface.name.clone(), interface.networks()))
+            .filter(|(_, subnets)| !subnets.is_empty());
         let bond_ports = interfaces
             .iter()
             .filter(|interface| interface.is_bond_port)
@@ -91,6 +98,7 @@ impl LocalNetwork {
             addresses: addresses.collect(),
             links: links.collect(),
             lan_interfaces: lan_interfaces(interfaces, &gateways),
+            subnets: subnets.collect(),
             strict_links: BTreeSet::new(),
             bond_ports: bond_ports.collect(),
             gateways,

@@ -13,10 +13,12 @@ use super::bgp::aggregates::Aggregates;
 use super::bgp::routers::RouteCache;
 use super::election::Election;
 use super::moves::Move;
-use super::service::{Announced, Entry, How, LoadBalancer};
+use super::service::{Announced, Entry, How};
 use super::{Announcer, Phase};
 use crate::config::{Protocol, Selector};
-use crate::reason::{self, ConfigLocation, EndpointReason, NodeReason, Problem, Reason};
+use crate::reason::{
+    self, ConfigLocation, EndpointReason, InterfaceList, NodeReason, Problem, Reason,
+};
 use crate::speaker::conflicts::{Conflicts, late};
 use crate::speaker::nodes::NodeTable;
 use crate::speaker::own_node::OwnNode;
@@ -127,7 +129,7 @@ impl<'a> Diagnosis<'a> {
                     .or_else(|| self.network_address(announced))
             });
             let found = found.or(missing.cloned().map(reason::NoPort).map(Reason::new));
-            return found.or_else(|| self.outside_networks(service));
+            return found.or_else(|| self.outside_networks(entry));
         }
         let state = match self.announcer.pools.state_of(entry) {
             Ok(state) => state,
@@ -275,7 +277,8 @@ impl<'a> Diagnosis<'a> {
     }
 
     /// Clients send ARP and NDP requests only for addresses in their own subnet, unless they have an on-link route to others.
-    fn outside_networks(self, service: &LoadBalancer) -> Option<Reason> {
+    fn outside_networks(self, entry: &Entry) -> Option<Reason> {
+        let service = entry.service.as_ref()?;
         let announced = service.announced[Protocol::Layer2 as usize].as_ref()?;
         // A speaker without layer 2 does not know the subnets of its node.
         if self.has_layer2_outage() {
@@ -294,18 +297,21 @@ impl<'a> Diagnosis<'a> {
                 Found::NoCarrier { networks, .. } => Some(networks),
                 _ => None,
             });
-        let is_outside = |ip: &&IpAddr| {
-            let mut on_link = networks
-                .clone()
-                .chain(declared)
-                .chain(without_carrier.clone().flatten());
-            !is_routed && !on_link.any(|subnet| subnet.contains(*ip))
-        };
-        let mut outside = announced.addresses.iter().filter(is_outside);
-        if let Some(excluded) = outside.clone().find_map(|ip| self.excluded_interface(*ip)) {
-            return Some(excluded);
+        let exempt = declared.iter().chain(without_carrier.flatten());
+        let mut addresses = announced
+            .addresses
+            .iter()
+            .copied()
+            .filter(|ip| !is_routed && !exempt.clone().any(|subnet| subnet.contains(ip)));
+        let excluded = addresses.clone().find_map(|ip| {
+            self.excluded_by_setting(ip)
+                .or_else(|| self.excluded_by_advertisements(ip))
+                .filter(|_| !self.is_routed_by_any_node(entry, ip))
+        });
+        if excluded.is_some() {
+            return excluded;
         }
-        let address = *outside.next()?;
+        let address = addresses.find(|ip| !networks.clone().any(|subnet| subnet.contains(ip)))?;
         let is_of_pods = |subnet: &IpNet| self.own.pod_networks().contains(subnet);
         let networks = networks
             .filter(|subnet| subnet.addr().is_ipv4() == address.is_ipv4() && !is_of_pods(subnet));
@@ -318,9 +324,41 @@ impl<'a> Diagnosis<'a> {
         }))
     }
 
-    /// Whether `layer2.interfaces` is the cause that `address` is outside the subnets in which this node announces.
-    fn excluded_interface(self, address: IpAddr) -> Option<Reason> {
+    /// A BGPAdvertisement can select other nodes than the one that is elected for layer 2.
+    fn is_routed_by_any_node(self, entry: &Entry, ip: IpAddr) -> bool {
+        let state = self.announcer.pools.state_of(entry).ok();
+        state
+            .and_then(|state| self.announcer.routers(state, self.nodes))
+            .is_some_and(|routers| routers.has_route_from_any_node(ip))
+    }
+
+    fn excluded_by_setting(self, address: IpAddr) -> Option<Reason> {
         let named = &self.announcer.config()?.settings.layer2.interfaces;
+        let subnets = self.own.networks.subnets();
+        self.excluded_interface(address, InterfaceList::Setting, named, subnets)
+    }
+
+    /// The advertisements of all Services that share `address` add up.
+    fn excluded_by_advertisements(self, address: IpAddr) -> Option<Reason> {
+        let named = self.announcer.layer2.sent(address)?;
+        let subnets = named
+            .iter()
+            .filter_map(|name| self.conflicts.local.subnets.get(name))
+            .flatten();
+        self.excluded_interface(address, InterfaceList::Advertisements, named, subnets)
+    }
+
+    /// Whether a list keeps this node from announcing `address` in its subnet. `subnets` are those of the interfaces `named`.
+    fn excluded_interface<'s>(
+        self,
+        address: IpAddr,
+        excluded_by: InterfaceList,
+        named: &[String],
+        mut subnets: impl Iterator<Item = &'s IpNet> + Clone,
+    ) -> Option<Reason> {
+        if named.is_empty() || subnets.clone().any(|subnet| subnet.contains(&address)) {
+            return None;
+        }
         let local = &self.conflicts.local;
         let subnet = local.links.keys().find(|own| own.contains(&address))?;
         // An interface without a subnet can be on any link, also on that of the excluded interface.
@@ -329,17 +367,13 @@ impl<'a> Diagnosis<'a> {
             .iter()
             .any(|interface| !interface.has_subnet && named.contains(&interface.name));
         // Such an interface may still get an IPv6 subnet from router advertisements, which says nothing about its IPv4 subnet.
-        let has_other_subnet = self
-            .own
-            .networks
-            .subnets()
-            .any(|other| address.is_ipv6() || other.addr().is_ipv4());
-        let is_excluded = !named.is_empty() && has_other_subnet && !names_addressless;
-        is_excluded.then(|| {
+        let has_other_subnet = subnets.any(|other| address.is_ipv6() || other.addr().is_ipv4());
+        (has_other_subnet && !names_addressless).then(|| {
             Reason::new(reason::InterfaceExcluded {
                 address,
                 subnet: subnet.trunc(),
-                interfaces: named.as_slice().into(),
+                excluded_by,
+                interfaces: named.into(),
                 node: self.announcer.params.node_name.clone(),
             })
         })

@@ -169,6 +169,11 @@ impl<'a> Routers<'a> {
         }
     }
 
+    pub(crate) fn has_route_from_any_node(&self, ip: IpAddr) -> bool {
+        let election = self.announcer.election(self.nodes);
+        election.nodes().any(|node| self.has_route(node, ip))
+    }
+
     fn has_route(&self, node: &Arc<str>, ip: IpAddr) -> bool {
         let mut peers = self.config.peers.iter();
         peers.any(|peer| {

@@ -86,7 +86,7 @@ fn labelled_node(node: &str, label: &str) -> Event {
 }
 
 /// A Service with an endpoint on each node. Its label `name` is its name.
-fn serve(host: &mut Host, name: &str, address: &str) {
+pub(super) fn serve(host: &mut Host, name: &str, address: &str) {
     host.handle(endpoints(name, &["a", "b"]));
     host.handle(Event::Change(Change::Service(Box::new(Service {
         labels: labels(name),
