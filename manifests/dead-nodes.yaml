@@ -3,6 +3,7 @@
 #
 # Each role is bound to the user name that its policy matches, and not to a ServiceAccount, whose namespace Kustomize would change.
 # With another namespace or other ServiceAccounts, change all those user names, or this file grants FerroLB nothing.
+# For Kustomize's `namespace`, dead-nodes-replacements.yaml does that.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

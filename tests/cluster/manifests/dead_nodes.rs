@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use crate::lab::{apply, kubectl, root, run, try_run, wait_for};
+use crate::manual::Section;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -45,6 +46,8 @@ const ACCOUNTS: &str = "
 ---
 {apiVersion: v1, kind: ServiceAccount, metadata: {name: speaker, namespace: metallb-system}}
 ";
+
+const RESOURCES: &str = "resources: [accounts.yaml, manifests/dead-nodes.yaml]";
 
 /// What becomes of a change that the policies are meant to prevent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,38 +97,76 @@ fn with_installed(objects: &str, check: impl FnOnce()) {
     kubectl(&["delete", "-f", path]);
 }
 
-fn kustomize(namespace: &str, manifest: &str) -> String {
+/// Renders a kustomization beside a copy of `manifests/` and of the replacements.
+fn kustomize(kustomization: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
-    let kustomization =
-        format!("namespace: {namespace}\nresources: [accounts.yaml, dead-nodes.yaml]");
+    let path = folder.path().to_str().unwrap();
+    let manifests = root().join("manifests");
+    let replacements = manifests.join("dead-nodes-replacements.yaml");
+    for source in [manifests, replacements] {
+        run("cp", &["-r", source.to_str().unwrap(), path]);
+    }
     for (name, text) in [
-        ("kustomization.yaml", &*kustomization),
+        ("kustomization.yaml", kustomization),
         ("accounts.yaml", ACCOUNTS),
-        ("dead-nodes.yaml", manifest),
     ] {
         std::fs::write(folder.path().join(name), text).unwrap();
     }
-    kubectl(&["kustomize", folder.path().to_str().unwrap()])
+    kubectl(&["kustomize", path])
+}
+
+/// The manual's lines that set the namespace `lb`, and list the replacements.
+fn with_replacements() -> String {
+    Section::of("docs/install.md", "Kustomize")
+        .blocks("yaml")
+        .into_iter()
+        .find(|block| block.contains("replacements:"))
+        .unwrap()
 }
 
 #[test]
 #[ignore = "needs the lab: tests/run cluster api_server"]
-fn kustomization_grants_nothing_in_another_namespace_until_the_file_is_adapted() {
-    let manifest = std::fs::read_to_string(root().join("manifests/dead-nodes.yaml")).unwrap();
+fn kustomization_grants_ferrolb_nothing_in_another_namespace_without_the_replacements() {
     let accounts = ["controller", "speaker"];
-    with_installed(&kustomize(NAMESPACE, &manifest), || {
+    let objects = kustomize(&format!("namespace: {NAMESPACE}\n{RESOURCES}"));
+    with_installed(&objects, || {
         assert_eq!(outcomes(NAMESPACE, accounts), [Outcome::DeniedByRbac; 2]);
         // This shows that the objects are in effect, so the denial has to last.
         let only_cluster_role = [Outcome::DeniedByPolicy, Outcome::DeniedByRbac];
         wait_until("metallb-system", accounts, only_cluster_role);
         assert_eq!(outcomes(NAMESPACE, accounts), [Outcome::DeniedByRbac; 2]);
     });
-    for namespace in ["metallb-system", NAMESPACE] {
-        let user = format!("serviceaccount:{namespace}:");
-        let adapted = manifest.replace("serviceaccount:metallb-system:", &user);
-        with_installed(&kustomize(namespace, &adapted), || {
-            wait_until(namespace, accounts, [Outcome::DeniedByPolicy; 2]);
-        });
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run cluster api_server"]
+fn kustomization_in_the_default_namespace_needs_no_replacements() {
+    let accounts = ["controller", "speaker"];
+    with_installed(&kustomize(RESOURCES), || {
+        wait_until("metallb-system", accounts, [Outcome::DeniedByPolicy; 2]);
+    });
+}
+
+#[test]
+#[ignore = "needs the lab: tests/run cluster api_server"]
+fn replacements_grant_and_limit_the_accounts_in_another_namespace() {
+    let accounts = ["controller", "speaker"];
+    with_installed(&kustomize(&(with_replacements() + RESOURCES)), || {
+        wait_until(NAMESPACE, accounts, [Outcome::DeniedByPolicy; 2]);
+        wait_until("metallb-system", accounts, [Outcome::DeniedByRbac; 2]);
+    });
+}
+
+#[test]
+#[ignore = "needs kubectl: tests/run cluster api_server"]
+fn replacements_change_every_user_name_beside_each_manifest() {
+    let manifest = std::fs::read_to_string(root().join("manifests/dead-nodes.yaml")).unwrap();
+    let user_names = manifest.matches("serviceaccount:metallb-system:").count();
+    for workloads in ["manifests", "manifests/metallb.yaml"] {
+        let resources = format!("resources: [{workloads}, manifests/dead-nodes.yaml]");
+        let objects = kustomize(&(with_replacements() + &resources));
+        assert_eq!(objects.matches("serviceaccount:lb:").count(), user_names);
+        assert!(!objects.contains("serviceaccount:metallb-system:"));
     }
 }
 
