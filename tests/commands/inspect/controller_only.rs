@@ -1,5 +1,6 @@
 //! Installations without speakers, in which the CNI plugin or a static route delivers the traffic.
 
+use super::helm::{installed, preflight, release};
 use super::*;
 
 /// A BGP pool without a peer, as in Calico's recipe.
@@ -83,6 +84,25 @@ fn preflight_accepts_metallb_without_speakers_and_names_the_setting() {
         let output = text(&output.stdout);
         assert!(output.contains("1 of 1 Services") && output.contains("controller-only: true"));
         assert!(!output.contains("warning[") && !output.contains("failover"));
+    }
+}
+
+#[test]
+fn preflight_finds_a_release_that_has_neither_speakers_nor_the_config_map() {
+    let values = json!({"speaker": {"enabled": false}, "existingConfigMap": "config"});
+    let mut cluster = installed(&release(&values), CONFIG);
+    cluster
+        .objects
+        .retain(|object| object["metadata"]["name"] != "speaker");
+    cluster.add(&config_map(NAMESPACE, "config", CONFIG));
+    let of_helm = json!({"meta.helm.sh/release-name": "lb"});
+    for (annotations, code) in [(of_helm, 0), (json!({}), 2)] {
+        cluster.add(&json!({
+            "kind": "Deployment",
+            "metadata": {"namespace": NAMESPACE, "name": "controller", "annotations": annotations},
+            "spec": {"template": pod(NAMESPACE, "controller")},
+        }));
+        preflight(&cluster, Some(&values.to_string()), code);
     }
 }
 
