@@ -68,9 +68,15 @@ recipe_single_node() {
   local -x METALLB=$METALLB
   METALLB=$(realpath "$METALLB")
   together "on_release 1.24.3 1 with_single_node" "on_release 1.24.3 1 without_speakers"
+  if [[ -d $METALLB/chart ]]; then
+    on_release 1.24.3 1 helm_without_speakers
+  else
+    skip "replacement with Helm without speakers" "$METALLB/chart is missing"
+  fi
 }
 with_single_node() { test_modules "replacement on a single node whose IP is the pool" e2e --nocapture recipes::single_node; }
 without_speakers() { test_modules "replacement without speakers" e2e --nocapture recipes::without_speakers; }
+helm_without_speakers() { test_modules "replacement with Helm without speakers" e2e --test-threads=1 --nocapture recipes::helm_without_speakers; }
 
 on_release() { # KUBERNETES NODES FUNCTION
   local -x KUBERNETES=$1 PATH=$PATH

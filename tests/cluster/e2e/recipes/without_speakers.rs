@@ -25,10 +25,23 @@ fn without_speakers(block: &str) -> String {
         .collect()
 }
 
-fn assigned_ip(service: &str) -> String {
+pub(super) fn assigned_ip(service: &str) -> String {
     wait_for("the Service has an IP", LATER, || {
         ingress("default", service).pop()
     })
+}
+
+/// `first_ip` is the IP that the Service `nginx` must keep.
+pub(super) fn assert_only_controllers_of(product: &str, new_service: &str, first_ip: &str) {
+    wait_for("only that product's controllers run", LATER, || {
+        let images = ready_images("controller");
+        (!images.is_empty() && images.iter().all(|image| image.contains(product))).then_some(())
+    });
+    apply(&service(new_service));
+    assert_ne!(assigned_ip(new_service), first_ip);
+    assert_eq!(assigned_ip("nginx"), first_ip);
+    let daemon_sets = kubectl(&["get", "daemonsets", "-n", "metallb-system", "-o", "name"]);
+    assert_eq!(daemon_sets.trim(), "");
 }
 
 #[test]
@@ -48,17 +61,6 @@ fn guide_switches_and_goes_back_and_starts_no_speaker() {
     apply(&layer2_pool(POOL));
     apply_file("manifests/tutorial-2.yaml");
     let first_ip = assigned_ip("nginx");
-    let assert_only_controllers_of = |product: &str, new_service: &str| {
-        wait_for("only that product's controllers run", LATER, || {
-            let images = ready_images("controller");
-            (!images.is_empty() && images.iter().all(|image| image.contains(product))).then_some(())
-        });
-        apply(&service(new_service));
-        assert_ne!(assigned_ip(new_service), first_ip);
-        assert_eq!(assigned_ip("nginx"), first_ip);
-        let daemon_sets = kubectl(&["get", "daemonsets", "-n", "metallb-system", "-o", "name"]);
-        assert_eq!(daemon_sets.trim(), "");
-    };
 
     let output = paste(dist, &with_manifests::check()).unwrap_err();
     assert!(output.contains("no-speaker"), "{output}");
@@ -67,7 +69,7 @@ fn guide_switches_and_goes_back_and_starts_no_speaker() {
     paste(dist, &with_manifests::check()).unwrap();
 
     paste(dist, &without_speakers(&with_manifests::switch())).unwrap();
-    assert_only_controllers_of("/ferrolb/", "after-switch");
+    assert_only_controllers_of("/ferrolb/", "after-switch", &first_ip);
     paste(dist, &without_speakers(&with_manifests::way_back())).unwrap();
-    assert_only_controllers_of("/metallb/", "after-way-back");
+    assert_only_controllers_of("/metallb/", "after-way-back", &first_ip);
 }
