@@ -3,6 +3,7 @@
 #
 # If you have run the layer 2 tutorial, first run `kubectl delete -f manifests/tutorial-2.yaml`. Otherwise FerroLB rejects the new
 # ConfigMap, which lacks the IP of that Service. Also delete any IPAddressPool and L2Advertisement, or FerroLB ignores the ConfigMap.
+# After that deletion, the Service stays pending for up to 45 s.
 #
 #   kubectl apply -f manifests/tutorial-1.yaml
 #   kubectl apply -f manifests/tutorial-3.yaml      # a configuration with this router as peer
