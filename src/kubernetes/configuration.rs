@@ -356,7 +356,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Retries after every error. A failed list would look as if no Service had an IP, and then a stale ConfigMap could change all IPs.
+    /// A component retries after every error. A failed list would look as if no Service had an IP, and then a stale ConfigMap could change all IPs.
     /// Waiting costs nothing, because no component works without the Services.
     async fn list_assigned_ips(self) -> Vec<(IpAddr, Option<String>)> {
         let services: Api<Service> = Api::all(self.server.client.clone());
@@ -366,6 +366,10 @@ impl Reader<'_> {
             let list = services.list_in_pages(&all, |service| self.assigned_ips(service));
             match list.await {
                 Ok(assigned) => return assigned.concat(),
+                // A command changes nothing, and says by itself that it may not list the Services.
+                Err(error) if self.place.is_command && self.server.is_permanent(&error) => {
+                    return Vec::new();
+                }
                 Err(error) => {
                     self.server.log_rejection("list services", &error);
                     self.server.pause(&mut backoff, &error).await;
@@ -404,6 +408,8 @@ pub(super) struct ConfigOrigin {
     pub(super) classes: Classes,
     /// Whether the stored configuration counts. It is outdated once MetalLB has run.
     pub(super) reads_stored: bool,
+    /// Whether a command reads the configuration, with the permissions of its user.
+    pub(super) is_command: bool,
     /// Only the controller watches namespaces and looks for misnamed ConfigMaps.
     pub(super) is_controller: bool,
     /// `None` unless this process is a speaker.

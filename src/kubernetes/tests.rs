@@ -382,6 +382,7 @@ fn watch_changing_config(
     let nodes = Arc::new(AllNodes::new(true));
     let place = ConfigOrigin {
         reads_stored: true,
+        is_command: false,
         config_map: ObjectKey::new("lb", "config"),
         has_flag,
         classes: Default::default(),
@@ -671,6 +672,7 @@ async fn finds_a_config_map_with_another_name() {
     let nodes = Arc::new(AllNodes::new(true));
     let place = ConfigOrigin {
         reads_stored: true,
+        is_command: false,
         config_map: ObjectKey::new("lb", "config"),
         has_flag: true,
         classes: Default::default(),

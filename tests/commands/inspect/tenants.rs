@@ -67,3 +67,15 @@ fn servicelb_outside_kube_system_needs_its_labels_and_k3s() {
         }
     }
 }
+
+/// With both formats, a component waits for the list of all Services before it chooses one.
+#[test]
+fn command_does_not_wait_for_a_forbidden_list_of_services() {
+    let mut cluster = Cluster::new(NAMESPACE);
+    cluster.api_groups.push("metallb.io");
+    cluster.add(&super::ip_changes::lan());
+    cluster.serve("shop/web", Some("192.0.2.1"));
+    cluster.forbidden.push("/api/v1/services");
+    let output = cluster.run(&["explain", "shop/web"]);
+    assert!(output.status.success() && text(&output.stdout).contains("192.0.2.1"));
+}
