@@ -39,6 +39,7 @@ mod transport;
 use compression::{KeepCompressed, decompressed};
 pub(super) use connection::Credentials;
 use connection::Endpoint;
+pub(super) use rbac::Proof;
 use token::TokenCheck;
 
 /// Limit for a whole response; for a watch, for its headers. The API server itself gives up after 60 s.
@@ -90,8 +91,11 @@ struct Link {
     state: Mutex<State>,
     /// Wakes the tasks in a fixed order. A `watch` channel would shuffle them, and a seed would not repeat its simulation.
     outage_ended: Notify,
-    /// Whether a list since the last outage has proved that the API server has loaded its [RBAC rules](rbac).
-    has_proof_of_rbac: AtomicBool,
+    /// What shows a component that the API server has loaded its [RBAC rules](rbac).
+    proofs_of_rbac: rbac::Proofs,
+    /// Whether any list has succeeded since the last outage. That shows the same to a command, whose account may lack the permissions of
+    /// the components.
+    has_listed: AtomicBool,
     token: TokenCheck,
     /// When each rejected request was last logged.
     rejections: Mutex<HashMap<(String, u16), Instant>>,
@@ -225,12 +229,15 @@ impl Server {
             && self.link.has_loaded_rbac()
     }
 
-    /// Call this when the API server has accepted a list request for this URL. A command takes any list as a proof that the RBAC rules are
-    /// loaded, because its account may lack the permissions of the components.
-    pub(super) fn observe_list(&self, url: &str) {
-        if self.is_command() || rbac::is_proof(url, self.client.default_namespace()) {
-            self.link.has_proof_of_rbac.store(true, Ordering::Relaxed);
-        }
+    /// Call this when the API server has accepted a list request.
+    pub(super) fn observe_list(&self) {
+        self.link.has_listed.store(true, Ordering::Relaxed);
+    }
+
+    /// Call this when the API server has accepted a watch of this URL, and keep the result while that watch is open.
+    pub(super) fn observe_watch(&self, url: &str) -> Option<Proof> {
+        let namespace = self.client.default_namespace();
+        self.link.proofs_of_rbac.add_watch(url, namespace)
     }
 
     /// Whether the API server would reject the request again.
@@ -321,10 +328,12 @@ impl Link {
     }
 
     fn has_loaded_rbac(&self) -> bool {
-        let State::Connected(since) = *self.state() else {
-            return false;
-        };
-        self.has_proof_of_rbac.load(Ordering::Relaxed) || since.elapsed() >= rbac::LOADING_TIME
+        match (self.caller, *self.state()) {
+            (_, State::Connected(since)) if since.elapsed() >= rbac::LOADING_TIME => true,
+            (Caller::Component, _) => self.proofs_of_rbac.exist(),
+            (Caller::Command, State::Connected(_)) => self.has_listed.load(Ordering::Relaxed),
+            (Caller::Command, State::Connecting | State::Unreachable) => false,
+        }
     }
 
     /// Logs when the API server becomes unreachable, and when it responds again.
@@ -333,7 +342,7 @@ impl Link {
         *state = match (*state, error) {
             (State::Connecting | State::Connected(_), Some(_)) => State::Unreachable,
             (State::Unreachable, None) => {
-                self.has_proof_of_rbac.store(false, Ordering::Relaxed);
+                self.has_listed.store(false, Ordering::Relaxed);
                 self.outage_ended.notify_waiters();
                 State::Connected(Instant::now())
             }

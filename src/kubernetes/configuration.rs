@@ -181,7 +181,6 @@ impl Reader<'_> {
     async fn list_one(self, (version, kind, plural): (&str, &str, &str)) -> kube::Result<()> {
         let api = self.api(&resource("metallb.io", version, kind, plural));
         api.list_metadata(&ListParams::default().limit(1)).await?;
-        self.server.observe_list(api.resource_url());
         Ok(())
     }
 

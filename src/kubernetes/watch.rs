@@ -213,7 +213,7 @@ where
                     self.undecodable
                         .observe(self.requests.api.kind(), &event, &omitted);
                     if matches!(event, Event::InitApply(_) | Event::InitDone) {
-                        self.server.observe_list(self.requests.api.resource_url());
+                        self.server.observe_list();
                     }
                     // A list alone is no success: if its next page or the watch always fails, each retry lists again.
                     if matches!(event, Event::Apply(_) | Event::Delete(_)) {

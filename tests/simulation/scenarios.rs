@@ -9,6 +9,7 @@ mod cordon;
 mod dead_nodes;
 mod election;
 mod endings;
+mod failed_requests;
 mod first_start;
 mod handover;
 mod hosts;

@@ -6,6 +6,8 @@ use super::*;
 use crate::kubernetes::fake::{self, Answer};
 use crate::test_log::Log;
 
+const CONFIG_MAPS: &str = "/api/v1/namespaces/lb/configmaps";
+
 #[tokio::test]
 async fn lists_without_pages_are_compressed() {
     let http = tower::service_fn(async |request: Request<Body>| {
@@ -108,6 +110,10 @@ async fn get(server: &Server) -> kube::Result<String> {
     server.client.request_text(request.unwrap()).await
 }
 
+async fn is_denied_for_good(server: &Server) -> bool {
+    server.is_forbidden(&get(server).await.unwrap_err())
+}
+
 #[tokio::test(start_paused = true)]
 async fn only_a_command_takes_a_rejected_token_as_final() {
     for (caller, is_accepted) in [(Caller::Component, true), (Caller::Command, false)] {
@@ -118,9 +124,9 @@ async fn only_a_command_takes_a_rejected_token_as_final() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn component_takes_only_a_list_of_its_configuration_as_a_proof_of_rbac() {
+async fn component_takes_only_an_open_watch_of_its_configuration_as_a_proof_of_rbac() {
     for (url, is_proof) in [
-        ("/api/v1/namespaces/lb/configmaps", true),
+        (CONFIG_MAPS, true),
         (
             "/apis/metallb.io/v1beta1/namespaces/lb/ipaddresspools",
             true,
@@ -132,12 +138,31 @@ async fn component_takes_only_a_list_of_its_configuration_as_a_proof_of_rbac() {
         ),
         ("/api/v1/services", false),
     ] {
-        for (caller, is_final) in [(Caller::Component, is_proof), (Caller::Command, true)] {
-            let server = starting_server(caller, 403, 1);
-            server.observe_list(url);
-            let error = get(&server).await.unwrap_err();
-            assert_eq!(server.is_forbidden(&error), is_final, "{caller:?} {url}");
-        }
+        let server = starting_server(Caller::Component, 403, 2);
+        let watch = server.observe_watch(url);
+        assert_eq!(is_denied_for_good(&server).await, is_proof, "{url}");
+        drop(watch);
+        assert!(!is_denied_for_good(&server).await, "{url}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_command_takes_a_list_as_a_proof_of_rbac() {
+    for (caller, is_final) in [(Caller::Component, false), (Caller::Command, true)] {
+        let server = starting_server(caller, 403, 1);
+        server.observe_list();
+        assert_eq!(is_denied_for_good(&server).await, is_final, "{caller:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_request_ends_only_the_proof_of_a_command() {
+    for (caller, is_final) in [(Caller::Component, true), (Caller::Command, false)] {
+        let server = starting_server(caller, 403, 1);
+        server.observe_list();
+        let _watch = server.observe_watch(CONFIG_MAPS);
+        server.link.observe(Some(&"stream reset".into()));
+        assert_eq!(is_denied_for_good(&server).await, is_final, "{caller:?}");
     }
 }
 
@@ -146,12 +171,13 @@ async fn component_takes_only_a_list_of_its_configuration_as_a_proof_of_rbac() {
 async fn denial_that_the_proof_has_overtaken_is_not_final() {
     for (caller, is_final) in [(Caller::Component, false), (Caller::Command, true)] {
         let server = starting_server(caller, 403, 2);
-        let (overtaken, ()) = tokio::join!(get(&server), async {
+        let (overtaken, _watch) = tokio::join!(get(&server), async {
             tokio::time::sleep(Duration::from_millis(500)).await;
-            server.observe_list("/api/v1/namespaces/lb/configmaps");
+            server.observe_list();
+            server.observe_watch(CONFIG_MAPS)
         });
         assert_eq!(server.is_forbidden(&overtaken.unwrap_err()), is_final);
-        assert!(server.is_forbidden(&get(&server).await.unwrap_err()));
+        assert!(is_denied_for_good(&server).await);
     }
 }
 

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::kubernetes::api::{Api, WatchEvents};
-use crate::kubernetes::client::{Server, status_code};
+use crate::kubernetes::client::{Proof, Server, status_code};
 use crate::kubernetes::decode::{Decoded, Omitted};
 use crate::kubernetes::retry::{Backoff, Limits};
 
@@ -42,6 +42,7 @@ pub(super) enum Step<K> {
 struct OpenWatch<K> {
     events: WatchEvents<K>,
     times_out_at: Instant,
+    _proof_of_rbac: Option<Proof>,
 }
 
 /// Each request is stored here, so that cancelling [`Requests::next`] loses nothing.
@@ -225,7 +226,7 @@ where
             timeout: Some(seconds),
             ..WatchParams::default()
         };
-        let (api, version) = (self.api.clone(), self.version.clone());
+        let (server, api, version) = (self.server.clone(), self.api.clone(), self.version.clone());
         let request = async move {
             // Even a sleep of no length waits for the timer's next tick.
             if !delay.is_zero() {
@@ -236,6 +237,7 @@ where
             Ok(OpenWatch {
                 events,
                 times_out_at,
+                _proof_of_rbac: server.observe_watch(api.resource_url()),
             })
         };
         self.state = State::StartingWatch(request.boxed());

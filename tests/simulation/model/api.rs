@@ -24,6 +24,7 @@ mod account;
 mod admission;
 mod rate;
 mod requests;
+mod resets;
 mod restore;
 mod retries;
 mod startup;
@@ -33,6 +34,7 @@ pub(crate) use account::Account;
 use rate::RequestRates;
 use requests::is_defined;
 pub(crate) use requests::merge;
+pub(crate) use resets::Resets;
 pub(crate) use restore::Snapshot;
 use retries::FailedRequests;
 pub(crate) use startup::Startup;
@@ -129,6 +131,7 @@ pub(crate) struct Faults {
     pub(crate) denied: Option<&'static str>,
     /// The next writes and reads are answered with these codes.
     pub(crate) refuse: Vec<u16>,
+    pub(crate) resets: Option<Resets>,
     /// The next list fails after its first page.
     pub(crate) interrupt_list: bool,
 }
@@ -305,6 +308,10 @@ impl Api {
                 respond(answer.await?).await
             }
         })
+    }
+
+    pub(crate) fn faults(&self, client: &str) -> Faults {
+        self.lock().clients.get(client).cloned().unwrap_or_default()
     }
 
     pub(crate) fn change_faults(&self, client: &str, change: impl FnOnce(&mut Faults)) {

@@ -30,6 +30,7 @@ const REVISION_CHECK: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Manifest {
     /// Of MetalLB 0.12, whose roles permit neither Leases nor custom resources, and whose speakers lack `NET_ADMIN`.
+    /// Unlike the real roles, these permit the stored configuration, unless a scenario [revokes](Api::revoke) `secrets`.
     Metallb,
     /// Ours for the ConfigMap.
     ConfigMap,

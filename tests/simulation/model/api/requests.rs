@@ -114,7 +114,11 @@ impl State {
             .failing
             .is_some_and(|(method, text)| parts.method == method && path.contains(text));
         let lacks_tokens = faults.startup == Some(Startup::RejectsTokens) && path != "/version";
-        let answer = if faults.is_cut {
+        let is_reset = faults
+            .resets
+            .as_mut()
+            .is_some_and(|resets| resets.hits(client, path, self.began.elapsed()));
+        let answer = if faults.is_cut || is_reset {
             Answer::ConnectionRefused
         } else if faults.is_token_rejected || lacks_tokens {
             status(401, "Unauthorized")
