@@ -535,6 +535,11 @@ spec:
                 format: int64
                 minimum: 0
                 maximum: 4294967295
+              asPathPrepend:
+                type: integer
+                description: 'How many more times the own AS number is put into AS_PATH, for peers in another AS. Default: the setting as-path-prepend.'
+                minimum: 1
+                maximum: 10
               communities:
                 type: array
                 description: 'For example 64512:100, large:64512:100:1, or an alias of a Community.'
