@@ -1,7 +1,7 @@
 //! The schema of the configuration, in the 0.12 ConfigMap and in the custom resources of 0.13 and later. Types are checked, values
 //! are not: a pool may have any protocol.
 //!
-//! In MetalLB: `internal/config` of 0.12.1, `api/v1beta1` and `api/v1beta2` of 0.16.1.
+//! In MetalLB: `internal/config` of 0.12.1, `api/v1beta1` and `api/v1beta2` of 0.16.2.
 
 use crate::yaml::decode::{Field, TextMap};
 
@@ -143,6 +143,8 @@ record! {
         "aggregation-length" | "aggregationLength" => aggregation_length: Option<i64>,
         "aggregation-length-v6" | "aggregationLengthV6" => aggregation_length_v6: Option<i64>,
         "localpref" | "localPref" => localpref: Option<u32>,
+        /// From 1 to 10. From 0.16.2 on.
+        "" | "asPathPrepend" => as_path_prepend: Option<u32>,
         /// Aliases or `a:b`.
         "communities" => communities: Option<Vec<Field<String>>>,
         /// Names of BGPPeers.
@@ -162,7 +164,7 @@ record! {
         "interfaces" => interfaces: Vec<Field<String>>,
         /// From 0.16.0 on.
         "serviceSelectors" => service_selectors: Vec<LabelSelector>,
-        /// Newer than 0.16.1.
+        /// From 0.16.2 on.
         "preferredNodeSelectors" => preferred_node_selectors: Vec<PreferredNodeSelector>,
     }
 }

@@ -258,6 +258,8 @@ pub struct BgpAdvertisement {
     /// Prefix length of IPv6 routes.
     pub aggregation_length_v6: u8,
     pub local_pref: u32,
+    /// How many more times AS_PATH has the own AS number, for external peers. 0: the setting `as-path-prepend` decides.
+    pub as_path_prepend: u8,
     /// The ORIGIN of the routes in native mode. FRR mode always sends IGP.
     pub native_origin: Origin,
     /// RFC 1997. Sorted, without duplicates.

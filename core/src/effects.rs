@@ -128,7 +128,7 @@ pub(crate) fn unknown_to_0_12(
                 .insert(Vec::from_iter(values).join(" or "));
         }
     }
-    // Beside selectors or large communities, the lists of peers also decide which peer those apply to.
+    // Beside selectors, large communities or `asPathPrepend`, the lists of peers also decide which peer those apply to.
     if fields
         .keys()
         .filter(|field| **field != SERVICE_ALLOCATION)
@@ -164,7 +164,7 @@ fn newer_layer2_fields(advertisement: &L2Advertisement) -> [NewerField; 4] {
     ]
 }
 
-fn newer_bgp_fields(advertisement: &BgpAdvertisement, all_peers: &[Peer]) -> [NewerField; 4] {
+fn newer_bgp_fields(advertisement: &BgpAdvertisement, all_peers: &[Peer]) -> [NewerField; 5] {
     let BgpAdvertisement {
         // The caller has selected the advertisement by its pools.
         pools: _,
@@ -175,6 +175,7 @@ fn newer_bgp_fields(advertisement: &BgpAdvertisement, all_peers: &[Peer]) -> [Ne
         communities: _,
         // Reported by `migrate::compare::check_origin`.
         native_origin: _,
+        as_path_prepend,
         large_communities,
         peers,
         node_selectors,
@@ -188,11 +189,13 @@ fn newer_bgp_fields(advertisement: &BgpAdvertisement, all_peers: &[Peer]) -> [Ne
     let large = large_communities
         .iter()
         .map(|[asn, function, parameter]| format!("large:{asn}:{function}:{parameter}"));
+    let prepend = (*as_path_prepend > 0).then(|| as_path_prepend.to_string());
     [
         ("nodeSelectors", selector_texts(node_selectors)),
         ("serviceSelectors", selector_texts(service_selectors)),
         (PEERS, peers),
         ("large communities", large.collect()),
+        ("asPathPrepend", prepend.into_iter().collect()),
     ]
 }
 

@@ -109,3 +109,30 @@ fn patch_of_the_config_map_is_checked_through_a_dry_run() {
         assert!(code == 1 && output.contains("[not-checked]") && output.contains(advice));
     }
 }
+
+#[test]
+fn range_between_ip_families_is_a_warning_in_both_formats() {
+    let addresses = "addresses: [192.0.2.0/28, '198.51.100.1-2001:db8::1']";
+    let config = format!("address-pools: [{{name: lan, protocol: layer2, {addresses}}}]");
+    let resources = format!(
+        "apiVersion: metallb.io/v1beta1
+kind: IPAddressPool
+metadata: {{name: lan}}
+spec: {{{addresses}}}
+---
+apiVersion: metallb.io/v1beta1
+kind: L2Advertisement
+metadata: {{name: lan}}"
+    );
+    let folder = Folder::new(&[("config.yaml", &config), ("resources.yaml", &resources)]);
+    for (command, expected) in [
+        ("check config.yaml", 0),
+        ("check resources.yaml", 0),
+        ("check --strict resources.yaml", 1),
+        ("migrate convert config.yaml", 0),
+    ] {
+        let (status, output) = folder.run(command);
+        let warnings = output.matches("[mixed-range]").count();
+        assert_eq!((status, warnings), (expected, 1), "{command}");
+    }
+}

@@ -8,6 +8,7 @@ mod lan;
 mod routers;
 mod speaker;
 
+mod as_path;
 mod beside;
 mod bfd;
 mod changes;

@@ -26,10 +26,16 @@ mod settings;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub(crate) use self::addresses::cidrs;
 pub use self::addresses::request_help;
+pub(crate) use self::addresses::{cidrs, ends_in_different_families};
 pub(crate) use self::peers::DEFAULT_HOLD_TIME;
 pub(crate) use self::selectors::is_subdomain;
+
+/// The limit of `as-path-prepend` and `asPathPrepend`. Most AS paths have fewer than 10 numbers, and some networks reject long ones.
+const MAX_PREPEND: u8 = 10;
+
+/// The code for a range whose start and end are in different IP families.
+pub const MIXED_RANGE: &str = "mixed-range";
 
 const NO_PEERS: &str = "no-peers";
 

@@ -1,6 +1,7 @@
 //! `explain` for an IP, and for accounts that may not read the load balancer.
 
 use super::applications::{application_pod, parked, without_endpoint};
+use super::ip_changes::{lan, resource, spare, with_pools};
 use super::*;
 
 /// What Kubernetes' role `view` in all namespaces, and `edit` in the Service's namespace, do not permit.
@@ -183,4 +184,15 @@ fn policy_cluster_is_named_as_the_cause_of_routes_from_nodes_without_a_pod() {
             "{line}"
         );
     }
+}
+
+#[test]
+fn advertisement_with_as_path_prepend_is_no_problem() {
+    let explanation = |spec| {
+        let advertisement = resource("BGPAdvertisement", "all", &spec);
+        with_pools(&[lan(), spare(), advertisement]).read(&["explain", "web"])
+    };
+    let [plain, prepended] = [json!({}), json!({"asPathPrepend": 3})].map(explanation);
+    assert_eq!(codes(&prepended), codes(&plain));
+    assert_eq!(prepended["details"], plain["details"]);
 }

@@ -25,9 +25,10 @@ fn warns_that_the_crds_would_drop_a_field_of_a_newer_metallb() {
     cluster.api_groups.push("metallb.io");
     for (spec, is_dropped) in [
         (json!({"localPref": 100}), false),
+        (json!({"asPathPrepend": 2}), false),
         // The default of a newer CRD.
-        (json!({"asPathPrepend": 0}), false),
-        (json!({"asPathPrepend": 2}), true),
+        (json!({"multiExitDiscriminator": 0}), false),
+        (json!({"multiExitDiscriminator": 2}), true),
     ] {
         cluster.add(&json!({
             "apiVersion": "metallb.io/v1beta1", "kind": "BGPAdvertisement",
@@ -39,7 +40,7 @@ fn warns_that_the_crds_would_drop_a_field_of_a_newer_metallb() {
             output.contains("warning[newer-field] BGPAdvertisement metallb-system/backup"),
             is_dropped
         );
-        assert_eq!(output.contains("spec.asPathPrepend"), is_dropped);
+        assert_eq!(output.contains("spec.multiExitDiscriminator"), is_dropped);
     }
 }
 

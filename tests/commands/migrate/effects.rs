@@ -121,3 +121,15 @@ fn advertisements_for_single_peers_are_equivalent_if_each_peer_gets_the_same_rou
         assert_verdict(&with_two_peers("0s", &advertisements), is_equivalent);
     }
 }
+
+#[test]
+fn as_path_prepend_has_no_equivalent_in_the_config_map() {
+    let cluster = with_two_peers("0s", &[json!({"asPathPrepend": 3})]);
+    assert_verdict(&cluster, false);
+    for command in ["verify", "reverse"] {
+        let (status, _, stderr) = cluster.migrate(&[command]);
+        assert!(status == 1 && stderr.contains("asPathPrepend"), "{stderr}");
+        let (status, stdout, stderr) = cluster.migrate(&[command, "--allow=not-equivalent"]);
+        assert!(status == 0 && !stdout.contains("asPathPrepend"), "{stderr}");
+    }
+}

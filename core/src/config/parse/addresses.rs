@@ -58,7 +58,7 @@ pub(crate) fn cidrs(first: IpAddr, last: IpAddr) -> Vec<IpNet> {
         (IpAddr::V6(first), IpAddr::V6(last)) => {
             IpSubnets::V6(Ipv6Subnets::new(first, last, 0)).collect()
         }
-        // MetalLB accepts a range between address families. It contains no addresses.
+        // MetalLB 0.12 accepts a range between address families. It contains no addresses.
         _ => Vec::new(),
     }
 }
@@ -102,6 +102,13 @@ pub(super) fn network_with_host_bits(text: &str) -> Option<IpNet> {
     let written = parse_cidr(text)?;
     let network = written.trunc();
     (written != network).then_some(network)
+}
+
+/// Returns the start and the end of a range if they are in different IP families, as in `192.0.2.1-2001:db8::1`.
+pub(crate) fn ends_in_different_families(text: &str) -> Option<(IpAddr, IpAddr)> {
+    let (start, end) = text.split_once('-')?;
+    let (first, last) = (parse_ip(start.trim())?, parse_ip(end.trim())?);
+    (first.is_ipv4() != last.is_ipv4()).then_some((first, last))
 }
 
 fn is_dash(c: char) -> bool {

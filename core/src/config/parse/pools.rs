@@ -9,9 +9,9 @@ use ferrolb_compat::yaml::decode::Field;
 use ferrolb_protocols::bgp::Origin;
 use ipnet::IpNet;
 
-use super::addresses::{self, MAX_CIDRS, network_with_host_bits};
+use super::addresses::{self, MAX_CIDRS, ends_in_different_families, network_with_host_bits};
 use super::rules::{CommunityValue, PrefixLengths, Result, Rules, defined, texts};
-use super::{Scope, selectors, valid};
+use super::{MAX_PREPEND, MIXED_RANGE, Scope, selectors, valid};
 use crate::config::error::Diagnostic;
 use crate::config::sources::DELETED;
 use crate::config::{BgpAdvertisement, L2Advertisement, Pool, ServiceAllocation};
@@ -136,6 +136,14 @@ impl Rules<'_> {
                 self.errors
                     .push(error.help("write CIDRs instead of ranges"));
                 return None;
+            }
+            if ends_in_different_families(text).is_some() {
+                let message = format!(
+                    "the range {text:?} starts and ends in different IP families, so it has no IP. MetalLB 0.16.2 rejects such a range"
+                );
+                let warning = place.error(MIXED_RANGE, entry.node, message);
+                self.warnings
+                    .push(warning.help("write one range for each IP family, or remove this range"));
             }
             if let Some(network) = network_with_host_bits(text) {
                 let (first, last) = (network.network(), network.broadcast());
@@ -267,6 +275,7 @@ impl Rules<'_> {
             aggregation_length,
             aggregation_length_v6,
             local_pref: raw.localpref.value.unwrap_or(0),
+            as_path_prepend: as_path_prepend(place, &raw.as_path_prepend)?,
             native_origin: if self.config.format.routes_like_frr() {
                 Origin::Igp
             } else {
@@ -322,6 +331,20 @@ impl Rules<'_> {
         }
         Ok(u8::try_from(length.max(0)).unwrap_or(max))
     }
+}
+
+/// 0 if the field is absent. The CRDs reject a written 0, so an advertisement cannot turn off the setting `as-path-prepend`.
+fn as_path_prepend(place: &Scope<'_>, field: &Field<Option<u32>>) -> Result<u8> {
+    let Some(value) = field.value else {
+        return Ok(0);
+    };
+    u8::try_from(value)
+        .ok()
+        .filter(|count| (1..=MAX_PREPEND).contains(count))
+        .ok_or_else(|| {
+            let message = format!("invalid asPathPrepend {value}: must be 1 to {MAX_PREPEND}");
+            place.error("invalid-as-path-prepend", field.node, message)
+        })
 }
 
 /// An item of `addresses` with its CIDRs.

@@ -464,6 +464,9 @@ fn warns_about_probable_mistakes() {
     for (text, expected) in [
         (layer2_pool("192.0.2.0/30"), vec![]),
         (layer2_pool("192.0.2.9/29"), vec!["host-bits"]),
+        (layer2_pool("192.0.2.1-2001:db8::1"), vec!["mixed-range"]),
+        (layer2_pool("2001:db8::1 - 192.0.2.1"), vec!["mixed-range"]),
+        (layer2_pool("192.0.2.1-::ffff:192.0.2.9"), vec![]),
         (
             peer(&format!("password: {}", "x".repeat(81))) + &layer2_pool("198.51.100.0/29"),
             vec!["long-password"],

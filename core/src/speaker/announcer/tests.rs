@@ -25,6 +25,7 @@ use ferrolb_protocols::layer2::{Command, MacAddr};
 use ferrolb_protocols::memberlist::Metadata;
 use ferrolb_protocols::random::Random;
 
+mod as_path;
 mod bgp_peers;
 mod bgp_routes;
 mod configuration;

@@ -149,3 +149,15 @@ fn change_of_the_format_restarts_nothing() {
     let changes = json["configuration"].to_string();
     assert!(status == 0 && changes.contains("the format") && !changes.contains("restarts"));
 }
+
+#[test]
+fn longer_as_path_changes_routes_and_restarts_nothing() {
+    let advertisement = |spec| resource("BGPAdvertisement", "all", &spec);
+    let cluster = with_pools(&[lan(), spare(), peer("router", ""), advertisement(json!({}))]);
+    let input = advertisement(json!({"asPathPrepend": 3})).to_string();
+    assert_eq!(sessions(&cluster, &input), Sessions::Stay);
+    let (_, json) = plan(&cluster, &input, &[]);
+    let [changes, services] = ["configuration", "services"].map(|key| json[key].to_string());
+    assert!(changes.contains("asPathPrepend: none -> 3"), "{json}");
+    assert!(services.contains("other attributes"), "{json}");
+}

@@ -294,9 +294,30 @@ fn label_sets_the_origin_of_routes() {
 
 #[test]
 fn unknown_field_may_come_from_a_newer_metallb_unless_it_is_a_typo() {
-    for (spec, is_newer) in [("asPathPrepend: 2", true), ("localPreff: 2", false)] {
+    for (spec, is_newer) in [
+        ("multiExitDiscriminator: 2", true),
+        ("localPreff: 2", false),
+    ] {
         let errors = read(&[("v1beta1", "BGPAdvertisement", spec)]).unwrap_err();
         let help = errors.first().help.as_deref().unwrap_or_default();
         assert_eq!(help.contains("newer MetalLB"), is_newer, "{errors}");
+    }
+}
+
+#[test]
+fn as_path_prepend_is_from_1_to_10() {
+    for (spec, expected) in [
+        ("", Some(0)),
+        ("asPathPrepend: 1", Some(1)),
+        ("asPathPrepend: 10", Some(10)),
+        ("asPathPrepend: 0", None),
+        ("asPathPrepend: 11", None),
+        ("asPathPrepend: 257", None),
+    ] {
+        let result = read(&[("v1beta1", "BGPAdvertisement", spec)])
+            .map(|config| config.bgp_advertisements[0].as_path_prepend)
+            .map_err(|errors| (errors.first().code, errors.first().field.clone()));
+        let error = ("invalid-as-path-prepend", "spec.asPathPrepend".into());
+        assert_eq!(result, expected.ok_or(error), "{spec}");
     }
 }

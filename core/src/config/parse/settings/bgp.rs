@@ -11,7 +11,7 @@ use ferrolb_compat::yaml::decode::Field;
 use super::fields::{BgpSection, PeerSection};
 use super::values::{advice_for_parent, check_interface, duration};
 use crate::config::error::Diagnostic;
-use crate::config::parse::{Scope, valid};
+use crate::config::parse::{MAX_PREPEND, Scope, valid};
 use crate::config::settings::{BgpSettings, PeerEntry, PeerSettings};
 use crate::config::{Config, Peer};
 
@@ -22,8 +22,6 @@ const GRACEFUL_RESTART_RANGE: RangeInclusive<Duration> =
 const GRACEFUL_SHUTDOWN_RANGE: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(1);
 /// RFC 5082: 255 hops would accept every packet.
 const MAX_HOPS: u8 = 254;
-/// Most AS paths have fewer than 10 numbers, and some networks reject long ones.
-const MAX_PREPEND: u8 = 10;
 
 pub(super) fn parse_bgp(
     place: &Scope<'_>,

@@ -5,7 +5,7 @@
 //!
 //! * Native mode uses the last one, as MetalLB 0.12 does.
 //! * FRR mode uses all communities and the highest LOCAL_PREF that is not 0, as MetalLB's route-maps do. So does native mode with
-//!   custom resources, as MetalLB 0.16.
+//!   custom resources, as MetalLB 0.16. Only custom resources have `asPathPrepend`, and the highest one counts, too.
 //!
 //! Such advertisements always belong to the same pool, because an aggregate is never larger than a CIDR of its pool.
 
@@ -56,7 +56,7 @@ impl Advertisement {
             },
             communities: configured.communities.as_slice().into(),
             large_communities: configured.large_communities.as_slice().into(),
-            prepend: 0,
+            prepend: configured.as_path_prepend,
             bandwidth: 0,
         };
         Self {
@@ -117,7 +117,7 @@ pub(crate) fn route_attributes(
 pub(crate) struct NamedPeer {
     pub(crate) name: String,
     pub(crate) id: PeerId,
-    /// See [`Attributes::prepend`].
+    /// The setting `as-path-prepend`, for the routes whose advertisements have no `asPathPrepend`. See [`Attributes::prepend`].
     pub(crate) prepend: u8,
 }
 
@@ -223,7 +223,7 @@ impl Recipients {
 
     fn attributes(&self, candidates: &[&Candidate], prepend: u8) -> Option<Arc<Attributes>> {
         let mut attributes = Self::merge(candidates)?;
-        if prepend > 0 {
+        if attributes.prepend == 0 && prepend > 0 {
             Arc::make_mut(&mut attributes).prepend = prepend;
         }
         if self.is_leaving {
@@ -247,6 +247,10 @@ impl Recipients {
             .clone()
             .max_by_key(|advertisement| advertisement.configured.local_pref)?;
         let attributes = all.map(|advertisement| &advertisement.attributes);
+        let prepend = attributes
+            .clone()
+            .map(|attributes| attributes.prepend)
+            .max()?;
         let communities = attributes
             .clone()
             .flat_map(|attributes| &attributes.communities);
@@ -258,7 +262,7 @@ impl Recipients {
             local_pref: preferred.attributes.local_pref,
             communities: communities.into_iter().collect(),
             large_communities: large_communities.into_iter().collect(),
-            prepend: 0,
+            prepend,
             bandwidth: 0,
         }))
     }

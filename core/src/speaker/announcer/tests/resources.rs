@@ -22,7 +22,14 @@ const POOLS: [(&str, &str, &str); 2] = [
 
 pub(super) const ALL_OF_LAYER2: (&str, &str, &str) = ("L2Advertisement", "all", "");
 
-fn configure(host: &mut Host, objects: &[(&str, &str, &str)]) {
+pub(super) fn configure(host: &mut Host, objects: &[(&str, &str, &str)]) {
+    set(host, None, resources(objects));
+    // Deleted ones no longer count.
+    host.pass(45);
+}
+
+/// The two pools and these objects, each given by its kind, its name and the fields of its `spec`.
+pub(super) fn resources(objects: &[(&str, &str, &str)]) -> Vec<Value> {
     let text = POOLS.iter().chain(objects).map(|(kind, name, spec)| {
         let version = if *kind == "BGPPeer" { "v1beta2" } else { "v1beta1" };
         format!(
@@ -32,9 +39,7 @@ fn configure(host: &mut Host, objects: &[(&str, &str, &str)]) {
     });
     let documents = Document::parse_all(&text.collect::<String>()).unwrap();
     let resources = documents.iter().filter_map(Document::root);
-    set(host, None, resources.map(value).collect());
-    // Deleted ones no longer count.
-    host.pass(45);
+    resources.map(value).collect()
 }
 
 fn value(node: NodeRef<'_>) -> Value {
@@ -351,12 +356,12 @@ fn announces_by_both_protocols() {
     assert_eq!(host.routes.len(), 0);
 }
 
-const FIRST: (&str, &str, &str) = (
+pub(super) const FIRST: (&str, &str, &str) = (
     "BGPPeer",
     "first",
     "myASN: 64512, peerASN: 64513, peerAddress: 192.0.2.1",
 );
-const SECOND: (&str, &str, &str) = (
+pub(super) const SECOND: (&str, &str, &str) = (
     "BGPPeer",
     "second",
     "myASN: 64512, peerASN: 64513, peerAddress: 192.0.2.2",
