@@ -11,12 +11,17 @@ pub struct Release {
 }
 
 impl Release {
+    const OLDEST: Self = Self::new(13, 4);
+
+    /// The newest release whose rules are known.
+    const NEWEST: Self = Self::new(16, 2);
+
     /// The last patch release of each minor release.
     pub(crate) const LAST: [Self; 4] = [
         Self::new(13, 12),
         Self::new(14, 9),
         Self::new(15, 3),
-        Self::new(16, 1),
+        Self::NEWEST,
     ];
 
     /// Whether the release reads the annotations with the prefix `metallb.io/`.
@@ -31,7 +36,7 @@ impl Release {
 
 impl Default for Release {
     fn default() -> Self {
-        Self::new(16, 1)
+        Self::NEWEST
     }
 }
 
@@ -42,22 +47,73 @@ impl fmt::Display for Release {
 }
 
 impl FromStr for Release {
-    type Err = &'static str;
+    type Err = String;
 
     /// Parses `0.14.5`; `0.14` is the last patch release.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let numbers = text.trim_start_matches('v').split('.').map(str::parse);
-        let numbers: Vec<u8> = numbers.collect::<Result<_, _>>().unwrap_or_default();
+        let numbers: Vec<u32> = text
+            .trim_start_matches('v')
+            .split('.')
+            .map(str::parse)
+            .collect::<Result<_, _>>()
+            .unwrap_or_default();
         Self::LAST
             .into_iter()
             .find_map(|last| match numbers[..] {
-                [0, minor] if minor == last.minor => Some(last),
-                [0, minor, patch] if minor == last.minor && patch <= last.patch => {
-                    Some(Self { minor, patch })
+                [0, minor] if minor == u32::from(last.minor) => Some(last),
+                [0, minor, patch] if minor == u32::from(last.minor) => {
+                    let patch = u8::try_from(patch).ok()?;
+                    (patch <= last.patch).then_some(Self { patch, ..last })
                 }
                 _ => None,
             })
-            .filter(|release| *release >= Self::new(13, 4))
-            .ok_or("must be between 0.13.4 and 0.16.1, for example 0.14 or 0.14.9")
+            .filter(|release| *release >= Self::OLDEST)
+            .ok_or_else(|| why_unknown(&numbers))
+    }
+}
+
+/// The error for the parts of a version that is not a known release.
+fn why_unknown(numbers: &[u32]) -> String {
+    let (oldest, newest) = (Release::OLDEST, Release::NEWEST);
+    let newest_numbers = [0, newest.minor, newest.patch].map(u32::from);
+    if matches!(numbers.len(), 2 | 3) && *numbers > newest_numbers[..] {
+        format!(
+            "the newest release that this version of FerroLB can check is {newest}: name {newest} instead, and read MetalLB's release notes for the later changes"
+        )
+    } else {
+        format!("must be between {oldest} and {newest}, for example 0.14 or 0.14.9")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn minor_release_and_default_are_the_last_patch_release() {
+        let newest = Release::new(16, 2);
+        assert_eq!(Release::default(), newest);
+        for text in ["0.16", "0.16.2", "v0.16.2"] {
+            assert_eq!(text.parse(), Ok(newest), "{text}");
+        }
+        assert_eq!("0.16.1".parse(), Ok(Release::new(16, 1)));
+    }
+
+    #[test]
+    fn error_for_a_later_release_offers_the_newest_one() {
+        for (text, is_later) in [
+            ("0.16.3", true),
+            ("0.16.258", true),
+            ("v0.17", true),
+            ("1.0.0", true),
+            ("0.14.10", false),
+            ("0.13.3", false),
+            ("16", false),
+            ("latest", false),
+        ] {
+            let error = text.parse::<Release>().unwrap_err();
+            assert!(error.contains("0.16.2"), "{text}: {error}");
+            assert_eq!(error.contains("instead"), is_later, "{text}: {error}");
+        }
     }
 }

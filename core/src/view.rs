@@ -144,6 +144,8 @@ pub struct Service {
     pub annotation_ips: Option<String>,
     /// Annotation `metallb.universe.tf/allow-shared-ip`, or empty.
     pub sharing_key: String,
+    /// Whether that annotation exists without a value. It shares nothing then, but MetalLB's speaker only checks whether it exists.
+    pub has_empty_sharing_key: bool,
     /// `status.loadBalancer.ingress[].ip` as written. Empty for an entry that has only a host name.
     pub ingress: Vec<String>,
 }
@@ -362,6 +364,13 @@ impl Service {
         !self.load_balancer_ip.is_empty()
             || self.annotation_ips.is_some()
             || self.new_annotations.contains_key("loadBalancerIPs")
+    }
+
+    /// Whether the Service has the annotation `allow-shared-ip`, with either prefix and any value.
+    pub(crate) fn has_sharing_annotation(&self) -> bool {
+        !self.sharing_key.is_empty()
+            || self.has_empty_sharing_key
+            || self.new_annotations.contains_key("allow-shared-ip")
     }
 
     /// The first TCP port, if all clients may use it.

@@ -155,6 +155,7 @@ pub(crate) fn service(service: Service) -> view::Service {
         ports: exactly(ports.filter_map(port)),
         annotation_pool,
         annotation_ips,
+        has_empty_sharing_key: sharing_key.as_deref() == Some(""),
         sharing_key: sharing_key.unwrap_or_default(),
         ingress: exactly(ingress.map(|entry| entry.ip.unwrap_or_default())),
     }

@@ -8,6 +8,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 mod effects;
+mod newest_release;
 mod repositories;
 mod services;
 mod targets;

@@ -147,9 +147,9 @@ const FLAGS: [(&str, &str, &str); 21] = [
     ),
     ("0.16.1", "controller", "--health-probe-port=17472"),
     ("0.16.1", "speaker", "--health-probe-port=17472"),
-    ("main", "controller", "--port=0"),
-    ("main", "speaker", "--port=0 --frrk8s-secret-passthrough"),
-    ("main", "speaker", "--gratuitous-arp-interval=30"),
+    ("0.16.2", "controller", "--port=0"),
+    ("0.16.2", "speaker", "--port=0 --frrk8s-secret-passthrough"),
+    ("0.16.2", "speaker", "--gratuitous-arp-interval=30"),
 ];
 
 #[test]

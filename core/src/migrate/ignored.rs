@@ -16,52 +16,60 @@ use crate::view::Service;
 /// The first release with `serviceAllocation`. Earlier ones drop the field.
 pub(super) const SERVICE_ALLOCATION_SINCE: Release = Release::new(13, 8);
 
-/// The kind, the field of `spec`, and the first release whose CRD has that field. `None`: no known release has it.
+/// The first release with `asPathPrepend`, which only its frr-k8s mode accepts.
+pub(super) const AS_PATH_PREPEND_SINCE: Release = Release::new(16, 2);
+pub(super) const AS_PATH_PREPEND_FIELD: &str = "asPathPrepend";
+
+/// The kind, the field of `spec`, and the first release whose CRD has that field.
 ///
 /// `dualStackAddressFamily` is left out, because the releases without it send both families anyway.
-const NEWER_FIELDS: [(&str, &str, Option<Release>); 12] = [
+const NEWER_FIELDS: [(&str, &str, Release); 13] = [
     (
         "IPAddressPool",
         "serviceAllocation",
-        Some(SERVICE_ALLOCATION_SINCE),
+        SERVICE_ALLOCATION_SINCE,
     ),
-    ("L2Advertisement", "interfaces", since(13, 6)),
-    ("L2Advertisement", "serviceSelectors", since(16, 0)),
-    ("L2Advertisement", "preferredNodeSelectors", None),
-    ("BGPAdvertisement", "serviceSelectors", since(16, 0)),
-    ("BGPPeer", "vrf", since(13, 8)),
-    ("BGPPeer", "connectTime", since(14, 4)),
-    ("BGPPeer", "disableMP", since(14, 4)),
-    ("BGPPeer", "enableGracefulRestart", since(14, 6)),
-    ("BGPPeer", "dynamicASN", since(14, 9)),
-    ("BGPPeer", "interface", since(15, 0)),
-    ("BGPPeer", "localASN", since(16, 0)),
+    ("L2Advertisement", "interfaces", Release::new(13, 6)),
+    ("L2Advertisement", "serviceSelectors", Release::new(16, 0)),
+    (
+        "L2Advertisement",
+        "preferredNodeSelectors",
+        Release::new(16, 2),
+    ),
+    ("BGPAdvertisement", "serviceSelectors", Release::new(16, 0)),
+    (
+        "BGPAdvertisement",
+        AS_PATH_PREPEND_FIELD,
+        AS_PATH_PREPEND_SINCE,
+    ),
+    ("BGPPeer", "vrf", Release::new(13, 8)),
+    ("BGPPeer", "connectTime", Release::new(14, 4)),
+    ("BGPPeer", "disableMP", Release::new(14, 4)),
+    ("BGPPeer", "enableGracefulRestart", Release::new(14, 6)),
+    ("BGPPeer", "dynamicASN", Release::new(14, 9)),
+    ("BGPPeer", "interface", Release::new(15, 0)),
+    ("BGPPeer", "localASN", Release::new(16, 0)),
 ];
-
-const fn since(minor: u8, patch: u8) -> Option<Release> {
-    Some(Release::new(minor, patch))
-}
 
 /// One warning for each field that the target's CRDs drop.
 pub fn check_fields(resources: &[Value], target: Release) -> Vec<MigrationProblem> {
-    let mut warnings = Vec::new();
-    for (kind, field, first_release) in NEWER_FIELDS {
-        let advice = match first_release {
-            Some(release) if release <= target => continue,
-            Some(release) => {
-                format!("choose MetalLB {release} or later, unless you can do without {field}")
-            }
-            None => format!("keep FerroLB, unless you can do without {field}"),
-        };
-        if let Some(names) = names_where(resources, kind, |spec| is_set(&spec[field])) {
+    NEWER_FIELDS
+        .into_iter()
+        .filter(|(_, _, first_release)| *first_release > target)
+        .filter_map(|(kind, field, first_release)| {
+            let names = names_where(resources, kind, |spec| is_set(&spec[field]))?;
             let message =
                 format!("MetalLB {target} silently ignores spec.{field} of {kind} {names}");
-            warnings.push(
-                MigrationProblem::warning(Code::NewerField.as_str(), message).with_fix(advice),
+            let mode = match field {
+                AS_PATH_PREPEND_FIELD => " in frr-k8s mode",
+                _ => "",
+            };
+            let advice = format!(
+                "choose MetalLB {first_release} or later{mode}, unless you can do without {field}"
             );
-        }
-    }
-    warnings
+            Some(MigrationProblem::warning(Code::NewerField.as_str(), message).with_fix(advice))
+        })
+        .collect()
 }
 
 /// The names of the resources of one kind whose `spec` has a property, or `None` if there is no such resource.

@@ -7,7 +7,7 @@ use super::repair::{NEW_KEY, Patch};
 use super::{MigrationProblem, format_name};
 use crate::controller::Controller;
 use crate::dry_run::{DryRun, ips_in_status};
-use crate::prediction::{Product, Program, ServiceChange};
+use crate::prediction::{LAST_SHARING_WITH_SELECTORS, Product, Program, ServiceChange};
 use crate::reason::MANUAL;
 use crate::text::{excerpt, list, suffix};
 use crate::view::Service;
@@ -135,11 +135,12 @@ pub(super) fn lost_announcement(
     format: Format,
     target: &str,
 ) -> Option<MigrationProblem> {
-    let (ip, lost) = change
+    let (announcement, lost) = change
         .announcements
         .iter()
-        .find_map(|change| Some((change.ip, change.what_is_lost()?)))?;
-    let key = &service.key;
+        .find_map(|change| Some((change, change.what_is_lost()?)))?;
+    let (key, ip) = (&service.key, announcement.ip);
+    let blocking = &announcement.blocking_advertisements;
     let other_class = service
         .load_balancer_class
         .as_ref()
@@ -156,6 +157,11 @@ pub(super) fn lost_announcement(
                 format!("the class is immutable. {alternative} create the Service again without the class and with a request for {}, which interrupts it. If another load balancer serves the Service, accept the change. See {MANUAL}/migration.md#services-that-would-change", list(&service.ingress)),
             )
         }
+        None if !blocking.is_empty() => (
+            NOT_ANNOUNCED,
+            format!("Service {key} would no longer have {ip} announced {lost} with {target}: that release skips a Service that has the annotation allow-shared-ip and matches an L2Advertisement with serviceSelectors"),
+            format!("remove serviceSelectors from every L2Advertisement that matches the Service ({}), or choose MetalLB {LAST_SHARING_WITH_SELECTORS}. Keep the annotation, because Services that share an IP need it to keep that IP", list(blocking)),
+        ),
         None => (
             NOT_ANNOUNCED,
             format!("Service {key} would no longer have {ip} announced {lost} with {target}"),

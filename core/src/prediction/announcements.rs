@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use ferrolb_protocols::bgp::PeerKey;
 
-use super::State;
-use crate::config::Selector;
+use super::{Feature, Product, State};
+use crate::config::{L2Advertisement, Selector};
 use crate::dry_run::{DryRun, ips_in_status};
 use crate::speaker::{Announcements, Forecast, Replay};
 use crate::view::Service;
@@ -18,6 +18,8 @@ pub struct AnnouncementChange {
     /// `None`: no node announces the IP. If `old` and `new` are equal, the advertisements select other nodes or interfaces.
     pub old: Option<Announcements>,
     pub new: Option<Announcements>,
+    /// The L2Advertisements whose `serviceSelectors` end the layer 2 announcement, because the Service has the annotation `allow-shared-ip`.
+    pub(crate) blocking_advertisements: Vec<String>,
 }
 
 impl AnnouncementChange {
@@ -63,6 +65,28 @@ fn only_in(one: &Announcements, other: Option<&Announcements>) -> Option<String>
     Some(format!("to the BGP peer {}", route.peer))
 }
 
+/// The L2Advertisements that select both the pool of an IP and the Service.
+fn matching_l2_advertisements<'a>(
+    run: &'a DryRun,
+    service: &Service,
+    ip: IpAddr,
+) -> impl Iterator<Item = &'a L2Advertisement> {
+    run.controller
+        .config()
+        .zip(run.controller.pool_with(ip))
+        .into_iter()
+        .flat_map(|(config, pool)| config.l2_advertisements_of(pool))
+        .filter(|advertisement| Selector::any(&advertisement.service_selectors, &service.labels))
+}
+
+/// What remains if no node announces the IP by layer 2.
+fn without_layer2(announcements: Announcements) -> Option<Announcements> {
+    (!announcements.routes.is_empty()).then_some(Announcements {
+        by_layer2: false,
+        ..announcements
+    })
+}
+
 /// Where the advertisements of a Service allow its announcement. The elected node itself also depends on endpoints and on the past.
 #[derive(Default, PartialEq)]
 struct Placement<'a> {
@@ -77,12 +101,10 @@ impl<'a> Placement<'a> {
         let Some((config, pool)) = run.controller.config().zip(run.controller.pool_with(ip)) else {
             return placement;
         };
-        for layer2 in config.l2_advertisements_of(pool) {
-            if Selector::any(&layer2.service_selectors, &service.labels) {
-                placement.nodes.insert(&layer2.node_selectors);
-                placement.preferred_nodes.extend(&layer2.preferred_nodes);
-                placement.interfaces.insert(&layer2.interfaces);
-            }
+        for layer2 in matching_l2_advertisements(run, service, ip) {
+            placement.nodes.insert(&layer2.node_selectors);
+            placement.preferred_nodes.extend(&layer2.preferred_nodes);
+            placement.interfaces.insert(&layer2.interfaces);
         }
         for bgp in config.bgp_advertisements_of(pool) {
             if Selector::any(&bgp.service_selectors, &service.labels) {
@@ -102,6 +124,8 @@ pub(super) struct Comparison<'a> {
     forecasts: [Forecast; 2],
     /// The speakers afterwards.
     pub(super) speakers: &'a Replay,
+    /// The product afterwards.
+    product: Product,
     knows_nodes: bool,
     knows_old_config: bool,
 }
@@ -116,6 +140,7 @@ impl<'a> Comparison<'a> {
             runs,
             forecasts: speakers.each_ref().map(Replay::forecast),
             speakers: &speakers[1],
+            product: after.program.product,
             knows_old_config: before.has_known_config(),
             knows_nodes: after.has_no_speakers || !after.speaker_nodes.is_empty(),
         }
@@ -146,12 +171,34 @@ impl<'a> Comparison<'a> {
         if !self.knows_nodes && placements[1].selects_nodes() {
             new = old;
         }
+        let (old, mut new) = (old.cloned(), new.cloned());
+        let mut blocking_advertisements = self.blocking_advertisements(versions[1], ip);
+        if !blocking_advertisements.is_empty() {
+            new = new.and_then(without_layer2);
+        }
+        // Without an earlier layer 2 announcement, these advertisements are not the cause of a change.
+        if !old.as_ref().is_some_and(|old| old.by_layer2) {
+            blocking_advertisements.clear();
+        }
         let may_move = placements[0] != placements[1]
             || versions[0].local_traffic_policy != versions[1].local_traffic_policy;
-        (old != new || old.is_some() && may_move).then(|| AnnouncementChange {
+        (old != new || old.is_some() && may_move).then_some(AnnouncementChange {
             ip,
-            old: old.cloned(),
-            new: new.cloned(),
+            old,
+            new,
+            blocking_advertisements,
         })
+    }
+
+    /// The names of the advertisements that keep the product from announcing the Service by layer 2. One of them is enough, even if
+    /// another advertisement without selectors matches too.
+    fn blocking_advertisements(&self, service: &Service, ip: IpAddr) -> Vec<String> {
+        if self.product.has(Feature::SharingWithSelectors) || !service.has_sharing_annotation() {
+            return Vec::new();
+        }
+        matching_l2_advertisements(self.runs[1], service, ip)
+            .filter(|advertisement| !advertisement.service_selectors.is_empty())
+            .map(|advertisement| advertisement.name.clone())
+            .collect()
     }
 }

@@ -136,6 +136,7 @@ impl WithEndpoints {
                     ip: *ip,
                     old: Some(old.get(&key)?.clone()),
                     new: new.get(&key).cloned(),
+                    blocking_advertisements: Vec::new(),
                 })
             })
             .collect()

@@ -1,6 +1,7 @@
 //! The program that reads a cluster's objects, and the known differences between MetalLB's releases and FerroLB.
 //!
 //! MetalLB has no model of its own here. FerroLB's controller and speaker get the objects without what that release would not read.
+//! [`Feature::SharingWithSelectors`] is the exception: the comparison of announcements removes what that release would not announce.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,6 +14,9 @@ use crate::config::sources::is_address_pool;
 use crate::release::Release;
 use crate::speaker::Params;
 use crate::view::{ConfigSnapshot, Service};
+
+/// The last release with [`Feature::SharingWithSelectors`].
+pub(crate) const LAST_SHARING_WITH_SELECTORS: Release = Release::new(16, 1);
 
 #[derive(Debug, Clone, Default)]
 pub struct Program {
@@ -58,6 +62,8 @@ pub(crate) enum Feature {
     PreferDualStack,
     /// A BGPPeer without `dualStackAddressFamily` gets only the routes of its own family.
     PeerFamilies,
+    /// A Service with the annotation `allow-shared-ip` is announced by layer 2 although one of its L2Advertisements has `serviceSelectors`.
+    SharingWithSelectors,
     /// `data.ferrolb`, `--watch-services-without-class`, a request for one IP with `PreferDualStack`, and announcements from excluded
     /// control plane nodes if there is no other node.
     Extensions,
@@ -78,6 +84,7 @@ impl Product {
             Feature::NewAnnotations => release.has_new_annotations(),
             Feature::PreferDualStack => release >= Release::new(14, 9),
             Feature::PeerFamilies => release >= Release::new(15, 0),
+            Feature::SharingWithSelectors => release <= LAST_SHARING_WITH_SELECTORS,
             Feature::Extensions => false,
         }
     }

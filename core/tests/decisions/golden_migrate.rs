@@ -165,7 +165,7 @@ fn writes_the_resources_of_metallbs_converter() {
 fn conversion_there_and_back_changes_nothing() {
     let mut converted = 0;
     for (case, config) in configs() {
-        for target in ["0.13.12", "0.14.9", "0.15.3", "0.16.1"] {
+        for target in ["0.13.12", "0.14.9", "0.15.3", "0.16.1", "0.16.2"] {
             let options = Options {
                 target: target.parse().unwrap(),
                 ..Options::default()

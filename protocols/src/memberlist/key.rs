@@ -23,15 +23,15 @@ pub type Nonce = [u8; NONCE_LEN];
 
 /// How a key follows from `METALLB_ML_SECRET_KEY`.
 ///
-/// Up to 0.16, MetalLB computes `sha256.New().Sum(secret)`, which does not hash the secret but appends the hash of the empty string to it.
+/// Up to 0.16.1, MetalLB computes `sha256.New().Sum(secret)`, which does not hash the secret but appends the hash of the empty string to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Derivation {
     /// The first 16 bytes of that, as in MetalLB until 0.13. FerroLB's speakers start with this key.
     #[default]
     Short,
-    /// The first 32 bytes, as in MetalLB 0.14 to 0.16.
+    /// The first 32 bytes, as in MetalLB 0.14 to 0.16.1.
     Long,
-    /// The SHA-256 of the secret (metallb/metallb#3102).
+    /// The SHA-256 of the secret, as in MetalLB from 0.16.2 on.
     Hashed,
 }
 

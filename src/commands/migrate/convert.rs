@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ferrolb_compat::Format;
-use ferrolb_core::config::BgpType;
+use ferrolb_core::config::{BgpType, parse};
 use ferrolb_core::migrate::convert::{CODES, Options, convert};
 use ferrolb_core::migrate::{Release, address_pools, nodes, to_yaml};
 use ferrolb_core::prediction::Product;
@@ -30,7 +30,7 @@ pub struct ConvertArgs {
     /// Write the resources to this file. It contains the passwords of BGP peers, so only you can read it [default: standard output]
     #[arg(short, long, value_name = "FILE")]
     pub(super) output: Option<PathBuf>,
-    /// The MetalLB release that will read the resources, for example 0.14 or 0.14.9 [default: 0.16.1]
+    /// The MetalLB release that will read the resources, for example 0.14 or 0.14.9 [default: 0.16.2]
     #[arg(long, value_name = "RELEASE")]
     target: Option<Release>,
     /// The BGP implementation of that release: native, frr or frr-k8s [default: native if it supports the configuration]
@@ -73,6 +73,10 @@ impl ConvertArgs {
             }
             _ => inputs.config_map(self.input.as_deref(), stderr).await?,
         };
+        // The reader of files has already written all warnings of `check`.
+        if self.input.is_none() {
+            warn_of_mixed_ranges(&source.view, stderr);
+        }
         let options = Options {
             target: self.target.unwrap_or_default(),
             is_target_named: self.target.is_some(),
@@ -113,5 +117,14 @@ impl ConvertArgs {
         report.finish(self.command_line(), stderr)?;
         let namespace = self.common.namespace_for(&source, stderr);
         Ok(to_yaml(&conversion.resources, namespace))
+    }
+}
+
+/// A range between IP families has no IP, so the converted pool lacks it.
+fn warn_of_mixed_ranges(source: &ConfigSource, stderr: &mut dyn Write) {
+    for warning in parse::warnings(source) {
+        if warning.code == parse::MIXED_RANGE {
+            let _ = writeln!(stderr, "warning: {warning}");
+        }
     }
 }

@@ -62,6 +62,7 @@ fn codes() -> Vec<&'static str> {
             NO_PERMISSION,
             OTHER_NAMESPACE,
             stricter::KEEPALIVE_TIME,
+            stricter::AS_PATH_PREPEND,
         ][..],
         &services::CODES,
         &nodes::CODES,
@@ -184,6 +185,9 @@ impl Verification<'_, '_> {
             .add(ignored::check_annotations(services, active, release));
         self.report
             .add(stricter::check_allocations(objects, release));
+        self.report
+            .add(stricter::check_as_path_prepend(objects, release));
+        self.report.add(stricter::check_ranges(objects, release));
         let is_error = original.is_some_and(works_in_native_mode);
         self.report
             .add(stricter::check_keepalive_times(objects, release, is_error));
