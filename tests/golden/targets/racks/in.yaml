@@ -1,5 +1,5 @@
 # convert => warning needs-later-release; my-asn
-# convert --target 0.13 => error frr; `--target 0.16.1`
+# convert --target 0.13 => error frr; `--target 0.16.2`
 # convert --target 0.16.1 => ok
 apiVersion: v1
 kind: ConfigMap
