@@ -1373,6 +1373,7 @@ fn reads_services_of_all_api_versions() {
             annotation_pool: Some("gold".to_owned()),
             annotation_ips: Some("10.0.0.1".to_owned()),
             sharing_key: "key".to_owned(),
+            has_empty_sharing_key: false,
             ingress: vec!["10.0.0.9".to_owned(), String::new()],
         }
     );
