@@ -1,0 +1,41 @@
+---
+apiVersion: metallb.io/v1beta1
+kind: IPAddressPool
+metadata:
+  name: public
+  namespace: metallb-system
+spec:
+  addresses:
+  - 2001:db8::/120
+---
+apiVersion: metallb.io/v1beta1
+kind: BGPAdvertisement
+metadata:
+  name: bgpadvertisement1
+  namespace: metallb-system
+spec:
+  ipAddressPools:
+  - public
+  localPref: 200
+---
+apiVersion: metallb.io/v1beta1
+kind: BGPAdvertisement
+metadata:
+  name: bgpadvertisement2
+  namespace: metallb-system
+spec:
+  aggregationLengthV6: 120
+  ipAddressPools:
+  - public
+---
+apiVersion: metallb.io/v1beta2
+kind: BGPPeer
+metadata:
+  name: peer1
+  namespace: metallb-system
+spec:
+  dualStackAddressFamily: true
+  holdTime: 1m30s
+  myASN: 64500
+  peerASN: 64500
+  peerAddress: "192.0.2.1"
