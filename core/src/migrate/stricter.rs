@@ -58,7 +58,7 @@ pub fn check_as_path_prepend(resources: &[Value], target: Release) -> Option<Mig
         "MetalLB {target} needs frr-k8s mode for spec.asPathPrepend of BGPAdvertisement {advertisements}. In native and FRR mode, it rejects the whole configuration, and announces no IP"
     );
     let advice = format!(
-        "remove asPathPrepend, which shortens the AS path of these routes. If you install MetalLB in frr-k8s mode, keep the field and pass --allow {AS_PATH_PREPEND}"
+        "remove asPathPrepend. If these routes need the longer AS path, install MetalLB in frr-k8s mode instead, and pass --allow {AS_PATH_PREPEND}"
     );
     Some(MigrationProblem::error(AS_PATH_PREPEND, message).with_fix(advice))
 }
