@@ -1,4 +1,4 @@
-# The values of MetalLB's charts 0.12.1 to 0.16.1 have the same names and meaning here. After an upgrade, Helm prints which ones have no effect.
+# The values of MetalLB's charts 0.12.1 to 0.16.2 have the same names and meaning here. After an upgrade, Helm prints which ones have no effect.
 # FerroLB adds values of its own, such as `settings`, `deadNodes`, `controller.replicas`, `speaker.bgpType`, `speaker.netAdmin` and some alerts.
 
 # The configuration: either `configInline`, or the name of a ConfigMap that you manage yourself, or custom resources.
@@ -122,6 +122,8 @@ controller:
   podAnnotations: {}
   labels: {}
   strategy: {}
+  # How many earlier revisions of the workload Kubernetes keeps for a rollback. Default: 10
+  revisionHistoryLimit:
   extraContainers: []
   livenessProbe: &probe
     enabled: true
@@ -168,6 +170,7 @@ speaker:
   labels: {}
   securityContext: {}
   updateStrategy: {}
+  revisionHistoryLimit:
   extraContainers: []
   livenessProbe: *probe
   readinessProbe: *probe

@@ -26,6 +26,10 @@ spec:
   updateStrategy:
     {{- toYaml . | nindent 4 }}
   {{- end }}
+  {{- /* `with` would take the limit 0 for a missing value. */}}
+  {{- if not (kindIs "invalid" .Values.speaker.revisionHistoryLimit) }}
+  revisionHistoryLimit: {{ int64 .Values.speaker.revisionHistoryLimit }}
+  {{- end }}
   selector:
     matchLabels:
       {{- include "ferrolb.selectorLabels" . | nindent 6 }}

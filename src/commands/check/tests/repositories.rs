@@ -224,6 +224,26 @@ fn values_of_metallbs_chart_are_known_and_flags_lead_to_their_values() {
 }
 
 #[test]
+fn values_that_the_chart_lists_as_without_effect_are_known() {
+    let notes = include_str!("../../../../charts/ferrolb/templates/NOTES.txt");
+    let (_, paths) = notes.split_once(r#"splitList " " ""#).unwrap();
+    let paths: Vec<&str> = paths.split_once('"').unwrap().0.split(' ').collect();
+    assert!(paths.contains(&"speaker.frr.securityContext"), "{paths:?}");
+    let rendered = [
+        "controller.revisionHistoryLimit",
+        "speaker.revisionHistoryLimit",
+    ];
+    for path in paths.into_iter().chain(rendered) {
+        let value = path
+            .rsplit('.')
+            .fold("1".to_owned(), |value, key| format!("{{{key}: {value}}}"));
+        let pools = "configInline: {address-pools: [{name: a, protocol: layer2, addresses: [192.0.2.0/24]}]}";
+        let values = format!("{pools}\n{}\n", &value[1..value.len() - 1]);
+        assert_eq!(diagnostics(&values), [], "{path}");
+    }
+}
+
+#[test]
 fn fields_of_the_first_releases_lead_to_their_new_names() {
     let (_, output) = check(
         "address-pools: [{name: a, protocol: arp, cidr: [192.0.2.0/24]}]",

@@ -16,8 +16,10 @@ use super::{Input, Problem};
 pub(super) const MAX_UNKNOWN: usize = 10_000;
 
 /// The values of MetalLB's charts 0.12 to 0.16 that FerroLB's chart accepts and does not need.
-const UNUSED: [&str; 27] = [
+const UNUSED: [&str; 36] = [
     "controller.command",
+    "controller.livenessProbe.port",
+    "controller.readinessProbe.port",
     "controller.tlsCipherSuites",
     "controller.tlsMinVersion",
     "controller.webhookMode",
@@ -27,21 +29,28 @@ const UNUSED: [&str; 27] = [
     "frrk8s.secretPassthrough",
     "global",
     "prometheus.controllerMetricsTLSSecret",
+    "prometheus.podMonitor.tlsConfig",
     "prometheus.rbacProxy",
     "prometheus.serviceMonitor.controller.tlsConfig",
     "prometheus.serviceMonitor.speaker.tlsConfig",
     "prometheus.speakerMetricsTLSSecret",
     "speaker.bgpDebounceTimeout",
     "speaker.command",
+    "speaker.frr.dockerStartPath",
     "speaker.frr.image",
     "speaker.frr.logLevel",
     "speaker.frr.resources",
     "speaker.frr.secureMetricsPort",
+    "speaker.frr.securityContext",
+    "speaker.frr.tiniPath",
     "speaker.initContainers",
+    "speaker.livenessProbe.port",
     "speaker.memberlist.mlSecretKeyPath",
+    "speaker.readinessProbe.port",
     "speaker.reloader",
     "speaker.secretValue",
     "speaker.startupProbe",
+    "speaker.wanConfig",
     "tls",
     // The values of the subchart. Only `frrk8s.enabled` turns it on or off.
     "frr-k8s",
