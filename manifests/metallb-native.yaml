@@ -1319,6 +1319,21 @@ rules:
   verbs:
   - create
   - patch
+# Only for MetalLB's speakers, which run with these roles until a switch has replaced them. Without these two rules, one that restarts
+# becomes Ready and announces nothing.
+- apiGroups:
+  - ''
+  resources:
+  - namespaces
+  verbs:
+  - list
+- apiGroups:
+  - metallb.io
+  resources:
+  - configurationstates
+  - servicel2statuses
+  verbs:
+  - list
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -1375,6 +1390,9 @@ rules:
   - pods
   verbs:
   - list
+  # Only for MetalLB's speakers, which exit unless they can read their own pod. In frr-k8s mode they have to exit: these roles do not
+  # let them read FRRConfigurations, so they would become Ready and announce nothing.
+  - get # not with frr-k8s
 - apiGroups:
   - ''
   resources:

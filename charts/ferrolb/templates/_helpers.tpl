@@ -55,6 +55,27 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
 {{- /*
+Whether speakers in frr-k8s mode may be running: "true" or nothing. The pods decide, because the DaemonSet is already FerroLB's when a
+stalled upgrade is repeated. Without access to the cluster, the values have to rule that mode out, because it is the default of chart 0.16.
+*/ -}}
+{{- define "ferrolb.mayReplaceFrrK8s" -}}
+{{- $frrK8s := .Values.frrk8s | default dict }}
+{{- $isRuledOut := and (not $frrK8s.external) (or .Values.speaker.frr.enabled (eq (toString $frrK8s.enabled) "false")) }}
+{{- /* With access to the cluster, even an empty list has fields. */}}
+{{- with lookup "v1" "Pod" .Release.Namespace "" }}
+{{- $isRuledOut = true }}
+{{- range $pod := .items }}
+{{- range $pod.spec.containers }}
+{{- if has (dict "name" "METALLB_BGP_TYPE" "value" "frr-k8s") (.env | default list) }}
+{{- $isRuledOut = false }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if not $isRuledOut }}true{{ end }}
+{{- end }}
+
+{{- /*
 The first few applications with pods in the release's namespace, except for MetalLB, FerroLB and frr-k8s. Empty without access to the cluster.
 Whoever installs the chart's RBAC may list these pods, because one of its Roles grants that.
 */ -}}

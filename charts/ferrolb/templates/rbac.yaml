@@ -49,6 +49,14 @@ rules:
 - apiGroups: [""]
   resources: [events]
   verbs: [create, patch]
+# Only for MetalLB's speakers, which run with these roles until a switch has replaced them. Without these two rules, one that restarts
+# becomes Ready and announces nothing.
+- apiGroups: [""]
+  resources: [namespaces]
+  verbs: [list]
+- apiGroups: [metallb.io]
+  resources: [configurationstates, servicel2statuses]
+  verbs: [list]
 {{- if $psp }}
 - apiGroups: [policy]
   resources: [podsecuritypolicies]
@@ -85,6 +93,13 @@ rules:
 - apiGroups: [""]
   resources: [pods]
   verbs: [list]
+{{- if not (include "ferrolb.mayReplaceFrrK8s" .) }}
+# Only for MetalLB's speakers, which exit unless they can read their own pod. In frr-k8s mode they have to exit: these roles do not
+# let them read FRRConfigurations, so they would become Ready and announce nothing.
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [get]
+{{- end }}
 - apiGroups: [""]
   resources: [configmaps]
   resourceNames: [ferrolb-taken-addresses]

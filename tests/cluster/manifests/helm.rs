@@ -10,6 +10,7 @@ use crate::lab;
 use crate::lab::{apply, client, get, kubectl, root, run, try_run, wait_for};
 use crate::old_chart;
 
+mod later_charts;
 mod nulls;
 
 const LATER: Duration = Duration::from_secs(120);
@@ -192,7 +193,8 @@ fn chart_always_permits_to_read_custom_resources() {
         "existingConfigMap=config",
         "configInline.peers=",
     ] {
-        let objects = template(&["--set", value]).unwrap();
+        // Otherwise the chart withholds a permission that only MetalLB's speakers use.
+        let objects = template(&["--set=frrk8s.enabled=false", "--set", value]).unwrap();
         let missing = missing_permissions(&objects, "metallb");
         assert!(missing.is_empty(), "{value}: {missing:#?}");
     }
@@ -202,7 +204,14 @@ fn chart_always_permits_to_read_custom_resources() {
 #[ignore = "run by tests/run release"]
 fn manifest_for_old_clusters_permits_to_read_custom_resources() {
     let missing = missing_permissions(&manifest("metallb.yaml"), "metallb-system");
-    assert!(missing.is_empty(), "{missing:#?}");
+    // That manifest never replaces a MetalLB whose speakers need these.
+    let only_for_later_metallb = [
+        r#"ClusterRole metallb-system:speaker: ["", "namespaces", "list"]"#,
+        r#"ClusterRole metallb-system:speaker: ["metallb.io", "configurationstates", "list"]"#,
+        r#"ClusterRole metallb-system:speaker: ["metallb.io", "servicel2statuses", "list"]"#,
+        r#"Role pod-lister: ["", "pods", "get"]"#,
+    ];
+    assert_eq!(missing, only_for_later_metallb);
 }
 
 /// The permission to mark pods as not ready is only installed together with the policy that limits it, unless the user wants that.
