@@ -80,6 +80,23 @@ fn way_back_in_another_namespace_needs_an_adapted_manifest() {
     }
 }
 
+/// Speakers use only the first 16 characters of the secret, so each of those has to hold more than a hexadecimal digit.
+#[test]
+#[ignore = "needs the lab and Helm: tests/run cluster api_server"]
+fn new_gossip_key_is_not_limited_to_hexadecimal_digits() {
+    let terminal = Terminal::open(Cluster::Empty);
+    terminal
+        .paste("kubectl create secret generic -n metallb-system memberlist")
+        .unwrap();
+    let block = table::block("docs/security.md", "Change the gossip key", "openssl");
+    terminal.paste(&block).unwrap();
+    let secret = terminal
+        .paste("kubectl get secret -n metallb-system memberlist -o 'jsonpath={.data.secretkey}' | base64 -d")
+        .unwrap();
+    let used = &secret.as_bytes()[..16];
+    assert!(!used.iter().all(u8::is_ascii_hexdigit), "{secret}");
+}
+
 /// The other tests have the name that MetalLB 0.15.3 and later give to the Deployment.
 #[test]
 #[ignore = "needs the lab and Helm: tests/run cluster api_server"]

@@ -186,7 +186,7 @@ mod needs_helm {
     #[ignore = "needs helm: run by tests/run release"]
     fn documented_values_restore_the_severities_of_later_charts() {
         let page = include_str!("../../../docs/replace-later-metallb.md");
-        let (_, values) = page.split_once("# severities.yaml\n").unwrap();
+        let (_, values) = page.split_once("# values.yaml\n").unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, values.split_once("```").unwrap().0).unwrap();
         let defaults = json!(rules_of_chart(&[])).to_string();

@@ -1,6 +1,7 @@
 //! Compares the verdicts of `ferrolb plan` and `preflight --values` with the objects that the real Helm renders. These tests need only an
 //! API server, so the pods are imitated.
 
+mod changes;
 mod release;
 
 use std::collections::BTreeSet;

@@ -42,7 +42,7 @@ fn is_installed() -> bool {
     !kubectl(&["get", "daemonsets", "-n", "metallb-system", "-o", "name"]).is_empty()
 }
 
-/// The operator's working folder, with `dist/`, and the blocks for one kind of installation.
+/// The operator's folder `dist/`, and the blocks for one kind of installation.
 struct Operator {
     folder: TempDir,
     uninstall: String,
@@ -63,8 +63,7 @@ impl Operator {
             uninstall: block("Uninstalling"),
             restore: block("Restore the backup"),
         };
-        operator
-            .run(r#"helm package -d dist "$ROOT/charts/ferrolb" && cp -r "$ROOT/manifests" dist/"#);
+        operator.run(r#"helm package "$ROOT/charts/ferrolb" && cp -r "$ROOT/manifests" ."#);
         operator
     }
 
@@ -124,7 +123,7 @@ impl Operator {
 #[ignore = "needs the lab and Helm: tests/run recipes backup"]
 fn with_manifests() {
     let operator = Operator::new("# Manifests");
-    operator.run("kubectl apply -f dist/manifests/metallb-native.yaml");
+    operator.run("kubectl apply -f manifests/metallb-native.yaml");
     apply_pool("config", POOL);
     apply(&service("web"));
     operator.uninstall_and_restore();
@@ -155,7 +154,7 @@ fn with_helm() {
     let operator = Operator::new("# Helm");
     operator.run(&format!(
         "echo 'configInline: {{{}}}' |
-           helm install -n metallb-system --create-namespace metallb dist/*.tgz -f - --wait",
+           helm install -n metallb-system --create-namespace metallb ./*.tgz -f - --wait",
         config(POOL)
     ));
     apply(&service("web"));
@@ -173,11 +172,11 @@ fn with_helm() {
 #[ignore = "needs the lab and Helm: tests/run recipes backup"]
 fn without_a_pod_that_has_ever_run() {
     let with_helm = format!(
-        "helm install -n metallb-system --create-namespace metallb dist/*.tgz \
+        "helm install -n metallb-system --create-namespace metallb ./*.tgz \
          --set controller.image.repository={WRONG_REGISTRY}/controller,speaker.image.repository={WRONG_REGISTRY}/speaker"
     );
     let with_manifests = format!(
-        "sed 's|{REGISTRY}|{WRONG_REGISTRY}|' dist/manifests/metallb-native.yaml | kubectl apply -f -"
+        "sed 's|{REGISTRY}|{WRONG_REGISTRY}|' manifests/metallb-native.yaml | kubectl apply -f -"
     );
     for (comment, install) in [("# Helm", with_helm), ("# Manifests", with_manifests)] {
         let operator = Operator::new(comment);

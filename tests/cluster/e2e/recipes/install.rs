@@ -9,11 +9,10 @@ use crate::{LATER, apply_file, curl, ingress, kubectl, wait_for};
 /// This IP is in the pool, but not the first one.
 const OLD_IP: &str = "172.30.0.140";
 
-/// Makes `dist/` for the images that the lab has.
-const BUILD: &str = r#"mkdir dist
-cp -r "$ROOT/manifests" dist/
+/// Fills the operator's folder `dist/` for the images that the lab has.
+const BUILD: &str = r#"cp -r "$ROOT/manifests" .
 VERSION=0.1.0
-helm package --version "$VERSION" --destination dist "$ROOT/charts/ferrolb""#;
+helm package --version "$VERSION" "$ROOT/charts/ferrolb""#;
 
 /// `install` has to wait for the speakers.
 fn old_ip_is_served_after(install: &str, uninstall: &str) {
@@ -52,7 +51,7 @@ fn old_ip_is_served_after(install: &str, uninstall: &str) {
 fn with_manifests() {
     old_ip_is_served_after(
         &Section::of("docs/install.md", "Apply the manifests").commands("kubectl apply"),
-        "kubectl delete --ignore-not-found -f dist/manifests/dead-nodes.yaml -f dist/manifests/metallb-native.yaml",
+        "kubectl delete --ignore-not-found -f manifests/dead-nodes.yaml -f manifests/metallb-native.yaml",
     );
 }
 

@@ -144,17 +144,17 @@ fn each_helm_switches_an_edited_release_and_goes_back() {
 fn each_helm_rolls_back_as_the_guide_for_later_releases_says() {
     let section = Section::of("docs/replace-later-metallb.md", "With Helm");
     let switches = section.all_commands("helm upgrade");
-    let [from_0_13, from_0_14] = &switches[..] else {
+    let [in_two_steps, with_frr_k8s] = &switches[..] else {
         panic!("the guide has two blocks that switch");
     };
     // With frr-k8s, an upgrade that replaces no speaker would leave all nodes without BGP.
-    assert!(from_0_13.contains("OnDelete") && !from_0_14.contains("OnDelete"));
+    assert!(in_two_steps.contains("OnDelete") && !with_frr_k8s.contains("OnDelete"));
     let back = Section::of("docs/replace-later-metallb.md", "Going back with Helm");
     let back = back.commands("helm rollback");
     for switch in &switches {
         switch_and_go_back(
             &section.commands("helm get values"),
-            &switch.replace(" -f severities.yaml", ""),
+            switch,
             &format!("revision=1 release=0.14.9\n{back}"),
             "192.0.2.0/28",
         );

@@ -22,7 +22,6 @@ pub(super) fn assert_both_blocks_stop(dist: &Path) {
         panic!("the section has two blocks");
     };
     for block in [manifests, helm] {
-        let block = block.replace("dist/", "");
         paste(dist, &format!("set +e; SAVE_ANYWAY=yes\n{function}{block}")).unwrap_err();
         assert!(!dist.join("ferrolb-backup").exists(), "{block}");
         assert_eq!(objects(), before, "{block}");

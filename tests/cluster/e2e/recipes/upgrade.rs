@@ -16,8 +16,8 @@ use crate::{
 
 const ONLY_OURS: &str = "--namespace=metallb-system";
 
-/// A working folder with `dist/`.
 struct Build {
+    /// Its `dist/`, in which the operator works.
     folder: PathBuf,
     /// What the script has printed after `VERSION=`.
     version: String,
@@ -33,7 +33,7 @@ impl Build {
             let output = std::fs::read_to_string(folder.join("output")).unwrap();
             let (_, version) = output.rsplit_once("VERSION=").unwrap();
             Self {
-                folder,
+                folder: folder.join("dist"),
                 version: version.trim().to_owned(),
             }
         });
@@ -57,7 +57,7 @@ impl Build {
     fn upgrade(&self, commands: &str) {
         let save = Section::of("docs/install.md", "Upgrading").blocks("sh");
         for block in [&save[0], commands] {
-            self.run(&format!("cd dist\n{block}"));
+            self.run(block);
         }
     }
 
@@ -119,10 +119,10 @@ fn with_helm() {
     let [older, newer] = &builds;
     let page = |heading| Section::of("docs/helm.md", heading);
     older.run(&page("Install the chart").commands("helm install"));
-    let pools = page("Keep the pools");
-    let values = pools.blocks("yaml")[0].replace("192.0.2.10-192.0.2.50", "172.30.0.128/26");
+    let values = page("Keep the pools").blocks("yaml")[0]
+        .replace("192.0.2.10-192.0.2.50", "172.30.0.128/26");
     std::fs::write(older.folder.join("values.yaml"), &values).unwrap();
-    let block = pools.commands("helm upgrade");
+    let block = page("Change the values").blocks("sh").remove(1);
     older.run(&block);
     let harmful = format!("{values}controller: {{enabled: false}}\n");
     std::fs::write(older.folder.join("values.yaml"), harmful).unwrap();
@@ -130,7 +130,7 @@ fn with_helm() {
         "if {block}then exit 1; fi\nkubectl get {ONLY_OURS} deployment/metallb-controller"
     ));
     std::fs::write(older.folder.join("values.yaml"), &values).unwrap();
-    std::fs::write(newer.folder.join("dist/values.yaml"), &values).unwrap();
+    std::fs::write(newer.folder.join("values.yaml"), &values).unwrap();
     let upgrade = Section::of("docs/install.md", "Upgrade the Helm release").blocks("sh");
     let go_back = || older.run(&format!("helm rollback {ONLY_OURS} metallb --wait"));
     upgrade_and_go_back(&builds, || newer.upgrade(&upgrade[0]), go_back);

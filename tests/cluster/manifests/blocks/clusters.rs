@@ -91,7 +91,7 @@ impl Cluster {
             Self::MetalLb => vec![metallb()],
             Self::MetalLbInLb => vec![metallb_in_lb()],
             Self::MetalLbWithFrrK8s => vec![
-                "kubectl apply -f metallb-0.16.1/config/manifests".to_owned(),
+                "kubectl apply -f metallb-0.16.2/config/manifests".to_owned(),
                 frr_k8s(),
             ],
             Self::MetalLbWithoutSpeakersInLb => vec![metallb_in_lb() + " -l component=controller"],
@@ -178,7 +178,7 @@ fn applications() -> String {
     ])
 }
 
-/// The operator's folder, which has the files of all pages, and `manifests/` both in it and in `dist/`.
+/// The operator's folder `dist/`, which has the files of all pages.
 pub(super) struct Terminal(TempDir);
 
 impl Terminal {
@@ -202,7 +202,7 @@ impl Terminal {
             ("metallb-0.12.yaml", &*older),
             ("metallb-before.yaml", &later),
             (
-                "metallb-0.16.1/config/manifests/metallb-native.yaml",
+                "metallb-0.16.2/config/manifests/metallb-native.yaml",
                 &later,
             ),
             ("frr-k8s.yaml", &frr_k8s()),
@@ -224,7 +224,6 @@ impl Terminal {
         old_chart::write(&folder.join("old-chart"), "quay.io/metallb/");
         renamed_chart::write(&folder.join("parent/charts/metallb"));
         lab::run("cp", &["-r", "manifests", folder.to_str().unwrap()]);
-        std::os::unix::fs::symlink(".", folder.join("dist")).unwrap();
     }
 
     /// Pastes commands after the function for the backup. As in a terminal, the next line runs after a failure.
@@ -234,7 +233,7 @@ impl Terminal {
         let commands = commands
             .replace("kubectl rollout", ":")
             .replace("kubectl delete", "kubectl delete --wait=false");
-        let variables = "namespace=metallb-system release=0.16.1";
+        let variables = "namespace=metallb-system release=0.16.2";
         let script = format!("set +e; {variables}\n{}{commands}", function.concat());
         paste(self.0.path(), &script)
     }

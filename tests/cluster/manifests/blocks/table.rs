@@ -75,7 +75,7 @@ fn first_installations() -> Vec<Block> {
     let install = block(INSTALL, "Apply the manifests", "kubectl apply");
     let restore = block(INSTALL, "Restore the backup", "# Manifests");
     let restore = restore.replace("ferrolb-backup/", "saved/");
-    let frr_mode = block(INSTALL, "FRR mode", "dist/manifests");
+    let frr_mode = block(INSTALL, "FRR mode", "workloads=");
     let remaining_line = restore.lines().last().unwrap();
     [
         (

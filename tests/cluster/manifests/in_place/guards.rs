@@ -6,7 +6,9 @@ use super::{delete_workloads, ensure_namespace};
 use crate::lab::{self, kubectl};
 use crate::manual::{Section, code_blocks, paste};
 
-/// The recipes for a first installation write `dist/manifests/`.
+/// How the recipes for a first installation begin, which [`crate::blocks`] tests.
+const FIRST_INSTALLATION: &str = "workloads=$(kubectl get -A ";
+
 const MANIFESTS: [&str; 3] = [
     " manifests/${manifest:?}",
     " manifests/metallb.yaml",
@@ -18,7 +20,7 @@ fn blocks_that_apply_the_manifest() -> Vec<String> {
     let blocks: Vec<String> = pages
         .lines()
         .flat_map(code_blocks)
-        .filter(|block| block.contains("kubectl apply"))
+        .filter(|block| block.contains("kubectl apply") && !block.contains(FIRST_INSTALLATION))
         .filter(|block| MANIFESTS.iter().any(|manifest| block.contains(manifest)))
         .collect();
     assert!(blocks.len() >= 8, "{blocks:#?}");

@@ -5,7 +5,7 @@ use tempfile::TempDir;
 
 use crate::helm::{Objects, objects};
 use crate::lab::{self, FERROLB, apply, get, kubectl};
-use crate::manual::run_commands;
+use crate::manual::{paste, run_commands};
 
 pub(super) const NODE: &str = "n1";
 
@@ -49,6 +49,14 @@ impl Release {
         let path = self.path("values.yaml");
         std::fs::write(&path, values).unwrap();
         path
+    }
+
+    /// Pastes commands of the manual into the folder. Without nodes, Helm has no rollout to wait for.
+    pub(super) fn paste(&self, commands: &str) -> Result<String, String> {
+        let helm = r#"helm() { command helm "${@/#--wait/--wait=false}"; }"#;
+        let version = ferrolb::VERSION;
+        let script = format!("set +e; VERSION={version}; {helm}\n{commands}");
+        paste(self.0.path(), &script)
     }
 
     /// Installs the chart a second time, in the same namespace.

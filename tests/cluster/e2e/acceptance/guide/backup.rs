@@ -5,9 +5,7 @@ use super::page::blocks_of;
 use crate::apply;
 
 fn commands(journey: &Journey, heading: &str) -> String {
-    let commands = blocks_of("docs/install.md", heading, journey.method).concat();
-    // The journey's folder is dist/.
-    commands.replace("dist/", "")
+    blocks_of("docs/install.md", heading, journey.method).concat()
 }
 
 pub(super) fn uninstall_and_restore(journey: &Journey) {

@@ -46,15 +46,12 @@ fn assert_stops(operator: &mut Operator, commands: &str) -> String {
 /// The recipe for a first installation with Helm. An operator would go on if the namespace exists.
 fn helm_install() -> String {
     let commands = Section::of("docs/helm.md", "Install the chart").commands("helm install");
-    let commands = commands
-        .replace("dist/", "")
-        .replace("$VERSION", ferrolb::VERSION);
+    let commands = commands.replace("$VERSION", ferrolb::VERSION);
     format!("set +e\n{commands}")
 }
 
 fn getting_started() -> String {
-    let commands = Section::of("docs/getting-started.md", "1. Install").commands("kubectl apply");
-    commands.replace("dist/", "")
+    Section::of("docs/getting-started.md", "1. Install").commands("kubectl apply")
 }
 
 /// Starts from FerroLB's speakers beside MetalLB's in the namespace `lb`. `method` is the comment above the block that removes them.
