@@ -18,7 +18,6 @@ mod kernel;
 mod lab;
 #[path = "../../support/latency.rs"]
 mod latency;
-#[expect(dead_code, reason = "shared with other tests")]
 #[path = "../../support/manual.rs"]
 mod manual;
 mod metallb;
