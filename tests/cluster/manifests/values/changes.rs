@@ -48,8 +48,11 @@ fn assert_only_harmless_edits_are_applied(release: &Release) {
         let output = release.paste(block).unwrap_err();
         assert!(output.contains("default/web"), "{output}");
     }
-    release.paste("mv values.yaml harmful.yaml").unwrap();
-    release.paste(&change).unwrap_err();
+    // If saving the values fails, it leaves an empty file.
+    release.paste(": >values.yaml").unwrap();
+    for block in [&change, &upgrade] {
+        release.paste(block).unwrap_err();
+    }
     assert_eq!(revisions(release), before);
 }
 
