@@ -20,11 +20,10 @@ fn revisions(release: &Release) -> String {
         .unwrap()
 }
 
-/// Replaces the values that were saved for an empty release, and adds to any others.
 fn add_value(release: &Release, value: &str) {
-    let edit =
-        format!("sed -i -E '/^(null|\\{{\\}})$/d' values.yaml\necho '{value}' >>values.yaml");
-    release.paste(&edit).unwrap();
+    release
+        .paste(&format!("echo '{value}' >>values.yaml"))
+        .unwrap();
 }
 
 fn assert_only_harmless_edits_are_applied(release: &Release) {
@@ -63,7 +62,7 @@ fn block_works_with_config_inline_and_after_a_migration() {
     release.paste("rm values.yaml").unwrap();
     assert_only_harmless_edits_are_applied(&release);
 
-    let [save, _] = blocks();
+    let [save, change] = blocks();
     release.paste(&save).unwrap();
     release
         .paste("sed -i '/^speaker:/,$d' values.yaml")
@@ -87,6 +86,10 @@ fn block_works_with_config_inline_and_after_a_migration() {
     assert_only_harmless_edits_are_applied(&release);
     release
         .paste("kubectl get -n metallb-system configmap/metallb -o yaml | grep layer2.ping")
+        .unwrap();
+    // With custom resources, a release needs no values at all.
+    release
+        .paste(&format!("echo null >values.yaml\n{change}"))
         .unwrap();
     release
         .paste("kubectl get crd -o name | grep metallb.io | xargs kubectl delete")

@@ -64,7 +64,7 @@ impl Operator {
             let repair = refusal.lines().find(|line| line.starts_with("    kubectl"));
             self.paste(repair.unwrap()).unwrap();
         } else {
-            for part in ["default/shop", "serviceSelectors"] {
+            for part in ["[service-not-announced]", "default/shop"] {
                 assert!(refusal.contains(part), "{refusal}");
             }
             self.set_service_selectors(&json!(null));
