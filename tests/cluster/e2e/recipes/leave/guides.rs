@@ -15,11 +15,19 @@ pub(super) fn commands(page: &str, heading: &str) -> String {
     blocks.join("test $? = 0\n")
 }
 
-/// The switch with manifests without its second and third line, which MetalLB 0.14 and later do not need.
+/// The switch with manifests without its third and fourth line, which MetalLB 0.14 and later do not need.
 pub(super) fn in_one_step(switch: &str) -> String {
     let mut lines: Vec<&str> = switch.split_inclusive('\n').collect();
-    lines.drain(1..3);
+    lines.drain(2..4);
     lines.concat()
+}
+
+/// `preflight` prints no commands in frr-k8s mode, so its block lacks the line for that mode.
+fn without_frr_k8s(switch: &str) -> String {
+    switch
+        .split_inclusive('\n')
+        .filter(|line| !line.contains("frr-k8s"))
+        .collect()
 }
 
 impl Operator {
@@ -102,7 +110,7 @@ impl Operator {
         } else {
             in_one_step(&switch)
         };
-        assert_eq!(printed.replace(dead_nodes, ""), expected);
+        assert_eq!(printed.replace(dead_nodes, ""), without_frr_k8s(&expected));
         self.paste(&switch).unwrap();
         if printed.contains(dead_nodes) {
             self.paste(&code_blocks("docs/dead-nodes.md")[0]).unwrap();

@@ -4,7 +4,6 @@ use serde_json::Value;
 
 use super::guides::{RETURN, commands};
 use super::operator::Operator;
-use crate::manual::Section;
 use crate::{LATER, get, is_ready, lab_command, owner, wait_for};
 
 /// The pods that have not been replaced.
@@ -53,20 +52,11 @@ fn assert_announced(operator: &Operator) {
     }
 }
 
-/// The guide's edits of the manifest for frr-k8s.
-fn edit_manifest(operator: &Operator, mode: &str) {
-    if mode == "frr-k8s" && operator.helm.is_none() {
-        let edits = Section::of(RETURN, "FRR and frr-k8s").all_commands("sed ");
-        operator.paste(&edits.concat()).unwrap();
-    }
-}
-
 /// Calls `restart` while the switch stalls for a wrong registry, after which each IP has to be announced.
 /// Then corrects the build, and finishes the switch.
 fn in_stalled_switch(helm: Option<String>, mode: &str, restart: fn()) {
     let operator = Operator::start_with_metallb(helm, mode);
     operator.build_without("");
-    edit_manifest(&operator, mode);
     let switch = if operator.helm.is_some() {
         let [usual, for_frr_k8s] = operator.prepare_switch_with_helm();
         // After the block for frr-k8s, Kubernetes would replace a speaker that restarts, so only the usual one puts the roles to the test.
@@ -87,7 +77,6 @@ fn in_stalled_switch(helm: Option<String>, mode: &str, restart: fn()) {
     assert_announced(&operator);
 
     operator.build();
-    edit_manifest(&operator, mode);
     operator.paste(&switch).unwrap();
     operator.assert_served_by("FerroLB");
 }
