@@ -37,7 +37,7 @@ fn run_with_registry(commands: &str) {
 
 fn push_chart() {
     let chart = lab::root().join("charts/ferrolb");
-    let package = format!("helm package --destination dist {}", chart.display());
+    let package = format!("helm package {}", chart.display());
     run_with_registry(&format!("{package}\n{}", recipe().commands("helm push")));
 }
 

@@ -94,7 +94,7 @@ fn prepare_first_installation(folder: &Path) {
     let install = Section::of("docs/helm.md", "Install the chart").commands("kubectl create");
     let (namespace, _) = install.split_once("helm install").unwrap();
     let chart = lab::root().join("charts/ferrolb");
-    let package = format!("helm package --destination dist {}", chart.display());
+    let package = format!("helm package {}", chart.display());
     let push = Section::of("docs/helm.md", "Argo CD and Flux").commands("helm push");
     run_with_registry(folder, &format!("{package}\n{push}{namespace}"));
 }
