@@ -12,7 +12,6 @@ use ferrolb_core::prediction::Subject;
 
 use self::edit::Edit;
 pub use self::namespace::DefaultNamespaces;
-use self::predictor::Predictor;
 use self::remarks::Remarks;
 use self::values::Values;
 use self::verdict::{Plan, Verdict};
@@ -21,8 +20,12 @@ use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
 use crate::commands::shared::cluster::reader::{ClusterReader, Wanted};
 use crate::commands::shared::files::repository::{self, Group};
 use crate::commands::shared::files::{Contents, NamedPaths};
+use crate::commands::shared::helm::instances::{Choice, Target, choose};
+use crate::commands::shared::predictor::Predictor;
+use crate::commands::shared::pruning::{self, Inventory};
 use crate::kubernetes::Observer;
-use crate::terminal::plain::write_json;
+use crate::terminal::output::ErrorOutput;
+use crate::terminal::plain::{Plain, write_json};
 
 mod configuration;
 mod edit;
@@ -31,7 +34,6 @@ mod instances;
 mod namespace;
 mod output;
 mod pods;
-mod predictor;
 mod releases;
 mod remarks;
 mod services;
@@ -68,7 +70,8 @@ upgrade would delete. An absent key has the effect that it has in Helm, so name 
 If a parent chart's own templates make the pools, render only those, with the option --show-only of `helm template`.
 
 `plan` also reads what `ferrolb check` reads, and changes nothing. Each object replaces the one of its name in the cluster. Absent objects \
-are assumed to stay, although Helm, Flux and Argo CD can delete them: preview that with --delete.
+are assumed to stay, although Helm, Flux and Argo CD can delete them: preview that with --delete. If a folder, Flux's build or an \
+Application lacks custom resources that Flux or Argo CD would prune, and a Service needs them, they are `not checked`.
 
 After a line `not checked`, take the step that it names, or give `plan` the rendered objects. If you have checked that part yourself, \
 repeat the command with --strict=false.
@@ -123,10 +126,10 @@ pub async fn run_with(
     out: &mut dyn Write,
 ) -> anyhow::Result<bool> {
     let mut pods = observer.pods().await;
-    let ambiguity = pods
+    let choice = pods
         .as_mut()
         .ok()
-        .and_then(|pods| instances::choose(pods, groups));
+        .and_then(|pods| choose(pods, || Target::of(groups)));
     let cluster = ClusterReader::with_pods(observer, None, pods).await;
     let mut before = cluster
         .state(Wanted {
@@ -163,9 +166,9 @@ pub async fn run_with(
         false => values::read_installed(groups, &mut contents, &cluster).await,
     };
     let mut installed = installed.context("cannot read the configuration")?;
-    if let Some(ambiguity) = ambiguity {
+    if let Some(choice) = &choice {
         installed.take_if(|installed| {
-            ambiguity.skip_values(groups, &mut contents, installed, &mut remarks)
+            instances::report(choice, groups, &mut contents, installed, &mut remarks)
         });
     }
     let values = installed
@@ -183,7 +186,8 @@ pub async fn run_with(
         args.delete,
         remarks,
     );
-    edit.read(groups, &contents, &NamedPaths::new(&args.files), defaults)?;
+    let named_paths = NamedPaths::new(&args.files);
+    edit.read(groups, &contents, &named_paths, defaults)?;
     cluster
         .add_secrets(
             &mut edit.source,
@@ -192,6 +196,11 @@ pub async fn run_with(
         )
         .await?;
     let (edited, mut remarks) = edit.finish();
+    let inventory = match args.delete {
+        true => Inventory::default(),
+        false => Inventory::of(groups, &named_paths),
+    };
+    remarks.may_have_skipped_pool = !remarks.skipped.is_empty() && inventory.has_pool();
 
     let predictor = Predictor {
         before: &before,
@@ -216,7 +225,22 @@ pub async fn run_with(
     {
         namespaces.context("a pool selects namespaces by their labels")?;
     }
+    if let Some(pruning) = pruning::predict(&inventory, &predictor, &after, &prediction).await? {
+        remarks.add_pruning(&pruning);
+    }
     let plan = Plan::new(prediction, [&before, &after], &remarks, &cluster);
+    if let Some(note) = choice.as_ref().and_then(Choice::note) {
+        match args.output {
+            Format::Text => writeln!(out, "note: {note}")?,
+            // A note is no part of the result, and must not get into the JSON on standard output.
+            Format::Json => _ = writeln!(Plain(&mut ErrorOutput), "note: {note}"),
+        }
+    }
+    write_verdict(&plan, args, out)
+}
+
+/// Returns whether the edit is safe.
+fn write_verdict(plan: &Plan, args: &Args, out: &mut dyn Write) -> anyhow::Result<bool> {
     let verdict = plan.verdict(args.strict);
     let is_safe = matches!(verdict, Verdict::Safe);
     match args.output {

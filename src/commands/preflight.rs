@@ -28,6 +28,7 @@ mod changed_ips;
 mod chart_name;
 mod classes;
 mod first_installation;
+mod instances;
 mod instructions;
 mod kernels;
 mod leftovers;
@@ -36,6 +37,7 @@ mod namespace;
 mod newer_fields;
 mod nodes;
 mod owner;
+mod pruned_resources;
 mod release;
 mod script;
 mod selectors;
@@ -158,7 +160,15 @@ impl Preflight {
         options: &ClusterOptions,
         values: Option<ValuesFile<Value>>,
     ) -> anyhow::Result<Self> {
-        let mut cluster = ClusterSnapshot::read_for(observer, None, Purpose::Preflight).await?;
+        let mut pods = observer.pods().await?;
+        // The pods of a second release are no other application.
+        let pod_names: Vec<String> = pods.iter().map(|pod| pod.name.clone()).collect();
+        let choice = match &values {
+            Some(file) => instances::choose(&mut pods, file)?,
+            None => None,
+        };
+        let mut cluster =
+            ClusterSnapshot::with_pods(observer, pods, None, Purpose::Preflight).await?;
         cluster.ensure_resource_access(observer).await?;
         let kubernetes = observer.version().await?;
         let daemon_sets = observer.daemon_sets().await?;
@@ -177,11 +187,8 @@ impl Preflight {
             ),
         }
         problems.extend(possible_competitors(&daemon_sets));
-        let pods = components
-            .iter()
-            .map(|component| &*component.pod.name)
-            .collect();
-        problems.extend(namespace::other_applications(observer, &pods).await?);
+        let pod_names = pod_names.iter().map(String::as_str).collect();
+        problems.extend(namespace::other_applications(observer, &pod_names).await?);
         problems.extend(newer_fields::findings(observer).await);
         let pods = components.iter().map(|component| component.pod.clone());
         let installed = Installed::read(observer, pods.collect(), components).await?;
@@ -198,6 +205,7 @@ impl Preflight {
         problems.extend(chart_name::findings(observer, &installed, values).await);
         let upgrade = values::compare(observer, &cluster, &installed, values, &kubernetes).await?;
         problems.extend(upgrade.findings);
+        problems.extend(pruned_resources::finding(observer, &cluster, values).await?);
         if !owner::is_later_metallb(components) {
             problems.extend(classes::no_longer_handled(&cluster));
         }
@@ -212,9 +220,13 @@ impl Preflight {
             )?;
             (summary, of_nodes)
         } else {
-            let daemon_set = daemon_sets
-                .iter()
-                .find(|daemon_set| daemon_set.has_speakers_in(&observer.namespace));
+            let name = choice.as_ref().map(|_| installed.workload("speaker"));
+            let daemon_set = daemon_sets.iter().find(|daemon_set| {
+                daemon_set.has_speakers_in(&observer.namespace)
+                    && name
+                        .as_ref()
+                        .is_none_or(|name| name == daemon_set.reference.key.name())
+            });
             speaker_summary(
                 observer,
                 &cluster,
@@ -226,6 +238,14 @@ impl Preflight {
             .await?
         };
         problems.extend(of_nodes);
+        if let Some(choice) = &choice {
+            summary.extend(
+                choice
+                    .note()
+                    .map(|note| format!("release         {note}\n")),
+            );
+            instances::add_doubt(choice, &observer.namespace, &mut problems);
+        }
         if !upgrade.added_settings.is_empty() {
             let added = upgrade.added_settings.join(", ");
             writeln!(summary, "settings        the values add {added}")?;

@@ -1,27 +1,10 @@
-//! Tells the prediction where the pods of the Services run, and which pods the edit can move.
+//! Tells the prediction which pods the edit can move.
 
 use ferrolb_compat::yaml::NodeRef;
-use ferrolb_core::prediction::{Prediction, State, Workload};
+use ferrolb_core::prediction::Workload;
 use ferrolb_core::view::ObjectKey;
 
 use crate::commands::shared::files::repository::Group;
-use crate::kubernetes::Observer;
-
-/// Reads the endpoints only if they matter: their list can be long, and needs a permission of its own.
-pub(super) async fn add_to(
-    prediction: &mut Prediction,
-    [before, after]: [&State; 2],
-    observer: &Observer,
-    workloads: &[Workload],
-) {
-    if !prediction.depends_on_pods(after) {
-        return;
-    }
-    match observer.endpoints().await {
-        Ok(endpoints) => prediction.add_pods([before, after], Ok(&endpoints), workloads),
-        Err(error) => prediction.add_pods([before, after], Err(&format!("{error:#}")), workloads),
-    }
-}
 
 /// The Pods in the files, and the objects of any kind with a pod template.
 pub(super) fn workloads(groups: &[Group], default_namespace: &str) -> Vec<Workload> {

@@ -6,7 +6,8 @@ use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::prediction::{ConfigChange, ConfigFault};
 use ferrolb_core::view::ObjectKey;
 
-use crate::commands::shared::files::advice_for_plan;
+use crate::commands::shared::files::{FLUX_BUILD, advice_for_plan};
+use crate::commands::shared::pruning::Pruning;
 
 /// The preview for objects that `kubectl apply` manages. Advice has to name that condition: this dry run removes only the fields that kubectl
 /// has set, and so hides the harm of an edit that Helm, Flux or Argo CD applies.
@@ -34,6 +35,8 @@ pub(super) struct Remarks {
     pub(super) has_configuration: bool,
     /// Whether the files have Helm values without pools that were checked.
     pub(super) has_values: bool,
+    /// Whether the files have an IPAddressPool, and a part of them was skipped.
+    pub(super) may_have_skipped_pool: bool,
     /// Whether the files have nothing that concerns the load balancer.
     pub(super) lacks_input: bool,
     /// Why the prediction lacks a Service, a request or a configuration of the files.
@@ -47,6 +50,27 @@ impl Remarks {
     pub(super) fn skip(&mut self, file: &str, mut warning: Diagnostic) {
         warning.help = warning.help.map(|help| advice_for_plan(&help));
         self.skipped.insert(in_file(file, &warning));
+    }
+
+    pub(super) fn add_pruning(&mut self, pruning: &Pruning) {
+        let mut advice = "restore them, or name their files or folders too".to_owned();
+        if let Some(for_plain_chart) = &pruning.for_plain_chart {
+            advice += &format!("; to keep them without a file, {for_plain_chart}");
+        }
+        self.caveats.insert(format!(
+            "whether {}, which the input does not apply. Without these custom resources, {} ({advice})",
+            pruning.deletion, pruning.consequence
+        ));
+    }
+
+    /// The first step after the error `config-missing`, if the pools may only seem to be missing.
+    pub(super) fn advice_for_skipped_pool(&self) -> Option<String> {
+        self.may_have_skipped_pool.then(|| {
+            format!(
+                "an IPAddressPool of the input was skipped, so first check the built output: with Flux, use \
+                 `{FLUX_BUILD} | ferrolb plan -`, and otherwise render the objects"
+            )
+        })
     }
 
     pub(super) fn has_skipped_everything(&self) -> bool {

@@ -12,12 +12,12 @@ use self::difference::{Difference, harm};
 use self::reading::{Outcome, Reading};
 pub(super) use self::reinstallations::report_deleted_release;
 use self::selection::{Extent, Selection};
-use super::predictor::Predictor;
 use super::remarks::Remarks;
 use crate::commands::shared::cluster::reader::ClusterReader;
 use crate::commands::shared::files::repository::Group;
 use crate::commands::shared::files::{Contents, Holder, Origin};
 use crate::commands::shared::helm::{Installed, deletions, placement};
+use crate::commands::shared::predictor::Predictor;
 use crate::kubernetes::Observer;
 
 mod difference;

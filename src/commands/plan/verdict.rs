@@ -157,10 +157,12 @@ fn errors(prediction: &Prediction, remarks: &Remarks) -> Vec<(&'static str, Stri
         .filter(|fault| !is_explained(fault))
         .chain(&remarks.ignored)
         .map(|fault| {
-            (
-                fault.code().as_str(),
-                locate(fault, &remarks.config_errors).to_string(),
-            )
+            let located = locate(fault, &remarks.config_errors);
+            let message = match (fault, remarks.advice_for_skipped_pool()) {
+                (ConfigFault::Missing, Some(advice)) => format!("{located} ({advice})"),
+                _ => located.to_string(),
+            };
+            (fault.code().as_str(), message)
         });
     // The controller lets a Service with a malformed request keep its IP, so the request need not show as a change.
     let of_requests = prediction

@@ -12,7 +12,7 @@ use crate::kubernetes::Observer;
 /// # Manual: `chart-name` (installation)
 /// Cause: `ferrolb preflight` found that a HelmRelease of Flux or a parent chart has installed MetalLB's chart. If the chart's name
 /// changes, Flux 2.2 and later uninstalls the release, and a parent chart loses its values. It is a warning while the command cannot see
-/// which chart you will use. It is an error if the file of `--values` lacks the `nameOverride` for an alias, or
+/// which chart you will use, as with an unknown `spec.chart.kind`. It is an error if the file of `--values` lacks the `nameOverride` for an alias, or
 /// [changes what identifies the release](helm-values.md#what-identifies-a-release), which `ferrolb plan` reports too
 ///
 /// Fix: [keep the chart's name](replace-with-other-tools.md#keep-the-charts-name): FerroLB's chart is also built under the name `metallb`.
@@ -34,7 +34,8 @@ pub(super) async fn findings(
     if let Some(identity) = identity {
         let reinstallations = [
             identity.renamed_chart(installed),
-            identity.moved_helm_release(installed),
+            identity.unknown_chart(installed),
+            identity.moved_object(installed),
             identity.moved_release(observer, installed).await,
         ];
         let found = reinstallations.into_iter().flatten();

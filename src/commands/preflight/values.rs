@@ -15,6 +15,7 @@ use crate::commands::shared::helm::{ChartValues, Installed, Texts, key};
 use crate::kubernetes::Observer;
 
 mod differences;
+mod images;
 mod settings;
 
 pub(super) const NO_RELEASE: &str = "--values is for a load balancer that was installed from a Helm chart, and none was found. Leave the option out";
@@ -116,6 +117,10 @@ async fn of_workloads(
         };
         findings.push(Finding::new(workload, deleted_objects(&deletion, file)));
     }
+    let images = file.and_then(images::rejected_by_chart);
+    findings.extend(
+        images.map(|description| Finding::new(about("Deployment", "controller"), description)),
+    );
     let stalled = without_rollout(values, file);
     findings.extend(
         stalled.map(|description| Finding::new(about("DaemonSet", "speaker"), description)),
@@ -231,7 +236,8 @@ fn config_change(live: &Texts, next: &Texts) -> Option<String> {
 /// # Manual: `values-not-checked` (installation)
 /// Cause: `ferrolb preflight` cannot read the load balancer's Helm values, so it does not know whether an upgrade keeps the configuration.
 /// Or the values add the setting `layer2.interfaces`, whose names the command cannot check. Or they turn off ServiceAccounts or RBAC, and
-/// the command may not list those objects
+/// the command may not list those objects. Or they have no `loadBalancerClass`, and the namespace has
+/// [several releases](helm-values.md#several-releases-in-one-namespace)
 ///
 /// Fix: run `ferrolb preflight --values FILE` with the values for the upgrade. Compare interface names with `ip link` on each node
 fn not_checked(why: &str) -> Description {

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::commands::shared::files::repository::Group;
 use crate::commands::shared::files::{FLUX_BUILD, HELM_USES_LAST, Input, helm_value};
+use crate::commands::shared::helm::instances::Target;
 use crate::commands::shared::helm::{ChartValues, Installed, key};
 use crate::kubernetes::shell_word;
 
@@ -31,6 +32,8 @@ pub(super) struct ValuesFile<Values = ChartValues> {
     has_defaults_of_chart: bool,
     /// Only a warning, because `preflight` checks the last value, which is the one that Helm uses.
     pub(super) repeated_key: Option<Diagnostic>,
+    /// What the file says about its release, for a namespace with several.
+    pub(super) target: Target,
 }
 
 impl<Values> ValuesFile<Values> {
@@ -58,6 +61,7 @@ impl ValuesFile<Value> {
             name: self.name,
             release: self.release,
             repeated_key: self.repeated_key,
+            target: self.target,
         })
     }
 }
@@ -111,6 +115,7 @@ fn read_values(path: &Path) -> anyhow::Result<ValuesFile<Value>> {
         has_variables: false,
         has_defaults_of_chart: file.has_defaults_of_chart(),
         repeated_key,
+        target: Target::of(std::slice::from_ref(&group)),
     })
 }
 
@@ -118,10 +123,12 @@ fn read_values(path: &Path) -> anyhow::Result<ValuesFile<Value>> {
 /// Cause: `ferrolb preflight` found that the Helm values have another configuration than the ConfigMap, usually after `kubectl edit`.
 /// The upgrade would overwrite the ConfigMap, which can take IPs and BGP sessions away. Or the values lack a setting that is in use, have
 /// invalid settings, have a `loadBalancerClass` that leaves out a Service, or delete a running workload, its ServiceAccount or its roles.
+/// Or a release object names MetalLB's images, or an Application would prune custom resources that a Service needs.
 /// It is a warning if they have the update strategy `OnDelete`, with which the upgrade replaces no speaker
 ///
 /// Fix: in a file with your values, copy the ConfigMap's configuration to `configInline`, or correct the value that the message names.
-/// Then run `ferrolb preflight --values FILE`. If the values have variables of Flux, check the output of `flux build kustomization`
+/// Then run `ferrolb preflight --values FILE`. If the values have variables of Flux, check the output of `flux build kustomization`.
+/// Before an Application changes its chart, [protect its custom resources](check.md#custom-resources-that-flux-or-argo-cd-would-prune)
 pub(super) fn values_differ(change: &str, fix: &str, file: Option<&ValuesFile>) -> Description {
     let (source, advice) = match file {
         // The usual fix would replace a variable by its value, which can be a password.

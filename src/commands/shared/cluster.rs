@@ -133,8 +133,17 @@ impl ClusterSnapshot {
         only: Option<&ObjectKey>,
         purpose: Purpose,
     ) -> anyhow::Result<Self> {
+        Self::with_pods(observer, observer.pods().await?, only, purpose).await
+    }
+
+    /// For the load balancer that has these pods.
+    pub(crate) async fn with_pods(
+        observer: &Observer,
+        mut pods: Vec<Pod>,
+        only: Option<&ObjectKey>,
+        purpose: Purpose,
+    ) -> anyhow::Result<Self> {
         let with_our_manifest = purpose == Purpose::Preflight;
-        let mut pods = observer.pods().await?;
         if pods.is_empty() {
             let why = installation::refusal(observer, "").await;
             anyhow::bail!(

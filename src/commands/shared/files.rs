@@ -44,6 +44,7 @@ mod tests;
 mod tree;
 mod unchecked;
 mod unknown_values;
+mod usage;
 mod value_fields;
 
 pub use causes::Causes;
@@ -56,13 +57,14 @@ pub use named_paths::NamedPaths;
 use referenced_values::ReferencedValues;
 pub use referenced_values::UnreadReference;
 pub use releases::{
-    Chart, FluxObjects, OWN_CHARTS, Release, Tool, is_own_chart, may_have_own_source,
+    Chart, FluxObjects, OWN_CHARTS, Release, Tool, is_own_chart, may_have_own_source, own_chart_at,
 };
 pub use repeated_keys::Role;
 pub use requests::IpRequest;
 pub use services::{FoundService, ServiceManifest, Services};
 pub use source::{Checked, Origin, Source};
 pub use unchecked::{FLUX_BUILD, NOT_CHECKED, PIPE_TO_CHECK, SHOW_ONLY_POOLS, advice_for_plan};
+pub use usage::{Usage, Usages};
 
 /// The configuration's own fields.
 const SECTIONS: [&str; 4] = ["address-pools", "peers", "bgp-communities", "bfd-profiles"];
@@ -207,6 +209,11 @@ impl Input {
 /// Whether a value is null, or an empty text, list or mapping.
 pub(crate) fn is_empty(value: NodeRef<'_>) -> bool {
     value.text(&[]).is_empty() && value.items().next().is_none() && value.pairs().next().is_none()
+}
+
+/// Whether a text has a variable or a template, which a tool replaces before the cluster gets the text.
+pub(crate) fn has_variable(text: &str) -> bool {
+    text.contains('$') || text.contains("{{")
 }
 
 fn is_null(node: NodeRef<'_>) -> bool {

@@ -4,12 +4,14 @@
 //! A command first reads what is [`Installed`], which says which part of the values reaches the chart. From these [`ChartValues`] follow
 //! the classes, the speakers' nodes ([`placement`]), the ConfigMap's [`Texts`], and the objects that Helm deletes ([`deletions`]).
 //! [`Identity`] finds the changes for which Flux, Argo CD or k3s install the load balancer anew.
+//! If several releases share the namespace, [`instances`] chooses one of them before all that.
 
 mod chart;
 mod config_map;
 pub(crate) mod deletions;
 mod identity;
 mod installed;
+pub(crate) mod instances;
 mod names;
 pub(crate) mod ownership;
 pub(crate) mod placement;

@@ -5,13 +5,16 @@ use super::*;
 use crate::folder::Folder;
 
 mod absent_keys;
+mod chart_urls;
 mod deletions;
 mod documents;
 mod flux;
+mod images;
 mod installation;
 mod other_tools;
 mod placement;
 mod pools;
+mod pruning;
 mod scope;
 mod several_releases;
 

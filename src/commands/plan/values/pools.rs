@@ -1,6 +1,6 @@
 //! What happens to the pools and the settings if the Helm values lack them.
 //!
-//! This is the only deletion of a configuration that `plan` infers: it assumes that all other objects which the input lacks stay.
+//! This is the only deletion of a configuration that `plan` takes as certain. [`crate::commands::shared::pruning`] finds the likely ones.
 
 use std::sync::Arc;
 
@@ -201,6 +201,12 @@ pub(super) fn report_loss(
         name => format!(
             "existingConfigMap {name:?} is no ConfigMap with pools that stays: first create one outside the release"
         ),
+    };
+    let help = match remarks.advice_for_skipped_pool() {
+        Some(first_step) => {
+            format!("{first_step}. Only if that output has no pools either: {help}")
+        }
+        None => help,
     };
     let (file, object) = release.object();
     let position = object.document.position(object.id);

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::selection::{Counted, Extent};
 use super::{Values, pools, speakers};
 use crate::commands::plan::remarks::Remarks;
+use crate::commands::shared::files::has_variable;
 use crate::commands::shared::helm::{ChartValues, key};
 use crate::kubernetes::Observer;
 
@@ -144,7 +145,7 @@ fn only_version(path: &str, counted: &[&Counted<'_>]) -> Result<Option<Value>, &
         _ if !versions.is_empty() => Err(
             "the files have different versions of it (name only the file whose version this cluster gets)",
         ),
-        Some(Some(value)) if !is_configuration && has_placeholder(&value) => {
+        Some(Some(value)) if !is_configuration && has_variable(&value.to_string()) => {
             Err("it has a variable or a template (render the values, and use the result)")
         }
         version => Ok(version.flatten()),
@@ -154,11 +155,6 @@ fn only_version(path: &str, counted: &[&Counted<'_>]) -> Result<Option<Value>, &
 /// Whether these values remove a section with its defaults, as [`ChartValues::get`] assumes.
 fn removes(counted: &Counted<'_>, section: &str) -> bool {
     counted.values.is_null(section) == Some(true) && !counted.values.are_defaults_of_parent()
-}
-
-fn has_placeholder(value: &Value) -> bool {
-    let json = value.to_string();
-    json.contains('$') || json.contains("{{")
 }
 
 /// Something that the values change in the installation.

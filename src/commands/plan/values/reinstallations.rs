@@ -1,23 +1,26 @@
 //! Reports the edits and deletions for which Flux, Argo CD or k3s would uninstall the load balancer, or install a second one.
 
+use std::collections::HashSet;
+
 use ferrolb_core::config::error::Diagnostic;
 
 use super::Values;
-use super::selection::is_in_label_of_flux;
 use crate::commands::plan::remarks::Remarks;
 use crate::commands::shared::cluster::reader::ClusterReader;
 use crate::commands::shared::files::repository::Group;
-use crate::commands::shared::files::{Chart, FluxObjects, Release, Tool};
+use crate::commands::shared::files::{FluxObjects, Release, Tool};
 use crate::commands::shared::helm::{FLUX_UNINSTALLS, Identity, Reinstallation, how_to_move};
 use crate::kubernetes::Observer;
 
 pub(super) async fn report_edits(input: &Values<'_>, observer: &Observer, remarks: &mut Remarks) {
     let (groups, installed) = (input.groups, input.installed);
     let others = FluxObjects::new(groups);
-    // The HelmRelease that stays can be that of any chart.
-    let keeps_helm_release = releases(groups)
+    // The object that stays can be that of any chart.
+    let tools_whose_object_stays: HashSet<Tool> = releases(groups)
         .filter_map(|(group, release)| Identity::of(&release, group, &others))
-        .any(|identity| identity.keeps_helm_release(installed));
+        .filter(|identity| identity.keeps_object(installed))
+        .map(|identity| identity.tool)
+        .collect();
     for counted in &input.selection.counted {
         let Some(release) = counted.release() else {
             continue;
@@ -30,9 +33,10 @@ pub(super) async fn report_edits(input: &Values<'_>, observer: &Observer, remark
         let knows_chart =
             installed.revision().is_some() || installed.has_chart_label() && release.has_own_name();
         let found = [
-            identity
-                .moved_helm_release(installed)
-                .filter(|_| !keeps_helm_release && release.chart() != Chart::Unnamed),
+            identity.moved_object(installed).filter(|_| {
+                !tools_whose_object_stays.contains(&identity.tool) && !release.is_partial()
+            }),
+            identity.unknown_chart(installed),
             identity
                 .renamed_chart(installed)
                 .filter(|_| identity.has_installed(installed) && knows_chart),
@@ -50,6 +54,12 @@ fn report(release: &Release<'_>, reinstallation: Reinstallation, remarks: &mut R
         reinstallation.description.message,
         reinstallation.description.advice,
     );
+    let if_additional = match reinstallation.may_be_additional {
+        true => {
+            ". If this is an additional release, name both files: this one, and that of the installed release"
+        }
+        false => "",
+    };
     if reinstallation.is_certain {
         let code = reinstallation.description.code.as_str();
         let position = object.document.position(object.id);
@@ -57,7 +67,7 @@ fn report(release: &Release<'_>, reinstallation: Reinstallation, remarks: &mut R
         remarks.errors.push((file.name.clone(), error));
     } else {
         remarks.caveats.insert(format!(
-            "{}: whether the load balancer stays installed. It seems that {message} ({advice})",
+            "{}: whether the load balancer stays installed. It seems that {message} ({advice}){if_additional}",
             file.name
         ));
     }
@@ -80,7 +90,10 @@ pub(in crate::commands::plan) async fn report_deleted_release(
         return Ok(());
     }
     let installed = cluster.installed().await?;
-    for release in of_flux.filter(|release| is_in_label_of_flux(release, &installed)) {
+    let has_installed = |release: &Release<'_>| {
+        installed.is_installed_by(Tool::Flux, release.object_name(), &release.name())
+    };
+    for release in of_flux.filter(has_installed) {
         let (file, _) = release.object();
         remarks.has_values = true;
         remarks.caveats.insert(format!(

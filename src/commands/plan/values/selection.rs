@@ -9,7 +9,7 @@ use crate::commands::shared::files::repository::Group;
 use crate::commands::shared::files::{
     Chart, Contents, HelmValues, Holder, Release, Tool, is_empty, to_value,
 };
-use crate::commands::shared::helm::{FLUX_RELEASE, Installed};
+use crate::commands::shared::helm::Installed;
 
 /// The keys of a kustomization that `plan` does not evaluate, and that add neither values nor custom resources by themselves.
 const GENERATING_KEYS: [&str; 3] = ["configMapGenerator", "secretGenerator", "configurations"];
@@ -111,8 +111,15 @@ impl<'a> Selection<'a> {
         if self.counted.iter().any(|one| one.extent == Extent::All) {
             self.counted.retain(is_own_release);
         } else if self.counted.iter().any(is_own_release) {
-            self.counted
-                .retain(|one| one.release().is_none() || is_own_release(one));
+            // A HelmChartConfig installs nothing, and can be left over from a HelmChart that has got another name.
+            let tool_of = |one: &Counted<'_>| one.release()?.tool();
+            let mut own_releases = self.counted.iter().filter(|one| is_own_release(one));
+            let lacks_helm_chart = own_releases.all(|one| tool_of(one).is_none());
+            self.counted.retain(|one| {
+                one.release().is_none()
+                    || is_own_release(one)
+                    || lacks_helm_chart && tool_of(one) == Some(Tool::K3s)
+            });
         }
     }
 
@@ -139,7 +146,10 @@ fn of_release(
     let Some(name) = installed.release_name() else {
         return release.has_own_name().then_some(Extent::Part);
     };
-    let is_installed = release.may_be_named(name) || is_in_label_of_flux(release, installed);
+    let is_installed = release.may_be_named(name)
+        || release.tool().is_some_and(|tool| {
+            installed.is_installed_by(tool, release.object_name(), &release.name())
+        });
     if release.has_own_name() {
         // A prefix of Kustomize can give the release another name than its file has.
         return Some(if is_installed {
@@ -150,19 +160,15 @@ fn of_release(
     }
     // The release of a parent chart or of a renamed copy.
     let has_installed_chart = match release.chart() {
-        Chart::Packaged(chart) | Chart::InGit(chart) => {
+        Chart::Packaged(chart) | Chart::InGit(chart) | Chart::AtUrl(chart) => {
             chart.rsplit('/').next() == Some(installed.chart_name())
         }
-        Chart::Referenced(_) | Chart::Manifests | Chart::Unnamed => false,
+        Chart::Referenced(_) | Chart::OfUnknownKind { .. } | Chart::Manifests | Chart::Unnamed => {
+            false
+        }
     };
     (is_installed && (has_installed_chart || values.are_nested() || values.has_configuration()))
         .then_some(Extent::Part)
-}
-
-pub(super) fn is_in_label_of_flux(release: &Release<'_>, installed: &Installed) -> bool {
-    let (_, object) = release.object();
-    release.tool() == Some(Tool::Flux)
-        && installed.mark(FLUX_RELEASE) == Some(object.text(&["metadata", "name"]))
 }
 
 /// `None` if nothing suggests that the values are for the load balancer.
@@ -201,7 +207,7 @@ fn has_all_values(
         .is_some_and(|value| to_value(value) != false);
     let own_files: HashSet<&str> = release.files().map(|file| &*file.name).collect();
     release.is_own()
-        && matches!(release.chart(), Chart::Packaged(_) | Chart::Referenced(_))
+        && matches!(release.chart(), Chart::Packaged(_) | Chart::Referenced(_) | Chart::AtUrl(_))
         && installed.revision().is_none_or(|revision| !revision.is_of_parent_chart())
         && !changes_objects
         && !keeps_old_values

@@ -11,6 +11,7 @@ use crate::commands::shared::files::{
     Chart, FluxObjects, Input, KEYS_OF_OTHER_FILES, Release, UnreadReference,
 };
 use crate::commands::shared::helm::{Identity, key};
+use crate::commands::shared::pruning::Inventory;
 
 const NO_RELEASE: &str = "it has neither Helm values, nor a HelmRelease, HelmChart or Application that installs the chart metallb or \
     ferrolb from a chart repository. Save that chart's values in a file of their own, and name that file. For a parent chart, save all its values, \
@@ -23,6 +24,7 @@ pub(in crate::commands::preflight) struct ReleaseObject {
     /// Whether the object names the load balancer's chart itself, and not only an object that may have a parent chart.
     pub(super) names_own_chart: bool,
     pub(in crate::commands::preflight) identity: Option<Identity>,
+    pub(in crate::commands::preflight) inventory: Inventory,
     /// See [`Release::ignored_pools`].
     pub(super) ignored_pools: Option<Diagnostic>,
 }
@@ -59,6 +61,7 @@ pub(super) fn read(group: &Group) -> anyhow::Result<(ReleaseObject, Value)> {
         title,
         names_own_chart: release.is_own(),
         identity: Identity::of(&release, group, &others),
+        inventory: Inventory::of_release(group),
         ignored_pools: release.ignored_pools().map(|(_, warning)| warning),
     };
     Ok((object, values))

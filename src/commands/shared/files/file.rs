@@ -211,7 +211,7 @@ impl File {
     }
 
     /// The top-level objects, and MetalLB's objects at any depth, as in an Ansible task or a chart's `extraObjects`.
-    pub(super) fn objects(&self) -> impl Iterator<Item = NodeRef<'_>> {
+    pub(crate) fn objects(&self) -> impl Iterator<Item = NodeRef<'_>> {
         let matters = |object: &NodeRef<'_>| {
             !self.is_incidental
                 || object.text(&["spec", "type"]) == "LoadBalancer"
@@ -246,6 +246,12 @@ impl File {
         }
         let roots = self.documents.iter().filter_map(Document::root);
         Ok(roots.map(NodeRef::size).max().unwrap_or(0))
+    }
+
+    /// The lines of a template or of another file that was not parsed, without comments. Empty for a file of plain YAML.
+    pub fn unparsed_lines(&self) -> impl Iterator<Item = &str> {
+        let is_unparsed = self.syntax_error.is_some() || self.foreign.is_some();
+        formats::code_lines(if is_unparsed { &self.text } else { "" })
     }
 
     /// Whether the file has Kubernetes objects, or may have some if there is a syntax error.

@@ -28,6 +28,11 @@ impl NamedPaths {
         in_repository_of(file, path).filter(|found| self.covers(found))
     }
 
+    /// Whether the command line has this canonical path itself.
+    pub(super) fn contains(&self, path: &Path) -> bool {
+        self.0.contains(path)
+    }
+
     fn covers(&self, path: &Path) -> bool {
         // The commands skip hidden files and folders, unless the user names them.
         let is_hidden = |path: &Path| {

@@ -18,7 +18,7 @@ mod charts;
 mod flux_objects;
 
 pub(super) use charts::mentions_own_chart;
-pub use charts::{Chart, OWN_CHARTS, is_own_chart};
+pub use charts::{Chart, OWN_CHARTS, is_own_chart, own_chart_at};
 pub use flux_objects::{FluxObjects, may_have_own_source};
 
 pub(super) const FLUX_RELEASE: &str = "HelmRelease";
@@ -33,7 +33,7 @@ pub(super) const KINDS: [&str; 4] = [FLUX_RELEASE, K3S_CHART, K3S_OVERRIDES, APP
 const FLUX_SOURCES: &str = "source.toolkit.fluxcd.io/";
 
 /// What installs the chart of a release.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Tool {
     Flux,
     ArgoCd,
@@ -49,6 +49,8 @@ pub struct Release<'i> {
     overrides: Option<Part<'i>>,
     /// Whether the Application also has sources that are not the load balancer's chart.
     pub has_other_sources: bool,
+    /// Whether the object has no other source of manifests. A source that only provides values files does not count.
+    pub is_only_source: bool,
 }
 
 /// What one object contributes to a release.
@@ -95,11 +97,12 @@ impl<'i> Part<'i> {
 impl Input {
     /// The releases of all charts.
     pub fn releases(&self) -> Vec<Release<'_>> {
-        let release = |main, overrides, has_other_sources| Release {
+        let release = |main, overrides| Release {
             input: self,
             main,
             overrides,
-            has_other_sources,
+            has_other_sources: false,
+            is_only_source: true,
         };
         let mut releases = Vec::new();
         // The HelmCharts and the HelmChartConfigs of k3s, which belong together if they have one name.
@@ -114,23 +117,28 @@ impl Input {
                         chart,
                     })
                     .collect();
-                let has_other_sources = parts.len() > 1 && !parts.iter().all(Part::has_own_name);
+                let is_only_source = parts.len() == 1;
+                let has_other_sources = !is_only_source && !parts.iter().all(Part::has_own_name);
                 for part in parts {
                     match part.kind() {
                         K3S_CHART => k3s.entry(part.name()).or_default()[0].push(part),
                         K3S_OVERRIDES => k3s.entry(part.name()).or_default()[1].push(part),
-                        _ => releases.push(release(part, None, has_other_sources)),
+                        _ => releases.push(Release {
+                            has_other_sources,
+                            is_only_source,
+                            ..release(part, None)
+                        }),
                     }
                 }
             }
         }
         for [charts, overrides] in k3s.into_values() {
             match (&charts[..], &overrides[..]) {
-                (&[chart], &[overrides]) => releases.push(release(chart, Some(overrides), false)),
+                (&[chart], &[overrides]) => releases.push(release(chart, Some(overrides))),
                 // Without a single pair, the files are alternatives.
                 _ => {
                     let parts = charts.into_iter().chain(overrides);
-                    releases.extend(parts.map(|part| release(part, None, false)));
+                    releases.extend(parts.map(|part| release(part, None)));
                 }
             }
         }
@@ -151,6 +159,16 @@ impl<'i> Release<'i> {
     /// Like [`Release::object`], and also the HelmChartConfig.
     pub fn objects(&self) -> impl Iterator<Item = (&'i File, NodeRef<'i>)> {
         self.parts().map(|part| (part.file, part.object))
+    }
+
+    /// The name of the object that names the chart.
+    pub fn object_name(&self) -> &'i str {
+        self.main.name()
+    }
+
+    /// Whether the object has only some fields of a release. A HelmChart of k3s can have the chart's archive in place of its name.
+    pub fn is_partial(&self) -> bool {
+        self.chart() == Chart::Unnamed && self.field("chartContent").is_empty()
     }
 
     /// Such as `the HelmRelease metallb`.
@@ -185,12 +203,21 @@ impl<'i> Release<'i> {
         }
     }
 
-    /// Whether the tool may have marked the objects of this release with that name, also before an edit of the release.
-    pub fn may_be_named(&self, name: &str) -> bool {
+    /// The names with which the tool may have rendered the chart, also before an edit of the release. The present name comes first.
+    pub fn possible_names(&self) -> [String; 3] {
         let own_name = self.main.name();
         // Without a `releaseName`, Flux puts the target namespace before the object's name.
         let with_namespace = format!("{}-{own_name}", self.field("targetNamespace"));
-        !name.is_empty() && [own_name, self.field("releaseName"), &with_namespace].contains(&name)
+        [self.name(), own_name.to_owned(), with_namespace]
+    }
+
+    /// Whether that name is among the [possible ones](Release::possible_names).
+    pub fn may_be_named(&self, name: &str) -> bool {
+        !name.is_empty()
+            && self
+                .possible_names()
+                .iter()
+                .any(|possible| possible == name)
     }
 
     /// Whether the chart has the name of the load balancer's. It can still be a parent chart, which [`Release::is_own`] rules out.

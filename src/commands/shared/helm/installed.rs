@@ -5,12 +5,13 @@ use serde_json::{Value, json};
 
 use super::chart::InstalledChart;
 use super::ownership::{
-    CHART, INSTANCE, deleting_release, is_marked_by_argo_cd, owning_release, tracking_application,
+    CHART, FLUX_RELEASE, INSTANCE, deleting_release, is_marked_by_argo_cd,
+    is_tracked_by_label_of_chart, owning_release, tracking_application,
 };
 use super::{ChartValues, Names, Release, Revision};
 use crate::commands::shared::cluster::backends::text;
 use crate::commands::shared::cluster::{Components, by_name};
-use crate::commands::shared::files::{Destination, is_own_chart};
+use crate::commands::shared::files::{Destination, Tool, is_own_chart};
 use crate::kubernetes::{Observer, Pod};
 
 /// An object that does not exist, or that this account may not list, is `null`.
@@ -147,9 +148,27 @@ impl Installed {
         Some(of_selector.unwrap_or(release))
     }
 
-    /// The name of the Argo CD Application that tracks the workloads.
-    pub(super) fn application(&self) -> Option<&str> {
-        tracking_application(&self.marked)
+    /// The name of the HelmRelease, the Application or the HelmChart with which this tool has installed the workloads. k3s leaves no mark,
+    /// but names the release after its HelmChart.
+    pub(super) fn installer(&self, tool: Tool) -> Option<&str> {
+        match tool {
+            Tool::Flux => self.mark(FLUX_RELEASE),
+            Tool::ArgoCd => tracking_application(&self.marked),
+            Tool::K3s => self.release_name(),
+        }
+    }
+
+    /// Whether the object of a tool is the [installer](Installed::installer). Its namespace does not count, because Kustomize can override it.
+    pub(crate) fn is_installed_by(
+        &self,
+        tool: Tool,
+        object_name: &str,
+        release_name: &str,
+    ) -> bool {
+        let may_be_release_name =
+            tool == Tool::ArgoCd && is_tracked_by_label_of_chart(&self.marked);
+        self.installer(tool)
+            .is_some_and(|name| name == object_name || may_be_release_name && name == release_name)
     }
 
     /// The names of the objects after an upgrade. `None` if no chart is installed.

@@ -21,7 +21,10 @@ pub(crate) const FLUX_RELEASE: &str = "helm.toolkit.fluxcd.io/name";
 pub(super) const FLUX_NAMESPACE: &str = "helm.toolkit.fluxcd.io/namespace";
 
 /// Argo CD's annotation, with a value such as `APPLICATION:apps/DaemonSet:NAMESPACE/NAME`.
-const ARGO_CD_TRACKING: &str = "argocd.argoproj.io/tracking-id";
+pub(crate) const ARGO_CD_TRACKING: &str = "argocd.argoproj.io/tracking-id";
+
+/// Argo CD's annotation with the options for one object, separated by commas.
+pub(crate) const SYNC_OPTIONS: &str = "argocd.argoproj.io/sync-options";
 
 /// The label by which Argo CD's own chart tracks objects.
 const ARGO_CD_INSTANCE: &str = "argocd.argoproj.io/instance";
@@ -35,7 +38,31 @@ pub(crate) fn is_marked_by_argo_cd(object: &Value) -> bool {
             .any(|entry| text(&entry["manager"]).starts_with("argocd-"))
 }
 
-/// The name of the Application that tracks an object. Outside Argo CD's own namespace, an Application tracks as `NAMESPACE_NAME`.
+/// Whether [`INSTANCE`] is the only mark from which [`tracking_application`] can take a name. The chart sets that label to the name of the
+/// release, and Argo CD need not overwrite it.
+pub(super) fn is_tracked_by_label_of_chart(object: &Value) -> bool {
+    let metadata = &object["metadata"];
+    !metadata["annotations"][ARGO_CD_TRACKING].is_string()
+        && !metadata["labels"][ARGO_CD_INSTANCE].is_string()
+}
+
+/// The name of the Application in a mark of Argo CD. Outside Argo CD's own namespace, an Application tracks as `NAMESPACE_NAME`.
+pub(crate) fn application_in(mark: &str) -> Option<&str> {
+    mark.split(':').next()?.rsplit('_').next()
+}
+
+/// The sync option that keeps Argo CD from pruning an object.
+pub(crate) const NO_PRUNING: &str = "Prune=false";
+
+/// The sync option `Prune` in an object's annotation, such as [`NO_PRUNING`].
+pub(crate) fn prune_option(object: &Value) -> Option<&str> {
+    text(&object["metadata"]["annotations"][SYNC_OPTIONS])
+        .split(',')
+        .map(str::trim)
+        .find(|option| option.starts_with("Prune="))
+}
+
+/// The name of the Application that tracks an object.
 pub(super) fn tracking_application(object: &Value) -> Option<&str> {
     let (annotations, labels) = (
         &object["metadata"]["annotations"],
@@ -46,7 +73,7 @@ pub(super) fn tracking_application(object: &Value) -> Option<&str> {
         .or(labels[ARGO_CD_INSTANCE].as_str())
         .or(labels[INSTANCE].as_str())
         .filter(|_| is_marked_by_argo_cd(object))?;
-    mark.split(':').next()?.rsplit('_').next()
+    application_in(mark)
 }
 
 /// The name of the release in which the load balancer's chart renders this object. `workload` is one of that chart, or `null` if those
@@ -68,9 +95,7 @@ pub(super) fn deleting_release<'a>(object: &'a Value, workload: &Value) -> Optio
     let is_protected = if annotations[HELM_RELEASE].is_string() && !is_marked_by_argo_cd(object) {
         annotations["helm.sh/resource-policy"] == "keep"
     } else {
-        text(&annotations["argocd.argoproj.io/sync-options"])
-            .split(',')
-            .any(|option| option.trim() == "Prune=false")
+        prune_option(object) == Some(NO_PRUNING)
     };
     owning_release(object, workload).filter(|_| !is_protected)
 }

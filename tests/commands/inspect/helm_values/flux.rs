@@ -6,7 +6,7 @@ use crate::own_release::release;
 const SUSPEND: &str = "`suspend: true`";
 
 /// The HelmRelease `name` in `namespace` has installed the release `lb`, and stores it there.
-fn under_flux(name: &str, namespace: &str) -> Cluster {
+pub(super) fn under_flux(name: &str, namespace: &str) -> Cluster {
     let mut cluster = with_storage_beside_workloads(name, namespace);
     for object in &mut cluster.objects {
         if object["kind"] == "Secret" {
@@ -27,7 +27,7 @@ fn with_storage_beside_workloads(name: &str, namespace: &str) -> Cluster {
 }
 
 #[track_caller]
-fn assert_uninstalls(cluster: &Cluster, input: &str, expected: bool) {
+pub(super) fn assert_uninstalls(cluster: &Cluster, input: &str, expected: bool) {
     let (verdict, of_plan) = plan(cluster, &[input]);
     assert_eq!(verdict, if expected { Fails } else { Passes }, "{input}");
     for output in [
@@ -65,6 +65,50 @@ fn changed_release_name_or_target_namespace_fails() {
     }
 }
 
+/// Runs both commands on an edit that `preflight` rejects.
+fn advice_for(cluster: &Cluster, input: &str) -> [String; 2] {
+    [
+        plan(cluster, &[input]).1,
+        helm::preflight(cluster, Some(input), 1),
+    ]
+}
+
+/// A `targetNamespace` also changes the default name of the release, and a shared base has the releases of other clusters too.
+#[test]
+fn advice_undoes_the_edit_and_sets_no_field() {
+    let cluster = under_flux("lb", NAMESPACE);
+    for fields in [
+        "targetNamespace: network",
+        "releaseName: edge",
+        "storageNamespace: network",
+    ] {
+        for output in advice_for(&cluster, &helm_release(&mapping(&[POOLS]), fields)) {
+            assert!(
+                output.contains("undo the edit") && output.contains("flux build kustomization")
+            );
+            assert!(!output.contains("set spec."));
+        }
+    }
+    let [of_plan, of_preflight] = advice_for(&cluster, &with_metadata("name: edge", ""));
+    assert!(of_plan.contains("both files") && !of_preflight.contains("both files"));
+}
+
+/// After an update in place, the way back to MetalLB's chart would uninstall the release.
+#[test]
+fn advice_for_a_changed_chart_keeps_its_name() {
+    let input = helm_release(&mapping(&[POOLS]), "").replace("ferrolb", "metallb");
+    for output in advice_for(&under_flux("lb", NAMESPACE), &input) {
+        assert!(output.contains(".tgz") && output.contains("flux build kustomization"));
+        assert!(!output.contains("InPlaceUpdate"));
+    }
+    let in_parent = Installation {
+        labels: json!({"helm.toolkit.fluxcd.io/name": "lb"}),
+        ..Installation::in_parent("{}", "")
+    };
+    let (verdict, output) = plan(&in_parent.cluster(), &[&helm_release("{}", "")]);
+    assert!(verdict == Fails && output.contains("`chart: network`") && !output.contains(".tgz"));
+}
+
 #[test]
 fn release_without_the_labels_of_flux_is_not_compared() {
     let renamed = helm_release(&mapping(&[POOLS]), "releaseName: edge");
@@ -88,7 +132,7 @@ fn changed_chart_name_fails_unless_flux_updates_in_place() {
 
 /// Checks that `plan` says `not checked`, and that `preflight` has a finding of this severity. Returns both outputs.
 #[track_caller]
-fn assert_may_uninstall(cluster: &Cluster, input: &str, severity: &str) -> [String; 2] {
+pub(super) fn assert_may_uninstall(cluster: &Cluster, input: &str, severity: &str) -> [String; 2] {
     let (verdict, of_plan) = plan(cluster, &[input]);
     assert_eq!(verdict, NotChecked, "{input}");
     let of_preflight = helm::preflight(cluster, Some(input), (severity == "error").into());
@@ -185,7 +229,7 @@ fn storage_namespace_has_to_have_the_release() {
         (&elsewhere, ""),
     ] {
         for output in assert_may_uninstall(cluster, &release(fields), "error") {
-            assert!(output.contains("set spec.storageNamespace to metallb-system"));
+            assert!(output.contains("undo the edit") && output.contains("spec.storageNamespace"));
         }
     }
     let mut restricted = elsewhere.clone();

@@ -65,8 +65,8 @@ fn tracking_application_has_to_keep_the_release_name_and_the_namespace() {
             ("network", "releaseName: edge", "", true),
             ("network", "", "", true),
             ("network", "releaseName: lb", "namespace: edge", true),
-            // This may be a second load balancer.
-            ("edge", "", "namespace: edge", false),
+            // Without the installed Application beside it, this one may have replaced it.
+            ("edge", "", "namespace: edge", true),
         ] {
             assert_reinstalls(&cluster, &application(name, helm, destination), expected);
         }
@@ -87,11 +87,65 @@ fn helm_chart_of_k3s_has_to_keep_its_target_namespace() {
         ("lb", "", false),
         ("lb", "targetNamespace: metallb-system", false),
         ("lb", "targetNamespace: network", true),
-        ("second", "targetNamespace: network", false),
+        ("second", "targetNamespace: network", true),
     ] {
         let input = release("HelmChart", name, &format!("{{chart: ferrolb, {fields}}}"));
         assert_reinstalls(&cluster, &input, expected);
     }
+}
+
+#[test]
+fn renamed_object_counts_unless_the_input_has_the_installed_one() {
+    let tracked = under_argo_cd(&[(
+        "annotations",
+        "argocd.argoproj.io/tracking-id",
+        "lb:apps/DaemonSet:metallb-system/a",
+    )]);
+    let of_k3s = Installation::new("{}").cluster();
+    let helm_chart = |name| release("HelmChart", name, "{chart: ferrolb}");
+    for (cluster, [installed, renamed]) in [
+        (
+            &tracked,
+            ["lb", "edge"].map(|name| application(name, "releaseName: lb", "")),
+        ),
+        (&of_k3s, ["lb", "edge"].map(helm_chart)),
+    ] {
+        assert_reinstalls(cluster, &installed, false);
+        assert_reinstalls(cluster, &renamed, true);
+        assert_reinstalls(cluster, &renamed.replace("edge", "'${NAME}'"), false);
+        let (_, output) = plan(cluster, &[&renamed]);
+        assert!(output.contains("undo the edit") && output.contains("plain values"));
+        assert_eq!(plan(cluster, &[&installed, &renamed]).0, Passes);
+    }
+}
+
+#[test]
+fn helm_chart_config_does_not_keep_a_renamed_helm_chart() {
+    let mut named_metallb = Installation::new("{}").cluster();
+    named_metallb.forbidden.push("/secrets");
+    for object in &mut named_metallb.objects {
+        if object["metadata"]["annotations"]["meta.helm.sh/release-name"] == "lb" {
+            object["metadata"]["annotations"]["meta.helm.sh/release-name"] = json!("metallb");
+        }
+    }
+    let overrides = release("HelmChartConfig", "metallb", "{valuesContent: '{}'}");
+    for (name, is_renamed) in [("metallb", false), ("edge", true)] {
+        let helm_chart = release("HelmChart", name, "{chart: ferrolb}");
+        let (_, output) = plan(&named_metallb, &[&overrides, &helm_chart]);
+        assert_eq!(output.contains("stays installed"), is_renamed);
+    }
+}
+
+#[test]
+fn name_of_an_application_is_compared_only_with_a_mark_of_argo_cd() {
+    let takeover = application("network", "releaseName: lb", "");
+    assert_reinstalls(&Installation::new("{}").cluster(), &takeover, false);
+    // The chart itself sets the label to the name of the release.
+    let with_label_of_chart = under_argo_cd(&[]);
+    assert_reinstalls(&with_label_of_chart, &takeover, false);
+    assert_reinstalls(&with_label_of_chart, &application("network", "", ""), true);
+    let moved = application("network", "releaseName: lb", "namespace: edge");
+    assert_reinstalls(&with_label_of_chart, &moved, true);
 }
 
 #[test]

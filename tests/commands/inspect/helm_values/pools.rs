@@ -138,3 +138,34 @@ fn release_of_the_own_chart_may_have_an_unknown_key_only_below_a_known_one() {
         }
     }
 }
+
+#[test]
+fn missing_pools_beside_a_skipped_pool_need_the_built_output_first() {
+    let cluster = Installation::new(&mapping(&[POOLS])).cluster();
+    let pool = |addresses: &str| {
+        format!(
+            "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {{name: lan}}\nspec:\n  addresses: {addresses}\n"
+        )
+    };
+    for (resources, is_skipped) in [
+        (pool("['${RANGE}']"), true),
+        (pool("[${RANGE}]"), true),
+        (String::new(), false),
+    ] {
+        let folder = Folder::new(&[
+            ("release.yaml", &helm_release("{}", "")),
+            ("pools.yaml", &resources),
+        ]);
+        let (verdict, output) = plan_in(&cluster, &folder, &["."]);
+        assert_eq!(verdict, Fails);
+        let error = output
+            .lines()
+            .find(|line| line.starts_with("error[config-missing]"))
+            .unwrap();
+        let (before_restoring, _) = error.split_once("restore configInline").unwrap();
+        assert_eq!(
+            before_restoring.contains("flux build kustomization"),
+            is_skipped
+        );
+    }
+}

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use ferrolb_compat::yaml::NodeRef;
 
-use super::{FLUX_SOURCES, OWN_CHARTS, Release, mentions_own_chart};
+use super::{FLUX_SOURCES, Release, mentions_own_chart, own_chart_at};
 use crate::commands::shared::files::File;
 use crate::commands::shared::files::disk::is_kustomization;
 use crate::commands::shared::files::named_paths::in_repository_of;
@@ -106,12 +106,10 @@ impl<'i> FluxObjects<'i> {
     }
 }
 
-/// A mirror can have a chart under any name, so only the load balancer's two names count.
 fn own_chart_of(source: NodeRef<'_>) -> Option<&str> {
     let location = match source.text(&["spec", "sourceRef", "kind"]) {
         "HelmRepository" => source.text(&["spec", "chart"]),
         _ => source.text(&["spec", "url"]),
     };
-    let name = location.trim_end_matches('/').rsplit('/').next()?;
-    OWN_CHARTS.contains(&name).then_some(name)
+    own_chart_at(location)
 }

@@ -1,0 +1,312 @@
+//! Flux and Argo CD prune the custom resources that leave their owner's files.
+
+use super::super::ip_changes::{lan, resource, spare};
+use super::*;
+use crate::own_release::release;
+
+const FLUX: &str = "kustomize.toolkit.fluxcd.io";
+const SYNC_OPTIONS: &str = "argocd.argoproj.io/sync-options";
+
+fn advertisement() -> Value {
+    resource("L2Advertisement", "all", &json!({}))
+}
+
+fn with_mark(mut object: Value, map: &str, key: &str, value: &str) -> Value {
+    object["metadata"][map][key] = json!(value);
+    object
+}
+
+fn of_kustomization(object: Value, name: &str) -> Value {
+    let object = with_mark(object, "labels", &format!("{FLUX}/name"), name);
+    with_mark(
+        object,
+        "labels",
+        &format!("{FLUX}/namespace"),
+        "flux-system",
+    )
+}
+
+fn of_application(object: Value, name: &str) -> Value {
+    let (kind, own_name) = (&object["kind"], &object["metadata"]["name"]);
+    let id = format!("{name}:metallb.io/{kind}:{NAMESPACE}/{own_name}").replace('"', "");
+    with_mark(object, "annotations", "argocd.argoproj.io/tracking-id", &id)
+}
+
+/// The owner `lb` has the pool `lan`, which a Service uses, the pool `spare`, and the advertisement.
+fn cluster(own: fn(Value, &str) -> Value) -> Cluster {
+    let mut cluster = Installation {
+        tool: Tool::ArgoCd,
+        ..Installation::new("{}")
+    }
+    .cluster();
+    for object in [lan(), spare(), advertisement()] {
+        cluster.add(&own(object, "lb"));
+    }
+    cluster
+}
+
+fn documents(objects: &[Value]) -> String {
+    let documents = objects.iter().map(|object| format!("---\n{object}\n"));
+    documents.collect()
+}
+
+fn plan_folder(cluster: &Cluster, objects: &[Value]) -> (Verdict, String) {
+    let folder = Folder::new(&[("pools.yaml", &documents(objects))]);
+    plan_in(cluster, &folder, &["."])
+}
+
+#[test]
+fn resource_that_leaves_its_folder_is_not_checked_if_a_service_needs_it() {
+    for cluster in [cluster(of_kustomization), cluster(of_application)] {
+        for (objects, absent) in [
+            (vec![lan(), spare(), advertisement()], None),
+            (vec![lan(), advertisement()], None),
+            (vec![spare(), advertisement()], Some("IPAddressPool lan")),
+            (vec![advertisement()], Some("IPAddressPool lan")),
+            (vec![lan(), spare()], Some("L2Advertisement all")),
+        ] {
+            let (verdict, output) = plan_folder(&cluster, &objects);
+            assert_eq!(verdict, if absent.is_some() { NotChecked } else { Passes });
+            assert!(absent.is_none_or(|absent| output.contains(absent)));
+        }
+    }
+}
+
+#[test]
+fn resources_without_an_owner_or_with_another_one_stay() {
+    let mut of_other = cluster(of_kustomization);
+    of_other.add(&of_kustomization(lan(), "other"));
+    let mut in_other_namespace = cluster(of_kustomization);
+    let namespace = format!("{FLUX}/namespace");
+    in_other_namespace.add(&with_mark(
+        of_kustomization(lan(), "lb"),
+        "labels",
+        &namespace,
+        "team",
+    ));
+    for cluster in [cluster(|object, _| object), of_other, in_other_namespace] {
+        assert_eq!(plan_folder(&cluster, &[spare(), advertisement()]).0, Passes);
+    }
+}
+
+#[test]
+fn files_are_no_folder_but_complete_one() {
+    let cluster = cluster(of_kustomization);
+    let mut without_namespace = lan();
+    without_namespace["metadata"] = json!({"name": "lan"});
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": [without_namespace]});
+    let folder = Folder::new(&[
+        ("a/spare.yaml", &spare().to_string()),
+        ("b/all.yaml", &advertisement().to_string()),
+        ("c/lan.yaml", &list.to_string()),
+    ]);
+    for (words, expected) in [
+        (&["."][..], Passes),
+        (&["a", "b", "c"], Passes),
+        (&["a", "b", "c/lan.yaml"], Passes),
+        (&["a/spare.yaml", "b/all.yaml"], Passes),
+        (&["--delete", "a"], Passes),
+        (&["a", "b"], NotChecked),
+        (&["a/spare.yaml", "b"], NotChecked),
+        (&["a/spare.yaml", "a", "b/all.yaml"], NotChecked),
+    ] {
+        assert_eq!(plan_in(&cluster, &folder, words).0, expected, "{words:?}");
+    }
+}
+
+#[test]
+fn file_that_the_tool_leaves_out_has_left_the_folder() {
+    let cluster = cluster(of_kustomization);
+    for (file, resources, expected) in [
+        ("lan.yaml", Some("all.yaml, lan.yaml"), Passes),
+        ("lan.yaml", Some("all.yaml"), NotChecked),
+        ("lan.yaml", Some(""), NotChecked),
+        ("pools/lan.yaml", Some("all.yaml, pools/lan.yaml"), Passes),
+        ("pools/lan.yaml", Some("all.yaml"), NotChecked),
+        ("pools/lan.yaml", None, Passes),
+        ("lan.yaml.off", None, NotChecked),
+    ] {
+        let (pool, all) = (lan().to_string(), advertisement().to_string());
+        let kustomization = resources.map(|resources| format!("resources: [{resources}]"));
+        let mut files = vec![(file, &*pool), ("all.yaml", &*all)];
+        files.extend(
+            kustomization
+                .as_deref()
+                .map(|text| ("kustomization.yaml", text)),
+        );
+        let folder = Folder::new(&files);
+        assert_eq!(
+            plan_in(&cluster, &folder, &["."]).0,
+            expected,
+            "{file} {resources:?}"
+        );
+        assert_eq!(
+            plan_in(&cluster, &folder, &[".", file, "all.yaml"]).0,
+            Passes
+        );
+    }
+    // Another Kustomization of Flux can apply a subfolder that has no kustomization.
+    let folder = Folder::new(&[
+        ("kustomization.yaml", "resources: [release.yaml]"),
+        ("release.yaml", &helm_release("{}", "")),
+        ("config/pools.yaml", &documents(&[lan(), advertisement()])),
+    ]);
+    assert_eq!(plan_in(&cluster, &folder, &["."]).0, Passes);
+}
+
+#[test]
+fn build_of_flux_is_all_that_its_kustomization_has() {
+    let cluster = cluster(of_kustomization);
+    let built = |objects: &[Value], name: &str| -> Vec<Value> {
+        let objects = objects.iter().cloned();
+        objects
+            .map(|object| of_kustomization(object, name))
+            .collect()
+    };
+    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}});
+    let namespace = [namespace];
+    let mut copied = of_kustomization(spare(), "lb");
+    copied["metadata"]["uid"] = json!("0a1b");
+    for (objects, expected) in [
+        (built(&[lan(), advertisement()], "lb"), Passes),
+        (built(&[spare(), advertisement()], "lb"), NotChecked),
+        (built(&namespace, "lb"), NotChecked),
+        (built(&namespace, "shop"), Passes),
+        (vec![copied], Passes),
+    ] {
+        let input = documents(&objects);
+        assert_eq!(plan(&cluster, &[&input]).0, expected, "{input}");
+    }
+    // `preflight` judges only the release in a build.
+    let built_release =
+        of_kustomization(serde_yaml::from_str(&helm_release("{}", "")).unwrap(), "lb");
+    helm::preflight(&cluster, Some(&built_release.to_string()), 0);
+}
+
+#[test]
+fn each_tool_obeys_its_own_protection() {
+    let mut protections = vec![(
+        "annotations",
+        SYNC_OPTIONS.to_owned(),
+        "Replace=true, Prune=false",
+        false,
+    )];
+    for map in ["labels", "annotations"] {
+        for (key, value) in [
+            ("prune", "Disabled"),
+            ("reconcile", "disabled"),
+            ("ssa", "Ignore"),
+        ] {
+            protections.push((map, format!("{FLUX}/{key}"), value, true));
+        }
+    }
+    for (map, key, value, is_of_flux) in protections {
+        for runs_flux in [true, false] {
+            let own = if runs_flux {
+                of_kustomization
+            } else {
+                of_application
+            };
+            let mut cluster = cluster(own);
+            cluster.add(&with_mark(own(lan(), "lb"), map, &key, value));
+            let expected = if runs_flux == is_of_flux {
+                Passes
+            } else {
+                NotChecked
+            };
+            assert_eq!(
+                plan_folder(&cluster, &[spare(), advertisement()]).0,
+                expected,
+                "{key}"
+            );
+        }
+    }
+}
+
+#[test]
+fn skipped_resource_is_not_absent() {
+    let cluster = cluster(of_kustomization);
+    for (name, addresses, is_absent) in [
+        ("lan", "['${RANGE}']", false),
+        // This is no valid YAML.
+        ("lan", "[${RANGE}]", false),
+        ("${POOL}", "[${RANGE}]", false),
+        ("spare", "['${RANGE}']", true),
+        ("spare", "[${RANGE}]", true),
+    ] {
+        let pool = format!(
+            "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata:\n  name: {name}\nspec:\n  addresses: {addresses}\n"
+        );
+        let folder = Folder::new(&[
+            ("pool.yaml", &pool),
+            ("all.yaml", &advertisement().to_string()),
+        ]);
+        let output = cluster.run(&["plan", &folder.path(".")]);
+        assert_eq!(
+            text(&output.stdout).contains("prunes IPAddressPool lan"),
+            is_absent,
+            "{pool}"
+        );
+    }
+}
+
+#[test]
+fn harm_of_the_input_stays_an_error() {
+    let mut renamed = lan();
+    renamed["metadata"]["name"] = json!("new");
+    let objects = [renamed, spare(), advertisement()];
+    assert_eq!(plan_folder(&cluster(of_kustomization), &objects).0, Fails);
+}
+
+#[test]
+fn application_with_only_the_chart_prunes_its_resources() {
+    const CHART: &str = "source: {chart: ferrolb}";
+    const KEEP: &str = "syncPolicy: {syncOptions: [Prune=false]}";
+    let with_option = |option: &str| {
+        let mut cluster = cluster(of_application);
+        for object in [lan(), advertisement()] {
+            cluster.add(&with_mark(
+                of_application(object, "lb"),
+                "annotations",
+                SYNC_OPTIONS,
+                option,
+            ));
+        }
+        cluster
+    };
+    let (owned, protected, exposed) = (
+        cluster(of_application),
+        with_option("Prune=false"),
+        with_option("Prune=true"),
+    );
+    let of_other = cluster(|object, _| of_application(object, "pools"));
+    for (cluster, spec, prunes) in [
+        (&owned, CHART, true),
+        (&owned, "sources: [{chart: ferrolb}, {ref: values}]", true),
+        (&owned, "sources: [{chart: ferrolb}, {path: pools}]", false),
+        (&owned, &format!("{CHART}, {KEEP}"), false),
+        (&exposed, &format!("{CHART}, {KEEP}"), true),
+        (&protected, CHART, false),
+        (&of_other, CHART, false),
+    ] {
+        let input = release("Application", "lb", &mapping(&[spec]));
+        let (verdict, of_plan) = plan(cluster, &[&input]);
+        assert_eq!(
+            verdict == Passes,
+            !prunes && !spec.contains("path"),
+            "{input}"
+        );
+        assert_ne!(verdict, Fails);
+        for output in [
+            of_plan,
+            helm::preflight(cluster, Some(&input), prunes.into()),
+        ] {
+            assert_eq!(
+                output.contains("IPAddressPool lan") && output.contains("Prune=false"),
+                prunes,
+                "{input}"
+            );
+        }
+    }
+    assert_verdicts(&owned, "{}", HEALTHY);
+}
