@@ -3,6 +3,7 @@
 mod git;
 mod helm_release;
 mod kustomization;
+mod pruning;
 mod reinstallations;
 
 use std::path::Path;
