@@ -200,7 +200,10 @@ pub async fn run_with(
         true => Inventory::default(),
         false => Inventory::of(groups, &named_paths),
     };
-    remarks.may_have_skipped_pool = !remarks.skipped.is_empty() && inventory.has_pool();
+    let mut applied = edited.applied_objects.iter();
+    let applies_pool = applied.any(|object| object.starts_with("IPAddressPool "));
+    remarks.has_skipped_pools =
+        inventory.has_pool() && !applies_pool && !remarks.skipped.is_empty();
 
     let predictor = Predictor {
         before: &before,

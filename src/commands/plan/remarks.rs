@@ -35,8 +35,8 @@ pub(super) struct Remarks {
     pub(super) has_configuration: bool,
     /// Whether the files have Helm values without pools that were checked.
     pub(super) has_values: bool,
-    /// Whether the files have an IPAddressPool, and a part of them was skipped.
-    pub(super) may_have_skipped_pool: bool,
+    /// Whether the files have IPAddressPools, and all of them were skipped.
+    pub(super) has_skipped_pools: bool,
     /// Whether the files have nothing that concerns the load balancer.
     pub(super) lacks_input: bool,
     /// Why the prediction lacks a Service, a request or a configuration of the files.
@@ -63,9 +63,9 @@ impl Remarks {
         ));
     }
 
-    /// The first step after the error `config-missing`, if the pools may only seem to be missing.
+    /// The first step after an error about the configuration, if the skipped pools may be its only cause.
     pub(super) fn advice_for_skipped_pool(&self) -> Option<String> {
-        self.may_have_skipped_pool.then(|| {
+        self.has_skipped_pools.then(|| {
             format!(
                 "an IPAddressPool of the input was skipped, so first check the built output: with Flux, use \
                  `{FLUX_BUILD} | ferrolb plan -`, and otherwise render the objects"

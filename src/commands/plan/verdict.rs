@@ -158,9 +158,9 @@ fn errors(prediction: &Prediction, remarks: &Remarks) -> Vec<(&'static str, Stri
         .chain(&remarks.ignored)
         .map(|fault| {
             let located = locate(fault, &remarks.config_errors);
-            let message = match (fault, remarks.advice_for_skipped_pool()) {
-                (ConfigFault::Missing, Some(advice)) => format!("{located} ({advice})"),
-                _ => located.to_string(),
+            let message = match remarks.advice_for_skipped_pool() {
+                Some(advice) => format!("{located} ({advice})"),
+                None => located.to_string(),
             };
             (fault.code().as_str(), message)
         });

@@ -169,3 +169,19 @@ fn missing_pools_beside_a_skipped_pool_need_the_built_output_first() {
         );
     }
 }
+
+/// The advertisement alone is no configuration that could replace the ConfigMap.
+#[test]
+fn other_errors_beside_a_skipped_pool_need_the_built_output_too() {
+    let mut cluster = Installation::new(&mapping(&[POOLS])).cluster();
+    cluster.api_groups.push("metallb.io");
+    let advertisement = ip_changes::resource("L2Advertisement", "all", &json!({})).to_string();
+    let pool = "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {name: lan}\nspec:\n  addresses: [${RANGE}]\n";
+    for (pool, is_skipped) in [(pool, true), ("", false)] {
+        let (verdict, output) = plan(&cluster, &[&helm_release("{}", ""), &advertisement, pool]);
+        assert_eq!(verdict, Fails);
+        for error in output.lines().filter(|line| line.starts_with("error[")) {
+            assert_eq!(error.contains("flux build kustomization"), is_skipped);
+        }
+    }
+}
