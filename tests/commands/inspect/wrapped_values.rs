@@ -19,6 +19,13 @@ fn of_k3s(kind: &str, spec: Value) -> Value {
     object("helm.cattle.io/v1", kind, spec)
 }
 
+/// k3s names the release after its HelmChart.
+fn of_k3s_release(kind: &str, spec: Value) -> Value {
+    let mut object = of_k3s(kind, spec);
+    object["metadata"]["name"] = json!("lb");
+    object
+}
+
 fn application(helm: Value) -> Value {
     let sources = json!([{"ref": "files"}, {"chart": "metallb", "helm": helm}]);
     object(
@@ -62,17 +69,17 @@ fn values_inside_an_object_are_checked_and_not_given_to_helm() {
                 "HelmRelease",
                 by_reference,
             )],
-            vec![of_k3s(
+            vec![of_k3s_release(
                 "HelmChart",
                 json!({"chart": chart_url, "valuesContent": as_text}),
             )],
             vec![of_k3s("HelmChartConfig", json!({"valuesContent": as_text}))],
             vec![
-                of_k3s(
+                of_k3s_release(
                     "HelmChartConfig",
                     json!({"values": {"loadBalancerClass": values["loadBalancerClass"]}}),
                 ),
-                of_k3s(
+                of_k3s_release(
                     "HelmChart",
                     json!({"chart": "metallb", "valuesContent": inline(CONFIG).to_string()}),
                 ),
@@ -99,7 +106,7 @@ fn parameters_are_applied_to_the_values() {
         let k3s = json!({"chart": "metallb", "values": inline(CONFIG), "set": {name: "a"}});
         for release in [
             application(json!({"valuesObject": inline(CONFIG), "parameters": parameters})),
-            of_k3s("HelmChart", k3s),
+            of_k3s_release("HelmChart", k3s),
         ] {
             let output = preflight(&cluster, Some(&release.to_string()), code);
             assert_eq!(output.contains(UNSERVED), code == 1);
