@@ -235,7 +235,7 @@ pub async fn run_with(
     if let Some(note) = choice.as_ref().and_then(Choice::note) {
         match args.output {
             Format::Text => writeln!(out, "note: {note}")?,
-            // A note is no part of the result, and must not get into the JSON on standard output.
+            // The note must not get into the JSON on standard output.
             Format::Json => _ = writeln!(Plain(&mut ErrorOutput), "note: {note}"),
         }
     }

@@ -161,7 +161,7 @@ impl Preflight {
         values: Option<ValuesFile<Value>>,
     ) -> anyhow::Result<Self> {
         let mut pods = observer.pods().await?;
-        // The pods of a second release are no other application.
+        // The pods of a second release do not count as another application.
         let pod_names: Vec<String> = pods.iter().map(|pod| pod.name.clone()).collect();
         let choice = match &values {
             Some(file) => instances::choose(&mut pods, file)?,

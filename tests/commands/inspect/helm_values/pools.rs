@@ -170,7 +170,7 @@ fn missing_pools_beside_a_skipped_pool_need_the_built_output_first() {
     }
 }
 
-/// The advertisement alone is no configuration that could replace the ConfigMap.
+/// Without its pool, the advertisement cannot replace the ConfigMap.
 #[test]
 fn other_errors_beside_a_skipped_pool_need_the_built_output_too() {
     let mut cluster = Installation::new(&mapping(&[POOLS])).cluster();

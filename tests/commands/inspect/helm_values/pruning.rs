@@ -228,7 +228,7 @@ fn skipped_resource_is_not_absent() {
     let cluster = cluster(of_kustomization);
     for (name, addresses, is_absent) in [
         ("lan", "['${RANGE}']", false),
-        // This is no valid YAML.
+        // This is not valid YAML.
         ("lan", "[${RANGE}]", false),
         ("${POOL}", "[${RANGE}]", false),
         ("spare", "['${RANGE}']", true),
