@@ -191,7 +191,9 @@ mod needs_later_metallb {
         load_programs(&folder, METALLB_REGISTRY, &format!("v{version}"));
         start_anew();
         let mut operator = Operator::start(|dist| {
-            install(&chart, &json!({"speaker": {"frr": {"enabled": false}}}));
+            // The lab has no images of FRR and frr-k8s. Which of them is on by default depends on the chart's version.
+            let off = json!({"enabled": false});
+            install(&chart, &json!({"speaker": {"frr": off}, "frrk8s": off}));
             let pool = block("docs/getting-started.md", "2. Give it a pool")
                 .replace("192.168.1.240-192.168.1.250", POOL);
             wait_for("MetalLB's webhook accepts the pool", LATER, || {
