@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
 """Checks that a workflow runs each ignored test, unless `manual-tests` lists it, and enforces the latency limits of each file."""
-import json
 import os
 import re
 import subprocess
@@ -15,15 +14,6 @@ TIMED_TIER = "cluster failover"
 
 def lines_of(*command: str, env: dict[str, str] | None = None) -> list[str]:
     return subprocess.run(command, env=env, check=True, stdout=subprocess.PIPE, text=True).stdout.splitlines()
-
-
-def ignored_tests() -> Iterator[str]:
-    """Each test as "TARGET NAME"."""
-    for line in lines_of("cargo", "test", "--workspace", "--locked", "--quiet", "--no-run", "--message-format=json-render-diagnostics"):
-        artifact = json.loads(line)
-        if artifact.get("executable") and artifact["profile"]["test"]:
-            for test in lines_of(artifact["executable"], "--ignored", "--list", "--format=terse"):
-                yield f"{artifact['target']['name']} {test.removesuffix(': test')}"
 
 
 def tests_of_workflows(ignored: set[str]) -> dict[str, list[str]]:
@@ -64,4 +54,4 @@ def problems(ignored: set[str]) -> Iterator[str]:
 
 if __name__ == "__main__":
     os.chdir(Path(__file__).resolve().parents[2])
-    sys.exit("\n".join(problems(set(ignored_tests()))) or None)
+    sys.exit("\n".join(problems(set(lines_of("tests/runner/ignored_tests.py")))) or None)

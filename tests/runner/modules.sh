@@ -17,11 +17,18 @@ run_ignored() { # TARGET WORD...
   [[ ! -d tests/cluster/$1 ]] || cargo build --locked --quiet || return
   selected=$("${cargo[@]}" --quiet -- --ignored --list | sed -n 's/: test$//p' | select_tests "${@:2}") || return
   mapfile -t arguments <<<"$selected"
+  printf '%s\n' "${arguments[@]/#/$1 }" >>"$LOG/selected"
   for word; do
     [[ $word != --* ]] || arguments+=("$word")
   done
   [[ ! ${RUNNER:-} ]] || cargo+=(--config "target.'cfg(unix)'.runner='$RUNNER'")
   "${cargo[@]}" -- --ignored --exact "${arguments[@]}"
+}
+
+# Records the ignored tests that this run has not selected, whatever the reason. Some entries of manual-tests are tools, not tests.
+find_left_out() {
+  sed -n 's/  a tool .*//p' tests/lint/manual-tests >>"$LOG/selected"
+  tests/runner/ignored_tests.py | LC_ALL=C sort | LC_ALL=C comm -23 - <(LC_ALL=C sort -u "$LOG/selected") >"$LOG/left-out"
 }
 
 # Filters the names on standard input. Fails if a word matches no test: after a module was renamed, the others would pass without it.

@@ -20,7 +20,16 @@ def cargo(tests: str = "hosts::works", result: str = "true") -> str:
         esac"""
 
 
-def run(arguments: str, mocks: dict[str, str]) -> subprocess.CompletedProcess[str]:
+def link_system_programs(folder: Path, missing: str) -> None:
+    folder.mkdir()
+    programs = {program.name: program for parent in os.defpath.split(":") for program in Path(parent).iterdir()}
+    for name, program in programs.items():
+        if name != missing:
+            (folder / name).symlink_to(program)
+
+
+def run(arguments: str, mocks: dict[str, str], missing: str = "") -> subprocess.CompletedProcess[str]:
+    """`missing` is a program that the PATH lacks, although dpkg has its package."""
     healthy = dict.fromkeys(SUCCEEDING, "true") | {
         "bin/cargo": cargo(),
         "bin/id": "echo 0",
@@ -36,8 +45,21 @@ def run(arguments: str, mocks: dict[str, str]) -> subprocess.CompletedProcess[st
             (root / name).parent.mkdir(exist_ok=True)
             (root / name).write_text(f"#!/bin/sh\n{commands}\n")
             (root / name).chmod(0o755)
-        environment = {"PATH": f"{root}/bin:{os.defpath}", "HOME": folder}
+        if missing:
+            (root / "bin" / missing).unlink()
+        link_system_programs(root / "system", missing)
+        environment = {"PATH": f"{root}/bin:{root}/system", "HOME": folder}
         return subprocess.run([root / "tests/run", *arguments.split()], env=environment, capture_output=True, text=True, timeout=120, check=False)
+
+
+def skips(result: subprocess.CompletedProcess[str]) -> str:
+    return result.stdout.partition("\nskipped:\n")[2]
+
+
+TOOLS = ["bird", "chromium", "helm", "microsocks", "tinyproxy", "vtysh"]
+MODULES = """blocks client client::endpoint_policy dead_nodes failover helm::kustomize helm::on_cluster in_place needs_bird needs_chromium needs_helm
+    needs_proxies outages routers services services::traffic_policies slow values""".split()
+CLUSTER = {"bin/cargo": cargo(" ".join(f"{module}::a" for module in MODULES))} | {f"bin/{tool}": "true" for tool in TOOLS}
 
 
 class Verdict(unittest.TestCase):
@@ -82,16 +104,44 @@ class Selection(unittest.TestCase):
             self.assertEqual(run(arguments, {"bin/cargo": cargo("machines::a")}).returncode, 1)
 
     def test_admission_policies_are_tested_from_kubernetes_1_30_on(self) -> None:
-        tests = "client::a client::endpoint_policy::a slow::a needs_proxies::a needs_bird::a in_place::a blocks::a dead_nodes::a values::a"
-        mocks = {"bin/cargo": cargo(tests), "bin/helm": "true"}
         of_policies = ["client::endpoint_policy::a", "--exact dead_nodes::a"]
         for option, expected in [("", of_policies), ("--kubernetes 1.30.0", of_policies), ("--kubernetes 1.29.4", [])]:
-            result = run(f"api_server {option}", mocks)
+            result = run(f"api_server {option}", CLUSTER)
             self.assertEqual(result.returncode, 0, result.stdout)
             self.assertEqual([test for test in of_policies if test in result.stdout], expected, option)
+            self.assertEqual("admission policies" in skips(result), not expected, option)
 
     def test_option_without_a_tier_is_rejected(self) -> None:
         self.assertEqual(run("--kubernetes 1.24.3", {}).returncode, 2)
+
+
+class LeftOut(unittest.TestCase):
+    def test_missing_tool_is_a_skip(self) -> None:
+        for part, tools in [
+            ("api_server", ["bird", "helm", "microsocks", "tinyproxy"]),
+            ("services", ["chromium"]),
+            ("routes", ["vtysh"]),
+            ("charts", ["helm"]),
+        ]:
+            healthy = run(part, CLUSTER)
+            self.assertEqual((healthy.returncode, skips(healthy)), (0, ""), healthy.stdout)
+            for tool in tools:
+                self.assertIn(f": {tool} is not in the PATH", skips(run(part, CLUSTER, missing=tool)), part)
+
+    def test_all_names_the_tests_that_it_has_not_run(self) -> None:
+        ignored = "'e2e compare::systemd::a' 'netns scenarios::memory::a' 'simulation one' 'simulation scenarios::memory::a'"
+        mocks = {
+            # Without root, only the tiers with the simulation run ignored tests.
+            "bin/id": "echo 1000",
+            "bin/cargo": cargo("scenarios::memory::a"),
+            # The lints would run this test again.
+            "tests/runner/test_run.py": "true",
+            "bin/python3": "false",
+            "tests/runner/ignored_tests.py": f"printf '%s\\n' {ignored}",
+            "tests/lint/manual-tests": "simulation one  a tool that shows one history",
+        }
+        left_out = run("all", mocks).stdout.partition("\nleft out")[2].partition("\nskipped:")[0]
+        self.assertEqual(left_out, ", 2 tests:\n  e2e compare::systemd::a\n  netns scenarios::memory::a")
 
 
 class Packages(unittest.TestCase):
