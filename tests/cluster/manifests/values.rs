@@ -273,10 +273,10 @@ loadBalancerClass: example.com/internal
 prometheus: {metricsPort: 7482}
 speaker: {memberlist: {mlBindPort: 7956}}";
     let _second = release.install_beside("internal", second);
-    for values in [POOLS, second] {
-        assert!(!release.passes_plan(values, "--strict"));
-        assert!(release.passes_plan(values, "--strict=false"));
-    }
+    // Values without a class may be those of the second release, and have lost it.
+    assert!(!release.passes_plan(POOLS, "--strict"));
+    assert!(release.passes_plan(POOLS, "--strict=false"));
+    assert!(release.passes_plan(second, "--strict"));
     let helm_release = |entry: &str| format!("{HELM_RELEASE}    {POOLS}\n    {entry}\n");
     assert!(release.passes_plan(&helm_release(""), "--strict"));
     assert!(!release.passes_plan(&helm_release("speaker: {enabled: false}"), "--strict=false"));
