@@ -108,16 +108,8 @@ impl Operator {
         self.build_with(&format!("s|{REGISTRY}/speaker|{WRONG_REGISTRY}/speaker|"));
     }
 
-    /// `edit` is the script of sed that changes the images.
     fn build_with(&self, edit: &str) {
-        let root = lab::root();
-        let root = root.display();
-        self.paste(&format!(
-            "cp -rL '{root}/manifests' '{root}/charts/ferrolb' .
-            sed -i '{edit}' manifests/*.yaml ferrolb/values.yaml
-            helm package ferrolb"
-        ))
-        .unwrap();
+        self.paste(&build_commands(edit)).unwrap();
     }
 
     /// The blocks that `preflight` prints.
@@ -234,4 +226,15 @@ pub(super) fn ready_speakers() -> Vec<Value> {
         .iter()
         .map(|pod| pod["metadata"]["uid"].clone())
         .collect()
+}
+
+/// The commands that put FerroLB's manifests and chart into the current folder. `edit` is the script of sed that changes the images.
+pub(super) fn build_commands(edit: &str) -> String {
+    let root = lab::root();
+    let root = root.display();
+    format!(
+        "cp -rL '{root}/manifests' '{root}/charts/ferrolb' .
+        sed -i '{edit}' manifests/*.yaml ferrolb/values.yaml
+        helm package ferrolb"
+    )
 }

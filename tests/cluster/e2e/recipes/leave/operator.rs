@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use crate::manual::paste;
 use crate::metallb::load_programs;
-use crate::recipes::operator::{REGISTRY, WRONG_REGISTRY};
+use crate::recipes::operator::{REGISTRY, WRONG_REGISTRY, build_commands};
 use crate::{
     LATER, NATIVE, addresses, apply, apply_file, curl, ingress, lab, layer2_pool, service, stack,
     wait_for, wait_for_rollout,
@@ -151,16 +151,8 @@ metadata: {{name: lan, namespace: metallb-system}}"
         self.build_with(&format!("s|{REGISTRY}/{images}|{WRONG_REGISTRY}/{images}|"));
     }
 
-    /// `edit` is the script of sed that changes the images.
     fn build_with(&self, edit: &str) {
-        let root = lab::root();
-        let root = root.display();
-        self.paste(&format!(
-            "cp -rL '{root}/manifests' '{root}/charts/ferrolb' .
-            sed -i '{edit}' manifests/*.yaml ferrolb/values.yaml
-            helm package ferrolb"
-        ))
-        .unwrap();
+        self.paste(&build_commands(edit)).unwrap();
     }
 
     /// Returns the output, as an error if the commands fail. The given folder stands in for the download of MetalLB.
