@@ -10,6 +10,7 @@ pub(crate) mod event;
 pub(crate) mod history;
 pub(crate) mod invariants;
 pub(crate) mod lan;
+pub(crate) mod manifest;
 pub(crate) mod nodes;
 pub(crate) mod objects;
 pub(crate) mod programs;

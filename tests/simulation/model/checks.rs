@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use super::api::Api;
 use super::event::Deletion;
-use super::programs::{Manifest, Pod, Programs};
+use super::manifest::Manifest;
+use super::programs::{Pod, Programs};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {

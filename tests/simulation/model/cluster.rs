@@ -15,11 +15,12 @@ use super::event::{Deletion, Event};
 use super::history::History;
 use super::invariants::{DRAIN, SKIPPED_REVISION};
 use super::lan::{DrainedBy, Lan, Site};
+use super::manifest::Manifest;
 use super::objects::{
     TAKEN_ADDRESSES, create_nodes, create_service, create_service_with, create_settings,
     create_sharing_service, delete, set_cordoned, set_drain, spoil, write,
 };
-use super::programs::{Manifest, Programs};
+use super::programs::Programs;
 use super::routine::LocalService;
 
 /// How long everything must be as it should be.

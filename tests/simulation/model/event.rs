@@ -6,7 +6,7 @@ use ferrolb_protocols::random::Random;
 
 use super::api::Startup;
 use super::checks::Format;
-use super::programs::Manifest;
+use super::manifest::Manifest;
 
 /// Each kind of request that controllers and speakers send: its method, and a part of its path.
 const REQUESTS: [(&str, &str); 19] = [

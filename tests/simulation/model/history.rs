@@ -12,7 +12,7 @@ pub(crate) use super::cluster::Cluster;
 use super::conditions::{Conditions, Environment, Kind};
 use super::event::Event;
 use super::invariants::{FAST_FAILOVER, SLOW_FAILOVER};
-use super::programs::Manifest;
+use super::manifest::Manifest;
 use super::tally::Tally;
 
 /// How long a deleted configuration stays in force.

@@ -1,7 +1,7 @@
 //! The pods of controllers and speakers, and what Kubernetes does with them.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -10,10 +10,11 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::api::{Account, Api, NAMESPACE};
+use super::api::{Api, NAMESPACE};
 use super::conditions::Environment;
 use super::invariants::SKIPPED_REVISION;
 use super::lan::{self, Lan};
+use super::manifest::Manifest;
 use super::nodes::{Kubelet, set_ready};
 use ferrolb::cluster::Kind;
 use ferrolb::http::health::Health;
@@ -25,86 +26,6 @@ use ferrolb::telemetry::metrics::{self, Registry};
 
 /// As in `kubernetes::secrets`: how often the leader stores the revision of its Deployment with the configuration.
 const REVISION_CHECK: Duration = Duration::from_secs(10);
-
-/// Which manifest the cluster uses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Manifest {
-    /// Of MetalLB 0.12, whose roles permit neither Leases nor custom resources, and whose speakers lack `NET_ADMIN`.
-    /// Unlike the real roles, these permit the stored configuration, unless a scenario [revokes](Api::revoke) `secrets`.
-    Metallb,
-    /// Ours for the ConfigMap.
-    ConfigMap,
-    /// Ours for custom resources.
-    Resources,
-}
-
-/// What a manifest contains for a program.
-struct Container {
-    account: Account,
-    args: Vec<String>,
-    /// The variables, whose value can depend on the pod.
-    env: Vec<(String, Option<String>)>,
-}
-
-impl Container {
-    /// `dead_nodes` contains the roles for dead nodes.
-    fn read(name: &str, manifest: &str, dead_nodes: &str, without: &[&str]) -> Self {
-        let documents = manifest.split("\n---\n");
-        let workload = documents.filter(|document| document.contains("serviceAccountName: "));
-        let mut workloads =
-            workload.map(|document| serde_yaml::from_str::<Value>(document).unwrap());
-        let workload = workloads
-            .find(|workload| workload["metadata"]["name"] == name)
-            .unwrap();
-        let container = &workload["spec"]["template"]["spec"]["containers"][0];
-        let text = |value: &Value| value.as_str().unwrap().to_owned();
-        let env = container["env"].as_array().unwrap().iter();
-        let roles = format!("{manifest}\n---\n{dead_nodes}");
-        Self {
-            account: Account::of(name, &roles, without),
-            args: container["args"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .map(text)
-                .collect(),
-            env: env
-                .map(|variable| {
-                    (
-                        text(&variable["name"]),
-                        variable["value"].as_str().map(str::to_owned),
-                    )
-                })
-                .collect(),
-        }
-    }
-}
-
-/// Controller and speaker.
-static CONTAINERS: LazyLock<[[Container; 2]; 3]> = LazyLock::new(|| {
-    let config_map = include_str!("../../../manifests/metallb.yaml");
-    let resources = include_str!("../../../manifests/metallb-native.yaml");
-    let dead_nodes = include_str!("../../../manifests/dead-nodes.yaml");
-    let both = |manifest, dead_nodes, without: [&[&str]; 2]| {
-        let [controller, speaker] = without;
-        [
-            Container::read("controller", manifest, dead_nodes, controller),
-            Container::read("speaker", manifest, dead_nodes, speaker),
-        ]
-    };
-    [
-        both(
-            config_map,
-            "{}",
-            [
-                &["leases", "nodes", "endpointslices", "configmaps:patch"],
-                &["leases", "configmaps:patch"],
-            ],
-        ),
-        both(config_map, dead_nodes, [&[], &[]]),
-        both(resources, dead_nodes, [&[], &[]]),
-    ]
-});
 
 pub(crate) struct Pod {
     /// Of the connection to the API server; it stays the same for each replica or node.
@@ -243,7 +164,7 @@ impl Programs {
         } else {
             "controller"
         };
-        let container = &CONTAINERS[self.manifest as usize][usize::from(node.is_some())];
+        let container = self.manifest.container(node);
         let address = node.map(|node| lan::address(node).to_string());
         let host = node.unwrap_or(self.created % self.kubelets.len());
         let mut args = container.args.clone();
@@ -551,7 +472,7 @@ impl Programs {
 }
 
 fn start(api: &Api, lan: &Lan, manifest: Manifest, pod: &Pod) -> Process {
-    let container = &CONTAINERS[manifest as usize][usize::from(pod.node.is_some())];
+    let container = manifest.container(pod.node);
     let node = super::node_name(pod.node.unwrap_or(0));
     let address = lan::address(pod.node.unwrap_or(0)).to_string();
     let env = |name: &str| {

@@ -6,7 +6,7 @@ use super::checks::Format;
 use super::conditions::{Conditions, Environment, Kind};
 use super::event::{Deletion, Event};
 use super::history::{DELETION, History};
-use super::programs::Manifest;
+use super::manifest::Manifest;
 
 /// The environments differ in how often they are drawn.
 const ENVIRONMENTS: [Environment; 8] = [

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::handover::{neighbour, simulate};
 use super::moves::observer;
 use crate::model::api::Api;
-use crate::model::programs::Manifest;
+use crate::model::manifest::Manifest;
 
 pub(super) async fn status(api: &Api) -> Value {
     status_json(&ClusterSnapshot::read(&observer(api), None).await.unwrap())

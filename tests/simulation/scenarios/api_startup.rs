@@ -9,7 +9,7 @@ use crate::model::api::{Api, Startup};
 use crate::model::checks::Format;
 use crate::model::event::Event;
 use crate::model::history::{History, in_virtual_time};
-use crate::model::programs::Manifest;
+use crate::model::manifest::Manifest;
 
 /// The seed decides which of a component's first requests arrive first.
 const SEEDS: std::ops::Range<u64> = 1..4;

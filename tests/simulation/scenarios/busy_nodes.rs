@@ -12,9 +12,9 @@ use crate::model::api::Api;
 use crate::model::cluster::Cluster;
 use crate::model::event::Event;
 use crate::model::invariants::Client;
+use crate::model::manifest::Manifest;
 use crate::model::node_name;
 use crate::model::objects::{create_service, set_drained};
-use crate::model::programs::Manifest;
 
 /// How long a count takes with 200,000 entries.
 const LARGE_TABLE: Duration = Duration::from_millis(400);

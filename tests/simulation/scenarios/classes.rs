@@ -10,8 +10,8 @@ use crate::model::api::Api;
 use crate::model::checks::address;
 use crate::model::event::Event;
 use crate::model::history::Cluster;
+use crate::model::manifest::Manifest;
 use crate::model::nodes::create_endpoints;
-use crate::model::programs::Manifest;
 
 const CLASS: &str = "--lb-class=example.org/ours";
 

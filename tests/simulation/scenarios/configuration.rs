@@ -8,7 +8,7 @@ use crate::model::api::{Api, NAMESPACE};
 use crate::model::checks::{Format, address};
 use crate::model::event::{Deletion, Event};
 use crate::model::history::{Cluster, History, in_virtual_time};
-use crate::model::programs::Manifest;
+use crate::model::manifest::Manifest;
 
 fn simulate(manifest: Manifest, first: Format, test: impl AsyncFn(&mut Cluster)) {
     let history = History {

@@ -10,8 +10,8 @@ use ferrolb_core::view::ObjectKey;
 use super::handover::{configure, neighbour, simulate};
 use super::moves::observer;
 use crate::model::event::Event;
+use crate::model::manifest::Manifest;
 use crate::model::objects::set_cordoned;
-use crate::model::programs::Manifest;
 use crate::model::routine::LOCAL_IP;
 
 pub(super) const SETTING: &str = "failover.drain-cordoned-nodes: true";

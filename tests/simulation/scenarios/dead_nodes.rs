@@ -10,8 +10,8 @@ use crate::model::api::Api;
 use crate::model::checks::Format;
 use crate::model::history::{Cluster, History, in_virtual_time};
 use crate::model::lan::Port;
+use crate::model::manifest::Manifest;
 use crate::model::nodes::{create_endpoints, set_ready};
-use crate::model::programs::Manifest;
 
 const LIMIT: Duration = Duration::from_secs(1);
 

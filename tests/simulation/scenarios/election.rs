@@ -9,9 +9,9 @@ use crate::model::api::Api;
 use crate::model::checks::Format;
 use crate::model::event::{Deletion, Event};
 use crate::model::history::Cluster;
+use crate::model::manifest::Manifest;
 use crate::model::node_name;
 use crate::model::objects::create_service;
-use crate::model::programs::Manifest;
 
 /// Two IPs of the layer 2 pool for each node, so that the hash does not elect the owner of all of them.
 fn external_ips() -> impl Iterator<Item = (usize, IpAddr)> {

@@ -9,9 +9,9 @@ use super::moves::observer;
 use crate::model::cluster::Cluster;
 use crate::model::event::Event;
 use crate::model::invariants::{Client, DRAIN_RESET, STUCK_POD};
+use crate::model::manifest::Manifest;
 use crate::model::node_name;
 use crate::model::objects::set_drained;
-use crate::model::programs::Manifest;
 use crate::model::routine::LOCAL_IP;
 
 #[test]

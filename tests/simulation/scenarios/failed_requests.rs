@@ -8,7 +8,7 @@ use crate::model::api::{Api, Resets};
 use crate::model::checks::Format;
 use crate::model::event::Event;
 use crate::model::history::{Cluster, History, in_virtual_time};
-use crate::model::programs::Manifest;
+use crate::model::manifest::Manifest;
 
 /// The seed decides which requests fail, and the jitter of each backoff.
 const SEEDS: std::ops::Range<u64> = 1..6;
@@ -30,7 +30,6 @@ fn with_the_rbac_of_metallb(test: impl AsyncFn(&mut Cluster, u64)) {
         };
         in_virtual_time(seed, async {
             let api = Api::new(false);
-            api.revoke(Some("secrets"));
             let mut cluster = history.start(&api).await.unwrap();
             test(&mut cluster, seed).await;
 

@@ -12,9 +12,10 @@ use crate::model::checks::Format;
 use crate::model::conditions::Conditions;
 use crate::model::history::in_virtual_time;
 use crate::model::lan::Lan;
+use crate::model::manifest::Manifest;
 use crate::model::nodes::create_endpoints;
 use crate::model::objects::{create_nodes, write};
-use crate::model::programs::{Manifest, Programs};
+use crate::model::programs::Programs;
 
 /// A Service with the annotation that MetalLB writes since 0.13.9.
 fn copied(pool: &str, mut spec: Value, ip: Option<&str>) -> Value {

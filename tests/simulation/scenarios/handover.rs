@@ -11,8 +11,8 @@ use crate::model::event::Event;
 use crate::model::history::{Cluster, History, in_virtual_time};
 use crate::model::invariants::{Client, LONG_ABSENCE};
 use crate::model::lan::{Site, address};
+use crate::model::manifest::Manifest;
 use crate::model::objects::set_drained;
-use crate::model::programs::Manifest;
 use crate::model::routine::LOCAL_IP;
 
 /// The first IP of the layer 2 pool.

@@ -10,10 +10,10 @@ use super::handover::{IP, configure, neighbour, simulate};
 use crate::model::api::{Faults, NAMESPACE};
 use crate::model::cluster::Cluster;
 use crate::model::lan::{Port, Site};
+use crate::model::manifest::Manifest;
 use crate::model::node_name;
 use crate::model::nodes::create_endpoints;
 use crate::model::objects::set_drained;
-use crate::model::programs::Manifest;
 
 /// Until all nodes have replied to a ping.
 const FIRST_PINGS: u64 = 30;

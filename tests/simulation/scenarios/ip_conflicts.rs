@@ -10,10 +10,11 @@ use crate::model::checks::{Format, address};
 use crate::model::conditions::Conditions;
 use crate::model::history::{Cluster, History, in_virtual_time};
 use crate::model::lan::{Lan, Occupant, Site, mac_of};
+use crate::model::manifest::Manifest;
 use crate::model::objects::{
     TAKEN_ADDRESSES, create_nodes, create_service, create_service_with, write,
 };
-use crate::model::programs::{Manifest, Programs};
+use crate::model::programs::Programs;
 
 /// An IP of the layer 2 pool. Those up to 1 are assigned at the start.
 const fn ip(last: u8) -> IpAddr {

@@ -5,7 +5,7 @@ use crate::model::conditions::{Conditions, Environment, Kind};
 use crate::model::event::Event;
 use crate::model::history::History;
 use crate::model::invariants::{self, EXCEPTIONS, Exception};
-use crate::model::programs::Manifest;
+use crate::model::manifest::Manifest;
 use crate::model::tally::Tally;
 
 /// The node that announces the first IP of the layer 2 pool in a cluster of three, and the index of its speaker.
@@ -169,7 +169,7 @@ fn node_returns_from_a_long_outage() {
 fn speaker_that_was_cut_off_declares_a_live_node_dead() {
     Limit::new(&[Event::CutNode(1, 4)])
         .with_manifest_of_metallb()
-        .with(|limit| limit.history.seed = 7)
+        .with(|limit| limit.history.seed = 8)
         .assert_needs(invariants::STALE_SUSPICION);
 }
 

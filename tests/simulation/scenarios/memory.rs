@@ -6,9 +6,9 @@ use crate::heap;
 use crate::model::api::{Api, NAMESPACE};
 use crate::model::checks::Format;
 use crate::model::history::{Cluster, History, in_virtual_time};
+use crate::model::manifest::Manifest;
 use crate::model::nodes::create_endpoints;
 use crate::model::objects::write;
-use crate::model::programs::Manifest;
 
 /// So many Services exist.
 const SERVICES: usize = 20;

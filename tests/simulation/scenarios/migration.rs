@@ -17,9 +17,10 @@ use crate::model::conditions::Conditions;
 use crate::model::event::Deletion;
 use crate::model::history::in_virtual_time;
 use crate::model::lan::Lan;
+use crate::model::manifest::Manifest;
 use crate::model::nodes::create_endpoints;
 use crate::model::objects::{TAKEN_ADDRESSES, create_nodes, delete};
-use crate::model::programs::{Manifest, Programs};
+use crate::model::programs::Programs;
 
 mod cases;
 

@@ -12,8 +12,8 @@ use super::handover::{configure, interrupt, neighbour, simulate};
 use crate::model::api::{Account, Api, NAMESPACE};
 use crate::model::cluster::Cluster;
 use crate::model::event::Event;
+use crate::model::manifest::Manifest;
 use crate::model::objects::set_drained;
-use crate::model::programs::Manifest;
 
 pub(super) fn observer(api: &Api) -> Observer {
     let connection = api.connection("person", Account::of_admin());

@@ -10,10 +10,10 @@ use crate::model::checks::Format;
 use crate::model::event::Event;
 use crate::model::history::{Cluster, History, in_virtual_time};
 use crate::model::lan::Site;
+use crate::model::manifest::Manifest;
 use crate::model::node_name;
 use crate::model::nodes::set_ready;
 use crate::model::objects::create_service;
-use crate::model::programs::Manifest;
 
 const NODES: usize = 3;
 

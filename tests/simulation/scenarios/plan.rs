@@ -14,9 +14,10 @@ use crate::model::api::{Api, NAMESPACE};
 use crate::model::conditions::Conditions;
 use crate::model::history::in_virtual_time;
 use crate::model::lan::{Lan, ROUTER};
+use crate::model::manifest::Manifest;
 use crate::model::nodes::create_endpoints;
 use crate::model::objects::{TAKEN_ADDRESSES, create_nodes};
-use crate::model::programs::{Manifest, Programs};
+use crate::model::programs::Programs;
 
 mod cases;
 

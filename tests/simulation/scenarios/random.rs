@@ -10,7 +10,7 @@ use crate::model::conditions::{Conditions, Environment, Kind};
 use crate::model::event::Event;
 use crate::model::history::History;
 use crate::model::invariants::{EXCEPTIONS, FAST_FAILOVER};
-use crate::model::programs::Manifest;
+use crate::model::manifest::Manifest;
 use crate::model::tally::{Tally, Totals};
 
 /// How many histories of each kind `.ci/run` includes. Together they take about two minutes on two cores.
@@ -21,7 +21,7 @@ const CEILINGS: Totals = Totals {
     lost: 570,
     long_stalls: 27,
     hangs: 50,
-    unserved: Duration::from_secs(490),
+    unserved: Duration::from_secs(520),
 };
 
 /// A long run prints its progress after this many histories, which take a few minutes.

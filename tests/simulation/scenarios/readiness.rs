@@ -10,8 +10,9 @@ use crate::model::checks::Format;
 use crate::model::conditions::Conditions;
 use crate::model::history::in_virtual_time;
 use crate::model::lan::Lan;
+use crate::model::manifest::Manifest;
 use crate::model::objects::{create_nodes, create_service, write};
-use crate::model::programs::{Manifest, Pod, Programs};
+use crate::model::programs::{Pod, Programs};
 
 const NODES: usize = 3;
 const SETTLED: Duration = Duration::from_secs(20);
@@ -28,8 +29,6 @@ fn install(manifest: Manifest) -> Programs {
     let api = Api::new(false);
     create_nodes(&api, NODES);
     api.set_definitions(manifest != Manifest::Metallb);
-    // MetalLB 0.12's RBAC permits no stored configuration, but the model's accounts do.
-    api.revoke((manifest == Manifest::Metallb).then_some("secrets"));
     for number in SERVICES {
         create_service(&api, number.into());
         api.change(

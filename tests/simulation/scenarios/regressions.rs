@@ -7,7 +7,7 @@ use crate::model::checks::Format;
 use crate::model::conditions::{Conditions, Kind};
 use crate::model::event::{Deletion, Event};
 use crate::model::history::History;
-use crate::model::programs::Manifest;
+use crate::model::manifest::Manifest;
 
 #[test]
 fn addresses_leave_a_node_without_a_cable_to_the_clients() {

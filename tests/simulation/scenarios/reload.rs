@@ -9,8 +9,8 @@ use super::networks::simulate;
 use crate::model::api::{Api, NAMESPACE};
 use crate::model::checks::address;
 use crate::model::history::Cluster;
+use crate::model::manifest::Manifest;
 use crate::model::objects::create_service;
-use crate::model::programs::Manifest;
 
 /// The first range of the layer 2 pool, which Services with odd numbers use.
 const OLD_RANGE: &str = "10.1.0.0/28";

@@ -7,8 +7,8 @@ use crate::model::api::Api;
 use crate::model::checks::{Format, address};
 use crate::model::event::Event;
 use crate::model::history::{Cluster, History, in_virtual_time};
+use crate::model::manifest::Manifest;
 use crate::model::objects::{create_service, create_service_with, write};
-use crate::model::programs::Manifest;
 
 const SETUPS: [(Manifest, Format); 3] = [
     (Manifest::Metallb, Format::ConfigMap),

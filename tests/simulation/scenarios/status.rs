@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::networks::simulate;
 use crate::model::event::Event;
-use crate::model::programs::Manifest;
+use crate::model::manifest::Manifest;
 
 /// The standby controller sees the leader's writes without having made them.
 #[test]

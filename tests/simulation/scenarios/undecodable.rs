@@ -8,8 +8,8 @@ use super::api_outage::status;
 use super::networks::simulate;
 use crate::model::api::{Api, NAMESPACE};
 use crate::model::cluster::Cluster;
+use crate::model::manifest::Manifest;
 use crate::model::objects::{create_service, create_service_with};
-use crate::model::programs::Manifest;
 
 fn ip_of(api: &Api, number: usize) -> Value {
     let name = format!("service-{number}");

@@ -4,7 +4,7 @@ use crate::model::api::Api;
 use crate::model::checks::Format;
 use crate::model::event::Event;
 use crate::model::history::{Cluster, History, in_virtual_time};
-use crate::model::programs::Manifest;
+use crate::model::manifest::Manifest;
 use crate::model::routine::LOCAL_IP;
 
 fn history() -> History {

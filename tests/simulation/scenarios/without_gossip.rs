@@ -12,9 +12,9 @@ use crate::model::checks::{Format, address};
 use crate::model::event::Event;
 use crate::model::history::{Cluster, History, in_virtual_time};
 use crate::model::lan::Port;
+use crate::model::manifest::Manifest;
 use crate::model::node_name;
 use crate::model::objects::{set_cordoned, set_drained};
-use crate::model::programs::Manifest;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Environment {

@@ -22,8 +22,8 @@ struct Rule {
 }
 
 impl Account {
-    /// Reads the roles of an account from a manifest, without those for some resources. `resource:verb`: only the rule with this verb.
-    pub(crate) fn of(name: &str, manifest: &str, without: &[&str]) -> Self {
+    /// Reads the roles of an account from a manifest.
+    pub(crate) fn of(name: &str, manifest: &str) -> Self {
         let objects: Vec<Value> = serde_yaml::Deserializer::from_str(manifest)
             .map(|document| Value::deserialize(document).unwrap())
             .collect();
@@ -47,18 +47,10 @@ impl Account {
                     all.map(|value| value.as_str().unwrap().to_owned())
                         .collect()
                 };
-                let verbs: BTreeSet<String> = set("verbs");
-                let mut resources: BTreeSet<String> = set("resources");
-                resources.retain(|granted| {
-                    !without.iter().any(|without| match without.split_once(':') {
-                        Some((resource, verb)) => resource == granted && verbs.contains(verb),
-                        None => without == granted,
-                    })
-                });
                 rules.push(Rule {
-                    resources,
+                    resources: set("resources"),
                     names: set("resourceNames"),
-                    verbs,
+                    verbs: set("verbs"),
                     namespace,
                 });
             }
@@ -69,6 +61,20 @@ impl Account {
     /// May do everything.
     pub(crate) fn of_admin() -> Self {
         Self(vec![Rule::default()])
+    }
+
+    /// One line for each resource of each rule, such as `list secrets/memberlist in metallb-system`.
+    pub(crate) fn permissions(&self) -> BTreeSet<String> {
+        let mut lines = BTreeSet::new();
+        for rule in &self.0 {
+            let verbs = Vec::from_iter(rule.verbs.iter().cloned()).join(",");
+            let names: String = rule.names.iter().map(|name| format!("/{name}")).collect();
+            let scope = rule.namespace.unwrap_or("the cluster");
+            for resource in &rule.resources {
+                lines.insert(format!("{verbs} {resource}{names} in {scope}"));
+            }
+        }
+        lines
     }
 
     pub(super) fn permits(

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use crate::model::programs::Manifest;
+use crate::model::manifest::Manifest;
 
 #[derive(Debug)]
 pub(super) struct Setup {
