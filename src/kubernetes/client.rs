@@ -299,13 +299,14 @@ impl Server {
         }
     }
 
-    /// Backs off before a failed request is retried. The backoff ends when an unreachable API server responds again.
+    /// Backs off before a failed request is retried. The backoff ends when an unreachable API server responds again, or accepts a
+    /// token that it has kept rejecting.
     pub(super) async fn pause(&self, backoff: &mut Backoff, error: &kube::Error) {
         // The future is created before the state is read, so that it cannot miss the end of the outage.
         let outage_ended = self.link.outage_ended.notified();
-        let is_unreachable = !self.is_reachable();
+        let has_outage = self.access() != ApiAccess::Working;
         let outage_ends = async {
-            if is_unreachable {
+            if has_outage {
                 outage_ended.await;
             } else {
                 std::future::pending().await
@@ -370,7 +371,10 @@ fn observed(http: Http, link: &Arc<Link>) -> Http {
             let response = http.oneshot(request).await;
             link.observe(response.as_ref().err());
             let response = response?;
-            link.token.observe(response.status());
+            let is_accepted_again = link.token.observe(response.status());
+            if is_accepted_again {
+                link.outage_ended.notify_waiters();
+            }
             Ok::<_, BoxError>(match response.status() {
                 StatusCode::FORBIDDEN if is_early => rbac::early_denial(response),
                 _ => response,

@@ -18,10 +18,11 @@ impl TokenCheck {
         self.0.load(Ordering::Relaxed) >= REJECTIONS
     }
 
-    pub(super) fn observe(&self, status: StatusCode) {
+    /// Returns whether this response ends the time in which the token has counted as rejected.
+    pub(super) fn observe(&self, status: StatusCode) -> bool {
         // A proxy, or an API server that shuts down, sends these without a look at the token.
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-            return;
+            return false;
         }
         if status == StatusCode::UNAUTHORIZED {
             if self.0.fetch_add(1, Ordering::Relaxed) + 1 == REJECTIONS {
@@ -31,11 +32,15 @@ impl TokenCheck {
                     "the API server rejects the ServiceAccount token, keeping current state and retrying"
                 );
             }
-        } else if self.0.swap(0, Ordering::Relaxed) >= REJECTIONS {
+            return false;
+        }
+        let was_rejected = self.0.swap(0, Ordering::Relaxed) >= REJECTIONS;
+        if was_rejected {
             tracing::info!(
                 event = "connected",
                 "the API server accepts the token again"
             );
         }
+        was_rejected
     }
 }

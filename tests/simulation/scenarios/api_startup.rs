@@ -105,6 +105,39 @@ fn stale_format_does_not_win_while_tokens_are_rejected() {
     assert_first_start_finds_the_format(Startup::RejectsTokens);
 }
 
+/// Each request has a backoff of its own, and the start would otherwise wait for the longest of them.
+#[test]
+fn speaker_starts_within_a_second_of_its_first_accepted_request() {
+    for seed in SEEDS {
+        let history = History {
+            seed,
+            manifest: Manifest::Metallb,
+            nodes: 3,
+            first: Format::ConfigMap,
+            events: Vec::new(),
+        };
+        in_virtual_time(seed, async {
+            let api = Api::new(true);
+            let mut programs = history.start(&api).await.unwrap().programs;
+            let set_startup =
+                |startup| api.change_faults("speaker-0", |faults| faults.startup = startup);
+            set_startup(Some(Startup::RejectsTokens));
+            programs.restart(1, false, Duration::ZERO).await;
+            programs.run_for(Duration::from_secs(10)).await;
+            assert!(!programs.speakers[0].is_ready());
+
+            set_startup(None);
+            api.take_log();
+            let is_request = |line: &String| line.contains(" speaker-0: ");
+            while !api.take_log().iter().any(is_request) {
+                programs.run_for(Duration::from_millis(100)).await;
+            }
+            programs.run_for(Duration::from_secs(1)).await;
+            assert!(programs.speakers[0].is_ready(), "seed {seed}");
+        });
+    }
+}
+
 /// MetalLB's RBAC forbids some requests for good, which must not make a component wait for the RBAC rules.
 #[test]
 fn controller_starts_within_a_second_with_the_rbac_of_metallb() {
