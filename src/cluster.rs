@@ -20,7 +20,8 @@ pub use ferrolb_core::view::{Change, Kind};
 /// Why a status was not written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// A newer version exists. It arrives as a [`Change`], and the controller decides again.
+    /// A newer version exists. It arrives as a [`Change`], and the controller decides again. Like [`WriteError::Gone`], this can also be
+    /// the wrong response of a proxy, which no change follows.
     #[error("the Service has changed")]
     Conflict,
     #[error("the Service was deleted")]

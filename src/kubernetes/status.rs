@@ -20,6 +20,8 @@ use super::retry::retry_after;
 use crate::cluster::WriteError;
 
 /// Services whose status will probably be written, as JSON. For others a write takes an additional request.
+///
+/// A copy stays until the watch replaces it, so that the retry of a write needs no read either.
 #[derive(Debug, Default)]
 pub(super) struct Pending(Mutex<BTreeMap<ObjectKey, Box<[u8]>>>);
 
@@ -50,9 +52,9 @@ impl Pending {
         }
     }
 
-    fn take(&self, key: &ObjectKey) -> Option<Value> {
-        let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        serde_json::from_slice(&pending.remove(key)?).ok()
+    fn get(&self, key: &ObjectKey) -> Option<Value> {
+        let pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        serde_json::from_slice(pending.get(key)?).ok()
     }
 }
 
@@ -95,7 +97,7 @@ impl Kubernetes {
         let key = &write.key;
         // The whole object is sent back, because an update of the status also replaces labels and annotations. The API
         // server's cache has this version: the watch sent it.
-        let mut service = match self.0.pending.take(key) {
+        let mut service = match self.0.pending.get(key) {
             Some(service) => service,
             None => {
                 let version = GetParams::at(&write.resource_version);

@@ -1,7 +1,7 @@
 //! Runs the controller: applies changes of the cluster, writes statuses and records Events.
 //!
-//! A status write that fails because the Service has changed is dropped: the watch delivers the newer version, and the
-//! controller decides again. On shutdown, running writes are dropped too: the next controller reads the statuses again.
+//! A status write that fails stays queued until it succeeds, or the controller no longer wants it. On shutdown, running writes are
+//! dropped: the next controller reads the statuses again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,6 +86,7 @@ pub async fn drive<C: Cluster>(
     let mut report_at = Some(Instant::now());
     loop {
         driver.context.health.beat();
+        let write_at = driver.next_write();
         tokio::select! {
             biased;
             () = driver.context.stop.cancelled() => return,
@@ -102,6 +103,10 @@ pub async fn drive<C: Cluster>(
                 continue;
             }
             () = sleep_until(driver.controller.probe_deadline()) => {}
+            () = sleep_until(write_at.map(Instant::into_std)) => {
+                driver.run_effects();
+                continue;
+            }
             _ = beat.tick() => {
                 driver.controller.pass_time(Instant::now().into_std());
                 driver.run_effects();
@@ -183,6 +188,11 @@ impl<C: Cluster> Driver<C> {
         }
     }
 
+    /// When a waiting write can start. Without the Lease, only a change of the role can lead to that.
+    fn next_write(&self) -> Option<Instant> {
+        self.writes.next_start().filter(|_| self.role.may_write())
+    }
+
     fn poll_probes(&mut self) {
         let random = || system::random(1..=u32::MAX);
         let update = self
@@ -250,6 +260,9 @@ impl<C: Cluster> Driver<C> {
         };
         self.context.metrics.count_write(&result);
         let service = &write.key;
+        if !matches!(result, Err(WriteError::Unavailable(_))) {
+            self.writes.end_outage();
+        }
         match result {
             Ok(()) => {
                 for event in write.events {
@@ -258,8 +271,12 @@ impl<C: Cluster> Driver<C> {
                 self.finish_write(service);
                 tracing::info!(event = "serviceUpdated", %service, "updated service object");
             }
-            // The watch delivers the newer version, and the controller decides again.
-            Err(WriteError::Conflict | WriteError::Gone) => self.finish_write(service),
+            // Usually the watch reports the change before the backoff ends, and the controller decides again. A proxy can send these
+            // responses too, and then only the retry helps.
+            Err(WriteError::Conflict | WriteError::Gone) => {
+                self.controller.status_written(service, None);
+                self.writes.refuse(service, Instant::now());
+            }
             Err(WriteError::Refused(error)) => {
                 tracing::error!(
                     op = "updateServiceStatus",

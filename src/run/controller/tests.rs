@@ -9,6 +9,8 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use ferrolb_core::view::{ConfigSource, KubernetesEvent, Port, Service};
 
+mod retries;
+
 /// An API server in memory, with resource versions and errors on request.
 #[derive(Clone)]
 struct Fake(Arc<Inner>);
@@ -26,6 +28,8 @@ struct State {
     version: u64,
     /// Errors of the next writes.
     errors: Vec<WriteError>,
+    /// How many of the next writes a proxy confirms without passing them on.
+    lost_writes: usize,
     writes: Vec<StatusWrite>,
     running: BTreeSet<ObjectKey>,
     max_running: usize,
@@ -107,6 +111,10 @@ impl Cluster for Fake {
             let service = {
                 let mut state = inner.state.lock().unwrap();
                 state.running.remove(&key);
+                if state.lost_writes > 0 {
+                    state.lost_writes -= 1;
+                    return Ok(());
+                }
                 state.store(&write)?
             };
             let changes = inner.changes.clone();
@@ -301,29 +309,6 @@ async fn decides_again_after_a_conflict() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waits_for_the_newer_version_after_a_conflict() {
-    let (fake, changes) = Fake::new(None);
-    let driven = driven(&fake, changes);
-    fake.state().errors.push(WriteError::Conflict);
-    fake.start("192.0.2.0/24").await;
-    fake.put(service("a")).await;
-    until("the failed write", || {
-        fake.state().writes.len() == 1 && fake.state().running.is_empty()
-    })
-    .await;
-    tokio::time::sleep(Duration::from_secs(30)).await;
-    assert_eq!(fake.assigned(), 0);
-    assert_eq!(
-        fake.state().writes.len(),
-        1,
-        "no write without a newer version"
-    );
-    fake.put(service("a")).await;
-    until("the address", || fake.assigned() == 1).await;
-    driven.end().await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn records_only_assignments_that_were_written() {
     let (fake, changes) = Fake::new(None);
     let driven = driven(&fake, changes);
@@ -340,74 +325,6 @@ async fn records_only_assignments_that_were_written() {
     let events = std::mem::take(&mut fake.state().events);
     let reasons: Vec<&str> = events.iter().map(|event| event.reason).collect();
     assert_eq!(reasons, ["IPAllocated"]);
-    driven.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn retries_after_short_pauses_or_as_the_api_server_asks() {
-    let (fake, changes) = Fake::new(None);
-    let driven = driven(&fake, changes);
-    let pauses = [0, 0, 0, 100].map(Duration::from_secs);
-    // The last one comes first.
-    fake.state().errors = pauses.map(WriteError::Unavailable).into();
-    fake.start("192.0.2.0/24").await;
-    let begun = tokio::time::Instant::now();
-    fake.put(service("a")).await;
-    tokio::time::sleep(Duration::from_secs(50)).await;
-    // A newer version does not shorten the pause.
-    fake.put(service("a")).await;
-    tokio::time::sleep(Duration::from_secs(45)).await;
-    assert_eq!(fake.state().writes.len(), 1);
-    until("the address", || fake.assigned() == 1).await;
-    assert_eq!(fake.state().writes.len(), 5);
-    // Jitter shortens each backoff by up to half.
-    let expected = Duration::from_secs(100) + Duration::from_secs(4 + 5 + 5) / 2;
-    assert!(begun.elapsed() >= expected, "{:?}", begun.elapsed());
-    assert!(
-        driven
-            .page()
-            .contains("ferrolb_status_writes_total{outcome=\"unavailable\"} 4\n")
-    );
-    driven.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn repeats_refused_writes_until_they_succeed() {
-    let (fake, changes) = Fake::new(None);
-    let driven = driven(&fake, changes);
-    // These backoffs end before the periodic comparison of all statuses, which can add a write.
-    fake.state().errors = vec![WriteError::Refused("Unauthorized".to_owned()); 8];
-    fake.start("192.0.2.0/24").await;
-    let begun = tokio::time::Instant::now();
-    fake.put(service("a")).await;
-    let assigned = async {
-        while fake.assigned() == 0 {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-    };
-    // The backoffs take at most 242 s. Without their upper limit, they would take at least 255 s.
-    tokio::time::timeout(Duration::from_secs(250), assigned)
-        .await
-        .unwrap();
-    assert_eq!(fake.state().writes.len(), 9);
-    // At least 1, 2, 4 up to 30 s.
-    let expected = Duration::from_secs(2 * 60);
-    assert!(begun.elapsed() >= expected, "{:?}", begun.elapsed());
-    let events = std::mem::take(&mut fake.state().events);
-    let refused = events
-        .iter()
-        .filter(|event| event.reason == "InternalError");
-    assert_eq!(refused.count(), 1);
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    assert!(!driven.page().contains("ferrolb_problem"));
-    // A deleted Service is forgotten.
-    fake.state().errors = vec![WriteError::Refused("Unauthorized".to_owned()); 1];
-    fake.put(service("b")).await;
-    settle().await;
-    fake.send(Change::ServiceDeleted(ObjectKey::new("default", "b")))
-        .await;
-    tokio::time::sleep(Duration::from_secs(200)).await;
-    assert_eq!(fake.state().writes.len(), 10);
     driven.end().await;
 }
 
@@ -483,20 +400,6 @@ async fn another_writer_slows_writes_down() {
     // Eleven at once, six with a growing pause, then one or two a minute.
     assert!((17..37).contains(&writes), "{writes}");
     assert!(driven.page().contains("code=\"other-writer\""));
-    driven.end().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn repeats_writes_whose_result_was_never_seen() {
-    let (fake, changes) = Fake::new(None);
-    let driven = driven(&fake, changes);
-    fake.state().errors.push(WriteError::Conflict);
-    fake.start("192.0.2.0/24").await;
-    fake.put(service("a")).await;
-    settle().await;
-    assert_eq!(fake.assigned(), 0);
-    tokio::time::sleep(2 * COMPARE_INTERVAL).await;
-    assert_eq!(fake.assigned(), 1);
     driven.end().await;
 }
 

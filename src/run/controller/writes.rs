@@ -13,17 +13,27 @@ use crate::kubernetes::retry::Limits;
 /// The backoff of a status that the API server has rejected, or that another process has overwritten.
 const REJECTED_BACKOFF: Limits = Limits::new(Duration::from_secs(2), Duration::from_secs(60));
 
-/// The backoff while the API server is unavailable. It is short because the API server may recover at any time.
-const UNAVAILABLE_BACKOFF: Limits = Limits::new(Duration::from_secs(2), Duration::from_secs(5));
+/// The backoff while the API server is unavailable. It starts about as short as MetalLB's, because often only single requests fail, and stays
+/// short because the API server may recover at any time.
+const UNAVAILABLE_BACKOFF: Limits = Limits::new(Duration::from_millis(10), Duration::from_secs(5));
 
-/// How long a write that found the API server unavailable still counts towards the concurrency limit, at least.
-const SLOT_HOLD: Duration = Duration::from_secs(1);
+/// How long a write that found the API server unavailable still counts towards the concurrency limit. This grows with the failures in a
+/// row of all Services, so that in an outage each slot sends at most one request a second, however many Services wait.
+const SLOT_HOLD: Limits = Limits::new(Duration::from_millis(10), Duration::from_secs(2));
 
 /// From this many writes in a row, the memory that they have used is worth returning to the system.
 const BURST: u64 = 1000;
 
 /// When the write may start. The number keeps the order of decisions.
 type Turn = (Instant, u64);
+
+/// The failed attempts of one write. Each kind has its own backoff.
+#[derive(Debug, Default)]
+struct Failures {
+    rejected: u32,
+    /// How often in a row the API server was unavailable.
+    unavailable: u32,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct WriteQueue {
@@ -34,8 +44,9 @@ pub(super) struct WriteQueue {
     /// The writes that count towards the concurrency limit. A write that found the API server unavailable keeps its slot until this time,
     /// which reduces the request rate.
     running: BTreeMap<ObjectKey, Option<Instant>>,
-    /// How often the write of a Service has failed in a row.
-    failures: BTreeMap<ObjectKey, u32>,
+    failures: BTreeMap<ObjectKey, Failures>,
+    /// How many writes in a row, of any Services, have found the API server unavailable.
+    outage: u32,
     /// The writes that were queued since the queue was last empty.
     count: u64,
 }
@@ -73,11 +84,7 @@ impl WriteQueue {
     pub(super) fn start(&mut self, now: Instant) -> Option<ObjectKey> {
         self.running
             .retain(|_, end| end.is_none_or(|end| end > now));
-        if self.running.len() >= self.limit {
-            return None;
-        }
-        let mut due = self.turns.range(..=(now, u64::MAX));
-        let (turn, service) = due.find(|(_, service)| !self.running.contains_key(*service))?;
+        let (turn, service) = self.next_turn().filter(|((start, _), _)| *start <= now)?;
         let (turn, service) = (*turn, service.clone());
         self.turns.remove(&turn);
         self.waiting.remove(&service);
@@ -85,34 +92,59 @@ impl WriteQueue {
         Some(service)
     }
 
+    /// The first turn for which a slot is free, whether it is due or not.
+    fn next_turn(&self) -> Option<(&Turn, &ObjectKey)> {
+        if self.running.len() >= self.limit {
+            return None;
+        }
+        self.turns
+            .iter()
+            .find(|(_, service)| !self.running.contains_key(*service))
+    }
+
+    /// When to call [`Self::start`] again, unless a write is queued or ends before. This time can have passed already.
+    pub(super) fn next_start(&self) -> Option<Instant> {
+        let turn = self.next_turn().map(|((start, _), _)| start);
+        let slot_ends = self.running.values().flatten();
+        slot_ends.chain(turn).min().copied()
+    }
+
     /// The write is done, or no longer needed. Returns whether it was the last one of a burst.
     pub(super) fn finish(&mut self, service: &ObjectKey) -> bool {
         self.running.remove(service);
         self.failures.remove(service);
-        let is_empty = self.running.is_empty() && self.waiting.is_empty();
-        is_empty && std::mem::take(&mut self.count) >= BURST
+        if !self.running.is_empty() || !self.waiting.is_empty() {
+            return false;
+        }
+        // Hours can pass until the next write.
+        self.end_outage();
+        std::mem::take(&mut self.count) >= BURST
+    }
+
+    /// The API server has accepted or rejected a write, so it is available.
+    pub(super) const fn end_outage(&mut self) {
+        self.outage = 0;
     }
 
     /// The API server rejected the write. A newer status can be written at once, because it may be accepted.
     pub(super) fn refuse(&mut self, service: &ObjectKey, now: Instant) {
-        let pause = REJECTED_BACKOFF.delay(self.count_failure(service));
+        let failures = self.failures.entry(service.clone()).or_default();
+        failures.rejected = failures.rejected.saturating_add(1);
+        failures.unavailable = 0;
+        let pause = REJECTED_BACKOFF.delay(failures.rejected);
         self.running.remove(service);
         self.wait(service, now + pause);
     }
 
     /// Schedules a retry after the API server was unavailable. `retry_after` is the delay that it requested.
     pub(super) fn retry(&mut self, service: &ObjectKey, retry_after: Duration, now: Instant) {
-        let pause = UNAVAILABLE_BACKOFF.delay(self.count_failure(service));
-        let slot_end = now + SLOT_HOLD.max(retry_after);
+        let failures = self.failures.entry(service.clone()).or_default();
+        failures.unavailable = failures.unavailable.saturating_add(1);
+        let pause = UNAVAILABLE_BACKOFF.delay(failures.unavailable);
+        self.outage = self.outage.saturating_add(1);
+        let slot_end = now + SLOT_HOLD.delay(self.outage).max(retry_after);
         self.running.insert(service.clone(), Some(slot_end));
         self.wait(service, slot_end.max(now + pause));
-    }
-
-    /// Returns how often the write has now failed in a row.
-    fn count_failure(&mut self, service: &ObjectKey) -> u32 {
-        let failures = self.failures.entry(service.clone()).or_default();
-        *failures += 1;
-        *failures
     }
 }
 
@@ -185,5 +217,46 @@ mod tests {
         assert_eq!(started(&mut queue, now), ["b"]);
         queue.refuse(&key("b"), now);
         assert_eq!(started(&mut queue, now), ["a"]);
+    }
+
+    #[test]
+    fn next_start_is_the_first_time_at_which_a_write_has_its_turn_and_a_slot() {
+        let (mut queue, now) = (WriteQueue::new(1), Instant::now());
+        assert_eq!(queue.next_start(), None);
+        queue.push(&key("a"), 0, now);
+        queue.push(&key("b"), 0, now);
+        assert_eq!(queue.next_start(), Some(now), "a turn that is due");
+        assert_eq!(started(&mut queue, now), ["a"]);
+        assert_eq!(queue.next_start(), None, "the only slot is in use");
+        queue.retry(&key("a"), seconds(8), now);
+        assert_eq!(queue.next_start(), Some(now + seconds(8)));
+    }
+
+    #[test]
+    fn write_that_waits_for_the_running_one_of_its_service_has_no_start() {
+        let (mut queue, now) = (WriteQueue::new(8), Instant::now());
+        queue.push(&key("a"), 0, now);
+        assert_eq!(started(&mut queue, now), ["a"]);
+        queue.push(&key("a"), 0, now);
+        assert_eq!(queue.next_start(), None);
+    }
+
+    #[test]
+    fn outage_is_forgotten_when_no_write_is_left() {
+        let (mut queue, mut now) = (WriteQueue::new(8), Instant::now());
+        queue.push(&key("deleted"), 0, now);
+        for _ in 0..20 {
+            assert_eq!(started(&mut queue, now), ["deleted"]);
+            queue.retry(&key("deleted"), Duration::ZERO, now);
+            now += seconds(5);
+        }
+        assert_eq!(started(&mut queue, now), ["deleted"]);
+        queue.finish(&key("deleted"));
+
+        queue.push(&key("new"), 0, now);
+        assert_eq!(started(&mut queue, now), ["new"]);
+        queue.retry(&key("new"), Duration::ZERO, now);
+        let soon = now + Duration::from_millis(10);
+        assert_eq!(started(&mut queue, soon), ["new"]);
     }
 }

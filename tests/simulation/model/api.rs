@@ -22,19 +22,19 @@ use ferrolb::telemetry::metrics::Registry;
 
 mod account;
 mod admission;
+mod proxy;
 mod rate;
 mod requests;
-mod resets;
 mod restore;
 mod retries;
 mod startup;
 mod views;
 
 pub(crate) use account::Account;
+pub(crate) use proxy::{Failure, ProxyFault};
 use rate::RequestRates;
 use requests::is_defined;
 pub(crate) use requests::merge;
-pub(crate) use resets::Resets;
 pub(crate) use restore::Snapshot;
 use retries::FailedRequests;
 pub(crate) use startup::Startup;
@@ -131,7 +131,7 @@ pub(crate) struct Faults {
     pub(crate) denied: Option<&'static str>,
     /// The next writes and reads are answered with these codes.
     pub(crate) refuse: Vec<u16>,
-    pub(crate) resets: Option<Resets>,
+    pub(crate) proxy: Option<ProxyFault>,
     /// The next list fails after its first page.
     pub(crate) interrupt_list: bool,
 }

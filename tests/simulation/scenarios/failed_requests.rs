@@ -3,12 +3,15 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::Duration;
 
-use crate::model::api::{Api, Resets};
+use crate::model::api::{Api, Failure, ProxyFault};
 use crate::model::checks::Format;
 use crate::model::event::Event;
 use crate::model::history::{Cluster, History, in_virtual_time};
 use crate::model::manifest::Manifest;
+
+mod status_writes;
 
 /// The seed decides which requests fail, and the jitter of each backoff.
 const SEEDS: std::ops::Range<u64> = 1..6;
@@ -20,20 +23,24 @@ const PROMPT: u64 = 2;
 const WITH_RETRIES: u64 = 8;
 
 fn with_the_rbac_of_metallb(test: impl AsyncFn(&mut Cluster, u64)) {
+    with_manifest(Manifest::Metallb, test);
+}
+
+fn with_manifest(manifest: Manifest, test: impl AsyncFn(&mut Cluster, u64)) {
     for seed in SEEDS {
         let history = History {
             seed,
-            manifest: Manifest::Metallb,
+            manifest,
             nodes: 3,
             first: Format::ConfigMap,
             events: Vec::new(),
         };
         in_virtual_time(seed, async {
-            let api = Api::new(false);
+            let api = Api::new(true);
             let mut cluster = history.start(&api).await.unwrap();
             test(&mut cluster, seed).await;
 
-            set_resets(&mut cluster, None);
+            set_fault(&mut cluster, None);
             assert_eq!(cluster.recover().await, Ok(()), "seed {seed}");
             assert_eq!(api.take_moves(), [].into(), "seed {seed}");
             assert_eq!(api.failures(), [""; 0], "seed {seed}");
@@ -41,10 +48,10 @@ fn with_the_rbac_of_metallb(test: impl AsyncFn(&mut Cluster, u64)) {
     }
 }
 
-fn set_resets(cluster: &mut Cluster, resets: Option<Resets>) {
+fn set_fault(cluster: &mut Cluster, fault: Option<ProxyFault>) {
     let api = cluster.programs.api.clone();
     for pod in cluster.programs.pods() {
-        api.change_faults(&pod.client, |faults| faults.resets = resets);
+        api.change_faults(&pod.client, |faults| faults.proxy = fault);
     }
 }
 
@@ -54,8 +61,8 @@ async fn holds_within(
     seconds: u64,
     condition: impl Fn(&Cluster) -> bool,
 ) -> bool {
-    for _ in 0..seconds {
-        cluster.wait(1).await;
+    for _ in 0..10 * seconds {
+        cluster.programs.run_for(Duration::from_millis(100)).await;
         if condition(cluster) {
             return true;
         }
@@ -67,7 +74,18 @@ fn has_assigned_all(cluster: &Cluster) -> bool {
     cluster.programs.api.assigned_ips().len() == cluster.services
 }
 
-/// Creates a Service about every four seconds.
+fn have_speakers_started(cluster: &Cluster, ips: &BTreeSet<IpAddr>) -> bool {
+    let programs = &cluster.programs;
+    programs.speakers.iter().all(|pod| pod.is_ready()) && programs.lan.announced() == *ips
+}
+
+/// Whether the first controller has got all the failures of its fault.
+fn is_fault_over(cluster: &Cluster) -> bool {
+    let faults = cluster.programs.api.faults("controller-0");
+    faults.proxy.is_some_and(|fault| fault.is_over())
+}
+
+/// Creates a Service about every three seconds.
 async fn assert_new_services_get_ips(cluster: &mut Cluster, seed: u64) {
     for _ in 0..12 {
         cluster.play(&Event::AddService).await;
@@ -80,12 +98,11 @@ async fn assert_new_services_get_ips(cluster: &mut Cluster, seed: u64) {
 #[test]
 fn controller_assigns_ips_after_one_failed_request_for_the_lease() {
     with_the_rbac_of_metallb(async |cluster, seed| {
-        set_resets(cluster, Some(Resets::once("/leases/")));
-        let has_failed = |cluster: &Cluster| {
-            let faults = cluster.programs.api.faults("controller-0");
-            faults.resets.is_some_and(|resets| resets.is_over())
-        };
-        assert!(holds_within(cluster, 600, has_failed).await, "seed {seed}");
+        set_fault(cluster, Some(Failure::Reset.of("/leases/").times(1)));
+        assert!(
+            holds_within(cluster, 600, is_fault_over).await,
+            "seed {seed}"
+        );
         cluster.wait(2).await;
         assert_new_services_get_ips(cluster, seed).await;
     });
@@ -94,16 +111,15 @@ fn controller_assigns_ips_after_one_failed_request_for_the_lease() {
 #[test]
 fn controller_assigns_ips_while_each_event_fails() {
     with_the_rbac_of_metallb(async |cluster, seed| {
-        set_resets(cluster, Some(Resets::always("/events")));
+        set_fault(cluster, Some(Failure::Reset.of("/events")));
         assert_new_services_get_ips(cluster, seed).await;
     });
 }
 
-/// A status write that fails waits for a backoff of its own, which has no upper limit that would tell it from a stall.
 #[test]
-fn controller_assigns_ips_while_a_share_of_its_other_requests_fails() {
+fn controller_assigns_ips_while_a_share_of_all_requests_fails() {
     with_the_rbac_of_metallb(async |cluster, seed| {
-        set_resets(cluster, Some(Resets::share(30).except("/services/")));
+        set_fault(cluster, Some(Failure::Reset.always().share(30)));
         assert_new_services_get_ips(cluster, seed).await;
     });
 }
@@ -113,7 +129,7 @@ fn controller_starts_while_a_share_of_all_requests_fails() {
     with_the_rbac_of_metallb(async |cluster, seed| {
         cluster.programs.stop(0, false).await;
         cluster.play(&Event::AddService).await;
-        set_resets(cluster, Some(Resets::share(30)));
+        set_fault(cluster, Some(Failure::Reset.always().share(30)));
         cluster.programs.start(0, false);
 
         let is_assigned = holds_within(cluster, WITH_RETRIES, has_assigned_all).await;
@@ -131,15 +147,12 @@ fn speakers_start_while_a_share_of_all_requests_fails() {
         }
         cluster.wait(1).await;
         assert_eq!(cluster.programs.lan.announced(), [].into());
-        set_resets(cluster, Some(Resets::share(30)));
+        set_fault(cluster, Some(Failure::Reset.always().share(30)));
         for index in speakers {
             cluster.programs.start(index, false);
         }
 
-        let have_started = |cluster: &Cluster| {
-            let programs = &cluster.programs;
-            programs.speakers.iter().all(|pod| pod.is_ready()) && programs.lan.announced() == ips
-        };
+        let have_started = |cluster: &Cluster| have_speakers_started(cluster, &ips);
         let is_announced = holds_within(cluster, WITH_RETRIES, have_started).await;
         assert!(is_announced, "seed {seed}");
     });

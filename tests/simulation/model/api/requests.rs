@@ -114,12 +114,14 @@ impl State {
             .failing
             .is_some_and(|(method, text)| parts.method == method && path.contains(text));
         let lacks_tokens = faults.startup == Some(Startup::RejectsTokens) && path != "/version";
-        let is_reset = faults
-            .resets
+        let intercepted = faults
+            .proxy
             .as_mut()
-            .is_some_and(|resets| resets.hits(client, path, self.began.elapsed()));
-        let answer = if faults.is_cut || is_reset {
+            .and_then(|fault| fault.intercept(client, &parts.uri, self.began.elapsed()));
+        let answer = if faults.is_cut {
             Answer::ConnectionRefused
+        } else if let Some(answer) = intercepted {
+            answer
         } else if faults.is_token_rejected || lacks_tokens {
             status(401, "Unauthorized")
         } else if is_failing {
@@ -335,7 +337,12 @@ impl State {
                 let is_interrupted = std::mem::take(&mut faults.interrupt_list);
                 let key = (client.to_owned(), token.clone());
                 match self.continuations.remove(&key) {
-                    Some(rest) if !is_interrupted && !self.expires_lists => rest,
+                    // A token names only a resource version and a key, so it is valid again once a restored etcd has reached that version.
+                    Some(rest)
+                        if !is_interrupted && !self.expires_lists && rest.0 <= self.version =>
+                    {
+                        rest
+                    }
                     _ => return status(410, "the continue token is too old"),
                 }
             }

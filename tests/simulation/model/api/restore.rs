@@ -33,7 +33,6 @@ impl Api {
         let mut state = self.lock();
         state.version = snapshot.version;
         state.changes.clear();
-        state.continuations.clear();
         for (key, object) in std::mem::replace(&mut state.objects, snapshot.objects) {
             let restored = state.objects.get(&key);
             if RECONCILED.contains(&key.0.as_str()) && restored != Some(&object) {
