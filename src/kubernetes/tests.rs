@@ -246,7 +246,7 @@ async fn reports_services_deleted_during_interrupted_lists() {
         list(9, &[service("a", 1), service("b", 1)], "more"),
         error(410, "the continue token is too old"),
         list(10, &[service("b", 1), service("c", 1)], "more"),
-        Answer::ConnectionRefused,
+        Answer::Silence,
         list(11, &[service("c", 1)], ""),
     ]);
     running.expect(&["a@1", "b@1", "b@1", "c@1", "c@1"]).await;
@@ -833,7 +833,7 @@ async fn reports_endpoints_only_after_a_complete_list() {
         list(20, &web[..1], "more"),
         error(410, "the continue token is too old"),
         list(21, &web[1..2], "more"),
-        Answer::ConnectionRefused,
+        Answer::Silence,
         list(22, &web[2..], ""),
     ];
     let mut running = run(answers, watch_endpoints);

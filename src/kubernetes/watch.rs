@@ -41,6 +41,7 @@ use crate::cluster::{Change, Kind};
 use crate::process::system;
 use ferrolb_core::view::ObjectKey;
 
+mod page;
 mod requests;
 pub(super) mod undecodable;
 

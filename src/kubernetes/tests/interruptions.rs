@@ -120,6 +120,53 @@ async fn list_starts_again_when_a_page_has_been_repeated_ten_times() {
     assert_eq!(requests[12], requests[0]);
 }
 
+fn late(seconds: u64, answer: Answer) -> Answer {
+    Answer::Late(Duration::from_secs(seconds), Box::new(answer))
+}
+
+fn second_page() -> Answer {
+    list(9, &[service("b", 1)], "")
+}
+
+#[tokio::test(start_paused = true)]
+async fn page_is_repeated_after_a_short_outage_and_after_a_long_rejection() {
+    let reset = || Answer::ConnectionRefused;
+    for pages in [
+        vec![reset(), reset(), reset(), second_page()],
+        vec![late(2, reset()), late(2, second_page())],
+        vec![error(502, "no backend"), late(4, second_page())],
+        vec![late(20, error(500, "etcd")), late(20, second_page())],
+        vec![Answer::TooManyRequests(20), reset(), second_page()],
+    ] {
+        let first = list(9, &[service("a", 1)], "second");
+        let mut running = watch_services([first].into_iter().chain(pages).collect());
+        running.expect(&["a@1", "b@1", "Synced(Services)"]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn list_starts_again_if_etcd_may_have_been_restored_between_two_pages() {
+    let reset = || Answer::ConnectionRefused;
+    for pages in [
+        vec![Answer::Silence],
+        vec![late(6, reset())],
+        vec![late(6, error(504, "timeout"))],
+        vec![late(2, reset()), late(3, reset())],
+        vec![late(3, reset()), late(3, second_page())],
+        vec![reset(), Answer::TooManyRequests(8)],
+    ] {
+        let (first, next_list) = (list(9, &[service("a", 1)], "second"), 1 + pages.len());
+        let restored = list(5, &[service("c", 1)], "");
+        let answers = [first].into_iter().chain(pages).chain([restored]);
+        let mut running = watch_services(answers.collect());
+        running
+            .expect(&["a@1", "c@1", "-a", "Synced(Services)"])
+            .await;
+        let requests = running.requests();
+        assert_eq!(requests[next_list], requests[0]);
+    }
+}
+
 /// A speaker's watch of Services, on an API server that ends each watch with an empty body while `is_ailing` is set. Each list returns
 /// a newer version of one Service.
 fn speaker_with_empty_watches(is_ailing: &Arc<AtomicBool>, lifetime: Duration) -> Running {

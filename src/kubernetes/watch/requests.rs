@@ -14,16 +14,10 @@ use kube::{Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::page;
 use crate::kubernetes::api::{Api, WatchEvents};
-use crate::kubernetes::client::{Proof, Server, status_code};
+use crate::kubernetes::client::{Proof, Server};
 use crate::kubernetes::decode::{Decoded, Omitted};
-use crate::kubernetes::retry::{Backoff, Limits};
-
-/// How often a page is requested again after HTTP 429 or 5xx. This is client-go's limit.
-const PAGE_RETRIES: u32 = 10;
-
-/// The backoff of a page without `Retry-After`. It stays short because all changes wait for the list.
-const PAGE_BACKOFF: Limits = Limits::new(Duration::from_millis(200), Duration::from_secs(1));
 
 /// The timeout of a watch request if the configuration has none. This is kube's default.
 const DEFAULT_TIMEOUT: u32 = 290;
@@ -185,8 +179,6 @@ where
     }
 
     fn read_page(&mut self, continue_token: Option<String>) {
-        // Nothing is lost with the first page, so the caller's longer backoff applies to it.
-        let mut retries = continue_token.as_ref().map_or(0, |_| PAGE_RETRIES);
         let params = ListParams {
             label_selector: self.config.label_selector.clone(),
             field_selector: self.config.field_selector.clone(),
@@ -196,21 +188,7 @@ where
         };
         let (server, api) = (self.server.clone(), self.api.clone());
         let operation = self.operation("list");
-        let request = async move {
-            let mut backoff = Backoff::new(PAGE_BACKOFF);
-            loop {
-                let error = match api.list_decoded(&params).await {
-                    Ok(page) => return Ok(page),
-                    Err(error) => error,
-                };
-                if retries == 0 || !matches!(status_code(&error), Some(429 | 500..)) {
-                    return Err(error);
-                }
-                retries -= 1;
-                server.log_rejection(&operation, &error);
-                sleep(backoff.delay_after(&error)).await;
-            }
-        };
+        let request = async move { page::read(&server, &api, &params, &operation).await };
         self.state = State::ReadingPage(request.boxed());
     }
 
