@@ -48,8 +48,9 @@ const MARGIN: Duration = Duration::from_secs(1);
 /// How long the kubelet needs to stop a pod. A Deployment's status does not count terminating pods, which may still be running.
 const TERMINATION: Duration = Duration::from_secs(2);
 
-/// A failed renewal is retried no later than a successful one is repeated, so that it can still succeed before the Lease expires.
-const RENEW_BACKOFF: Limits = Limits::new(Duration::from_millis(500), INTERVAL);
+/// A failed check is retried no later than a successful one is repeated, so that it can still succeed before the leader has to stop writing.
+/// For that reason, `Retry-After` does not apply: a few seconds of it would stop all writes, and let the Lease expire.
+const RENEW_BACKOFF: Limits = Limits::new(Duration::from_millis(50), INTERVAL);
 
 /// The backoff before a forbidden Lease request is retried. RBAC rules can be loaded or granted later.
 const FORBIDDEN_BACKOFF: Limits = Limits::new(INTERVAL, Duration::from_secs(60));
@@ -153,7 +154,7 @@ impl Kubernetes {
                 Ok(Err(error)) if status_code(&error) == Some(409) => {}
                 Ok(Err(error)) => {
                     server.log_rejection("renew the Lease", &error);
-                    pause = backoff.delay_after(&error);
+                    pause = backoff.next_delay();
                 }
                 Err(_) => deadline = (2 * deadline).min(RENEW_DEADLINES.1),
             }

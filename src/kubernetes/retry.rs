@@ -1,4 +1,5 @@
 //! The backoff of every request to the API server that is retried: exponential, with jitter, and never shorter than `Retry-After`.
+//! Only the check of the leader's Lease ignores that header.
 //!
 //! Each caller has its own [`Limits`]. Most use `Server::ask` or `Server::pause`, which also notice the end of an outage.
 

@@ -11,6 +11,7 @@ use crate::model::event::Event;
 use crate::model::history::{Cluster, History, in_virtual_time};
 use crate::model::manifest::Manifest;
 
+mod lease;
 mod lists;
 mod status_writes;
 

@@ -74,3 +74,23 @@ async fn leader_with_slow_requests_may_always_write_but_never_beyond_the_stored_
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn failed_check_is_repeated_soon_whatever_retry_after_says() {
+    let times = Arc::new(Mutex::new(Vec::new()));
+    let checks = times.clone();
+    let (server, _) = fake::server(move |_, request| {
+        if request.contains("/deployments/") {
+            return status(404, "not found");
+        }
+        checks.lock().unwrap().push(Instant::now());
+        Answer::TooManyRequests(8)
+    });
+    let _controller = Controller::start(server, None, "first");
+    seconds(30).await;
+    let times = times.lock().unwrap();
+    let pauses: Vec<Duration> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    assert!((30..=65).contains(&pauses.len()), "{pauses:?}");
+    assert!(pauses[0] <= Duration::from_millis(50), "{pauses:?}");
+    assert!(pauses.iter().all(|pause| *pause <= INTERVAL), "{pauses:?}");
+}
