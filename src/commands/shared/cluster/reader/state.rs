@@ -65,13 +65,17 @@ impl ClusterReader {
             .collect())
     }
 
+    pub(crate) async fn node_objects(&self) -> anyhow::Result<Vec<serde_json::Value>> {
+        self.list("/api/v1/nodes").await
+    }
+
     /// # Errors
     /// The nodes cannot be read, or the pods, without which the nodes with a speaker are unknown.
     async fn nodes(&self) -> anyhow::Result<Vec<Node>> {
         if let Err(error) = &self.pods {
             anyhow::bail!("{error:#}");
         }
-        self.list("/api/v1/nodes")
+        self.node_objects()
             .await?
             .into_iter()
             .map(|node| Ok(objects::node(decode::from_value(node)?)))
