@@ -2,6 +2,7 @@
 //!
 //! Both are read into [`Config`]: [`convert`] writes it as resources, [`reverse`] as a ConfigMap, and
 //! [`compare`] compares two of them. [`switch`] finds the Services and nodes that a change of format affects.
+//! [`rejections`] knows which custom resources each release of MetalLB rejects.
 
 use std::fmt;
 
@@ -11,20 +12,22 @@ use crate::config::{BgpType, Config};
 pub mod address_pools;
 pub mod compare;
 pub mod convert;
+pub mod exposure;
 pub mod ignored;
 pub mod names;
 pub mod nodes;
 pub mod pending;
+pub mod rejections;
 pub mod repair;
 pub mod reverse;
 pub mod services;
-pub mod stricter;
+mod since;
 pub mod switch;
 mod write;
 
 pub use self::write::to_yaml;
 pub use crate::config::notation::format_name;
-pub use crate::release::Release;
+pub use crate::release::{BgpMode, Release};
 
 #[cfg(test)]
 mod tests;
@@ -37,6 +40,8 @@ pub const NOT_EQUIVALENT: &str = "not-equivalent";
 pub struct MigrationProblem {
     /// Errors stop the conversion.
     pub is_error: bool,
+    /// Whether the error stays although `--allow` takes its code.
+    pub is_final: bool,
     /// Stable, for `--allow` and scripts.
     pub code: &'static str,
     pub message: String,
@@ -50,6 +55,7 @@ impl MigrationProblem {
     fn warning(code: &'static str, message: String) -> Self {
         Self {
             is_error: false,
+            is_final: false,
             code,
             message,
             advice: None,

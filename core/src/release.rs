@@ -1,7 +1,9 @@
-//! The releases of MetalLB that a conversion or a prediction can have as its target.
+//! The releases of MetalLB that a conversion or a prediction can have as its target, and their BGP modes.
 
 use std::fmt;
 use std::str::FromStr;
+
+use crate::config::BgpType;
 
 /// A release of MetalLB from 0.13.4 on, the first that can express every 0.12 configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,7 +13,7 @@ pub struct Release {
 }
 
 impl Release {
-    const OLDEST: Self = Self::new(13, 4);
+    pub(crate) const OLDEST: Self = Self::new(13, 4);
 
     /// The newest release whose rules are known.
     const NEWEST: Self = Self::new(16, 2);
@@ -27,6 +29,26 @@ impl Release {
     /// Whether the release reads the annotations with the prefix `metallb.io/`.
     pub fn has_new_annotations(self) -> bool {
         self >= Self::new(14, 9)
+    }
+
+    pub fn bgp_modes(self) -> &'static [BgpMode] {
+        if self < Self::new(14, 0) {
+            &[BgpMode::Native, BgpMode::Frr]
+        } else {
+            &[BgpMode::Native, BgpMode::Frr, BgpMode::FrrK8s]
+        }
+    }
+
+    /// The later releases in the order in which to suggest them: the nearest minor release first, and of each the last patch release first.
+    pub(crate) fn later(self) -> impl Iterator<Item = Self> {
+        Self::LAST
+            .into_iter()
+            .flat_map(|last| {
+                (0..=last.patch)
+                    .rev()
+                    .map(move |patch| Self { patch, ..last })
+            })
+            .filter(move |release| *release > self)
     }
 
     pub const fn new(minor: u8, patch: u8) -> Self {
@@ -82,6 +104,53 @@ fn why_unknown(numbers: &[u32]) -> String {
         )
     } else {
         format!("must be between {oldest} and {newest}, for example 0.14 or 0.14.9")
+    }
+}
+
+/// MetalLB's `METALLB_BGP_TYPE`. Unlike [`BgpType`], it tells the two modes with FRR apart, which accept different custom resources.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BgpMode {
+    Native,
+    Frr,
+    FrrK8s,
+}
+
+impl fmt::Display for BgpMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Native => "native",
+            Self::Frr => "frr",
+            Self::FrrK8s => "frr-k8s",
+        })
+    }
+}
+
+impl FromStr for BgpMode {
+    type Err = <BgpType as FromStr>::Err;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "frr-k8s" => Ok(Self::FrrK8s),
+            _ => text.parse::<BgpType>().map(Self::from),
+        }
+    }
+}
+
+impl From<BgpType> for BgpMode {
+    fn from(bgp_type: BgpType) -> Self {
+        match bgp_type {
+            BgpType::Native => Self::Native,
+            BgpType::Frr => Self::Frr,
+        }
+    }
+}
+
+impl From<BgpMode> for BgpType {
+    fn from(mode: BgpMode) -> Self {
+        match mode {
+            BgpMode::Native => Self::Native,
+            BgpMode::Frr | BgpMode::FrrK8s => Self::Frr,
+        }
     }
 }
 

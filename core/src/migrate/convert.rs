@@ -10,12 +10,13 @@ use serde_json::Value;
 
 use self::checks::Checks;
 use super::write::write;
-use super::{MigrationProblem, NOT_EQUIVALENT, Release, compare, names};
+use super::{MigrationProblem, NOT_EQUIVALENT, Release, compare, names, rejections};
 use crate::config::parse::parse_resources;
 use crate::config::{BgpType, Config};
 
 mod advertisements;
 mod checks;
+mod draft;
 mod environment;
 mod frr_peers;
 mod other_targets;
@@ -24,10 +25,10 @@ mod other_targets;
 pub const CODES: [&str; 7] = [
     "hold-time",
     "keepalive-time",
-    "bfd",
-    "echo-mode",
-    "frr",
-    "localpref",
+    rejections::BFD,
+    rejections::ECHO_MODE,
+    rejections::FRR,
+    rejections::LOCAL_PREF,
     NOT_EQUIVALENT,
 ];
 

@@ -8,47 +8,52 @@ use ferrolb_compat::names::{ANNOTATION_PREFIX, ANNOTATION_WITHOUT_ENDPOINTS};
 use serde_json::Value;
 
 use super::services::NEWER_ANNOTATION;
-use super::{MigrationProblem, Release};
+use super::{MigrationProblem, Release, since};
 use crate::reason::Code;
 use crate::text::list;
 use crate::view::Service;
 
-/// The first release with `serviceAllocation`. Earlier ones drop the field.
-pub(super) const SERVICE_ALLOCATION_SINCE: Release = Release::new(13, 8);
+const AS_PATH_PREPEND_FIELD: &str = "asPathPrepend";
 
-/// The first release with `asPathPrepend`, which only its frr-k8s mode accepts.
-pub(super) const AS_PATH_PREPEND_SINCE: Release = Release::new(16, 2);
-pub(super) const AS_PATH_PREPEND_FIELD: &str = "asPathPrepend";
+/// From this release on, a `serviceAllocation` without namespaces and selectors matches every Service, as in FerroLB. Before, it matches none.
+const EMPTY_ALLOCATION_MATCHES_ALL: Release = Release::new(15, 0);
 
 /// The kind, the field of `spec`, and the first release whose CRD has that field.
 ///
-/// `dualStackAddressFamily` is left out, because the releases without it send both families anyway.
-const NEWER_FIELDS: [(&str, &str, Release); 13] = [
+/// `dualStackAddressFamily` is left out, because the releases without it send both families anyway. So are `dynamicASN` and `interface`,
+/// because a peer needs them, and the releases without them [reject](super::rejections) that peer.
+const NEWER_FIELDS: [(&str, &str, Release); 11] = [
     (
         "IPAddressPool",
         "serviceAllocation",
-        SERVICE_ALLOCATION_SINCE,
+        since::SERVICE_ALLOCATION,
     ),
     ("L2Advertisement", "interfaces", Release::new(13, 6)),
-    ("L2Advertisement", "serviceSelectors", Release::new(16, 0)),
+    (
+        "L2Advertisement",
+        "serviceSelectors",
+        since::SERVICE_SELECTORS,
+    ),
     (
         "L2Advertisement",
         "preferredNodeSelectors",
         Release::new(16, 2),
     ),
-    ("BGPAdvertisement", "serviceSelectors", Release::new(16, 0)),
+    (
+        "BGPAdvertisement",
+        "serviceSelectors",
+        since::SERVICE_SELECTORS,
+    ),
     (
         "BGPAdvertisement",
         AS_PATH_PREPEND_FIELD,
-        AS_PATH_PREPEND_SINCE,
+        since::AS_PATH_PREPEND,
     ),
-    ("BGPPeer", "vrf", Release::new(13, 8)),
-    ("BGPPeer", "connectTime", Release::new(14, 4)),
-    ("BGPPeer", "disableMP", Release::new(14, 4)),
-    ("BGPPeer", "enableGracefulRestart", Release::new(14, 6)),
-    ("BGPPeer", "dynamicASN", Release::new(14, 9)),
-    ("BGPPeer", "interface", Release::new(15, 0)),
-    ("BGPPeer", "localASN", Release::new(16, 0)),
+    ("BGPPeer", "vrf", since::VRF),
+    ("BGPPeer", "connectTime", since::CONNECT_TIME),
+    ("BGPPeer", "disableMP", since::DISABLE_MP),
+    ("BGPPeer", "enableGracefulRestart", since::GRACEFUL_RESTART),
+    ("BGPPeer", "localASN", since::LOCAL_ASN),
 ];
 
 /// One warning for each field that the target's CRDs drop.
@@ -72,8 +77,29 @@ pub fn check_fields(resources: &[Value], target: Release) -> Vec<MigrationProble
         .collect()
 }
 
+/// Warns of the pools that the target leaves out when it assigns an IP automatically.
+pub fn check_allocations(resources: &[Value], target: Release) -> Option<MigrationProblem> {
+    if !(since::SERVICE_ALLOCATION..EMPTY_ALLOCATION_MATCHES_ALL).contains(&target) {
+        return None;
+    }
+    let pools = names_where(resources, "IPAddressPool", |spec| {
+        let allocation = &spec["serviceAllocation"];
+        let selects = ["namespaces", "namespaceSelectors", "serviceSelectors"]
+            .iter()
+            .any(|field| is_set(&allocation[field]));
+        allocation.is_object() && !selects && spec["autoAssign"] != false
+    })?;
+    let message = format!(
+        "MetalLB {target} assigns no IP automatically from IPAddressPool {pools}, whose spec.serviceAllocation has neither namespaces nor selectors"
+    );
+    let advice = format!(
+        "remove serviceAllocation, or choose MetalLB {EMPTY_ALLOCATION_MATCHES_ALL} or later"
+    );
+    Some(MigrationProblem::warning("empty-allocation", message).with_fix(advice))
+}
+
 /// The names of the resources of one kind whose `spec` has a property, or `None` if there is no such resource.
-pub(super) fn names_where(
+fn names_where(
     resources: &[Value],
     kind: &str,
     applies: impl Fn(&Value) -> bool,

@@ -2,6 +2,7 @@
 
 use ferrolb_compat::Format;
 
+use super::exposure::Exposure;
 use super::pending::PENDING;
 use super::repair::{NEW_KEY, Patch};
 use super::{MigrationProblem, format_name};
@@ -131,6 +132,7 @@ pub(super) fn newer_annotation(service: &Service, patches: Vec<Patch>) -> Migrat
 pub(super) fn lost_announcement(
     service: &Service,
     change: &ServiceChange,
+    exposure: &Exposure<'_>,
     program: &Program,
     format: Format,
     target: &str,
@@ -160,7 +162,7 @@ pub(super) fn lost_announcement(
         None if !blocking.is_empty() => (
             NOT_ANNOUNCED,
             format!("Service {key} would no longer have {ip} announced {lost} with {target}: that release skips a Service that has the annotation allow-shared-ip and matches an L2Advertisement with serviceSelectors"),
-            format!("remove serviceSelectors from every L2Advertisement that matches the Service ({}), or choose MetalLB {LAST_SHARING_WITH_SELECTORS}. Keep the annotation, because Services that share an IP need it to keep that IP", list(blocking)),
+            advice_for_shared_ip(blocking, exposure),
         ),
         None => (
             NOT_ANNOUNCED,
@@ -172,6 +174,18 @@ pub(super) fn lost_announcement(
         advice: Some(advice),
         ..MigrationProblem::error(code, message)
     })
+}
+
+/// The earlier release comes first, because the `serviceSelectors` of the `blocking` advertisements may keep private Services unannounced.
+fn advice_for_shared_ip(blocking: &[String], exposure: &Exposure<'_>) -> String {
+    let effect = match exposure.services_of(blocking) {
+        Some(services) => format!("and newly announces {services}"),
+        None => "although none of the present Services is newly announced".to_owned(),
+    };
+    format!(
+        "choose MetalLB {LAST_SHARING_WITH_SELECTORS}, or remove serviceSelectors from every L2Advertisement that matches the Service ({}). Such an advertisement then applies to all Services of its pools, {effect}. Keep the annotation, because Services that share an IP need it to keep that IP",
+        list(blocking)
+    )
 }
 
 /// The warning if the Services, or some of them, are unknown.

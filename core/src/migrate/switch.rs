@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use ferrolb_compat::Format;
 
+use super::exposure::Exposure;
 use super::services::{self, IpLoss};
 use super::{MigrationProblem, NOT_EQUIVALENT, format_name, nodes, pending, repair};
 use crate::dry_run::ips_in_status;
@@ -52,7 +53,20 @@ impl Switch<'_> {
             return findings;
         }
         findings.services = self.lost_ips(&prediction);
-        findings.services.extend(self.other_faults(&prediction));
+        let exposure = Exposure::new(
+            &prediction.after.controller,
+            &prediction.current,
+            &self.after.speaker_nodes,
+        );
+        findings
+            .services
+            .extend(self.other_faults(&prediction, &exposure));
+        // The ConfigMap has no selectors, so it keeps no Service unannounced.
+        if let Product::MetalLb(release) = self.after.program.product
+            && self.active_format() == Format::Resources
+        {
+            findings.services.extend(exposure.errors(release));
+        }
         findings.services.extend(pending::check(self.after));
         findings.nodes = nodes::check_speakers(self.after, &prediction);
         findings.newer_annotations = self.newer_annotations(&prediction);
@@ -135,7 +149,11 @@ impl Switch<'_> {
     }
 
     /// The statuses that the active configuration does not allow either, and the announcements that end.
-    fn other_faults(self, prediction: &Prediction) -> Vec<MigrationProblem> {
+    fn other_faults(
+        self,
+        prediction: &Prediction,
+        exposure: &Exposure<'_>,
+    ) -> Vec<MigrationProblem> {
         let mut problems = Vec::new();
         for (service, current) in self.before.services.iter().zip(&prediction.current) {
             if current.ingress.is_empty() && !ips_in_status(service).is_empty() {
@@ -150,6 +168,7 @@ impl Switch<'_> {
                 problems.extend(services::lost_announcement(
                     current,
                     change,
+                    exposure,
                     &self.after.program,
                     self.target_format(),
                     &self.target_name(),

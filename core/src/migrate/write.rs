@@ -6,7 +6,7 @@ use ferrolb_compat::go::duration::GoDuration;
 use ferrolb_compat::yaml::emit;
 use serde_json::{Value, json};
 
-use super::Release;
+use super::{Release, since};
 use crate::config::notation::{address_entries, community_text, without_repeated_values};
 use crate::config::{BgpAdvertisement, BgpType, Config, Operator, Peer, Pool, Selector};
 
@@ -16,7 +16,7 @@ pub(super) const GRACEFUL_RESTART_FIELD: &str = "enableGracefulRestart";
 
 /// Only FRR supports `enableGracefulRestart`.
 pub(super) fn has_graceful_restart(mode: BgpType, target: Release) -> bool {
-    mode == BgpType::Frr && target >= Release::new(14, 6)
+    mode == BgpType::Frr && target >= since::GRACEFUL_RESTART
 }
 
 /// Writes the manifests of resources. They contain the passwords of peers.
@@ -93,7 +93,7 @@ pub(super) fn write(
         } else {
             has_ipv4
         };
-        if mode == BgpType::Frr && target >= Release::new(15, 0) && has_other_family {
+        if mode == BgpType::Frr && target >= since::DUAL_STACK && has_other_family {
             spec[DUAL_STACK_FIELD] = true.into();
         }
         let restart = config.settings.bgp.of(peer).graceful_restart.is_some();

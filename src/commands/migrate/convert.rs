@@ -6,16 +6,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ferrolb_compat::Format;
-use ferrolb_core::config::{BgpType, parse};
+use ferrolb_core::config::{BgpType, Config, parse};
 use ferrolb_core::migrate::convert::{CODES, Options, convert};
-use ferrolb_core::migrate::{Release, address_pools, nodes, to_yaml};
+use ferrolb_core::migrate::rejections::Rejections;
+use ferrolb_core::migrate::{BgpMode, MigrationProblem, Release, address_pools, nodes, to_yaml};
 use ferrolb_core::prediction::Product;
 use ferrolb_core::view::ConfigSource;
+use serde_json::Value;
 
 use super::inputs::Inputs;
 use super::options::{CommandLine, CommonArgs};
 use super::report::Report;
-use super::states::{not_checked, predict};
+use super::states::{node_objects, not_checked, predict};
 use crate::commands::shared::configuration::Errors;
 
 /// Convert a ConfigMap to custom resources
@@ -35,7 +37,7 @@ pub struct ConvertArgs {
     target: Option<Release>,
     /// The BGP implementation of that release: native, frr or frr-k8s [default: native if it supports the configuration]
     #[arg(long, value_name = "MODE")]
-    bgp_mode: Option<BgpType>,
+    bgp_mode: Option<BgpMode>,
     /// Accept the difference with this code (shown in the error message)
     #[arg(long, value_name = "CODE")]
     allow: Vec<String>,
@@ -56,10 +58,34 @@ impl ConvertArgs {
         CommandLine::new("convert", self.input.as_deref(), &self.common)
             .path("-o", self.output.as_deref())
             .option("--target", self.target)
-            .option(
-                "--bgp-mode",
-                self.bgp_mode.map(|mode| mode.to_string().to_lowercase()),
-            )
+            .option("--bgp-mode", self.bgp_mode)
+    }
+
+    /// What the target rejects in the `result`, which was made from `source`. That includes the resources that were only copied.
+    fn rejections(
+        &self,
+        source: &Config,
+        result: &[Value],
+        nodes: &[Value],
+    ) -> Vec<MigrationProblem> {
+        // The conversion has already reported a result that FerroLB itself rejects.
+        let Some(config) = parse::parse_resources(result, None)
+            .ok()
+            .filter(|config| config.invalid_peers.is_empty())
+        else {
+            return Vec::new();
+        };
+        let mode = self.bgp_mode.unwrap_or_else(|| BgpType::of(source).into());
+        let mut problems = Rejections::new(&config, result, nodes).errors(
+            self.target.unwrap_or_default(),
+            Some(mode),
+            &[],
+        );
+        // The differences that the user has accepted already have a warning in the terms of the ConfigMap.
+        if source.format == Format::ConfigMap {
+            problems.retain(|problem| !self.allow.iter().any(|code| code == problem.code));
+        }
+        problems
     }
 
     pub(super) async fn run(
@@ -80,7 +106,7 @@ impl ConvertArgs {
         let options = Options {
             target: self.target.unwrap_or_default(),
             is_target_named: self.target.is_some(),
-            mode: self.bgp_mode,
+            mode: self.bgp_mode.map(BgpType::from),
             current_mode: inputs.running_bgp_type(),
             allow: self.allow.iter().cloned().collect(),
         };
@@ -91,6 +117,17 @@ impl ConvertArgs {
         };
         let mut report = Report::new(inputs.kubectl(), &CODES, &self.allow);
         report.add(conversion.problems);
+        let secrets = objects.iter().filter(|object| object["kind"] == "Secret");
+        let result: Vec<Value> = conversion
+            .resources
+            .iter()
+            .chain(secrets)
+            .cloned()
+            .collect();
+        if !report.has_errors() {
+            let nodes = node_objects(inputs).await;
+            report.warn(self.rejections(&source.config, &result, &nodes));
+        }
 
         let state = inputs.state(&[&source.config]).await?;
         report.warn(nodes::check_labels(&state.all_nodes(), options.target));
@@ -100,11 +137,9 @@ impl ConvertArgs {
                 .map(not_checked),
         );
         if !report.has_errors() && !state.services.is_empty() {
-            let secrets = objects.iter().filter(|object| object["kind"] == "Secret");
-            let resources = conversion.resources.iter().chain(secrets).cloned();
             let target = ConfigSource {
                 config: None,
-                resources: Some(Arc::new(resources.collect())),
+                resources: Some(Arc::new(result)),
                 ..source.view.clone()
             };
             let product = self.target.map_or(Product::FerroLb, Product::MetalLb);

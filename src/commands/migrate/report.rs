@@ -32,11 +32,15 @@ impl<'a> Report<'a> {
         }
     }
 
+    fn is_allowable(&self, problem: &MigrationProblem) -> bool {
+        !problem.is_final && self.allowable.contains(&problem.code)
+    }
+
     /// An error whose code is allowed becomes a warning.
     pub(super) fn add(&mut self, problems: impl IntoIterator<Item = MigrationProblem>) {
         for problem in problems {
-            let is_allowed = self.allowable.contains(&problem.code)
-                && self.allowed.iter().any(|code| code == problem.code);
+            let is_allowed =
+                self.is_allowable(&problem) && self.allowed.iter().any(|code| code == problem.code);
             if problem.is_error && !is_allowed {
                 self.errors.push(problem);
             } else {
@@ -85,8 +89,8 @@ impl<'a> Report<'a> {
         if !self.has_errors() {
             return Ok(());
         }
-        let mut codes: BTreeSet<&str> = self.errors.iter().map(|error| error.code).collect();
-        if codes.iter().all(|code| self.allowable.contains(code)) {
+        if self.errors.iter().all(|error| self.is_allowable(error)) {
+            let mut codes: BTreeSet<&str> = self.errors.iter().map(|error| error.code).collect();
             codes.extend(self.allowed.iter().map(String::as_str));
             let CommandLine(command) = codes.into_iter().fold(command, |command, code| {
                 command.option("--allow", Some(code))

@@ -6,6 +6,9 @@ use ferrolb_core::migrate::switch::{Findings, Switch};
 use ferrolb_core::migrate::{MigrationProblem, nodes, services};
 use ferrolb_core::prediction::{Access, Product, State, Subject, Unchecked};
 use ferrolb_core::view::ConfigSource;
+use serde_json::Value;
+
+use super::inputs::Inputs;
 
 /// The code for a format that the running controller cannot read.
 pub(super) const NO_PERMISSION: &str = "no-permission";
@@ -39,6 +42,14 @@ pub(super) fn predict(
         after: &after,
     };
     switch.check()
+}
+
+/// The Node objects, on which some of MetalLB's rules depend. Empty without a cluster, and after an error, which the state reports.
+pub(super) async fn node_objects(inputs: &Inputs<'_>) -> Vec<Value> {
+    match inputs.cluster {
+        Some(cluster) => cluster.node_objects().await.unwrap_or_default(),
+        None => Vec::new(),
+    }
 }
 
 pub(super) fn not_checked(unchecked: &Unchecked) -> MigrationProblem {

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 
 use clap::builder::PossibleValuesParser;
 use ferrolb_compat::Format;
-use ferrolb_core::config::{BgpType, parse};
+use ferrolb_core::config::parse;
+use ferrolb_core::migrate::rejections::{self, Rejections};
 use ferrolb_core::migrate::reverse::check_peers;
 use ferrolb_core::migrate::switch::Findings;
 use ferrolb_core::migrate::{
-    MigrationProblem, NOT_EQUIVALENT, Release, compare, format_name, ignored, names, nodes,
-    services, stricter,
+    BgpMode, MigrationProblem, NOT_EQUIVALENT, Release, compare, exposure, format_name, ignored,
+    names, nodes, services,
 };
 use ferrolb_core::prediction::{Access, Product, Subject};
 use ferrolb_core::reason::MANUAL;
@@ -20,7 +21,7 @@ use ferrolb_core::view::Service;
 use super::inputs::Inputs;
 use super::options::{CommandLine, CommonArgs};
 use super::report::Report;
-use super::states::{NO_PERMISSION, not_checked, predict};
+use super::states::{NO_PERMISSION, node_objects, not_checked, predict};
 use crate::commands::shared::configuration::{Errors, NamespacedConfig};
 use crate::commands::shared::files::NO_CONFIG;
 
@@ -41,8 +42,11 @@ pub struct VerifyArgs {
     /// The MetalLB release that will read the custom resources, for example 0.14 or 0.14.9 [default: FerroLB reads them]
     #[arg(long, value_name = "RELEASE")]
     target: Option<Release>,
+    /// The BGP implementation of that release: native, frr or frr-k8s [default: the custom resources have to suit all that it has]
+    #[arg(long, value_name = "MODE", requires = "target")]
+    bgp_mode: Option<BgpMode>,
     /// Check only that MetalLB 0.12 accepts the ConfigMap, and would leave the cluster's Services their IPs
-    #[arg(long, conflicts_with_all = ["resources", "target"])]
+    #[arg(long, conflicts_with_all = ["resources", "target", "bgp_mode"])]
     rollback: bool,
     /// Also fail if Services were not checked
     #[arg(long)]
@@ -61,9 +65,9 @@ fn codes() -> Vec<&'static str> {
             NO_CONFIG,
             NO_PERMISSION,
             OTHER_NAMESPACE,
-            stricter::KEEPALIVE_TIME,
-            stricter::AS_PATH_PREPEND,
+            exposure::CODE,
         ][..],
+        &rejections::CODES,
         &services::CODES,
         &nodes::CODES,
     ]
@@ -74,11 +78,29 @@ impl VerifyArgs {
     fn command_line(&self) -> CommandLine {
         let line = CommandLine::new("verify", self.input.as_deref(), &self.common)
             .path("--resources", self.resources.as_deref())
-            .option("--target", self.target);
+            .option("--target", self.target)
+            .option("--bgp-mode", self.bgp_mode);
         [("--rollback", self.rollback), ("--strict", self.strict)]
             .into_iter()
             .filter(|(_, is_set)| *is_set)
             .fold(line, |line, (flag, _)| line.word(flag))
+    }
+
+    fn check_mode(&self) -> Result<(), Errors> {
+        match self.target.zip(self.bgp_mode) {
+            Some((release, mode)) if !release.bgp_modes().contains(&mode) => {
+                let modes: Vec<String> = release
+                    .bgp_modes()
+                    .iter()
+                    .map(ToString::to_string)
+                    .collect();
+                Err(Errors(vec![format!(
+                    "MetalLB {release} has no {mode} mode: name a later release, or --bgp-mode {}",
+                    modes.join(" or ")
+                )]))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(super) async fn run(
@@ -86,6 +108,7 @@ impl VerifyArgs {
         inputs: &mut Inputs<'_>,
         stderr: &mut dyn Write,
     ) -> Result<String, Errors> {
+        self.check_mode()?;
         let codes = codes();
         let mut check = Verification {
             args: self,
@@ -168,11 +191,10 @@ impl Verification<'_, '_> {
         }
     }
 
-    /// Reports the fields and annotations that the release of `--target` ignores or rejects. `original` is the ConfigMap, if there is one.
-    fn check_target(
+    /// Reports the fields and annotations that the release of `--target` ignores or rejects.
+    async fn check_target(
         &mut self,
         resources: &NamespacedConfig,
-        original: Option<&NamespacedConfig>,
         services: &[Service],
         active: Format,
     ) {
@@ -184,13 +206,11 @@ impl Verification<'_, '_> {
         self.report
             .add(ignored::check_annotations(services, active, release));
         self.report
-            .add(stricter::check_allocations(objects, release));
+            .add(ignored::check_allocations(objects, release));
+        let nodes = node_objects(self.inputs).await;
+        let rejections = Rejections::new(&resources.config, objects, &nodes);
         self.report
-            .add(stricter::check_as_path_prepend(objects, release));
-        self.report.add(stricter::check_ranges(objects, release));
-        let is_error = original.is_some_and(works_in_native_mode);
-        self.report
-            .add(stricter::check_keepalive_times(objects, release, is_error));
+            .add(rejections.errors(release, self.args.bgp_mode, &self.args.allow));
     }
 
     async fn switch(&mut self) -> Result<String, Errors> {
@@ -266,10 +286,10 @@ impl Verification<'_, '_> {
         }
         self.check_target(
             &resources,
-            Some(&config_map),
             &state.services,
             active_format.unwrap_or_default(),
-        );
+        )
+        .await;
         let product = args.target.map_or(Product::FerroLb, Product::MetalLb);
         let findings = predict(state, Some(active), target, product);
         self.add(findings, target.format().select_nodes());
@@ -342,12 +362,9 @@ impl Verification<'_, '_> {
                 .add([MigrationProblem::error(NO_CONFIG, message)]);
             return Ok(String::new());
         }
-        let _ = writeln!(
-            self.stderr,
-            "note: the custom resources were validated with FerroLB's rules, and MetalLB's are stricter: {MANUAL}/leave.md#what-changes"
-        );
         let state = self.inputs.complete_state(&[&resources.config]).await?;
-        self.check_target(&resources, None, &state.services, Format::Resources);
+        self.check_target(&resources, &state.services, Format::Resources)
+            .await;
         let view = &resources.view;
         self.add(predict(state, Some(view), view, product), true);
         Ok(self.ready_for(product, &resources))
@@ -390,15 +407,6 @@ impl Verification<'_, '_> {
             _ => format!("ready for {product}: {pools}"),
         }
     }
-}
-
-/// Whether MetalLB 0.12 accepts the ConfigMap without FRR.
-fn works_in_native_mode(config_map: &NamespacedConfig) -> bool {
-    config_map.view.config.as_deref().is_none_or(|text| {
-        parse::validate(text, None, Some(BgpType::Native))
-            .errors
-            .is_empty()
-    })
 }
 
 /// The running controller reads only the format `readable`, which the change would remove.

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferrolb_compat::Format;
 
+use super::draft::Draft;
 use crate::config::{BgpAdvertisement, BgpType, Config, Pool};
 use crate::effects::routes::{self, Routes};
-use crate::migrate::Release;
+use crate::migrate::{Release, rejections};
 
 /// Prefers the advertisements as the user wrote them. If no form suits the target, the result is one for FerroLB, and if no form has
 /// the same routes, it is the user's. `mode` is that of the running speakers.
@@ -47,20 +48,16 @@ pub(super) fn have_conflict(
     pool: &Pool,
     target: Release,
 ) -> bool {
-    if target < Release::new(13, 10) {
+    if advertisements.len() < 2 {
         return false;
     }
-    let mut preferences = BTreeMap::new();
-    advertisements.iter().any(|advertisement| {
-        let local_pref = advertisement.local_pref;
-        routes::lengths(advertisement)
-            .into_iter()
-            // Up to 0.14 the lengths of both families must differ, even if the pool has only one.
-            .filter(|(is_ipv6, _)| target < Release::new(15, 0) || pool.has_family(*is_ipv6))
-            // An unused length of 0 is written as 1.
-            .map(|(is_ipv6, length)| (is_ipv6, length.max(1)))
-            .any(|prefix| *preferences.entry(prefix).or_insert(local_pref) != local_pref)
-    })
+    let mut config = Config {
+        pools: vec![pool.clone()],
+        ..Config::default()
+    };
+    config.bgp_advertisements.extend(advertisements.to_vec());
+    // All modes have this rule.
+    Draft::new(&config, BgpType::Native, target).violates(rejections::LOCAL_PREF)
 }
 
 /// Gives each `localPref` its own aggregation length for the family that the pool lacks. That changes no route.

@@ -1,19 +1,16 @@
 //! Finds the settings that the target release rejects, or interprets differently than 0.12.
 //!
-//! The advice of each error says what to change in the configuration. `other_targets` adds the options that avoid the error.
+//! [`rejections`] decides what the target rejects. The advice of each error here says what to change in the configuration.
+//! `other_targets` adds the options that avoid the error.
 
 use std::collections::BTreeSet;
 
+use super::draft::Draft;
 use super::{Options, advertisements, frr_peers};
 use crate::config::parse::DEFAULT_HOLD_TIME;
 use crate::config::{BgpAdvertisement, BgpType, Config, Peer, Pool};
-use crate::migrate::{MigrationProblem, Release};
-
-/// The highest port that the schema of BGPPeer accepts, in FerroLB and in all releases of MetalLB.
-const MAX_PEER_PORT: u16 = 16384;
-
-/// Earlier releases cannot tell a time of 0 from an absent one.
-const ZERO_TIMES: Release = Release::new(14, 9);
+use crate::migrate::rejections::{self, MAX_PEER_PORT};
+use crate::migrate::{MigrationProblem, since};
 
 pub(super) struct Checks<'a> {
     /// The configuration with the differences that the user accepts.
@@ -35,21 +32,29 @@ impl<'a> Checks<'a> {
             problems: Vec::new(),
         };
         checks.empty_pools();
-        for mut peer in std::mem::take(&mut checks.config.peers) {
-            checks.port(&peer);
+        let original = checks.config.clone();
+        let draft = Draft::new(&original, checks.mode, options.target);
+        let high_ports = BTreeSet::from_iter(draft.peers_of(rejections::PEER_PORT).concat());
+        let peers = std::mem::take(&mut checks.config.peers);
+        for (index, mut peer) in peers.into_iter().enumerate() {
+            if high_ports.contains(&index) {
+                checks.high_port(&peer);
+            }
             checks.hold_time(&mut peer);
             checks.keepalive_time(&mut peer);
             checks.config.peers.push(peer);
         }
-        match checks.mode {
-            BgpType::Native => {
-                checks.native_bfd();
-                checks.native_ipv6();
-            }
-            BgpType::Frr => {
-                checks.frr_peers();
-                checks.echo_mode();
-            }
+        if draft.violates(rejections::BFD) {
+            checks.native_bfd();
+        }
+        if draft.violates(rejections::IPV6) {
+            checks.native_ipv6();
+        }
+        if checks.mode == BgpType::Frr {
+            checks.frr_peers();
+        }
+        if draft.violates(rejections::ECHO_MODE) {
+            checks.echo_mode();
         }
         for pool in checks.config.pools.clone() {
             checks.add_advertisements(&pool);
@@ -111,20 +116,18 @@ impl<'a> Checks<'a> {
         }
     }
 
-    fn port(&mut self, peer: &Peer) {
+    fn high_port(&mut self, peer: &Peer) {
         let (address, port) = (peer.peer_address, peer.peer_port);
-        if port > MAX_PEER_PORT {
-            let message = format!(
-                "peer {address}: port {port} is above {MAX_PEER_PORT}, the highest that a BGPPeer can have"
-            );
-            let advice = "let the router listen on a lower port and change peer-port, or keep using the ConfigMap";
-            self.error("peer-port", message, advice);
-        }
+        let message = format!(
+            "peer {address}: port {port} is above {MAX_PEER_PORT}, the highest that a BGPPeer can have"
+        );
+        let advice = "let the router listen on a lower port and change peer-port, or keep using the ConfigMap";
+        self.error(rejections::PEER_PORT, message, advice);
     }
 
     fn hold_time(&mut self, peer: &mut Peer) {
         let (address, target) = (peer.peer_address, self.options.target);
-        if peer.hold_time.is_zero() && target < ZERO_TIMES {
+        if peer.hold_time.is_zero() && target < since::ZERO_TIMES {
             let message =
                 format!("peer {address}: MetalLB {target} reads a hold time of 0 as 90 s");
             if self.accepts("hold-time", message, "set a hold-time of at least 3s") {
@@ -144,7 +147,7 @@ impl<'a> Checks<'a> {
             format!(
                 "peer {address}: MetalLB ignores the keepalive time in native mode and uses a third of the hold time"
             )
-        } else if peer.keepalive_time.is_zero() && target < ZERO_TIMES {
+        } else if peer.keepalive_time.is_zero() && target < since::ZERO_TIMES {
             format!(
                 "peer {address}: MetalLB {target} reads a keepalive time of 0 as a third of the hold time"
             )
@@ -157,14 +160,12 @@ impl<'a> Checks<'a> {
     }
 
     fn native_bfd(&mut self) {
-        if !self.config.bfd_profiles.is_empty() {
-            let message = "MetalLB does not support BFD in native mode".to_owned();
-            let advice = "remove bfd-profiles, and the bfd-profile of each peer";
-            if self.accepts("bfd", message, advice) {
-                self.config.bfd_profiles.clear();
-                for peer in &mut self.config.peers {
-                    peer.bfd_profile.clear();
-                }
+        let message = "MetalLB does not support BFD in native mode".to_owned();
+        let advice = "remove bfd-profiles, and the bfd-profile of each peer";
+        if self.accepts(rejections::BFD, message, advice) {
+            self.config.bfd_profiles.clear();
+            for peer in &mut self.config.peers {
+                peer.bfd_profile.clear();
             }
         }
     }
@@ -174,47 +175,35 @@ impl<'a> Checks<'a> {
         if self.config.has_bgp_routes(true) {
             let message = "MetalLB does not advertise IPv6 routes in native mode";
             let advice = "remove the IPv6 addresses from the BGP pools, which takes them from their Services";
-            self.error("ipv6", message.to_owned(), advice);
-        } else if target < Release::new(14, 9)
-            && !self.config.bgp_advertisements.is_empty()
-            && self.config.pools.iter().any(|pool| pool.has_family(true))
-        {
+            self.error(rejections::IPV6, message.to_owned(), advice);
+        } else {
             let message = format!(
                 "MetalLB {target} rejects BGPAdvertisements in native mode if any pool has IPv6 addresses"
             );
             let advice =
                 "remove the IPv6 addresses from all pools, which takes them from their Services";
-            self.error("ipv6", message, advice);
+            self.error(rejections::IPV6, message, advice);
         }
     }
 
     fn frr_peers(&mut self) {
         let target = self.options.target;
-        for conflict in frr_peers::conflicts(&self.config.peers, target) {
+        for conflict in frr_peers::conflicts(&self.config, target) {
             let message = format!(
                 "peer {}: in the FRR mode of MetalLB {target}, {}",
                 conflict.peer, conflict.rule
             );
-            self.only_for_ferrolb("frr", message, &conflict.advice);
+            self.only_for_ferrolb(rejections::FRR, message, &conflict.advice);
         }
     }
 
     fn echo_mode(&mut self) {
-        let config = &self.config;
-        let used: BTreeSet<&String> = config.peers.iter().map(|peer| &peer.bfd_profile).collect();
-        let has_echo = config
-            .bfd_profiles
-            .iter()
-            .any(|profile| profile.echo_mode && used.contains(&profile.name));
         let target = self.options.target;
-        if has_echo && target >= Release::new(13, 10) && config.has_bgp_routes(true) {
-            let message =
-                format!("MetalLB {target} rejects BFD echo mode together with IPv6 routes");
-            let advice = "remove echo-mode from bfd-profiles; it has no effect with FerroLB";
-            if self.accepts("echo-mode", message, advice) {
-                for profile in &mut self.config.bfd_profiles {
-                    profile.echo_mode = false;
-                }
+        let message = format!("MetalLB {target} rejects BFD echo mode together with IPv6 routes");
+        let advice = "remove echo-mode from bfd-profiles; it has no effect with FerroLB";
+        if self.accepts(rejections::ECHO_MODE, message, advice) {
+            for profile in &mut self.config.bfd_profiles {
+                profile.echo_mode = false;
             }
         }
     }
@@ -236,7 +225,7 @@ impl<'a> Checks<'a> {
                 "pool {name}: MetalLB {target} rejects advertisements that have different localpref and the same aggregation length for IPv4 or IPv6"
             );
             let advice = "give them the same localpref, or different values of both aggregation-length and aggregation-length-v6";
-            self.only_for_ferrolb("localpref", message, advice);
+            self.only_for_ferrolb(rejections::LOCAL_PREF, message, advice);
         }
         self.advertisements.extend(chosen);
     }

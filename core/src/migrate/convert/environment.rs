@@ -37,7 +37,7 @@ fn default_mode(config: &Config, mode: BgpType, target: Release) -> Option<Migra
     if mode == default {
         return None;
     }
-    let reason = match frr_peers::conflicts(&config.peers, target).first() {
+    let reason = match frr_peers::conflicts(config, target).first() {
         Some(conflict) if mode == BgpType::Native => {
             format!(", because with FRR {}", conflict.rule)
         }
