@@ -2,6 +2,7 @@
 //! `docs/replace-later-metallb.md`. METALLB_LATER names the folder of that release, which is 0.13.7 or 0.16.2.
 
 mod guides;
+mod modes;
 mod obstacle;
 mod operator;
 mod restarts;

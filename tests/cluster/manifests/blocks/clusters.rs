@@ -233,7 +233,7 @@ impl Terminal {
         let commands = commands
             .replace("kubectl rollout", ":")
             .replace("kubectl delete", "kubectl delete --wait=false");
-        let variables = "namespace=metallb-system release=0.16.2";
+        let variables = "namespace=metallb-system release=0.16.2 mode=native";
         let script = format!("set +e; {variables}\n{}{commands}", function.concat());
         paste(self.0.path(), &script)
     }

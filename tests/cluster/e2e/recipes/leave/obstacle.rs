@@ -11,7 +11,7 @@ use crate::{LATER, apply, ingress, kubectl, wait_for};
 const SHARING_KEY: &str = "metallb.universe.tf/allow-shared-ip";
 
 /// Changes when a block scales or replaces a workload, or changes the RBAC or a CRD.
-fn installation() -> String {
+pub(super) fn installation() -> String {
     let list = |kinds, field| {
         let fields = format!("jsonpath={{.items[*].metadata.{field}}}");
         kubectl(&["get", "-n", "metallb-system", kinds, "-o", &fields])

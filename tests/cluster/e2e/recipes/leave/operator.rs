@@ -155,15 +155,17 @@ metadata: {{name: lan, namespace: metallb-system}}"
         self.paste(&build_commands(edit)).unwrap();
     }
 
-    /// Returns the output, as an error if the commands fail. The given folder stands in for the download of MetalLB.
+    /// Returns the output, as an error if the commands fail. The given folder stands in for the download of MetalLB, which
+    /// fails if its destination exists, as `git clone` does.
     pub(super) fn paste(&self, commands: &str) -> Result<String, String> {
-        let git = r#"git() { ln -sfn "$METALLB_LATER" "${@: -1}"; }"#;
+        let git = r#"git() { ln -sT "$METALLB_LATER" "${@: -1}"; }"#;
         let path = match self.helm.as_deref() {
             None | Some("") => String::new(),
             Some(folder) => format!("PATH='{folder}':$PATH"),
         };
         let (release, version) = (&self.release, ferrolb::VERSION);
-        let script = format!("{git}; release={release} VERSION={version} {path}\n{commands}");
+        let script =
+            format!("{git}; release={release} mode=native VERSION={version} {path}\n{commands}");
         paste(self.dist(), &script)
     }
 
