@@ -12,6 +12,7 @@ use super::resources::{
 };
 use crate::config::parse::ends_in_different_families;
 use crate::config::pool_index::PoolIndex;
+use crate::migrate::ignored::is_set;
 
 const REMOVE_RANGE: &str =
     "remove that range, which has no IP, or write one range for each IP family";
@@ -130,22 +131,26 @@ fn echo_mode_with_ipv6<'r, 'a: 'r>(
 }
 
 pub(super) fn mixed_ranges(all: &Resources<'_>) -> Vec<Finding> {
-    with_mixed_range(all, |_, _| true)
+    with_mixed_range(all, IP_ADDRESS_POOL, |_, _| true)
 }
 
 /// MetalLB compares the start and the end in their 16-byte form.
-pub(super) fn reversed_mixed_ranges(all: &Resources<'_>) -> Vec<Finding> {
+pub(super) fn reversed_mixed_ranges(all: &Resources<'_>, kind: &str) -> Vec<Finding> {
     let as_ipv6 = |ip| match ip {
         IpAddr::V4(ip) => ip.to_ipv6_mapped(),
         IpAddr::V6(ip) => ip,
     };
-    with_mixed_range(all, |start, end| as_ipv6(start) > as_ipv6(end))
+    with_mixed_range(all, kind, |start, end| as_ipv6(start) > as_ipv6(end))
 }
 
-fn with_mixed_range(all: &Resources<'_>, applies: impl Fn(IpAddr, IpAddr) -> bool) -> Vec<Finding> {
+fn with_mixed_range(
+    all: &Resources<'_>,
+    kind: &str,
+    applies: impl Fn(IpAddr, IpAddr) -> bool,
+) -> Vec<Finding> {
     pools_where(
         all,
-        IP_ADDRESS_POOL,
+        kind,
         |pool| {
             addresses(pool)
                 .filter_map(ends_in_different_families)
@@ -180,7 +185,7 @@ pub(super) fn mixed_ranges_with_local_prefs(
 }
 
 /// MetalLB cannot parse a prefix length with a sign. It compares that of `::ffff:192.0.2.0/120` with the aggregation length for IPv4.
-pub(super) fn unusual_cidrs(all: &Resources<'_>) -> Vec<Finding> {
+pub(super) fn unusual_cidrs(all: &Resources<'_>, kind: &str) -> Vec<Finding> {
     let is_mapped = |cidr: &str| {
         cidr.split_once('/')
             .and_then(|(ip, _)| ip.parse::<Ipv6Addr>().ok()?.to_ipv4_mapped())
@@ -188,10 +193,11 @@ pub(super) fn unusual_cidrs(all: &Resources<'_>) -> Vec<Finding> {
     };
     pools_where(
         all,
-        IP_ADDRESS_POOL,
+        kind,
         |pool| {
-            addresses(pool)
-                .any(|cidr| cidr.contains("/+") || pool.is_advertised() && is_mapped(cidr))
+            let has_advertisement =
+                pool.is_advertised() || is_set(&pool.object.spec["bgpAdvertisements"]);
+            addresses(pool).any(|cidr| cidr.contains("/+") || has_advertisement && is_mapped(cidr))
         },
         "has a CIDR in spec.addresses that is IPv4-mapped, or has a sign before its length",
         "write the CIDR in its usual form, such as 192.0.2.0/24",

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use super::advertisements::{self, Comparison};
 use super::peers::{self, Scope};
-use super::resources::Resources;
+use super::resources::{ADDRESS_POOL, IP_ADDRESS_POOL, Resources};
 use super::{
     AS_PATH_PREPEND, BFD, ECHO_MODE, FRR, Finding, IPV6, KEEPALIVE_TIME, LOCAL_PREF, PEER_PORT,
     TARGET_REJECTS, in_modes, lists, pools,
@@ -299,12 +299,12 @@ pub(super) static RULES: &[Rule] = &[
         lists::of_address_pools,
     ),
     // The addresses of a pool.
-    rule(
-        FIRST..RANGES_OF_ONE_FAMILY,
-        ALL_MODES,
-        MIXED_RANGE,
-        pools::reversed_mixed_ranges,
-    ),
+    rule(FIRST..RANGES_OF_ONE_FAMILY, ALL_MODES, MIXED_RANGE, |all| {
+        pools::reversed_mixed_ranges(all, IP_ADDRESS_POOL)
+    }),
+    rule(FIRST..NO_ADDRESS_POOLS, ALL_MODES, MIXED_RANGE, |all| {
+        pools::reversed_mixed_ranges(all, ADDRESS_POOL)
+    }),
     rule(
         LENGTHS_OF_POOL_FAMILIES..since::SERVICE_SELECTORS,
         ALL_MODES,
@@ -323,6 +323,11 @@ pub(super) static RULES: &[Rule] = &[
         MIXED_RANGE,
         pools::mixed_ranges,
     ),
-    rule(FIRST..OPEN, ALL_MODES, TARGET_REJECTS, pools::unusual_cidrs),
+    rule(FIRST..OPEN, ALL_MODES, TARGET_REJECTS, |all| {
+        pools::unusual_cidrs(all, IP_ADDRESS_POOL)
+    }),
+    rule(FIRST..NO_ADDRESS_POOLS, ALL_MODES, TARGET_REJECTS, |all| {
+        pools::unusual_cidrs(all, ADDRESS_POOL)
+    }),
     rule(NODE_IP_CHECK, ALL_MODES, TARGET_REJECTS, pools::node_ips),
 ];
