@@ -1,25 +1,36 @@
 //! Each block verifies the BGP mode that it would install, and stops before any change if that mode rejects a custom resource.
 
+use serde_json::json;
+
 use super::guides::{LEAVE, RETURN, commands};
 use super::obstacle::installation;
 use super::operator::Operator;
 use crate::manual::Section;
-use crate::{apply, kubectl};
-
-/// Only native mode rejects this.
-const BFD_PROFILE: &str = "apiVersion: metallb.io/v1beta1
-kind: BFDProfile
-metadata: {name: fast, namespace: metallb-system}
-spec: {receiveInterval: 100}";
+use crate::{get, kubectl};
 
 /// Shows the arguments of `verify`, and ends the block there, because the lab has no image of FRR.
 const SHOW_VERIFY: &str = r#"ferrolb() { echo "ferrolb $*"; false; }"#;
 
 impl Operator {
-    fn start_with_both_formats(helm: Option<String>) -> Self {
+    /// Both formats have a BFD profile, which only native mode rejects. Nothing else is in the way.
+    fn start_with_bfd(helm: Option<String>) -> Self {
+        let name = if helm.is_some() {
+            "configmap/metallb"
+        } else {
+            "configmap/config"
+        };
         let operator = Self::start_with_ferrolb(helm);
-        operator.step("1. Prepare").unwrap();
-        operator.step("2. Create").unwrap();
+        kubectl(&["delete", "service/admin"]);
+        let config_map = get(&[name, "-n", "metallb-system"]);
+        let pools = config_map["data"]["config"].as_str().unwrap();
+        let mut config: serde_json::Value = serde_yaml::from_str(pools).unwrap();
+        config["bfd-profiles"] = json!([{"name": "fast"}]);
+        let patch = json!({"data": {"config": config.to_string()}}).to_string();
+        kubectl(&["patch", "-n", "metallb-system", name, "-p", &patch]);
+        for heading in ["1. Prepare", "2. Create", "3. Verify"] {
+            let block = commands(LEAVE, heading);
+            operator.paste(&format!("mode=frr\n{block}")).unwrap();
+        }
         operator
     }
 
@@ -36,6 +47,7 @@ impl Operator {
         for part in ["BFDProfile fast", "[bfd]", "--bgp-mode frr"] {
             assert!(output.contains(part), "{part}: {output}");
         }
+        assert_eq!(output.matches("error: ").count(), 1, "{output}");
         assert!(!output.contains("--allow"), "{output}");
     }
 
@@ -65,16 +77,10 @@ impl Operator {
 #[test]
 #[ignore = "needs the lab and METALLB_LATER: tests/run recipes leave"]
 fn blocks_with_manifests_verify_the_mode_of_the_manifest() {
-    let operator = Operator::start_with_both_formats(None);
-    kubectl(&["delete", "service/admin"]);
-    apply(BFD_PROFILE);
+    let operator = Operator::start_with_bfd(None);
     let switch = commands(LEAVE, "4. Switch");
     operator.assert_stops_for_bfd(&switch);
-    // The ConfigMap lacks the profile, which is all that FRR mode has against it.
-    let output = operator.assert_stops(&format!("mode=frr\n{switch}"));
-    assert!(!output.contains("[bfd]"), "{output}");
-    let show_apply = r#"ferrolb() { :; }
-        kubectl() { case $1 in scale) ;; apply) echo "$@"; false ;; *) command kubectl "$@" ;; esac; }"#;
+    let show_apply = r#"kubectl() { case $1 in scale) ;; apply) echo "$@"; false ;; *) command kubectl "$@" ;; esac; }"#;
     let output = operator.assert_stops(&format!("{show_apply}\nmode=frr\n{switch}"));
     assert!(output.ends_with("/metallb-frr.yaml\n"), "{output}");
 
@@ -94,8 +100,7 @@ fn blocks_with_manifests_verify_the_mode_of_the_manifest() {
 #[test]
 #[ignore = "needs the lab, Helm and METALLB_LATER: tests/run recipes leave"]
 fn blocks_with_helm_verify_the_mode_of_the_rendered_chart() {
-    let operator = Operator::start_with_both_formats(Some(String::new()));
-    apply(BFD_PROFILE);
+    let operator = Operator::start_with_bfd(Some(String::new()));
     let switch = format!("mode=other\n{}", commands(LEAVE, "With Helm"));
     operator.assert_stops_for_bfd(&switch);
     let with_values = |values: &str| format!("echo '{values}' >values-metallb.yaml\n{switch}");
