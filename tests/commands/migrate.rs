@@ -8,7 +8,9 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 mod effects;
+mod exposure;
 mod newest_release;
+mod rejections;
 mod repositories;
 mod services;
 mod targets;

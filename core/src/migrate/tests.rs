@@ -8,6 +8,7 @@ use crate::config::parse::{parse, parse_resources, parse_with_settings};
 use crate::config::{BgpType, Config};
 
 mod pool_order;
+mod rejections;
 mod targets;
 
 const PEER: &str = "my-asn: 64512, peer-asn: 64513, peer-address: 192.0.2.1";

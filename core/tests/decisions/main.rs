@@ -4,6 +4,7 @@
 
 mod golden_config;
 mod golden_migrate;
+mod golden_rejections;
 #[path = "../../../tests/support/log.rs"]
 mod log;
 #[path = "../../../protocols/tests/protocols/network.rs"]

@@ -66,7 +66,7 @@ fn keepalive_time_of_zero_is_a_third_of_the_hold_time() {
 }
 
 #[test]
-fn keepalive_time_fails_for_metallb_only_if_it_newly_needs_frr() {
+fn keepalive_time_fails_for_metallb_unless_the_mode_has_frr() {
     let written_out = with_two_peers("30s", &[json!({})]);
     let mut needing_frr = written_out.clone();
     let config = &mut needing_frr.0.get_mut(CONFIG_MAP).unwrap()["data"]["config"];
@@ -79,8 +79,15 @@ fn keepalive_time_fails_for_metallb_only_if_it_newly_needs_frr() {
     for (cluster, flags, expected, is_named) in [
         (written_out.clone(), &[][..], 1, true),
         (written_out.clone(), &["--allow=keepalive-time"], 0, true),
-        (written_out.failing(CONFIG_MAP, 404), &[], 0, true),
-        (needing_frr, &[], 0, true),
+        (written_out.clone(), &["--bgp-mode=frr"], 0, false),
+        (
+            written_out.clone(),
+            &["--bgp-mode=native", "--allow=keepalive-time"],
+            1,
+            true,
+        ),
+        (written_out.failing(CONFIG_MAP, 404), &[], 1, true),
+        (needing_frr, &[], 1, true),
         (with_two_peers("0s", &[json!({})]), &[], 0, false),
     ] {
         let (status, _, stderr) =

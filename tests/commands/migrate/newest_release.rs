@@ -3,11 +3,11 @@
 use super::services::{accept, service, with_services};
 use super::*;
 
-const OLD_SHARING: &str = "metallb.universe.tf/allow-shared-ip";
+pub(super) const OLD_SHARING: &str = "metallb.universe.tf/allow-shared-ip";
 const NEW_SHARING: &str = "metallb.io/allow-shared-ip";
 
 /// A cluster that uses custom resources, with the Service `web`, which has the label `app: web`.
-fn migrated(annotations: &Value) -> Cluster {
+pub(super) fn migrated(annotations: &Value) -> Cluster {
     let mut web = service("web", "192.0.2.1", annotations, json!({}));
     web["metadata"]["labels"] = json!({"app": "web"});
     with_services(&[web]).failing(CONFIG_MAP, 404)
@@ -15,7 +15,7 @@ fn migrated(annotations: &Value) -> Cluster {
 
 impl Cluster {
     /// Replaces the custom resources of one kind. They are named `first` and `second`.
-    fn with_specs(self, plural: &str, specs: &[Value]) -> Self {
+    pub(super) fn with_specs(self, plural: &str, specs: &[Value]) -> Self {
         let items: Value = specs
             .iter()
             .zip(["first", "second"])
@@ -24,12 +24,20 @@ impl Cluster {
         self.with(&format!("{RESOURCES}/{plural}"), json!({"items": items}))
     }
 
-    fn verify_for(&self, release: &str) -> (i32, String, String) {
+    /// The same for BGPPeers, which have another API version.
+    pub(super) fn with_peers(self, specs: &[Value]) -> Self {
+        let mut cluster = self.with_specs("bgppeers", specs);
+        let path = format!("{RESOURCES}/bgppeers");
+        let peers = cluster.0.remove(&path).unwrap();
+        cluster.with(&path.replace("v1beta1", "v1beta2"), peers)
+    }
+
+    pub(super) fn verify_for(&self, release: &str) -> (i32, String, String) {
         self.migrate(&["verify", "--strict", "--target", release])
     }
 }
 
-fn selecting(app: &str) -> Value {
+pub(super) fn selecting(app: &str) -> Value {
     json!({"serviceSelectors": [{"matchLabels": {"app": app}}]})
 }
 
@@ -162,8 +170,10 @@ fn as_path_prepend_fails_unless_it_is_allowed() {
         let (status, stdout, stderr) = cluster.verify_for("0.16.2");
         assert_eq!((status, &*stdout), (1, ""), "{stderr}");
         assert!(stderr.contains("BGPAdvertisement first"), "{stderr}");
-        assert!(stderr.ends_with("--allow as-path-prepend\n"), "{stderr}");
-        assert_eq!(accept(&cluster, &stderr).0, 0);
+        assert!(stderr.contains("--bgp-mode frr-k8s"), "{stderr}");
+        for flag in ["--allow=as-path-prepend", "--bgp-mode=frr-k8s"] {
+            assert_eq!(cluster.migrate(&["verify", "--target=0.16.2", flag]).0, 0);
+        }
 
         let (status, _, stderr) = cluster.verify_for("0.16.1");
         assert_eq!(status, 0, "{stderr}");

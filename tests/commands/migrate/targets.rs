@@ -140,7 +140,8 @@ fn target_decides_whether_a_peer_needs_both_families() {
         one(json!({"myASN": 1, "peerASN": 2, "peerAddress": "192.0.2.99"})),
     );
     for (release, expected) in [("0.13.7", 0), ("0.16", 1)] {
-        let (status, _, stderr) = cluster.migrate(&["verify", "--target", release]);
+        let (status, _, stderr) =
+            cluster.migrate(&["verify", "--bgp-mode=frr", "--target", release]);
         assert_eq!(status, expected, "{stderr}");
     }
 }
