@@ -12,6 +12,7 @@ use crate::old_chart;
 
 mod later_charts;
 mod nulls;
+mod parent_helpers;
 
 const LATER: Duration = Duration::from_secs(120);
 
