@@ -24,6 +24,7 @@ mod announcements;
 mod configuration;
 mod local_traffic;
 mod program;
+mod repair;
 mod services;
 mod sessions;
 mod state;

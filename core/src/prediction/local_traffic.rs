@@ -12,7 +12,7 @@ use super::{
     AnnouncementChange, NewIps, Prediction, ServiceChange, State, Subject, Unchecked, by_key,
 };
 use crate::dry_run::ips_in_status;
-use crate::reason::Reason;
+use crate::reason::{Code, Reason};
 use crate::speaker::Forecast;
 use crate::text::list;
 use crate::view::{Endpoints, Labels, ObjectKey, Service};
@@ -141,6 +141,14 @@ impl WithEndpoints {
             })
             .collect()
     }
+
+    /// Whether an IP of the Service is not announced afterwards, although the Service has a ready pod.
+    fn has_only_unsuitable_pods(&self, service: &LocalService<'_>) -> bool {
+        let key = &service.new.key;
+        let is_announced = |ip: &IpAddr| self.forecasts[1].contains_key(&(key.clone(), *ip));
+        !service.ips.iter().all(is_announced)
+            && self.errors.get(key).map(Reason::code) != Some(Code::NoEndpoint)
+    }
 }
 
 impl Prediction {
@@ -162,6 +170,7 @@ impl Prediction {
         let present = endpoints.map(|endpoints| WithEndpoints::new(self, states, endpoints));
         let workloads = WorkloadIndex::new(workloads);
         let node_count = states[1].all_nodes().len();
+        let is_repair = self.may_end_unknown_announcements(states);
         let (mut changes, mut unchecked) = (Vec::new(), Vec::new());
         for service in self.local_services(states[1]) {
             let eligible_nodes = || {
@@ -169,10 +178,13 @@ impl Prediction {
                     states[side].nodes_for(&speakers[side], &service.new.key, &service.ips)
                 })
             };
+            // A repair cannot be compared with today's nodes, so the pods matter wherever only some nodes can announce the Service.
+            let may_lose_nodes =
+                || is_repair && (1..node_count).contains(&eligible_nodes()[1].len());
             let present = match &present {
                 Ok(present) => present,
                 Err(error) => {
-                    if service.is_affected(&eligible_nodes()) {
+                    if service.is_affected(&eligible_nodes()) || may_lose_nodes() {
                         let why = format!("the nodes of its pods are unknown ({error})");
                         unchecked.push(service.unchecked(&why));
                     }
@@ -181,6 +193,11 @@ impl Prediction {
             };
             let announced = present.announced_ips(&service);
             if announced.is_empty() {
+                if may_lose_nodes() && present.has_only_unsuitable_pods(&service) {
+                    let outlook = outlook_of_present_pods(true, &eligible_nodes()[1]);
+                    let why = format!("the active configuration cannot be read. {outlook}");
+                    unchecked.push(service.unchecked(&why));
+                }
                 continue;
             }
             let is_withdrawn = announced.iter().any(|change| change.new.is_none());

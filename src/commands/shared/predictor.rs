@@ -17,6 +17,7 @@ impl Predictor<'_> {
     /// Reads the endpoints only if they matter: their list can be long, and needs a permission of its own.
     pub(crate) async fn predict(&self, after: &State) -> Prediction {
         let mut prediction = predict(Instant::now(), self.before, after);
+        prediction.add_unannounced_services([self.before, after]);
         if prediction.depends_on_pods(after) {
             let (states, workloads) = ([self.before, after], &self.workloads);
             match self.observer.endpoints().await {

@@ -10,6 +10,7 @@ mod parent_chart;
 mod previews;
 mod releases;
 mod removed_config;
+mod repairs;
 mod sessions;
 mod values;
 mod verdicts;
