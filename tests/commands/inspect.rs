@@ -46,6 +46,7 @@ mod port_conflicts;
 mod preflight;
 mod products;
 mod same_values;
+mod service_selectors;
 mod speaker_nodes;
 mod split_configuration;
 mod stalled;

@@ -10,7 +10,8 @@ use ferrolb_compat::go::quote::quote;
 
 use super::advice::CHANGES_SHARED_IP;
 use super::{
-    ANNOUNCE_FAILED, APPLY_TIME, Classification, Code, Describe, ROLLOUT_TIME, Reason, Remedy,
+    ANNOUNCE_FAILED, APPLY_TIME, Classification, Code, Describe, Facts, ROLLOUT_TIME, Reason,
+    Remedy,
 };
 use crate::text::{MAX_NAMES, list, reasons_of_each};
 
@@ -26,7 +27,7 @@ pub struct NoAdvertisement {
 
 /// # Manual: `no-advertisement` (announcement)
 /// Cause: no L2Advertisement or BGPAdvertisement selects the pool, or the advertisements that select the pool do not select the
-/// Service
+/// Service. The latter is [a matter of the application](troubleshooting.md#faults-of-applications)
 ///
 /// Fix: create an advertisement, or correct its `ipAddressPools` or `serviceSelectors`. Without speakers, [set
 /// `controller-only`](install.md#without-speakers)
@@ -55,6 +56,13 @@ impl Describe for NoAdvertisement {
         } else {
             "create an L2Advertisement or a BGPAdvertisement for the pool, or add the pool to the ipAddressPools of one"
         }.to_owned()
+    }
+
+    fn facts(&self) -> Option<Facts> {
+        self.selects_pool.then(|| Facts {
+            is_excluded_by_selectors: true,
+            ..Facts::default()
+        })
     }
 }
 

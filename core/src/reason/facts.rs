@@ -10,6 +10,9 @@ pub struct Facts {
     /// The node that also uses the IP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conflicting_node: Option<String>,
+    /// Whether the Service's pool has advertisements, and their `serviceSelectors` all exclude the Service.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_excluded_by_selectors: bool,
 }
 
 /// How a reachability probe has failed.

@@ -118,16 +118,15 @@ fn announced(cluster: &ClusterSnapshot) -> Entries {
         .all_announcers()
         .filter_map(|(key, ip, _)| Some((key, ip.parse().ok()?)))
         .collect();
-    let without_endpoint: BTreeSet<&ObjectKey> = cluster
+    let unannounced: BTreeSet<&ObjectKey> = cluster
         .findings
         .iter()
-        .filter(|finding| finding.is(Code::NoEndpoint))
+        .filter(|finding| finding.is(Code::NoEndpoint) || finding.is_excluded_by_selectors())
         .map(|finding| &finding.about.key)
         .chain(cluster.parked.keys())
         .collect();
-    let should_work = |(key, ip): &(ObjectKey, IpAddr)| {
-        !without_endpoint.contains(key) && assignments.is_in_pool(*ip)
-    };
+    let should_work =
+        |(key, ip): &(ObjectKey, IpAddr)| !unannounced.contains(key) && assignments.is_in_pool(*ip);
     // With the ConfigMap, the speakers also announce Services of other classes.
     (assignments.services.values())
         .chain(assignments.others.values())

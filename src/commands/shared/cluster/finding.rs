@@ -101,6 +101,11 @@ impl Finding {
         self.facts.probe_failure == Some(failure)
     }
 
+    /// See [`Facts::is_excluded_by_selectors`].
+    pub(crate) fn is_excluded_by_selectors(&self) -> bool {
+        self.facts.is_excluded_by_selectors
+    }
+
     pub(crate) fn is_error(&self) -> bool {
         self.severity == Severity::Error
     }

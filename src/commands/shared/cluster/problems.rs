@@ -12,10 +12,10 @@ use ferrolb_core::view::{ObjectKey, ObjectReference, Service};
 use super::parked::{self, Parked};
 use super::replay::Replay;
 use super::{
-    Assignments, ClusterSnapshot, Component, Components, Finding, ServiceDetails, classes,
-    degraded, installation, ip_changes, is_in_scope, lacks_speaker_daemon_set, node_ips, nodes,
-    object, older_election, on_hold, other_load_balancers, permissions, probes, reachability,
-    routed_ips, split_configuration, stalled, strict_arp, webhooks,
+    Assignments, ClusterSnapshot, Component, Components, Finding, ServiceDetails, applications,
+    classes, degraded, installation, ip_changes, is_in_scope, lacks_speaker_daemon_set, node_ips,
+    nodes, object, older_election, on_hold, other_load_balancers, permissions, probes,
+    reachability, routed_ips, split_configuration, stalled, strict_arp, webhooks,
 };
 use crate::kubernetes::Observer;
 
@@ -77,7 +77,9 @@ pub(super) async fn collect(
         services,
     ));
     findings.extend(reported_findings(components, &findings));
-    if !is_preflight {
+    if is_preflight {
+        applications::keep_errors_of_announced_services(components, &mut findings);
+    } else {
         findings.extend(ip_changes::findings(assignments, &findings));
     }
     findings.retain(|finding| is_in_scope(only, &finding.about));
