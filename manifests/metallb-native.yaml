@@ -1320,13 +1320,14 @@ rules:
   - create
   - patch
 # Only for MetalLB's speakers, which run with these roles until a switch has replaced them. Without these two rules, one that restarts
-# becomes Ready and announces nothing.
+# becomes Ready and announces nothing. Without `watch`, each of them repeats these lists four times a minute.
 - apiGroups:
   - ''
   resources:
   - namespaces
   verbs:
   - list
+  - watch
 - apiGroups:
   - metallb.io
   resources:
@@ -1334,6 +1335,7 @@ rules:
   - servicel2statuses
   verbs:
   - list
+  - watch
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

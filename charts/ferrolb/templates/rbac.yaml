@@ -50,13 +50,13 @@ rules:
   resources: [events]
   verbs: [create, patch]
 # Only for MetalLB's speakers, which run with these roles until a switch has replaced them. Without these two rules, one that restarts
-# becomes Ready and announces nothing.
+# becomes Ready and announces nothing. Without `watch`, each of them repeats these lists four times a minute.
 - apiGroups: [""]
   resources: [namespaces]
-  verbs: [list]
+  verbs: [list, watch]
 - apiGroups: [metallb.io]
   resources: [configurationstates, servicel2statuses]
-  verbs: [list]
+  verbs: [list, watch]
 {{- if $psp }}
 - apiGroups: [policy]
   resources: [podsecuritypolicies]

@@ -208,8 +208,11 @@ fn manifest_for_old_clusters_permits_to_read_custom_resources() {
     // That manifest never replaces a MetalLB whose speakers need these.
     let only_for_later_metallb = [
         r#"ClusterRole metallb-system:speaker: ["", "namespaces", "list"]"#,
+        r#"ClusterRole metallb-system:speaker: ["", "namespaces", "watch"]"#,
         r#"ClusterRole metallb-system:speaker: ["metallb.io", "configurationstates", "list"]"#,
+        r#"ClusterRole metallb-system:speaker: ["metallb.io", "configurationstates", "watch"]"#,
         r#"ClusterRole metallb-system:speaker: ["metallb.io", "servicel2statuses", "list"]"#,
+        r#"ClusterRole metallb-system:speaker: ["metallb.io", "servicel2statuses", "watch"]"#,
         r#"Role pod-lister: ["", "pods", "get"]"#,
     ];
     assert_eq!(missing, only_for_later_metallb);
