@@ -7,6 +7,7 @@ mod backup;
 mod clusters;
 mod table;
 
+mod values_files;
 use self::clusters::{Cluster, Terminal, objects, workloads};
 
 /// With this, only a block's own check can stop it: `ferrolb` approves everything, and the backup accepts each configuration.
