@@ -10,7 +10,7 @@ recipes() {
   prepare_lab && step "Helm" build_helm || return
   PATH=$(build_helm):$PATH
   local names
-  read -ra names <<<"${RECIPES:-install upgrade backup ansible argocd flux replacement pending single_node leave}"
+  read -ra names <<<"${RECIPES:-install upgrade backup gossip_key ansible argocd flux replacement pending single_node leave}"
   # A build replaces the binary that the other tests run.
   [[ " ${names[*]} " != *" upgrade "* ]] || step "builds of two commits" build_two_commits || return
   together "${names[@]/#/recipe_}"
@@ -110,6 +110,9 @@ recipe_backup() {
   step "Kubernetes $KUBERNETES" lab/build && in_lab 1 with_backup
 }
 with_backup() { test_modules "backup, uninstall and restore" e2e --test-threads=1 --nocapture recipes::backup; }
+
+recipe_gossip_key() { in_lab 2 with_gossip_key; }
+with_gossip_key() { test_modules "a new gossip key" e2e --test-threads=1 --nocapture recipes::gossip_key; }
 
 recipe_ansible() {
   step "Ansible" install ansible-core && step "Debian's root file system" lab/host build || return

@@ -4,6 +4,7 @@ mod ansible;
 mod argocd;
 mod backup;
 mod flux;
+mod gossip_key;
 mod helm_without_speakers;
 mod install;
 mod leave;

@@ -5,9 +5,10 @@
 
 mod backup;
 mod clusters;
+mod gossip_key;
 mod table;
-
 mod values_files;
+
 use self::clusters::{Cluster, Terminal, objects, workloads};
 
 /// With this, only a block's own check can stop it: `ferrolb` approves everything, and the backup accepts each configuration.
@@ -79,23 +80,6 @@ fn way_back_in_another_namespace_needs_an_adapted_manifest() {
         terminal.paste(&commands).unwrap();
         assert_eq!(workloads(), table::METALLB_IN_LB, "{}", block.name);
     }
-}
-
-/// Speakers use only the first 16 characters of the secret, so each of those has to hold more than a hexadecimal digit.
-#[test]
-#[ignore = "needs the lab and Helm: tests/run cluster api_server"]
-fn new_gossip_key_is_not_limited_to_hexadecimal_digits() {
-    let terminal = Terminal::open(Cluster::Empty);
-    terminal
-        .paste("kubectl create secret generic -n metallb-system memberlist")
-        .unwrap();
-    let block = table::block("docs/security.md", "Change the gossip key", "openssl");
-    terminal.paste(&block).unwrap();
-    let secret = terminal
-        .paste("kubectl get secret -n metallb-system memberlist -o 'jsonpath={.data.secretkey}' | base64 -d")
-        .unwrap();
-    let used = &secret.as_bytes()[..16];
-    assert!(!used.iter().all(u8::is_ascii_hexdigit), "{secret}");
 }
 
 /// The other tests have the name that MetalLB 0.15.3 and later give to the Deployment.
