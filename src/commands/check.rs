@@ -1,6 +1,6 @@
 //! `ferrolb check`: validates a configuration without a cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use ferrolb_core::view::ConfigSource;
 
 use crate::commands::shared::files::repository::{self, Group};
 use crate::commands::shared::files::{
-    Causes, Contents, NO_CONFIG, NOT_CHECKED, Problem, Role, Source,
+    Causes, Contents, NO_CONFIG, NOT_CHECKED, Problem, Role, Source, Unlisted, Usages,
 };
 use crate::terminal::plain::{Plain, write_json};
 
@@ -109,23 +109,76 @@ pub fn run(
                 .collect::<Vec<_>>(),
         ),
     };
-    let reports = check_all(&name, &groups, args.mode);
+    let mut reports = check_all(&name, &groups, args.mode);
+    if let Err(error) = report_unlisted(&name, &groups, args, &mut reports) {
+        writeln!(stderr, "error: cannot read {error}")?;
+        return Ok(USAGE);
+    }
     if args.json || args.output == Format::Json {
         write_json(stdout, &report::to_json(&reports))?;
     } else {
         report::write(&reports, stdout)?;
     }
-    if reports.iter().any(|report| report.errors() > 0) {
-        return Ok(INVALID);
+    match Outcome::of(&reports) {
+        Outcome::Errors => Ok(INVALID),
+        Outcome::Warnings if args.strict => {
+            writeln!(
+                stderr,
+                "error: --strict accepts neither warnings nor input that was not checked"
+            )?;
+            Ok(INVALID)
+        }
+        Outcome::Warnings | Outcome::Clean => Ok(VALID),
     }
-    if args.strict && !reports.iter().all(Report::is_clean) {
-        writeln!(
-            stderr,
-            "error: --strict accepts neither warnings nor input that was not checked"
-        )?;
-        return Ok(INVALID);
+}
+
+/// From the best to the worst.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Clean,
+    /// Only `--strict` fails.
+    Warnings,
+    Errors,
+}
+
+impl Outcome {
+    fn of(reports: &[Report<'_>]) -> Self {
+        if reports.iter().any(|report| report.errors() > 0) {
+            Self::Errors
+        } else if reports.iter().all(Report::is_clean) {
+            Self::Clean
+        } else {
+            Self::Warnings
+        }
     }
-    Ok(VALID)
+}
+
+/// Warns of the files that their kustomization does not list, if the outcome is worse without them.
+fn report_unlisted<'i>(
+    name: &str,
+    groups: &'i [Group],
+    args: &Args,
+    reports: &mut [Report<'i>],
+) -> io::Result<()> {
+    let Some(unlisted) = Unlisted::find(groups, &Usages::new(groups, &args.files)) else {
+        return Ok(());
+    };
+    let rest = unlisted.rest_with_references(&args.files)?;
+    if Outcome::of(&check_all(name, &rest, args.mode)) <= Outcome::of(reports) {
+        return Ok(());
+    }
+    let by_name: HashMap<&str, usize> = reports.iter().map(|report| report.name).zip(0..).collect();
+    for (group, (file, warning)) in unlisted.warnings() {
+        // The last report has the groups without a verdict of their own.
+        let report = match by_name.get(&*group.input.name) {
+            Some(index) => reports.get_mut(*index),
+            None => reports.last_mut(),
+        };
+        if let Some(report) = report {
+            report.add("warning", file, warning);
+        }
+    }
+    Ok(())
 }
 
 #[derive(Clone)]
@@ -286,6 +339,7 @@ fn check_configurations(group: &Group, mode: Option<BgpType>) -> CheckedGroup<'_
         .skipped
         .into_iter()
         .chain(input.unread_values())
+        .chain(group.broken_kustomizations())
         .chain(doubt)
     {
         report.add("warning", file, warning);

@@ -1,7 +1,7 @@
 //! `ferrolb plan`: what would change in a cluster if some files were applied.
 //!
-//! The command reads the cluster's state, makes a copy with the files' objects ([`edit`]) and Helm [`values`], judges the prediction
-//! ([`verdict`]), and prints it ([`output`]).
+//! The command reads the cluster's state. Its [`preview`] makes a copy with the files' objects ([`edit`]) and Helm [`values`], and judges
+//! the prediction ([`verdict`]). The command then prints the result ([`output`]).
 
 use std::io::{Read, Write};
 use std::path::PathBuf;
@@ -10,19 +10,14 @@ use anyhow::{Context as _, anyhow, bail};
 use clap::ArgAction;
 use ferrolb_core::prediction::Subject;
 
-use self::edit::Edit;
 pub use self::namespace::DefaultNamespaces;
-use self::remarks::Remarks;
-use self::values::Values;
+use self::preview::Preview;
 use self::verdict::{Plan, Verdict};
 use crate::commands::check::Format;
 use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
 use crate::commands::shared::cluster::reader::{ClusterReader, Wanted};
 use crate::commands::shared::files::repository::{self, Group};
-use crate::commands::shared::files::{Contents, NamedPaths};
 use crate::commands::shared::helm::instances::{Choice, Target, choose};
-use crate::commands::shared::predictor::Predictor;
-use crate::commands::shared::pruning::{self, Inventory};
 use crate::kubernetes::Observer;
 use crate::terminal::output::ErrorOutput;
 use crate::terminal::plain::{Plain, write_json};
@@ -34,6 +29,7 @@ mod instances;
 mod namespace;
 mod output;
 mod pods;
+mod preview;
 mod releases;
 mod remarks;
 mod services;
@@ -71,7 +67,8 @@ If a parent chart's own templates make the pools, render only those, with the op
 
 `plan` also reads what `ferrolb check` reads, and changes nothing. Each object replaces the one of its name in the cluster. Absent objects \
 are assumed to stay, although Helm, Flux and Argo CD can delete them: preview that with --delete. If a folder, Flux's build or an \
-Application lacks custom resources that Flux or Argo CD would prune, and a Service needs them, they are `not checked`.
+Application lacks custom resources that Flux or Argo CD would prune, and a Service needs them, they are `not checked`. So are files that \
+their folder's kustomization does not list, if the folder passes only with them.
 
 After a line `not checked`, take the step that it names, or give `plan` the rendered objects. If you have checked that part yourself, \
 repeat the command with --strict=false.
@@ -156,82 +153,16 @@ pub async fn run_with(
         before.speaker_nodes = before.all_nodes();
     }
 
-    let mut contents: Vec<Contents<'_>> =
-        groups.iter().map(|group| group.input.contents()).collect();
-    let mut remarks = Remarks::default();
-    let installed = match args.delete {
-        true => values::report_deleted_release(groups, &cluster, &mut remarks)
-            .await
-            .map(|()| None),
-        false => values::read_installed(groups, &mut contents, &cluster).await,
-    };
-    let mut installed = installed.context("cannot read the configuration")?;
-    if let Some(choice) = &choice {
-        installed.take_if(|installed| {
-            instances::report(choice, groups, &mut contents, installed, &mut remarks)
-        });
-    }
-    let values = installed
-        .as_ref()
-        .map(|installed| Values::select(groups, &contents, installed));
-    if let Some(values) = &values {
-        values
-            .report(&before, cluster.observer(), &mut remarks)
-            .await;
-    }
-    let mut edit = Edit::new(
-        &before,
+    let preview = Preview {
+        args,
+        defaults,
+        cluster: &cluster,
+        choice: choice.as_ref(),
+        before,
         config_map,
-        cluster.workloads(),
-        args.delete,
-        remarks,
-    );
-    let named_paths = NamedPaths::new(&args.files);
-    edit.read(groups, &contents, &named_paths, defaults)?;
-    cluster
-        .add_secrets(
-            &mut edit.source,
-            &edit.deleted_secrets,
-            &mut edit.state.unchecked,
-        )
-        .await?;
-    let (edited, mut remarks) = edit.finish();
-    let inventory = match args.delete {
-        true => Inventory::default(),
-        false => Inventory::of(groups, &named_paths),
+        namespaces_error: namespaces.err(),
     };
-    let mut applied = edited.applied_objects.iter();
-    let applies_pool = applied.any(|object| object.starts_with("IPAddressPool "));
-    remarks.has_skipped_pools =
-        inventory.has_pool() && !applies_pool && !remarks.skipped.is_empty();
-
-    let predictor = Predictor {
-        before: &before,
-        observer: cluster.observer(),
-        workloads: match args.delete {
-            true => Vec::new(),
-            false => pods::workloads(groups, &defaults.services),
-        },
-    };
-    let (after, prediction) = match values.filter(Values::are_for_release) {
-        Some(values) => values.predict(edited, &predictor, &mut remarks).await?,
-        None => {
-            let prediction = predictor.predict(&edited).await;
-            (edited, prediction)
-        }
-    };
-    if prediction
-        .after
-        .controller
-        .config()
-        .is_some_and(|config| config.needs_namespaces())
-    {
-        namespaces.context("a pool selects namespaces by their labels")?;
-    }
-    if let Some(pruning) = pruning::predict(&inventory, &predictor, &after, &prediction).await? {
-        remarks.add_pruning(&pruning);
-    }
-    let plan = Plan::new(prediction, [&before, &after], &remarks, &cluster);
+    let plan = preview.of_input(groups).await?;
     if let Some(note) = choice.as_ref().and_then(Choice::note) {
         match args.output {
             Format::Text => writeln!(out, "note: {note}")?,

@@ -11,6 +11,7 @@ mod folder;
 mod golden;
 mod images;
 mod inspect;
+mod kustomizations;
 mod log_colors;
 mod migrate;
 mod nothing_checked;

@@ -1,5 +1,6 @@
 //! Takes configurations, Services and nodes from the files that the user has named, or else from the cluster.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -40,6 +41,8 @@ pub(super) struct Inputs<'a> {
     paths: Vec<PathBuf>,
     /// The files of the configurations, which can also have Services.
     groups: Vec<Group>,
+    /// Why Kustomize may apply another configuration than the one in those files.
+    doubts: BTreeSet<String>,
     /// Whether the last state has the Services of a cluster, or at least one of type LoadBalancer.
     knows_services: bool,
 }
@@ -60,6 +63,7 @@ impl<'a> Inputs<'a> {
             budget: Budget::default(),
             paths: Vec::new(),
             groups: Vec::new(),
+            doubts: BTreeSet::new(),
             knows_services: false,
         }
     }
@@ -119,6 +123,13 @@ impl<'a> Inputs<'a> {
         }
         let (chosen, groups) =
             result.map_err(|Errors(errors)| Errors(errors.iter().map(adapt).collect()))?;
+        let unlisted = choice::needed_unlisted_files(path, is_resources, &chosen, &groups);
+        let broken = groups.iter().flat_map(Group::broken_kustomizations);
+        for (file, warning) in broken.chain(unlisted) {
+            let help = warning.help.unwrap_or_default();
+            self.doubts
+                .insert(format!("{file}: {} ({help})", warning.message));
+        }
         self.record(path, &groups);
         self.groups.extend(groups);
         Ok(chosen)
@@ -237,9 +248,14 @@ impl<'a> Inputs<'a> {
         Ok(state)
     }
 
-    /// Like [`Inputs::state`], for a verdict on all Services, which files without any cannot give.
+    /// Like [`Inputs::state`], for a verdict on all Services, which files without any cannot give. Nor can a configuration that
+    /// its kustomization may not apply.
     pub(super) async fn complete_state(&mut self, configs: &[&Config]) -> Result<State, Errors> {
         let mut state = self.state(configs).await?;
+        let doubts = self.doubts.iter();
+        state
+            .unchecked
+            .extend(doubts.map(|why| Unchecked::new(Subject::Configuration, why)));
         if !self.knows_services {
             let why = "the files have none of type LoadBalancer";
             state

@@ -11,7 +11,7 @@ use ferrolb_core::view::{Change, ConfigSource};
 
 use super::configuration::{ConfigEdit, ConfigMapData};
 use super::namespace::DefaultNamespaces;
-use super::remarks::{PREVIEWS, Remarks};
+use super::remarks::{PREVIEWS, Remarks, in_file};
 use super::{releases, services};
 use crate::commands::shared::cluster::reader::namespace;
 use crate::commands::shared::files::repository::Group;
@@ -157,6 +157,9 @@ impl Edit {
                 "{file}: only Kustomize can evaluate {} ({render})",
                 list(keys)
             ));
+        }
+        for (file, warning) in group.broken_kustomizations() {
+            self.remarks.caveats.insert(in_file(file, &warning));
         }
         let input = &group.input;
         let patches = group

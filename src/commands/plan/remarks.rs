@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::prediction::{ConfigChange, ConfigFault};
+use ferrolb_core::reason::MANUAL;
 use ferrolb_core::view::ObjectKey;
 
 use crate::commands::shared::files::{FLUX_BUILD, advice_for_plan};
@@ -16,6 +17,8 @@ pub(super) const SERVER_DRY_RUN: &str =
 
 /// The manual's table with the preview for each tool.
 pub(super) const PREVIEWS: &str = "check.md#preview-an-edit";
+
+const PRUNING: &str = "check.md#custom-resources-that-flux-or-argo-cd-would-prune";
 
 #[derive(Default)]
 pub(super) struct Remarks {
@@ -53,10 +56,15 @@ impl Remarks {
     }
 
     pub(super) fn add_pruning(&mut self, pruning: &Pruning) {
-        let mut advice = "restore them, or name their files or folders too".to_owned();
-        if let Some(for_plain_chart) = &pruning.for_plain_chart {
-            advice += &format!("; to keep them without a file, {for_plain_chart}");
-        }
+        let advice = match &pruning.for_plain_chart {
+            Some(protect) => format!(
+                "an Application with only the load balancer's chart keeps no custom resource, so {protect}"
+            ),
+            None => format!(
+                "restore them, and list them if there is a kustomization; if their owner has several folders, name them all; if they move to \
+                 another Kustomization or Application, first protect them from pruning, in a commit of its own: {MANUAL}/{PRUNING}"
+            ),
+        };
         self.caveats.insert(format!(
             "whether {}, which the input does not apply. Without these custom resources, {} ({advice})",
             pruning.deletion, pruning.consequence

@@ -44,6 +44,7 @@ mod tests;
 mod tree;
 mod unchecked;
 mod unknown_values;
+mod unlisted;
 mod usage;
 mod value_fields;
 
@@ -64,7 +65,8 @@ pub use requests::IpRequest;
 pub use services::{FoundService, ServiceManifest, Services};
 pub use source::{Checked, Origin, Source};
 pub use unchecked::{FLUX_BUILD, NOT_CHECKED, PIPE_TO_CHECK, SHOW_ONLY_POOLS, advice_for_plan};
-pub use usage::{Usage, Usages};
+pub use unlisted::Unlisted;
+pub use usage::{Reach, Usage, Usages};
 
 /// The configuration's own fields.
 const SECTIONS: [&str; 4] = ["address-pools", "peers", "bgp-communities", "bfd-profiles"];

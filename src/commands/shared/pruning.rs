@@ -14,15 +14,16 @@ use ferrolb_core::view::ObjectKey;
 use serde_json::Value;
 
 pub(crate) use self::inventory::Inventory;
-use self::owners::{Owner, is_protected_from_flux};
+use self::owners::Owner;
 use super::cluster::backends::text;
 use super::cluster::names;
-use super::helm::ownership::{NO_PRUNING, SYNC_OPTIONS, prune_option};
+use super::helm::ownership::{NO_PRUNING, SYNC_OPTIONS};
 use super::predictor::Predictor;
 use crate::kubernetes::{Observer, RESOURCES};
 
 mod inventory;
 mod owners;
+mod subfolders;
 
 /// The kind and the name of a custom resource.
 type Id = (&'static str, String);
@@ -33,7 +34,7 @@ pub(crate) struct Pruning {
     pub(crate) deletion: String,
     /// A clause that names the harm.
     pub(crate) consequence: String,
-    /// The advice if an Application has only the load balancer's chart, and so cannot get the resources back.
+    /// The advice if an Application has only the load balancer's chart, and so keeps none of the resources.
     pub(crate) for_plain_chart: Option<String>,
 }
 
@@ -114,7 +115,7 @@ fn absent_by_owner<'a>(
     let mut protected = BTreeSet::new();
     for (id, object) in live {
         for owner in Owner::of(object) {
-            if is_protected(object, &owner, inventory) {
+            if owner.spares(object) {
                 protected.insert((owner.clone(), id));
             }
             owned.entry(owner).or_default().push(id);
@@ -128,15 +129,6 @@ fn absent_by_owner<'a>(
             (!absent.is_empty()).then_some((owner, absent))
         })
         .collect()
-}
-
-/// Each tool obeys only its own marks. In Argo CD, the option of a resource overrides that of its Application.
-fn is_protected(object: &Value, owner: &Owner, inventory: &Inventory) -> bool {
-    match (owner, prune_option(object)) {
-        (Owner::Kustomization { .. }, _) => is_protected_from_flux(object),
-        (Owner::Application(_), Some(option)) => option == NO_PRUNING,
-        (Owner::Application(_), None) => inventory.without_pruning.contains(owner),
-    }
 }
 
 fn without<'a>(state: &State, deleted: impl Iterator<Item = &'a Id>) -> State {

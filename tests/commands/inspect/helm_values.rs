@@ -11,6 +11,7 @@ mod documents;
 mod flux;
 mod images;
 mod installation;
+mod kustomizations;
 mod other_tools;
 mod placement;
 mod pools;

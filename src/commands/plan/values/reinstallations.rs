@@ -90,9 +90,8 @@ pub(in crate::commands::plan) async fn report_deleted_release(
         return Ok(());
     }
     let installed = cluster.installed().await?;
-    let has_installed = |release: &Release<'_>| {
-        installed.is_installed_by(Tool::Flux, release.object_name(), &release.name())
-    };
+    let has_installed =
+        |release: &Release<'_>| installed.is_installed_by(Tool::Flux, release.object_name());
     for release in of_flux.filter(has_installed) {
         let (file, _) = release.object();
         remarks.has_values = true;

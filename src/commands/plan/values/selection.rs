@@ -147,9 +147,9 @@ fn of_release(
         return release.has_own_name().then_some(Extent::Part);
     };
     let is_installed = release.may_be_named(name)
-        || release.tool().is_some_and(|tool| {
-            installed.is_installed_by(tool, release.object_name(), &release.name())
-        });
+        || release
+            .tool()
+            .is_some_and(|tool| installed.is_installed_by(tool, release.object_name()));
     if release.has_own_name() {
         // A prefix of Kustomize can give the release another name than its file has.
         return Some(if is_installed {

@@ -9,11 +9,16 @@ use std::slice;
 use anyhow::Context as _;
 use ferrolb_compat::Format;
 use ferrolb_compat::yaml::Budget;
+use ferrolb_core::config::BgpType;
 use ferrolb_core::config::sources::is_address_pool;
+use ferrolb_core::migrate::compare;
 use ferrolb_core::text::list;
 
 use super::repository::{self, Group};
-use super::{Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK, Role, Source};
+use super::{
+    Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK, Problem, Role, Source, Unlisted,
+    Usages,
+};
 use crate::commands::shared::configuration::{Errors, NamespacedConfig, nothing_to_convert};
 
 const SEVERAL: &str = "several-configurations";
@@ -36,18 +41,11 @@ pub(crate) fn choose(
         let chosen = choose_in_input(&input, is_resources, warnings)?;
         return Ok((chosen, vec![input.into()]));
     }
-    // A configuration directly in a folder has precedence over those in its subfolders, unless it needs the variables of the repository.
-    let has_own = |input: &Input| match input.source(is_resources) {
-        Ok(Some(source)) => {
-            !input.files().any(File::has_variables) || source.check(None).config.is_some()
-        }
-        _ => false,
-    };
     // The repository has the folder's files too. They count once, so this copy is dropped before the repository is read.
     let mut without_subfolders = budget.clone();
     let own = read(&mut budget.clone())
         .ok()
-        .filter(has_own)
+        .filter(|input| has_precedence(input, is_resources))
         .map(|input| choose_in_input(&input, is_resources, warnings))
         .transpose()?;
     let groups = repository::read_within(path, &mut io::empty(), budget);
@@ -80,6 +78,47 @@ pub(crate) fn choose(
     };
     apply_kustomizations(&mut chosen, &groups, warnings);
     Ok((chosen, groups))
+}
+
+/// A configuration directly in a folder has precedence over those in its subfolders, unless it needs the variables of the repository.
+fn has_precedence(folder: &Input, is_resources: bool) -> bool {
+    match folder.source(is_resources) {
+        Ok(Some(source)) => {
+            !folder.files().any(File::has_variables) || source.check(None).config.is_some()
+        }
+        _ => false,
+    }
+}
+
+/// The warnings about the files that their kustomization does not list, if the configuration has another effect without them. `chosen`
+/// and `groups` are the result of [`choose`] for the other arguments.
+pub(crate) fn needed_unlisted_files<'g>(
+    path: &Path,
+    is_resources: bool,
+    chosen: &NamespacedConfig,
+    groups: &'g [Group],
+) -> Vec<Problem<'g>> {
+    let Some(unlisted) = Unlisted::find(groups, &Usages::new(groups, &[path.to_owned()])) else {
+        return Vec::new();
+    };
+    // Only a folder has unlisted files, so standard input is not read.
+    let own = Input::read(path, &mut io::empty())
+        .ok()
+        .map(|folder| unlisted.rest_of(&folder))
+        .filter(|folder| has_precedence(folder, is_resources));
+    let of_rest = match own {
+        Some(folder) => choose_in_input(&folder, is_resources, &mut Vec::new()),
+        None => choose_in_repository("", &unlisted.rest(), is_resources, &mut Vec::new()),
+    };
+    let config = &chosen.config;
+    let has_same_effect = of_rest.is_ok_and(|rest| {
+        compare::differences(config, &rest.config, BgpType::of(config)).is_empty()
+    });
+    unlisted
+        .warnings()
+        .filter(|_| !has_same_effect)
+        .map(|(_, warning)| warning)
+        .collect()
 }
 
 /// Moves the configuration into the namespace that the kustomizations give it, if they agree.

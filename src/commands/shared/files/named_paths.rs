@@ -28,25 +28,23 @@ impl NamedPaths {
         in_repository_of(file, path).filter(|found| self.covers(found))
     }
 
-    /// Whether the command line has this canonical path itself.
-    pub(super) fn contains(&self, path: &Path) -> bool {
-        self.0.contains(path)
+    fn covers(&self, path: &Path) -> bool {
+        self.is_in_named_path(path)
+            || KUSTOMIZATIONS
+                .iter()
+                .any(|name| self.0.contains(&path.join(name)))
     }
 
-    fn covers(&self, path: &Path) -> bool {
+    /// Whether the command line has this canonical path, or a folder with which the command reads it.
+    pub(super) fn is_in_named_path(&self, path: &Path) -> bool {
         // The commands skip hidden files and folders, unless the user names them.
         let is_hidden = |path: &Path| {
             path.file_name()
                 .is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
         };
-        let is_in_named_path = path
-            .ancestors()
+        path.ancestors()
             .find(|above| self.0.contains(*above) || is_hidden(above))
-            .is_some_and(|above| self.0.contains(above));
-        is_in_named_path
-            || KUSTOMIZATIONS
-                .iter()
-                .any(|name| self.0.contains(&path.join(name)))
+            .is_some_and(|above| self.0.contains(above))
     }
 }
 

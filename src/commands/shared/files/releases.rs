@@ -312,8 +312,13 @@ pub(super) fn may_have_own(text: &str) -> bool {
 /// Whether an object may have values of the load balancer's chart. Besides a release of that chart, that is any object which is named
 /// after the load balancer, such as a release of a parent chart or a ConfigMap with values.
 pub(super) fn may_have_own_values(object: NodeRef<'_>) -> bool {
+    mentions_own_chart(object.text(&["metadata", "name"])) || has_own_chart(object)
+}
+
+/// Whether an object is a release whose chart has the load balancer's name.
+pub(super) fn has_own_chart(object: NodeRef<'_>) -> bool {
     let name = object.text(&["metadata", "name"]);
-    mentions_own_chart(name) || sources(object).any(|(_, chart)| chart.has_own_name(name))
+    sources(object).any(|(_, chart)| chart.has_own_name(name))
 }
 
 /// The `spec` of an object, or each source of an Application, with its chart. Empty for objects of other kinds.

@@ -7,8 +7,7 @@
 //! 3. A group with custom resources but no pool joins the nearest groups that have pools, and a k3s HelmChart its HelmChartConfig.
 //! 4. If two files of a group define the same object, they are alternatives, and each is checked with the rest of the group.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::fs;
+use std::collections::{BTreeSet, HashSet};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,39 +17,31 @@ use ferrolb_core::text::list;
 
 pub use self::group::Group;
 use self::kustomization::Kustomization;
+pub(super) use self::listings::Listings;
+use self::reader::read_sets;
 pub use self::service_patches::ServicePatch;
 use self::sets::FileSet;
 pub(super) use self::values_patches::ValuesPatch;
-use super::disk::{
-    MAX_OTHER_FILE, SIZE_LIMIT, folder_of, is_kustomization, is_manifest, read_text, small_text,
-};
-use super::{File, Input, config_map, formats, kubespray, referenced_values, releases, requests};
+use super::disk::{folder_of, is_kustomization};
+use super::{Input, referenced_values};
 
 mod flux;
 mod generators;
 mod group;
 mod kustomization;
+mod listings;
 mod patches;
+mod reader;
 mod service_patches;
 mod sets;
 mod values_patches;
-
-/// Extensions of documentation files, which only quote configurations as examples or describe their fields.
-const DOCUMENTATION: [&str; 7] = [
-    ".md",
-    ".mdx",
-    ".rst",
-    ".adoc",
-    ".txt",
-    ".html",
-    ".schema.json",
-];
 
 /// Whether a path stands for other files: a folder, or a kustomization.
 pub fn is_repository(path: &Path) -> bool {
     path.is_dir()
         || is_kustomization(path)
-            && Kustomization::read(folder_of(path), &mut Budget::default()).is_some()
+            && Kustomization::read(folder_of(path), &mut Budget::default())
+                .is_some_and(|found| found.is_parsed)
 }
 
 /// Whether a path is the kustomization of this folder.
@@ -113,9 +104,17 @@ pub fn read_all_with(
         [path] => read_one(path, stdin, budget, also).map_err(named(path))?,
         _ => read_several(paths, stdin, budget, also)?,
     };
-    referenced_values::resolve(&mut groups, paths, budget)
-        .map_err(|limit| io::Error::other(format!("the referenced Helm values: {limit}")))?;
+    resolve_references(&mut groups, paths, budget)?;
     Ok(groups)
+}
+
+pub(super) fn resolve_references(
+    groups: &mut [Group],
+    paths: &[PathBuf],
+    budget: &mut Budget,
+) -> io::Result<()> {
+    referenced_values::resolve(groups, paths, budget)
+        .map_err(|limit| io::Error::other(format!("the referenced Helm values: {limit}")))
 }
 
 fn read_several(
@@ -188,313 +187,6 @@ fn into_groups(
     Ok(groups)
 }
 
-/// The files of a folder or a kustomization, and the names for [`Input::selected`].
-fn read_sets(
-    path: &Path,
-    budget: &mut Budget,
-    also: Filter,
-) -> io::Result<(Vec<FileSet>, BTreeSet<String>)> {
-    let folder = if path.is_dir() { path } else { folder_of(path) };
-    let root = folder.canonicalize()?;
-    let mut reader = Reader {
-        root: root.clone(),
-        name: folder,
-        budget,
-        also,
-        files: BTreeMap::new(),
-        whole_folders: BTreeMap::new(),
-        kustomizations: BTreeMap::new(),
-        selected: BTreeSet::new(),
-    };
-    let sets = if path.is_dir() {
-        reader.walk()?;
-        reader.resolve_variables().map_err(io::Error::other)?;
-        let mut sets = reader.kustomized()?;
-        sets.extend(reader.others(&sets));
-        sets::attach_parts(&mut sets);
-        sets
-    } else {
-        vec![reader.follow(root)?]
-    };
-    // A kustomization or a patch that cannot be parsed is skipped, also if the cause is a limit.
-    reader.budget.check().map_err(io::Error::other)?;
-    Ok((sets, reader.selected))
-}
-
-struct Reader<'a> {
-    root: PathBuf,
-    /// The root as the user has written it.
-    name: &'a Path,
-    /// Unrelated files do not count.
-    budget: &'a mut Budget,
-    also: Filter,
-    /// `None`: the file has nothing to do with a load balancer.
-    files: BTreeMap<PathBuf, Option<Arc<File>>>,
-    /// The results of [`Reader::is_read_whole`].
-    whole_folders: BTreeMap<PathBuf, bool>,
-    /// The kustomizations by their folder.
-    kustomizations: BTreeMap<PathBuf, Kustomization>,
-    /// See [`Input::selected`].
-    selected: BTreeSet<String>,
-}
-
 fn named(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::other(format!("{}: {error}", path.display()))
-}
-
-impl Reader<'_> {
-    fn display(&self, path: &Path) -> String {
-        match path.strip_prefix(&self.root) {
-            Ok(below) if below.as_os_str().is_empty() => self.name.display().to_string(),
-            Ok(below) => self.name.join(below).display().to_string(),
-            Err(_) => path.display().to_string(),
-        }
-    }
-
-    fn walk(&mut self) -> io::Result<()> {
-        let (mut folders, mut visited) = (vec![self.root.clone()], BTreeSet::new());
-        while let Some(folder) = folders.pop() {
-            // Symbolic links can form a loop.
-            if !visited.insert(folder.clone()) {
-                continue;
-            }
-            self.read_kustomization(&folder);
-            for entry in fs::read_dir(&folder).map_err(named(&folder))? {
-                let entry = entry?;
-                let name = entry.file_name();
-                // `ferrolb migrate` keeps a replaced input as `FILE.bak`.
-                let is_hidden = name.as_encoded_bytes().starts_with(b".")
-                    || name
-                        .to_ascii_lowercase()
-                        .as_encoded_bytes()
-                        .ends_with(b".bak");
-                match entry.path().canonicalize() {
-                    // A link such as Nix's `result` can lead to the whole file system.
-                    Ok(path) if !is_hidden && path.is_dir() && path.starts_with(&self.root) => {
-                        folders.push(path)
-                    }
-                    Ok(path) if !is_hidden && path.is_file() => drop(self.file(&entry.path())?),
-                    _ => {}
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn resolve_variables(&mut self) -> Result<(), Limit> {
-        if !self
-            .files
-            .values()
-            .flatten()
-            .any(|file| file.has_variables())
-        {
-            return Ok(());
-        }
-        let paths: Vec<(String, &PathBuf)> = self
-            .files
-            .keys()
-            .filter(|path| is_manifest(path))
-            .map(|path| (self.display(path), path))
-            .collect();
-        let manifests = paths
-            .iter()
-            .filter_map(|(name, path)| Some((name.clone(), small_text(path)?)));
-        let variables = flux::Variables::read(manifests, self.budget);
-        for file in self
-            .files
-            .values_mut()
-            .flatten()
-            .filter(|file| file.has_variables())
-        {
-            if let Some(resolved) = variables.substitute(file, self.budget)? {
-                *file = Arc::new(resolved);
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads a file once.
-    fn file(&mut self, path: &Path) -> io::Result<Option<Arc<File>>> {
-        if !self.files.contains_key(path) {
-            let file = self.load(path).map_err(named(path))?;
-            self.files.insert(path.to_owned(), file.map(Arc::new));
-        }
-        Ok(self.files[path].clone())
-    }
-
-    /// Whether all manifests of a folder are checked: those of the folder that the user names, and those beside a configuration. The
-    /// verdict on a configuration therefore does not depend on the folder in which the check starts.
-    fn is_read_whole(&mut self, folder: &Path) -> bool {
-        if !self.whole_folders.contains_key(folder) {
-            let manifests = super::manifests(folder).unwrap_or_default();
-            let is_whole = folder == self.root
-                || (manifests.iter().filter_map(|path| small_text(path)))
-                    .any(|text| formats::has_configuration(&text));
-            self.whole_folders.insert(folder.to_owned(), is_whole);
-        }
-        self.whole_folders[folder]
-    }
-
-    fn load(&mut self, path: &Path) -> io::Result<Option<File>> {
-        let name = self.display(path);
-        let lowercase = name.to_lowercase();
-        let is_yaml = is_manifest(path);
-        let is_documentation = |ending: &&str| lowercase.ends_with(ending);
-        if DOCUMENTATION.iter().any(is_documentation)
-            || !is_yaml && fs::metadata(path)?.len() > MAX_OTHER_FILE
-        {
-            return Ok(None);
-        }
-        let is_checked_whole = is_yaml && self.is_read_whole(folder_of(path));
-        let text = match fs::File::open(path).and_then(|mut file| read_text(&mut file, SIZE_LIMIT))
-        {
-            Ok(text) => text,
-            Err(error) if is_yaml => {
-                let text = lossy_text(path)?;
-                let matters = if text.contains('\0') {
-                    // In UTF-16, a NUL beside each letter hides MetalLB's keys. Encrypted files, as those of git-crypt, have NULs too.
-                    let text = text.replace('\0', "");
-                    formats::has_configuration(&text) || self.is_related(&text)
-                } else {
-                    formats::has_configuration(&text)
-                        || is_checked_whole && formats::is_related(&text)
-                };
-                return if matters { Err(error) } else { Ok(None) };
-            }
-            // For example a binary, or a private key that only its owner may read.
-            Err(_) => return Ok(None),
-        };
-        self.selected.extend(config_map::selected_names(&text));
-        let has_configuration = formats::has_configuration(&text);
-        let is_wanted = if is_kustomization(path) {
-            // A kustomization can hold Helm values or generate the ConfigMap. Its patches are reported as such.
-            let kustomization = self.read_kustomization(folder_of(path));
-            let has_request = text.contains("valuesInline") && requests::is_in_text(&text);
-            (has_configuration || has_request)
-                && kustomization.is_none_or(|found| !found.has_own_patch)
-        } else {
-            is_checked_whole
-                || has_configuration
-                || is_yaml && (lowercase.contains("metallb") || self.is_related(&text))
-        };
-        if !is_wanted || kubespray::is_template(&path.to_string_lossy(), &text) {
-            return Ok(None);
-        }
-        let mut file = File::new(name, text, self.budget).map_err(io::Error::other)?;
-        file.is_incidental = !is_checked_whole && !has_configuration;
-        Ok(Some(file))
-    }
-
-    /// Whether a manifest without a configuration may have a Service or a release that the command reads.
-    fn is_related(&self, text: &str) -> bool {
-        formats::is_related(text) || releases::may_have_own(text) || (self.also)(text)
-    }
-
-    fn read_kustomization(&mut self, folder: &Path) -> Option<&Kustomization> {
-        if !self.kustomizations.contains_key(folder) {
-            let kustomization = Kustomization::read(folder, self.budget)?;
-            self.kustomizations.insert(folder.to_owned(), kustomization);
-        }
-        self.kustomizations.get(folder)
-    }
-
-    /// One set for each kustomization that no other one includes.
-    fn kustomized(&mut self) -> io::Result<Vec<FileSet>> {
-        let included: BTreeSet<&PathBuf> = self
-            .kustomizations
-            .values()
-            .flat_map(|found| &found.resources)
-            .collect();
-        let tops: Vec<PathBuf> = self
-            .kustomizations
-            .keys()
-            .filter(|folder| !included.contains(folder))
-            .cloned()
-            .collect();
-        tops.into_iter().map(|top| self.follow(top)).collect()
-    }
-
-    /// The files that the kustomization in a folder uses.
-    fn follow(&mut self, folder: PathBuf) -> io::Result<FileSet> {
-        let top = self.read_kustomization(&folder).map(|top| top.path.clone());
-        let mut set = FileSet {
-            name: self.display(top.as_ref().unwrap_or(&folder)),
-            folder,
-            ..FileSet::default()
-        };
-        let (mut paths, mut seen) = (vec![(set.folder.clone(), None)], BTreeSet::new());
-        while let Some((path, namespace)) = paths.pop() {
-            if !seen.insert(path.clone()) {
-                continue;
-            }
-            if path.is_file() {
-                set.namespaces
-                    .extend(namespace.map(|namespace| (self.display(&path), namespace)));
-                set.kustomized.insert(path.clone());
-                set.files.extend(self.file(&path)?.map(|file| (path, file)));
-            } else if let Some(kustomization) = self.read_kustomization(&path).cloned() {
-                if !kustomization.unevaluated_keys.is_empty() {
-                    set.unevaluated_keys.insert(
-                        self.display(&kustomization.path),
-                        kustomization.unevaluated_keys,
-                    );
-                }
-                if let Some(warning) = kustomization.repeated_key {
-                    set.kustomization_warnings
-                        .insert(self.display(&kustomization.path), warning);
-                }
-                // An overlay comes before its base, whose generated keys it replaces.
-                set.generated.inherit(kustomization.generated);
-                // An overlay's namespace replaces that of its base.
-                let namespace = namespace.or(kustomization.namespace);
-                let included = std::iter::once(kustomization.path).chain(kustomization.resources);
-                paths.extend(included.map(|path| (path, namespace.clone())));
-                set.is_patched |= kustomization.has_own_patch;
-                for mut patch in kustomization.service_patches {
-                    patch.file = self.display(Path::new(&patch.file));
-                    set.service_patches.push(patch);
-                }
-                for mut patch in kustomization.values_patches {
-                    patch.file = self.display(Path::new(&patch.file));
-                    set.values_patches.push(patch);
-                }
-                for patch in kustomization.patches {
-                    set.is_patched |= self
-                        .file(&patch)?
-                        .is_some_and(|file| formats::has_configuration(&file.text));
-                    set.kustomized.insert(patch);
-                }
-            }
-        }
-        Ok(set)
-    }
-
-    /// One set for each folder with files that no kustomization uses.
-    fn others(&self, kustomized: &[FileSet]) -> Vec<FileSet> {
-        let used: BTreeSet<&PathBuf> = kustomized
-            .iter()
-            .flat_map(|set| set.files.keys().chain(&set.kustomized))
-            .collect();
-        let mut sets: BTreeMap<&Path, FileSet> = BTreeMap::new();
-        for (path, file) in &self.files {
-            if let (Some(file), Some(folder), false) = (file, path.parent(), used.contains(path)) {
-                let set = sets.entry(folder).or_insert_with(|| FileSet {
-                    name: self.display(folder),
-                    folder: folder.to_owned(),
-                    ..FileSet::default()
-                });
-                set.files.insert(path.clone(), file.clone());
-            }
-        }
-        sets.into_values().collect()
-    }
-}
-
-/// The beginning of a file that is too large or not UTF-8, to find out whether it matters.
-fn lossy_text(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    fs::File::open(path)?
-        .take(SIZE_LIMIT)
-        .read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }

@@ -144,6 +144,28 @@ pub(super) fn patches() -> Diagnostic {
     )
 }
 
+/// The other way on, for a folder whose kustomization does not say what the cluster gets.
+const NAME_ONLY_FILES: &str = "name only the files, without their folder";
+
+/// `objects` are those of the file.
+pub(super) fn unlisted(objects: &str) -> Diagnostic {
+    let message = format!(
+        "the kustomization in this folder does not list this file with {objects}, and the input passes only with its unlisted files"
+    );
+    let help = format!(
+        "list the file in that kustomization; if it is applied in another way, {NAME_ONLY_FILES}"
+    );
+    not_checked(&message, &help)
+}
+
+/// `fault` says why Kustomize cannot build a folder, such as `cannot be parsed`.
+pub(super) fn broken_kustomization(fault: &str) -> Diagnostic {
+    let help = format!(
+        "correct it, or Kustomize builds nothing; if a script completes it first, {NAME_ONLY_FILES}"
+    );
+    not_checked(&format!("this kustomization {fault}"), &help)
+}
+
 pub(super) fn service_patch() -> Diagnostic {
     let help = format!(
         "build the kustomization, and check the result with the pools: kubectl kustomize FOLDER {PIPE_TO_CHECK} - FILE_WITH_POOLS"

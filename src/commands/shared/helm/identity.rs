@@ -113,7 +113,7 @@ impl Identity {
 
     /// See [`Installed::is_installed_by`].
     pub(crate) fn has_installed(&self, installed: &Installed) -> bool {
-        installed.is_installed_by(self.tool, &self.name, &self.release_name)
+        installed.is_installed_by(self.tool, &self.name)
     }
 
     /// Whether this may be the object that has installed the workloads, so that its tool does not prune that one.
@@ -155,7 +155,7 @@ impl Identity {
         let if_intended = match self.tool {
             Tool::Flux => how_to_move(installed),
             Tool::ArgoCd | Tool::K3s => format!(
-                "if you intend the rename, and accept its effect, check the plain values instead: {MANUAL}/helm-values.md#what-identifies-a-release"
+                "if the name has not changed, or if you intend the rename and accept its effect, check the plain values instead: {MANUAL}/helm-values.md#what-identifies-a-release"
             ),
         };
         let description = Description {

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::chart::InstalledChart;
 use super::ownership::{
-    CHART, FLUX_RELEASE, INSTANCE, deleting_release, is_marked_by_argo_cd,
-    is_tracked_by_label_of_chart, owning_release, tracking_application,
+    CHART, FLUX_RELEASE, INSTANCE, deleting_release, is_marked_by_argo_cd, owning_release,
+    tracking_application,
 };
 use super::{ChartValues, Names, Release, Revision};
 use crate::commands::shared::cluster::backends::text;
@@ -159,16 +159,8 @@ impl Installed {
     }
 
     /// Whether the object of a tool is the [installer](Installed::installer). Its namespace does not count, because Kustomize can override it.
-    pub(crate) fn is_installed_by(
-        &self,
-        tool: Tool,
-        object_name: &str,
-        release_name: &str,
-    ) -> bool {
-        let may_be_release_name =
-            tool == Tool::ArgoCd && is_tracked_by_label_of_chart(&self.marked);
-        self.installer(tool)
-            .is_some_and(|name| name == object_name || may_be_release_name && name == release_name)
+    pub(crate) fn is_installed_by(&self, tool: Tool, object_name: &str) -> bool {
+        self.installer(tool) == Some(object_name)
     }
 
     /// The names of the objects after an upgrade. `None` if no chart is installed.

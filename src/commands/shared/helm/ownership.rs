@@ -38,32 +38,20 @@ pub(crate) fn is_marked_by_argo_cd(object: &Value) -> bool {
             .any(|entry| text(&entry["manager"]).starts_with("argocd-"))
 }
 
-/// Whether [`INSTANCE`] is the only mark from which [`tracking_application`] can take a name. The chart sets that label to the name of the
-/// release, and Argo CD need not overwrite it.
-pub(super) fn is_tracked_by_label_of_chart(object: &Value) -> bool {
-    let metadata = &object["metadata"];
-    !metadata["annotations"][ARGO_CD_TRACKING].is_string()
-        && !metadata["labels"][ARGO_CD_INSTANCE].is_string()
-}
-
-/// The name of the Application in a mark of Argo CD. Outside Argo CD's own namespace, an Application tracks as `NAMESPACE_NAME`.
-pub(crate) fn application_in(mark: &str) -> Option<&str> {
-    mark.split(':').next()?.rsplit('_').next()
-}
-
 /// The sync option that keeps Argo CD from pruning an object.
 pub(crate) const NO_PRUNING: &str = "Prune=false";
 
-/// The sync option `Prune` in an object's annotation, such as [`NO_PRUNING`].
-pub(crate) fn prune_option(object: &Value) -> Option<&str> {
+/// Whether an object's annotation has [`NO_PRUNING`]. The same option in an Application has no effect before Argo CD 3.4.
+pub(crate) fn is_protected_from_argo_cd(object: &Value) -> bool {
     text(&object["metadata"]["annotations"][SYNC_OPTIONS])
         .split(',')
         .map(str::trim)
         .find(|option| option.starts_with("Prune="))
+        == Some(NO_PRUNING)
 }
 
-/// The name of the Application that tracks an object.
-pub(super) fn tracking_application(object: &Value) -> Option<&str> {
+/// The name of the Application that tracks an object. If Argo CD tracks by [`INSTANCE`], it overwrites the value that a chart has set.
+pub(crate) fn tracking_application(object: &Value) -> Option<&str> {
     let (annotations, labels) = (
         &object["metadata"]["annotations"],
         &object["metadata"]["labels"],
@@ -73,7 +61,8 @@ pub(super) fn tracking_application(object: &Value) -> Option<&str> {
         .or(labels[ARGO_CD_INSTANCE].as_str())
         .or(labels[INSTANCE].as_str())
         .filter(|_| is_marked_by_argo_cd(object))?;
-    application_in(mark)
+    // Outside Argo CD's own namespace, an Application tracks as `NAMESPACE_NAME`.
+    mark.split(':').next()?.rsplit('_').next()
 }
 
 /// The name of the release in which the load balancer's chart renders this object. `workload` is one of that chart, or `null` if those
@@ -95,7 +84,7 @@ pub(super) fn deleting_release<'a>(object: &'a Value, workload: &Value) -> Optio
     let is_protected = if annotations[HELM_RELEASE].is_string() && !is_marked_by_argo_cd(object) {
         annotations["helm.sh/resource-policy"] == "keep"
     } else {
-        prune_option(object) == Some(NO_PRUNING)
+        is_protected_from_argo_cd(object)
     };
     owning_release(object, workload).filter(|_| !is_protected)
 }

@@ -1,23 +1,26 @@
 //! Lists the custom resources that the input has, and the owners whose whole content the input is by itself.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use ferrolb_compat::yaml::NodeRef;
 use ferrolb_core::view::RESOURCE_KINDS;
 
 use super::Id;
 use super::owners::Owner;
+use super::subfolders::UpperKustomizations;
 use crate::commands::shared::files::repository::Group;
 use crate::commands::shared::files::{
-    Chart, File, NamedPaths, Release, Tool, Usage, Usages, has_variable,
+    Chart, File, Reach, Release, Tool, Usage, Usages, has_variable,
 };
-use crate::commands::shared::helm::ownership::NO_PRUNING;
 
 /// Namespaces are not compared: a custom resource in another namespace than the load balancer's has an error of its own.
 #[derive(Default)]
 pub(crate) struct Inventory {
-    /// The custom resources, including the skipped ones, each with the usages of the files that have it.
-    resources: BTreeMap<Id, BTreeSet<Usage>>,
+    /// The custom resources, including the skipped ones, each with the indexes of the files that have it.
+    resources: BTreeMap<Id, BTreeSet<usize>>,
+    files: Vec<(Usage, Reach)>,
+    /// Whether the resources of [unlisted](Usage::Unlisted) files count as absent.
+    lacks_unlisted: bool,
     /// The kinds of which the input has a resource whose name has a variable.
     kinds_with_any_name: BTreeSet<&'static str>,
     /// The kinds that occur in templates and other unparsed files, and the words of those files.
@@ -27,20 +30,19 @@ pub(crate) struct Inventory {
     builds: BTreeSet<Owner>,
     /// The Applications whose only source is the load balancer's chart, which has no custom resources.
     pub(super) plain_charts: BTreeSet<Owner>,
-    /// The Applications that prune nothing by default.
-    pub(super) without_pruning: BTreeSet<Owner>,
 }
 
 impl Inventory {
     /// For `ferrolb plan`.
-    pub(crate) fn of(groups: &[Group], named_paths: &NamedPaths) -> Self {
-        let usages = Usages::new(groups, named_paths);
+    pub(crate) fn of(groups: &[Group], usages: &Usages) -> Self {
         let mut inventory = Self::default();
+        // Several overlays can include one file.
+        let mut seen = HashSet::new();
         for group in groups {
-            inventory.add_group(group, |file| usages.of(file));
-            inventory
-                .builds
-                .extend(group.input.files().flat_map(builds_in));
+            for file in group.input.files().filter(|file| seen.insert(&file.name)) {
+                inventory.add_file(file, usages);
+            }
+            inventory.add_applications(group);
         }
         inventory
     }
@@ -48,25 +50,33 @@ impl Inventory {
     /// For `ferrolb preflight`, which judges only the release in a file.
     pub(crate) fn of_release(group: &Group) -> Self {
         let mut inventory = Self::default();
-        inventory.add_group(group, |_| Usage::Alone);
+        inventory.add_applications(group);
         inventory
     }
 
-    fn add_group(&mut self, group: &Group, usage_of: impl Fn(&File) -> Usage) {
-        for file in group.input.files() {
-            self.add_unparsed(file);
-            let mut usage = None;
-            for (kind, name) in file.objects().filter_map(custom_resource) {
-                if has_variable(name) {
-                    self.kinds_with_any_name.insert(kind);
-                }
-                let usages = self.resources.entry((kind, name.to_owned())).or_default();
-                usages.insert(*usage.get_or_insert_with(|| usage_of(file)));
+    /// The unlisted files no longer provide their resources, but still show that the input is their owner's folder.
+    pub(crate) fn without_unlisted(self) -> Self {
+        Self {
+            lacks_unlisted: true,
+            ..self
+        }
+    }
+
+    fn add_file(&mut self, file: &File, usages: &Usages) {
+        self.add_unparsed(file);
+        self.builds.extend(builds_in(file));
+        let mut resources = file.objects().filter_map(custom_resource).peekable();
+        if resources.peek().is_none() {
+            return;
+        }
+        for (kind, name) in resources {
+            if has_variable(name) {
+                self.kinds_with_any_name.insert(kind);
             }
+            let files = self.resources.entry((kind, name.to_owned())).or_default();
+            files.insert(self.files.len());
         }
-        for release in group.input.releases() {
-            self.add_application(&release);
-        }
+        self.files.push((usages.of(file), usages.reach(file)));
     }
 
     fn add_unparsed(&mut self, file: &File) {
@@ -94,21 +104,17 @@ impl Inventory {
             .extend(words.into_iter().map(str::to_owned));
     }
 
-    fn add_application(&mut self, release: &Release<'_>) {
-        if release.tool() != Some(Tool::ArgoCd) {
-            return;
-        }
-        let owner = Owner::Application(release.object_name().to_owned());
-        let (_, object) = release.object();
-        let options = object.get(&["spec", "syncPolicy", "syncOptions"]);
-        let mut options = options.into_iter().flat_map(NodeRef::items);
-        if options.any(|option| option.text(&[]) == NO_PRUNING) {
-            self.without_pruning.insert(owner.clone());
-        }
-        let is_packaged = matches!(release.chart(), Chart::Packaged(_));
-        if release.is_only_source && is_packaged && release.has_own_name() {
-            self.plain_charts.insert(owner);
-        }
+    fn add_applications(&mut self, group: &Group) {
+        let is_plain_chart = |release: &Release<'_>| {
+            release.tool() == Some(Tool::ArgoCd)
+                && release.is_only_source
+                && matches!(release.chart(), Chart::Packaged(_))
+                && release.has_own_name()
+        };
+        let applications = group.input.releases().into_iter().filter(is_plain_chart);
+        self.plain_charts.extend(
+            applications.map(|release| Owner::Application(release.object_name().to_owned())),
+        );
     }
 
     /// Whether the input has an IPAddressPool, even one that is skipped.
@@ -123,7 +129,7 @@ impl Inventory {
 
     /// Whether the input can be all that some owner has.
     pub(super) fn may_be_whole(&self) -> bool {
-        let mut usages = self.resources.values().flatten();
+        let mut usages = self.files.iter().map(|(usage, _)| usage);
         !self.builds.is_empty()
             || !self.plain_charts.is_empty()
             || usages.any(|usage| *usage != Usage::Alone)
@@ -131,21 +137,37 @@ impl Inventory {
 
     /// The ones among an owner's resources that the input lacks. Empty unless the input is all that this owner has.
     pub(super) fn lacks<'a>(&self, owner: &Owner, owned: &[&'a Id]) -> Vec<&'a Id> {
-        let usages_of = |id: &Id| self.resources.get(id).into_iter().flatten().copied();
-        let usages: BTreeSet<Usage> = owned.iter().flat_map(|id| usages_of(id)).collect();
-        let is_whole = usages.iter().any(|usage| *usage != Usage::Alone)
-            || self.builds.contains(owner)
-            || self.plain_charts.contains(owner);
-        let is_present = |usage| match usage {
-            Usage::Alone | Usage::Applied => true,
-            Usage::Unlisted => false,
+        // Whatever files the input has, they are no source of such an Application.
+        if self.plain_charts.contains(owner) {
+            return owned.to_vec();
+        }
+        let files_of = |id: &Id| self.resources.get(id).into_iter().flatten().copied();
+        let indexes: BTreeSet<usize> = owned.iter().flat_map(|id| files_of(id)).collect();
+        let (usages, reaches): (Vec<Usage>, Vec<&Reach>) = indexes
+            .into_iter()
+            .filter_map(|index| self.files.get(index))
+            .map(|(usage, reach)| (*usage, reach))
+            .unzip();
+        let is_whole =
+            usages.iter().any(|usage| *usage != Usage::Alone) || self.builds.contains(owner);
+        let has_applied_file = usages.contains(&Usage::Applied);
+        let uppers = UpperKustomizations::new(&reaches);
+        let provides = |(usage, reach): &(Usage, Reach)| match usage {
+            Usage::Alone => true,
+            Usage::Applied => !uppers.have_dropped(reach),
+            Usage::Unlisted => !self.lacks_unlisted,
             // If none of the owner's resources is applied in the usual way, the owner must get them from these files.
-            Usage::Doubtful => !usages.contains(&Usage::Applied),
+            Usage::Doubtful => !has_applied_file,
+        };
+        let is_present = |id: &Id| {
+            files_of(id)
+                .filter_map(|index| self.files.get(index))
+                .any(provides)
         };
         owned
             .iter()
             .copied()
-            .filter(|id| is_whole && !usages_of(id).any(is_present) && !self.may_hide(id))
+            .filter(|id| is_whole && !is_present(id) && !self.may_hide(id))
             .collect()
     }
 

@@ -1,4 +1,4 @@
-//! Reads from an object's labels and annotations which Kustomization of Flux or Application of Argo CD would prune it.
+//! Reads from an object's metadata which Kustomization of Flux or Application of Argo CD would prune it.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use ferrolb_compat::yaml::NodeRef;
 use serde_json::Value;
 
 use crate::commands::shared::cluster::backends::text;
-use crate::commands::shared::helm::ownership::{ARGO_CD_TRACKING, application_in};
+use crate::commands::shared::helm::ownership::{is_protected_from_argo_cd, tracking_application};
 
 const KUSTOMIZATION_NAME: &str = "kustomize.toolkit.fluxcd.io/name";
 const KUSTOMIZATION_NAMESPACE: &str = "kustomize.toolkit.fluxcd.io/namespace";
@@ -29,16 +29,22 @@ impl Owner {
     pub(super) fn of(object: &Value) -> impl Iterator<Item = Self> + use<> {
         let metadata = &object["metadata"];
         let of_flux = Self::in_labels(|key| text(&metadata["labels"][key]));
-        let of_argo_cd = metadata["annotations"][ARGO_CD_TRACKING]
-            .as_str()
-            .and_then(application_in)
-            .map(|name| Self::Application(name.to_owned()));
+        let of_argo_cd =
+            tracking_application(object).map(|name| Self::Application(name.to_owned()));
         of_flux.into_iter().chain(of_argo_cd)
     }
 
     /// The Kustomization whose labels an object of the input has.
     pub(super) fn of_manifest(object: NodeRef<'_>) -> Option<Self> {
         Self::in_labels(|key| object.text(&["metadata", "labels", key]))
+    }
+
+    /// Whether this owner would keep an object that has left its files. Each tool obeys only its own marks.
+    pub(super) fn spares(&self, object: &Value) -> bool {
+        match self {
+            Self::Kustomization { .. } => is_protected_from_flux(object),
+            Self::Application(_) => is_protected_from_argo_cd(object),
+        }
     }
 
     fn in_labels<'a>(label: impl Fn(&'static str) -> &'a str) -> Option<Self> {
@@ -61,7 +67,7 @@ impl fmt::Display for Owner {
     }
 }
 
-pub(super) fn is_protected_from_flux(object: &Value) -> bool {
+fn is_protected_from_flux(object: &Value) -> bool {
     FLUX_PROTECTIONS.iter().any(|(key, value)| {
         ["labels", "annotations"]
             .iter()

@@ -140,12 +140,16 @@ fn helm_chart_config_does_not_keep_a_renamed_helm_chart() {
 fn name_of_an_application_is_compared_only_with_a_mark_of_argo_cd() {
     let takeover = application("network", "releaseName: lb", "");
     assert_reinstalls(&Installation::new("{}").cluster(), &takeover, false);
-    // The chart itself sets the label to the name of the release.
-    let with_label_of_chart = under_argo_cd(&[]);
-    assert_reinstalls(&with_label_of_chart, &takeover, false);
-    assert_reinstalls(&with_label_of_chart, &application("network", "", ""), true);
-    let moved = application("network", "releaseName: lb", "namespace: edge");
-    assert_reinstalls(&with_label_of_chart, &moved, true);
+    // If Argo CD tracks by the chart's label, it overwrites that label with the name of the Application.
+    let by_label = |name| under_argo_cd(&[("labels", "app.kubernetes.io/instance", name)]);
+    assert_reinstalls(&by_label("network"), &takeover, false);
+    assert_reinstalls(&by_label("lb"), &takeover, true);
+    assert!(
+        plan(&by_label("lb"), &[&takeover])
+            .1
+            .contains("plain values")
+    );
+    assert_verdicts(&by_label("lb"), "{}", HEALTHY);
 }
 
 #[test]

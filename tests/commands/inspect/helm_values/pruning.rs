@@ -32,6 +32,16 @@ fn of_application(object: Value, name: &str) -> Value {
     with_mark(object, "annotations", "argocd.argoproj.io/tracking-id", &id)
 }
 
+/// Argo CD 2 tracks by the label that charts set too.
+fn of_application_by_label(object: Value, name: &str) -> Value {
+    with_instance_label(object, name, "argocd-controller")
+}
+
+fn with_instance_label(mut object: Value, name: &str, manager: &str) -> Value {
+    object["metadata"]["managedFields"] = json!([{"manager": manager}]);
+    with_mark(object, "labels", "app.kubernetes.io/instance", name)
+}
+
 /// The owner `lb` has the pool `lan`, which a Service uses, the pool `spare`, and the advertisement.
 fn cluster(own: fn(Value, &str) -> Value) -> Cluster {
     let mut cluster = Installation {
@@ -57,7 +67,12 @@ fn plan_folder(cluster: &Cluster, objects: &[Value]) -> (Verdict, String) {
 
 #[test]
 fn resource_that_leaves_its_folder_is_not_checked_if_a_service_needs_it() {
-    for cluster in [cluster(of_kustomization), cluster(of_application)] {
+    for cluster in [
+        cluster(of_kustomization),
+        cluster(of_application),
+        cluster(of_application_by_label),
+        cluster(|object, name| with_mark(object, "labels", "argocd.argoproj.io/instance", name)),
+    ] {
         for (objects, absent) in [
             (vec![lan(), spare(), advertisement()], None),
             (vec![lan(), advertisement()], None),
@@ -84,7 +99,16 @@ fn resources_without_an_owner_or_with_another_one_stay() {
         &namespace,
         "team",
     ));
-    for cluster in [cluster(|object, _| object), of_other, in_other_namespace] {
+    let of_helm = cluster(|object, name| with_instance_label(object, name, "helm"));
+    let mut of_other_application = cluster(of_application_by_label);
+    of_other_application.add(&of_application_by_label(lan(), "other"));
+    for cluster in [
+        cluster(|object, _| object),
+        of_other,
+        in_other_namespace,
+        of_helm,
+        of_other_application,
+    ] {
         assert_eq!(plan_folder(&cluster, &[spare(), advertisement()]).0, Passes);
     }
 }
@@ -135,15 +159,11 @@ fn file_that_the_tool_leaves_out_has_left_the_folder() {
                 .map(|text| ("kustomization.yaml", text)),
         );
         let folder = Folder::new(&files);
-        assert_eq!(
-            plan_in(&cluster, &folder, &["."]).0,
-            expected,
-            "{file} {resources:?}"
-        );
-        assert_eq!(
-            plan_in(&cluster, &folder, &[".", file, "all.yaml"]).0,
-            Passes
-        );
+        for words in [&["."][..], &[".", file, "all.yaml"]] {
+            let (verdict, _) = plan_in(&cluster, &folder, words);
+            assert_eq!(verdict, expected, "{file} {resources:?} {words:?}");
+        }
+        assert_eq!(plan_in(&cluster, &folder, &[file, "all.yaml"]).0, Passes);
     }
     // Another Kustomization of Flux can apply a subfolder that has no kustomization.
     let folder = Folder::new(&[
@@ -152,6 +172,88 @@ fn file_that_the_tool_leaves_out_has_left_the_folder() {
         ("config/pools.yaml", &documents(&[lan(), advertisement()])),
     ]);
     assert_eq!(plan_in(&cluster, &folder, &["."]).0, Passes);
+}
+
+#[test]
+fn unlisted_file_shows_whose_folder_it_is() {
+    let release = helm_release("{}", "");
+    let pools = documents(&[lan(), advertisement()]);
+    let folder = Folder::new(&[
+        ("kustomization.yaml", "resources: [release.yaml]"),
+        ("release.yaml", &release),
+        ("pools.yaml", &pools),
+    ]);
+    for (cluster, expected) in [
+        (cluster(of_kustomization), NotChecked),
+        (cluster(|object, _| object), Passes),
+    ] {
+        assert_eq!(plan_in(&cluster, &folder, &["."]).0, expected);
+    }
+}
+
+#[test]
+fn subfolder_that_the_kustomization_above_does_not_reach_has_left() {
+    let (pool, all) = (lan().to_string(), advertisement().to_string());
+    let folder = |upper: &str, lower: &str, more: &[(&str, &str)]| {
+        let [upper, lower] = [upper, lower].map(|entries| format!("resources: [{entries}]"));
+        let files = [
+            ("network/kustomization.yaml", &*upper),
+            ("network/pools/kustomization.yaml", "resources: [lan.yaml]"),
+            ("network/pools/lan.yaml", &pool),
+            ("network/layer2/kustomization.yaml", &lower),
+            ("network/layer2/all.yaml", &all),
+        ];
+        Folder::new(&[&files, more].concat())
+    };
+    let cluster = cluster(of_kustomization);
+    let of_cluster = |text| [("home/kustomization.yaml", text)];
+    for (upper, lower, more, expected) in [
+        ("pools, layer2", "all.yaml", &[][..], Passes),
+        ("pools", "all.yaml", &[], NotChecked),
+        (
+            "pools",
+            "all.yaml",
+            &of_cluster("resources: [../network]"),
+            NotChecked,
+        ),
+        (
+            "pools",
+            "all.yaml",
+            &of_cluster("resources: [../network, ../network/layer2]"),
+            Passes,
+        ),
+        // The subfolder is an overlay.
+        ("pools", "all.yaml, ../pools", &[], Passes),
+        // The upper kustomization provides nothing of this owner.
+        ("", "all.yaml", &[], Passes),
+    ] {
+        let folder = folder(upper, lower, more);
+        for words in [&["."][..], &[".", "network/layer2"]] {
+            let (verdict, output) = plan_in(&cluster, &folder, words);
+            assert_eq!(verdict, expected, "{upper}; {lower}; {more:?}");
+            assert_eq!(
+                output.contains("prunes L2Advertisement all"),
+                expected == NotChecked
+            );
+        }
+    }
+    let dropped = folder("pools", "all.yaml", &[]);
+    let both = ["network/kustomization.yaml", "network/layer2"];
+    assert_eq!(plan_in(&cluster, &dropped, &both).0, Passes);
+    let mut with_two_owners = cluster.clone();
+    with_two_owners.add(&of_kustomization(advertisement(), "layer2"));
+    assert_eq!(plan_in(&with_two_owners, &dropped, &["."]).0, Passes);
+}
+
+#[test]
+fn advice_for_a_move_is_to_protect_the_resources_first() {
+    let mut cluster = cluster(of_application);
+    let remaining = [spare(), advertisement()];
+    let (verdict, output) = plan_folder(&cluster, &remaining);
+    assert!(verdict == NotChecked && output.contains("first protect them from pruning"));
+    let protected = with_mark(lan(), "annotations", SYNC_OPTIONS, "Prune=false");
+    cluster.add(&of_application(protected, "lb"));
+    assert_eq!(plan_folder(&cluster, &remaining).0, Passes);
 }
 
 #[test]
@@ -279,12 +381,15 @@ fn application_with_only_the_chart_prunes_its_resources() {
         with_option("Prune=false"),
         with_option("Prune=true"),
     );
+    let by_label = cluster(of_application_by_label);
     let of_other = cluster(|object, _| of_application(object, "pools"));
     for (cluster, spec, prunes) in [
         (&owned, CHART, true),
         (&owned, "sources: [{chart: ferrolb}, {ref: values}]", true),
         (&owned, "sources: [{chart: ferrolb}, {path: pools}]", false),
-        (&owned, &format!("{CHART}, {KEEP}"), false),
+        (&by_label, CHART, true),
+        // Before Argo CD 3.4, this option of an Application has no effect.
+        (&owned, &format!("{CHART}, {KEEP}"), true),
         (&exposed, &format!("{CHART}, {KEEP}"), true),
         (&protected, CHART, false),
         (&of_other, CHART, false),
@@ -309,4 +414,17 @@ fn application_with_only_the_chart_prunes_its_resources() {
         }
     }
     assert_verdicts(&owned, "{}", HEALTHY);
+
+    // The files of a dropped source stay in the repository.
+    let application = release("Application", "lb", &mapping(&[CHART]));
+    let input = format!("{application}\n{}", documents(&[lan(), advertisement()]));
+    let folder = Folder::new(&[("all.yaml", &input)]);
+    for (cluster, prunes) in [(&owned, true), (&protected, false), (&of_other, false)] {
+        for path in [".", "all.yaml"] {
+            let (verdict, output) = plan_in(cluster, &folder, &[path]);
+            assert_eq!(verdict, if prunes { NotChecked } else { Passes });
+            assert_eq!(output.contains("Prune=false"), prunes);
+        }
+        helm::preflight(cluster, Some(&input), prunes.into());
+    }
 }

@@ -1,15 +1,16 @@
 //! The files of one configuration, with what their kustomizations say about them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use ferrolb_compat::yaml::NodeRef;
 use ferrolb_core::config::error::Diagnostic;
 
 use super::generators::GeneratedFiles;
+use super::listings::Listings;
 use super::service_patches::ServicePatch;
 use super::values_patches::ValuesPatch;
-use crate::commands::shared::files::{File, Input};
+use crate::commands::shared::files::{File, Input, Problem};
 
 /// Files that are checked together.
 #[derive(Debug)]
@@ -30,7 +31,9 @@ pub struct Group {
     /// The warnings about keys that a kustomization repeats, by the name of its file.
     pub kustomization_warnings: BTreeMap<String, Diagnostic>,
     /// The kustomizations, and all files that they refer to.
-    pub(in crate::commands::shared::files) kustomized: BTreeSet<PathBuf>,
+    pub(in crate::commands::shared::files) kustomized: Listings,
+    /// The name of each kustomization that Kustomize cannot build, and its warning, by the canonical path of its folder.
+    pub(in crate::commands::shared::files) broken: BTreeMap<PathBuf, (String, Diagnostic)>,
     /// The files from which the kustomizations generate ConfigMaps and Secrets.
     pub(in crate::commands::shared::files) generated: GeneratedFiles,
     /// Why the rest of the repository was not read.
@@ -48,7 +51,8 @@ impl From<Input> for Group {
             namespaces: BTreeMap::new(),
             unevaluated_keys: BTreeMap::new(),
             kustomization_warnings: BTreeMap::new(),
-            kustomized: BTreeSet::new(),
+            kustomized: Listings::default(),
+            broken: BTreeMap::new(),
             generated: GeneratedFiles::default(),
             unread: None,
         }
@@ -56,6 +60,31 @@ impl From<Input> for Group {
 }
 
 impl Group {
+    /// Other files under the same kustomizations.
+    pub(in crate::commands::shared::files) fn with_input(&self, input: Input) -> Self {
+        Self {
+            input,
+            doubt: self.doubt.clone(),
+            is_patched: self.is_patched,
+            service_patches: self.service_patches.clone(),
+            values_patches: self.values_patches.clone(),
+            namespaces: self.namespaces.clone(),
+            unevaluated_keys: self.unevaluated_keys.clone(),
+            kustomization_warnings: self.kustomization_warnings.clone(),
+            kustomized: self.kustomized.clone(),
+            broken: self.broken.clone(),
+            generated: self.generated.clone(),
+            unread: self.unread.clone(),
+        }
+    }
+
+    /// The warnings about kustomizations that cannot be parsed, or that list a missing file.
+    pub fn broken_kustomizations(&self) -> impl Iterator<Item = Problem<'_>> {
+        self.broken
+            .values()
+            .map(|(file, warning)| (file.as_str(), warning.clone()))
+    }
+
     /// Whether the object is a Service whose IP a patch may change.
     pub fn may_patch(&self, object: NodeRef<'_>) -> bool {
         self.service_patches
@@ -76,6 +105,6 @@ impl Group {
         self.input
             .files()
             .map(|file| PathBuf::from(&file.name))
-            .chain(self.kustomized.iter().cloned())
+            .chain(self.kustomized.files().cloned())
     }
 }

@@ -1,9 +1,11 @@
 //! Reads which local files a `kustomization.yaml` uses.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use ferrolb_compat::yaml::{Budget, Document, NodeRef};
 use ferrolb_core::config::error::Diagnostic;
+use ferrolb_core::text::list;
 use ferrolb_core::view::RESOURCE_KINDS;
 
 use super::generators::GeneratedFiles;
@@ -11,8 +13,10 @@ use super::patches;
 use super::service_patches::ServicePatch;
 use super::values_patches::ValuesPatch;
 use crate::commands::shared::files::chart::INLINE;
-use crate::commands::shared::files::disk::{KUSTOMIZATIONS, small_text};
-use crate::commands::shared::files::{SECTIONS, is_empty, to_value};
+use crate::commands::shared::files::disk::{
+    KUSTOMIZATIONS, MAX_OTHER_FILE, is_manifest, read_text,
+};
+use crate::commands::shared::files::{SECTIONS, has_variable, is_empty, to_value, unchecked};
 
 /// The keys that list other files and folders.
 const INCLUDING_KEYS: [&str; 3] = ["resources", "bases", "components"];
@@ -62,15 +66,31 @@ pub(super) struct Kustomization {
     pub(super) unevaluated_keys: Vec<String>,
     /// The warning about a repeated key that can change a Service or the configuration.
     pub(super) repeated_key: Option<Diagnostic>,
+    /// The warning if Kustomize cannot build the folder.
+    pub(super) fault: Option<Diagnostic>,
+    /// Whether the file was understood. Otherwise only `path` and `fault` are known.
+    pub(super) is_parsed: bool,
 }
 
 impl Kustomization {
-    /// Reads the kustomization of a folder, if the folder has a valid one.
+    /// Reads the kustomization of a folder, if the folder has one that is not empty.
     pub(super) fn read(folder: &Path, budget: &mut Budget) -> Option<Self> {
         let mut paths = KUSTOMIZATIONS.iter().map(|name| folder.join(name));
         let path = paths.find(|path| path.is_file())?;
-        let document = Document::parse_within(&small_text(&path)?, budget).ok()?;
-        Some(Self::new(path, folder, document.root()?, budget))
+        let fault = match parse(&path, budget) {
+            Ok(document) => match document.root()? {
+                root if root.pairs().next().is_some() || is_empty(root) => {
+                    return Some(Self::new(path, folder, root, budget));
+                }
+                _ => unchecked::broken_kustomization("is not a mapping"),
+            },
+            Err(fault) => fault,
+        };
+        Some(Self {
+            path,
+            fault: Some(fault),
+            ..Self::default()
+        })
     }
 
     fn new(path: PathBuf, folder: &Path, root: NodeRef<'_>, budget: &mut Budget) -> Self {
@@ -78,7 +98,7 @@ impl Kustomization {
         let items = |key: &'static str| {
             root.pairs()
                 .filter(move |(name, _)| *name == key)
-                .flat_map(|(_, list)| list.items())
+                .flat_map(|(_, entries)| entries.items())
         };
         // Keep only local paths, not URLs.
         let local = |text: &str| {
@@ -128,6 +148,8 @@ impl Kustomization {
             values_patches.extend(ValuesPatch::of(patch));
         });
         Self {
+            fault: missing_files(folder, items("resources")),
+            is_parsed: true,
             repeated_key: root.duplicate_key(is_read).map(|warning| {
                 warning.help("merge the two into one; Kustomize uses only the last")
             }),
@@ -156,4 +178,44 @@ impl Kustomization {
                 .collect(),
         }
     }
+}
+
+fn parse(path: &Path, budget: &mut Budget) -> Result<Document, Diagnostic> {
+    let text = fs::File::open(path)
+        .and_then(|mut file| read_text(&mut file, MAX_OTHER_FILE))
+        .map_err(|error| unchecked::broken_kustomization(&format!("cannot be read: {error}")))?;
+    Document::parse_within(&text, budget).map_err(|error| Diagnostic {
+        position: error.position,
+        ..unchecked::broken_kustomization(&format!("cannot be parsed: {}", error.message))
+    })
+}
+
+/// The warning about the entries of `resources` that can only be local manifests, and do not exist.
+fn missing_files<'a>(
+    folder: &Path,
+    entries: impl Iterator<Item = NodeRef<'a>>,
+) -> Option<Diagnostic> {
+    let is_missing = |entry: &str| {
+        is_manifest(entry.as_ref())
+            && !has_variable(entry)
+            && !may_be_remote(entry)
+            && !folder.join(entry).exists()
+    };
+    let missing: Vec<NodeRef<'_>> = entries
+        .filter(|entry| is_missing(entry.text(&[])))
+        .collect();
+    let first = missing.first()?;
+    let names: Vec<&str> = missing.iter().map(|entry| entry.text(&[])).collect();
+    Some(Diagnostic {
+        position: first.document.position(first.id),
+        ..unchecked::broken_kustomization(&format!("lists a missing file: {}", list(&names)))
+    })
+}
+
+/// Kustomize also fetches URLs, `git@HOST:PATH`, and paths that begin with the name of a host, such as `github.com/`.
+fn may_be_remote(entry: &str) -> bool {
+    let begins_with_host = entry
+        .split_once('/')
+        .is_some_and(|(first, _)| first.contains('.') && !first.starts_with('.'));
+    entry.contains(':') || begins_with_host
 }

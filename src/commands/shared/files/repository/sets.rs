@@ -9,7 +9,7 @@ use ferrolb_core::config::error::Diagnostic;
 use ferrolb_core::view::RESOURCE_KINDS;
 
 use super::generators::GeneratedFiles;
-use super::{Group, ServicePatch, ValuesPatch};
+use super::{Group, Listings, ServicePatch, ValuesPatch};
 use crate::commands::shared::files::{
     File, Input, ReferencedValues, SECTIONS, formats, releases, unchecked,
 };
@@ -22,7 +22,9 @@ pub(super) struct FileSet {
     pub(super) folder: PathBuf,
     pub(super) files: BTreeMap<PathBuf, Arc<File>>,
     /// See [`Group::kustomized`]. Its patches are not in `files`: they are fragments of objects, and cannot be checked by themselves.
-    pub(super) kustomized: BTreeSet<PathBuf>,
+    pub(super) kustomized: Listings,
+    /// See [`Group::broken`].
+    pub(super) broken: BTreeMap<PathBuf, (String, Diagnostic)>,
     /// See [`Group::generated`].
     pub(super) generated: GeneratedFiles,
     /// See [`Group::namespaces`].
@@ -63,7 +65,9 @@ pub(super) fn attach_parts(sets: &mut Vec<FileSet>) {
         |set| set.has_k3s_object("HelmChart"),
         |set| set.has_k3s_object("HelmChartConfig"),
     );
-    sets.retain(|set| !set.files.is_empty() || !set.unevaluated_keys.is_empty());
+    sets.retain(|set| {
+        !set.files.is_empty() || !set.unevaluated_keys.is_empty() || !set.broken.is_empty()
+    });
 }
 
 fn attach(
@@ -95,7 +99,8 @@ fn attach(
         let set = std::mem::take(&mut sets[index]);
         for other in nearest {
             sets[other].files.extend(set.files.clone());
-            sets[other].kustomized.extend(set.kustomized.clone());
+            sets[other].kustomized.merge(&set.kustomized);
+            sets[other].broken.extend(set.broken.clone());
             sets[other].generated.inherit(set.generated.clone());
             sets[other].namespaces.extend(set.namespaces.clone());
             sets[other]
@@ -173,6 +178,7 @@ impl FileSet {
             values_patches: self.values_patches.clone(),
             namespaces: self.namespaces.clone(),
             kustomized: self.kustomized.clone(),
+            broken: self.broken.clone(),
             generated: self.generated.clone(),
             unevaluated_keys: self.unevaluated_keys.clone(),
             kustomization_warnings: self.kustomization_warnings.clone(),

@@ -58,7 +58,8 @@ fn pool_that_leaves_the_kustomization_is_pruned_unless_it_is_protected() {
     plan_with("lan.yaml, spare.yaml").unwrap();
     commit();
     let output = plan_with("spare.yaml").unwrap_err();
-    assert!(output.contains("prunes IPAddressPool lan"), "{output}");
+    assert!(output.contains("lan.yaml: the kustomization"), "{output}");
+    paste(&repository(), "ferrolb plan . lan.yaml").unwrap_err();
     std::fs::remove_file(repository().join("lan.yaml")).unwrap();
     let output = plan_with("spare.yaml").unwrap_err();
     assert!(output.contains("prunes IPAddressPool lan"), "{output}");
