@@ -232,7 +232,7 @@ fn subfolder_that_the_kustomization_above_does_not_reach_has_left() {
             let (verdict, output) = plan_in(&cluster, &folder, words);
             assert_eq!(verdict, expected, "{upper}; {lower}; {more:?}");
             assert_eq!(
-                output.contains("prunes L2Advertisement all"),
+                output.contains("L2Advertisement all"),
                 expected == NotChecked
             );
         }
