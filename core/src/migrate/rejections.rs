@@ -78,7 +78,7 @@ impl<'a> Rejections<'a> {
         }
     }
 
-    /// The rules that are in force in at least one of the modes, and are violated.
+    /// The rules that apply in at least one of the modes, and are violated.
     fn violations(
         &self,
         release: Release,

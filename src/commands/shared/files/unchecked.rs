@@ -161,7 +161,7 @@ pub(super) fn unlisted(objects: &str) -> Diagnostic {
 /// `fault` says why Kustomize cannot build a folder, such as `cannot be parsed`.
 pub(super) fn broken_kustomization(fault: &str) -> Diagnostic {
     let help = format!(
-        "correct it, or Kustomize builds nothing; if a script completes it first, {NAME_ONLY_FILES}"
+        "correct the kustomization, or Kustomize builds nothing; if a script completes that file first, {NAME_ONLY_FILES}"
     );
     not_checked(&format!("this kustomization {fault}"), &help)
 }
