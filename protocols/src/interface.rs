@@ -36,6 +36,9 @@ pub struct Interface {
     pub has_link_local: bool,
     /// Whether the kernel replies to ARP requests for all addresses of the node on this interface (`arp_ignore` is 0).
     pub answers_for_host: bool,
+    /// Whether the kernel is known to drop every IPv4 packet that arrives here. Only layer 2 finds that out, for its
+    /// [spare ports](crate::layer2::spare_ports).
+    pub drops_ipv4: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,6 +8,7 @@
 //! | [`gratuitous`] | schedule of gratuitous packets |
 //! | [`conflict`] | address conflict detection |
 //! | [`interfaces`] | selection of interfaces, and checks of this node's settings |
+//! | [`spare_ports`] | silence on interfaces that drop all IPv4 packets |
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -26,6 +27,7 @@ pub mod interfaces;
 mod ip;
 pub mod ndp;
 pub mod packet;
+pub mod spare_ports;
 pub mod tcp;
 
 /// All commands are idempotent.
@@ -40,6 +42,9 @@ pub enum Command {
     AnnounceAgain,
     /// Announces only on interfaces with these names, or on all interfaces if the list is empty.
     UseInterfaces(Vec<String>),
+    /// Announces on the [spare ports](spare_ports) with these names as on any other interface; `None`: on all of them. Until this command,
+    /// the set is empty.
+    UseSparePorts(Option<BTreeSet<String>>),
     /// Announces each address again at this interval; `None`: never.
     RefreshEvery(Option<Duration>),
     /// Whether to reply to ping for announced addresses. Disabled until this command enables it.

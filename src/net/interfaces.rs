@@ -146,6 +146,7 @@ fn interface(header: &Ifinfomsg, link: &IterableLinkAttrs<'_>) -> Interface {
         addresses: Vec::new(),
         has_link_local: false,
         answers_for_host: false,
+        drops_ipv4: false,
     }
 }
 

@@ -43,6 +43,7 @@ pub mod optional;
 pub mod probe;
 mod responder;
 mod senders;
+mod spare_ports;
 pub mod tester;
 
 /// Capacity of the announcer's input queue. When it is full, commands block, and other devices' claims to an IP are dropped.

@@ -1,7 +1,7 @@
 //! A blocking netlink socket for the requests of `netlink_bindings`.
 //!
 //! The socket crate that belongs to those bindings, netlink-socket2 0.3.5, fails if the kernel rejects `NETLINK_EXT_ACK`, as Linux does
-//! before 4.12. This socket sets no netlink options.
+//! before 4.12. This socket needs no netlink option.
 
 use std::io;
 use std::marker::PhantomData;
@@ -14,6 +14,8 @@ use netlink_bindings::traits::{NetlinkChained, NetlinkRequest, Protocol};
 use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, recv};
 use socket2::{Domain, Socket, Type};
+
+use super::sys;
 
 #[cfg(test)]
 mod tests;
@@ -32,11 +34,20 @@ const ALIGNMENT: usize = 4;
 pub(crate) struct NetlinkSocket {
     connection: Option<Connection>,
     next_seq: u32,
+    filters_dumps: bool,
 }
 
 impl NetlinkSocket {
     pub(crate) fn new() -> Self {
         Self::default()
+    }
+
+    /// A socket on which the kernel filters a dump by the attributes of its request. Before Linux 4.20, the kernel sends everything.
+    pub(crate) fn with_filtered_dumps() -> Self {
+        Self {
+            filters_dumps: true,
+            ..Self::default()
+        }
     }
 
     /// Reserves consecutive sequence numbers, and returns the first.
@@ -100,6 +111,10 @@ impl NetlinkSocket {
             Some(connection) if connection.protocol == protocol => connection,
             _ => Connection::open(protocol)?,
         };
+        if self.filters_dumps {
+            // Fails before Linux 4.20.
+            let _ = sys::check_netlink_requests_strictly(&connection.socket);
+        }
         if datagram.len() > SMALL_SEND_BUFFER {
             // The kernel limits the value to `wmem_max`, and then doubles it.
             connection.socket.set_send_buffer_size(datagram.len())?;

@@ -94,14 +94,19 @@ impl ReturnPath {
     }
 }
 
-/// `rp_filter` of an interface: 0 is off, 1 strict, and 2 loose.
+/// Like [`read_reverse_path_filter`]. A filter that cannot be read counts as off.
 pub(super) fn reverse_path_filter(interface: &str) -> u8 {
+    read_reverse_path_filter(interface).unwrap_or(0)
+}
+
+/// `rp_filter` of an interface: 0 is off, 1 strict, and 2 loose.
+pub(super) fn read_reverse_path_filter(interface: &str) -> io::Result<u8> {
     let read = |interface: &str| {
         let path = format!("/proc/sys/net/ipv4/conf/{interface}/rp_filter");
-        fs::read_to_string(path).map_or(0, |text| text.trim().parse().unwrap_or(0))
+        fs::read_to_string(path).map(|text| text.trim().parse().unwrap_or(0))
     };
     // The kernel uses the higher value.
-    read(interface).max(read("all"))
+    Ok(read(interface)?.max(read("all")?))
 }
 
 /// Whether the replies of pods can take a different route than [`route_to`] finds.

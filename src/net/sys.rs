@@ -61,6 +61,16 @@ pub(super) fn ignore_outgoing(socket: &Socket) -> io::Result<()> {
     )
 }
 
+/// Makes the kernel apply the attributes of a dump request as a filter, instead of ignoring them. Needs Linux 4.20.
+pub(super) fn check_netlink_requests_strictly(socket: &Socket) -> io::Result<()> {
+    set_option(
+        socket,
+        libc::SOL_NETLINK,
+        libc::NETLINK_GET_STRICT_CHK,
+        &1_i32,
+    )
+}
+
 /// Drops packet sockets in another thread, because the kernel takes tens of milliseconds to close each.
 pub(super) fn close_in_background(sockets: impl Send + 'static) {
     // Without a thread, the sockets are closed here.

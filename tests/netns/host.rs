@@ -264,7 +264,8 @@ fn finds_the_way_back_to_a_client() {
 fn reports_requests_that_the_kernel_drops() {
     let lan = Lan::new();
     lan.cable("eth1", [2, 0, 0, 0, 0, 0xa2], [2, 0, 0, 0, 0, 0xc2]);
-    lan.host.ip("address add 192.0.2.1/24 dev eth1");
+    // This subnet has the client, but not the IP, so `eth0` is no silent spare port.
+    lan.host.ip("address add 192.0.2.1/29 dev eth1");
     lan.host.write("net/ipv4/conf/all/rp_filter", "2");
     let (running, tap) = (lan.host.layer2(&[]), lan.client.tap("eth0"));
     running.announce(VIP);

@@ -21,6 +21,7 @@ mod ndp;
 mod ping;
 mod reachability;
 mod sockets;
+mod spare_ports;
 mod stacked;
 mod stalled;
 mod tester;

@@ -14,6 +14,7 @@ PRCTL(PR_GET_AUXV, "6.4")                    // rustix reads /proc/self/auxv
 OPTION(SOL_SOCKET, SO_MEMINFO, "4.12")       // the forwarding check is inactive
 OPTION(IPPROTO_TCP, TCP_RTO_MAX_MS, "6.15")  // BGP retransmits with the default backoff
 OPTION(SOL_PACKET, PACKET_IGNORE_OUTGOING, "4.20") // ping and NDP have a packet socket for each IP family
+OPTION(SOL_NETLINK, NETLINK_GET_STRICT_CHK, "4.20") // with 2,000 routes or a multipath route, a spare port announces
 
 // Processes, threads and signals
 CALL(clone, "1.0")

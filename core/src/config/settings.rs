@@ -38,7 +38,7 @@ impl Defaults {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// Only for display: the other fields already have these defaults.
+    /// The other fields already have these defaults. Only the silence of spare ports has no field of its own.
     pub defaults: Defaults,
     /// Whether no speakers are needed, because the CNI plugin or a static route makes the IPs reachable.
     pub is_controller_only: bool,

@@ -178,7 +178,7 @@ pub struct RequestsDropped {
 
 /// # Manual: `requests-dropped` (reachability)
 /// Cause: a host sends ARP requests for the IPv4 address on an interface where `rp_filter` drops its packets, because the route back
-/// to that host uses another interface. A common cause is a VLAN or a second NIC without an IP. This is not detected on nodes with
+/// to that host uses another interface. A common cause is a VLAN without an IP. This is not detected on nodes with
 /// policy routing rules. It is an error if the connections of the reachability probes time out, too
 ///
 /// Fix: if the clients need only one interface, name only that one in [`layer2.interfaces`](settings.md#layer2) or in the L2Advertisement.
@@ -214,7 +214,7 @@ impl Describe for RequestsDropped {
         if self.has_address {
             "if the clients need only one interface, name only that one in the setting layer2.interfaces; otherwise set the sysctl net.ipv4.conf.all.rp_filter=2, which affects every interface".to_owned()
         } else {
-            "if another interface is in that network, name only that one in the L2Advertisement or the key `ferrolb`; otherwise give this one an address there".to_owned()
+            "if another interface is in the subnet of the clients, name only that one in the setting layer2.interfaces or in the L2Advertisement; otherwise give this one an IP in that subnet".to_owned()
         }
     }
 

@@ -148,9 +148,18 @@ impl Interface {
         self.leads_to_namespace && self.networks().is_empty()
     }
 
+    /// Whether the interface has an ARP responder whenever it is up.
+    pub fn may_use_arp(&self) -> bool {
+        self.is_suitable() && self.has_broadcast && self.mac.is_some_and(is_host)
+    }
+
+    fn is_suitable(&self) -> bool {
+        !self.is_loopback && !self.no_arp && !self.is_port
+    }
+
     fn serves(&self, protocol: Protocol) -> bool {
-        let is_suitable = self.is_up && !self.is_loopback && !self.no_arp && !self.is_port;
-        is_suitable
+        self.is_up
+            && self.is_suitable()
             && match protocol {
                 Protocol::Arp => self.has_broadcast,
                 Protocol::Ndp => self.has_link_local,

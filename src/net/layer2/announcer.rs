@@ -19,6 +19,7 @@ use super::listeners::Listeners;
 use super::{Input, Interfaces, QUEUE, Shared, sys};
 
 mod selection;
+mod spare_ports;
 
 /// The delay between a change and the search for problems, because changes come in groups.
 const CHECK_DELAY: Duration = Duration::from_millis(200);
@@ -53,6 +54,8 @@ pub(super) struct Announcer {
     groups: Groups,
     /// The interfaces that the user has listed by name. Such an interface may lead to a switch even if it looks like one of the CNI plugin.
     named: BTreeSet<String>,
+    /// See [`Command::UseSparePorts`].
+    used_spare_ports: Option<BTreeSet<String>>,
     /// The conflict detection. It is `None` while this node hands over its IPs, because other nodes may then claim them.
     conflicts: Option<Conflicts>,
     check_at: Option<Instant>,
@@ -68,6 +71,7 @@ impl Announcer {
         Self {
             interfaces: Vec::new(),
             named: only.iter().cloned().collect(),
+            used_spare_ports: Some(BTreeSet::new()),
             allowed: [only, Vec::new()],
             excluded,
             missing_logged: false,
@@ -165,6 +169,11 @@ impl Announcer {
                 self.named.extend(names.iter().cloned());
                 self.allowed[1] = names;
                 self.missing_logged = false;
+                self.update_responders(now);
+                self.check_soon(now);
+            }
+            Command::UseSparePorts(names) => {
+                self.used_spare_ports = names;
                 self.update_responders(now);
                 self.check_soon(now);
             }
@@ -308,6 +317,7 @@ impl Announcer {
     fn send(&self, packet: Packet) {
         if let Some(responder) = self.shared.responder(packet.responder)
             && self.shared.count(packet.ip, &responder.name, |_| {})
+            && (packet.kind == PacketKind::Probe || !responder.silence.covers_gratuitous(packet.ip))
             && let frame = packet.encode(responder.mac)
             && self
                 .shared
@@ -334,6 +344,7 @@ impl Announcer {
         problems.extend(
             dropped
                 .filter(|problem| problem.address().iter().all(is_announced))
+                .filter(|problem| !spare_ports::has_ended(problem, &state))
                 .cloned(),
         );
         drop(state);

@@ -44,7 +44,7 @@ pub(super) fn find(shared: &Shared, interfaces: &[Interface]) -> Vec<Problem> {
         let interface = interfaces
             .iter()
             .find(|interface| interface.index == index)?;
-        shared.responder(ResponderId {
+        let responder = shared.responder(ResponderId {
             interface: index,
             protocol: Protocol::Arp,
         })?;
@@ -63,6 +63,7 @@ pub(super) fn find(shared: &Shared, interfaces: &[Interface]) -> Vec<Problem> {
             answers.as_ref() != Some(&interface.name) && !has_policy_rules(host.into());
         let problems = addresses
             .into_iter()
+            .filter(move |address| !responder.silence.covers_replies(*address))
             .map(move |address| Problem::RequestsDropped {
                 address,
                 client: host.into(),

@@ -15,12 +15,13 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, socket,
 };
 
+use super::spare_ports::SparePorts;
 use super::{Input, Shared, dropped};
 use crate::net::thread::Commands;
 use crate::net::{interfaces, return_path};
 
-/// The list is read again after this time, because there are no events for sysctls such as `arp_ignore`.
-const RECHECK: Duration = Duration::from_secs(30);
+/// The list is read again after this time, because there are no events for sysctls such as `arp_ignore`, and too many for routes.
+pub(super) const RECHECK: Duration = Duration::from_secs(30);
 
 /// Events come in groups. The delay after reading the list is at least this long, and long enough that a node with thousands of addresses
 /// spends at most a twentieth of its time on it.
@@ -52,10 +53,12 @@ pub(super) fn run(
     is_selected: impl Fn(&str) -> bool,
 ) {
     let mut last = None;
+    let mut spare_ports = SparePorts::default();
     loop {
         let started = Instant::now();
-        let interfaces = interfaces::list();
-        if let Ok(interfaces) = &interfaces {
+        let mut interfaces = interfaces::list();
+        if let Ok(interfaces) = &mut interfaces {
+            spare_ports.mark(interfaces);
             let local = local_network(interfaces, &is_selected);
             shared
                 .local

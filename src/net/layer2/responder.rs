@@ -4,6 +4,7 @@ use std::os::fd::AsFd as _;
 use std::sync::mpsc::SyncSender;
 
 use ferrolb_protocols::layer2::packet::Packet;
+use ferrolb_protocols::layer2::spare_ports::Silence;
 use ferrolb_protocols::layer2::{MacAddr, Protocol, ResponderId};
 
 use super::listeners::Sockets;
@@ -26,6 +27,9 @@ pub(super) struct Responder {
     pub(super) carrier: Option<u32>,
     /// Whether gratuitous packets are sent on this interface.
     pub(super) announces: bool,
+    /// See [`Interface::drops_ipv4`](ferrolb_protocols::interface::Interface::drops_ipv4).
+    pub(super) drops_ipv4: bool,
+    pub(super) silence: Silence,
 }
 
 /// Reads the newest sockets that it was sent, until the thread must exit.
@@ -88,6 +92,7 @@ fn respond(shared: &Shared, claims: &SyncSender<Input>, id: ResponderId, frame: 
     // Count only the requests of clients: users want to know whether those arrive.
     let count = u64::from(!is_from_node(shared, &packet));
     if let Some((ip, reply)) = answer(&packet, responder.mac)
+        && !responder.silence.covers_replies(ip)
         && shared.count(ip, &responder.name, |counters| {
             counters.requests_received += count
         })

@@ -3,6 +3,7 @@
 //! Like the controller, the speaker rejects a ConfigMap that lacks addresses of a Service. With custom resources, it keeps announcing such
 //! addresses until they change. All speakers check all Services, so that they agree. 0.12 only checks those that it announces.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -11,7 +12,7 @@ use ferrolb_protocols::layer2::Command;
 use super::service_state::Pools;
 use super::{Announcer, Phase};
 use crate::config::live::{Rejection, State};
-use crate::config::settings::Layer2Settings;
+use crate::config::settings::{Defaults, Layer2Settings};
 use crate::config::{Config, Selector};
 use crate::speaker::contract::Output;
 use crate::view::ConfigSnapshot;
@@ -80,6 +81,14 @@ impl Announcer {
             .filter(|(command, old)| command != old);
         self.commands
             .extend(changed.map(|(command, _)| Output::Layer2(command)));
+        let spare_ports = used_spare_ports(&config);
+        let used_before = previous
+            .as_deref()
+            .map_or(Some(BTreeSet::new()), used_spare_ports);
+        if spare_ports != used_before {
+            let command = Command::UseSparePorts(spare_ports);
+            self.commands.push_back(Output::Layer2(command));
+        }
         self.election.ignores_node_ips = !config.settings.detects_conflicts;
         self.pools = pools;
         self.bgp.must_update_peers = true;
@@ -115,4 +124,13 @@ impl Announcer {
         }
         Ok(())
     }
+}
+
+/// See [`Command::UseSparePorts`]. The names in `layer2.interfaces` have a command of their own.
+fn used_spare_ports(config: &Config) -> Option<BTreeSet<String>> {
+    let names = config
+        .l2_advertisements
+        .iter()
+        .flat_map(|advertisement| advertisement.interfaces.iter().cloned());
+    (config.settings.defaults == Defaults::Ferrolb).then(|| names.collect())
 }

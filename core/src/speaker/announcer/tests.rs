@@ -59,6 +59,7 @@ struct Host {
     /// Where an address is announced, unless on all interfaces.
     announced_on: BTreeMap<IpAddr, Arc<[String]>>,
     interfaces: Vec<String>,
+    used_spare_ports: Option<BTreeSet<String>>,
     refresh_interval: Option<Duration>,
     routes: BTreeMap<IpNet, Arc<Attributes>>,
     /// Routes that differ between peers.
@@ -96,6 +97,7 @@ impl Host {
             addresses: BTreeSet::new(),
             announced_on: BTreeMap::new(),
             interfaces: Vec::new(),
+            used_spare_ports: Some(BTreeSet::new()),
             refresh_interval: None,
             routes: BTreeMap::new(),
             routes_by_peer: BTreeMap::new(),
@@ -162,6 +164,11 @@ impl Host {
                         Command::RefreshEvery(interval) => {
                             assert_ne!(interval, self.refresh_interval, "it did not change");
                             self.refresh_interval = interval;
+                            continue;
+                        }
+                        Command::UseSparePorts(names) => {
+                            assert_ne!(names, self.used_spare_ports, "they did not change");
+                            self.used_spare_ports = names;
                             continue;
                         }
                         Command::AnswerPing(_) => continue,

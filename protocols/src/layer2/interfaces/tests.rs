@@ -24,6 +24,7 @@ fn eth0() -> Interface {
         addresses: Vec::new(),
         has_link_local: true,
         answers_for_host: true,
+        drops_ipv4: false,
     }
 }
 
@@ -232,4 +233,19 @@ fn interfaces_of_pods_containers_and_vrfs_are_on_no_lan() {
         found,
         [(1, false), (2, false), (3, true), (4, true), (5, true)]
     );
+}
+
+/// Only for these does the speaker read a sysctl and routes, and a node can have hundreds of pods.
+#[test]
+fn interfaces_of_pods_are_no_spare_ports() {
+    let without_address = |name: &str| Interface {
+        name: name.to_owned(),
+        addresses: Vec::new(),
+        leads_to_namespace: true,
+        ..eth0()
+    };
+    assert!(without_address("eth1").may_be_spare_port());
+    for name in ["cali0123", "lxc0123", "veth0123"] {
+        assert!(!without_address(name).may_be_spare_port(), "{name}");
+    }
 }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use ferrolb_protocols::interface::Interface;
-use ferrolb_protocols::layer2::{ResponderId, interfaces};
+use ferrolb_protocols::layer2::{Protocol, ResponderId, interfaces};
 use ipnet::IpNet;
 
-use super::Announcer;
+use super::{Announcer, spare_ports};
 use crate::net::layer2::responder::Responder;
 use crate::net::sys;
 
@@ -18,12 +18,12 @@ impl Announcer {
     /// Updates the responders after the interfaces, or the set of allowed interfaces, have changed.
     pub(super) fn update_responders(&mut self, now: Instant) {
         self.log_missing();
-        let is_allowed = |interface: &&Interface| {
-            let mut allowed = self.allowed.iter();
-            allowed.all(|names| names.is_empty() || names.contains(&interface.name))
-                && !self.excluded.is_match(&interface.name)
-        };
-        let allowed = self.interfaces.iter().filter(is_allowed);
+        let allowed: Vec<&Interface> = self
+            .interfaces
+            .iter()
+            .filter(|interface| self.is_allowed(interface))
+            .collect();
+        let allowed = allowed.into_iter();
         let networks = interfaces::networks(allowed.clone());
         for it in &self.interfaces {
             let had_network = self.networks.get(&it.index);
@@ -80,18 +80,28 @@ impl Announcer {
             .chain(bond_ports.filter_map(|port| port.mac))
             .collect();
         let mut announcing = BTreeSet::new();
+        let mut silenced = BTreeSet::new();
         for (id, (interface, mac)) in wanted {
             let (name, carrier) = (&interface.name, interface.carrier);
-            let announces = !interface.is_of_cni_plugin() || self.named.contains(name);
-            let responder = Responder {
+            let announces = self.sends_gratuitous(interface);
+            let responder = Arc::new(Responder {
                 name: name.clone(),
                 mac,
                 carrier,
                 announces,
-            };
+                drops_ipv4: interface.drops_ipv4,
+                silence: self.silence(id, interface, &networks),
+            });
             let mut state = self.shared.state();
-            let before = state.responders.insert(id, Arc::new(responder));
+            let before = state.responders.insert(id, Arc::clone(&responder));
             drop(state);
+            spare_ports::log_change(before.as_deref(), &responder);
+            if let Some(before) = &before {
+                silenced.extend(responder.silence.added_since(&before.silence));
+                if !before.silence.is_empty() && !responder.drops_ipv4 {
+                    up.insert(id);
+                }
+            }
             if !announces {
                 up.remove(&id);
                 continue;
@@ -115,6 +125,11 @@ impl Announcer {
         self.shared
             .senders
             .retain(|interface| announcing.contains(&interface));
+        let to_correct = self.responders_in(&silenced, &networks).into_iter();
+        up.extend(
+            to_correct
+                .filter(|id| id.protocol == Protocol::Arp && announcing.contains(&id.interface)),
+        );
         let all: BTreeSet<IpNet> = networks.values().flatten().copied().collect();
         self.networks = networks;
         for id in up {
@@ -136,10 +151,36 @@ impl Announcer {
         let lost: BTreeSet<IpNet> = before
             .flat_map(|(index, before)| before.difference(of(*index)).copied())
             .collect();
+        self.responders_in(&lost, networks)
+    }
+
+    /// The responders whose interfaces have any of these subnets.
+    fn responders_in(
+        &self,
+        subnets: &BTreeSet<IpNet>,
+        networks: &BTreeMap<u32, BTreeSet<IpNet>>,
+    ) -> BTreeSet<ResponderId> {
+        let has_subnet = |id: &ResponderId| {
+            let own = networks.get(&id.interface);
+            own.is_some_and(|own| !own.is_disjoint(subnets))
+        };
         let state = self.shared.state();
-        let open = state.responders.keys().copied();
-        open.filter(|id| !of(id.interface).is_disjoint(&lost))
+        state
+            .responders
+            .keys()
+            .copied()
+            .filter(has_subnet)
             .collect()
+    }
+
+    pub(super) fn is_allowed(&self, interface: &Interface) -> bool {
+        let mut allowed = self.allowed.iter();
+        allowed.all(|names| names.is_empty() || names.contains(&interface.name))
+            && !self.excluded.is_match(&interface.name)
+    }
+
+    pub(super) fn sends_gratuitous(&self, interface: &Interface) -> bool {
+        !interface.is_of_cni_plugin() || self.named.contains(&interface.name)
     }
 
     /// Puts a Wi-Fi interface into promiscuous mode. Otherwise the firmware of some Wi-Fi cards (brcmfmac) answers ARP and neighbour

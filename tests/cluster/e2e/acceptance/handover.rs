@@ -20,6 +20,8 @@ use crate::{
     LATER, get, kubectl, lab, lab_command, owner, problems, stack, wait_for, wait_for_rollout,
 };
 
+mod spare_ports;
+
 const SPEAKERS: [&str; 5] = ["pods", "-n", "metallb-system", "-l", "component=speaker"];
 
 /// The shortest and the longest fault that every connection must survive.

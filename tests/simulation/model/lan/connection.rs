@@ -85,6 +85,7 @@ impl Connection {
                     }
                     layer2::Command::AnnounceAgain => state.announce_again(plug.node),
                     layer2::Command::RefreshEvery(_)
+                    | layer2::Command::UseSparePorts(_)
                     | layer2::Command::AnswerPing(_)
                     | layer2::Command::RestrictPing(..)
                     | layer2::Command::Routed(_)

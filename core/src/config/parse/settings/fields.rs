@@ -110,7 +110,7 @@ record! {
 record! {
     pub struct Layer2Section {
         /// The interfaces on which all nodes announce. An interface of the pod network gets gratuitous ARP only if it is named here or in
-        /// an L2Advertisement.
+        /// an L2Advertisement. The same is true of ARP on a [spare port](configuration.md#spare-ports).
         /// Value: list of names. Default: all suitable interfaces.
         "interfaces" => interfaces: Vec<Field<String>>,
         /// Subnets on the nodes' link in which the nodes have no IP. Their IPs cause no warning `outside-networks`.

@@ -41,6 +41,7 @@ fn interface(index: u32, name: &str, address: Option<&str>) -> Interface {
         addresses: address.into_iter().collect(),
         has_link_local: true,
         answers_for_host: false,
+        drops_ipv4: false,
     }
 }
 
@@ -171,4 +172,24 @@ fn advertisement_is_no_error_while_another_service_has_the_ip_announced_in_its_s
     assert_eq!(codes(&host), [EXCLUDED]);
     resources::serve(&mut host, "dns", &won_by("a", &["b"]));
     assert!(codes(&host).is_empty(), "{:?}", codes(&host));
+}
+
+/// The IP is announced on all interfaces, so its own command has no names.
+#[test]
+fn spare_port_is_used_while_any_advertisement_names_it() {
+    let mut host = with_resources(&[resources::ALL_OF_LAYER2, ON_STORAGE]);
+    assert_eq!(host.used_spare_ports, Some(["storage".to_owned()].into()));
+    resources::configure(&mut host, &[resources::ALL_OF_LAYER2]);
+    assert_eq!(host.used_spare_ports, Some([].into()));
+}
+
+#[test]
+fn all_spare_ports_are_used_with_the_defaults_of_metallb() {
+    let mut host = Host::running();
+    for (defaults, expected) in [("metallb", None), ("ferrolb", Some([].into()))] {
+        let mut source = config_map(Some(POOLS));
+        source.settings = Some(format!("defaults: {defaults}").into());
+        host.handle(Event::Change(Change::Config(source.into())));
+        assert_eq!(host.used_spare_ports, expected);
+    }
 }
