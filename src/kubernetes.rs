@@ -225,7 +225,12 @@ impl Kubernetes {
                 control_plane::watch_endpoint(&tasks),
             ];
             let specs = client.service_specs.clone();
-            tasks.watch_services(client.pending.clone(), specs, owners);
+            tasks.watch_services(
+                client.pending.clone(),
+                specs,
+                owners,
+                client.role.subscribe(),
+            );
         }
         (Self(Arc::new(client)), changes)
     }

@@ -180,6 +180,8 @@ impl Controller {
                 self.infrastructure.control_plane_endpoint = ips;
                 self.update_owners();
             }
+            // The caller passes the consequence to `set_follower`.
+            Change::ServicesListedAfterTakeover(_) => {}
             // Only speakers need these.
             Change::Endpoints(_)
             | Change::EndpointsDeleted(_)

@@ -442,6 +442,8 @@ pub enum Change {
     ServiceDeleted(ObjectKey),
     /// The reported Services may be wrong until the next [`Change::Synced`], for example because etcd was restored from a snapshot.
     ServicesOutdated,
+    /// The last list of Services began after the takeover with this number, by which the controller became the leader.
+    ServicesListedAfterTakeover(u32),
     /// All endpoints of a Service, merged from its slices or subsets.
     Endpoints(Endpoints),
     EndpointsDeleted(ObjectKey),

@@ -6,6 +6,10 @@
 //!
 //! All controllers read the Lease every second, so that they notice at once when it is released, deleted or restored from a snapshot. The
 //! holder may write only for a few seconds after such a check, and never beyond the Lease's duration. It renews the Lease less often.
+//!
+//! A controller that takes over from another one may have missed that one's last writes, because a watch can lag. Each such takeover
+//! has a number in the [`Role`]. The watch of Services reacts to a new number with a list, and reports that number after the list. Until
+//! then, the controller behaves like a follower.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -66,6 +70,8 @@ pub enum Role {
         /// The time until which the leader may write. If the Lease is not renewed in time, as in an outage of the API server, nothing may
         /// be written.
         until: Option<Instant>,
+        /// How often this process has taken over from another controller. It is 0 if it has been the leader since its first attempt.
+        takeovers: u32,
     },
 }
 
@@ -74,6 +80,7 @@ impl Role {
     pub const ALONE: Self = Self::Leader {
         term: 0,
         until: None,
+        takeovers: 0,
     };
 
     pub(crate) fn may_write(self) -> bool {
@@ -87,6 +94,14 @@ impl Role {
         match self {
             Self::Follower => None,
             Self::Leader { term, .. } => Some(term),
+        }
+    }
+
+    /// The number of the leader's last takeover, unless that is `listed`, the one after which the Services were listed.
+    pub(crate) const fn unlisted_takeover(self, listed: u32) -> Option<u32> {
+        match self {
+            Self::Leader { takeovers, .. } if takeovers != listed => Some(takeovers),
+            _ => None,
         }
     }
 }
@@ -105,10 +120,14 @@ impl Kubernetes {
         identity: String,
         stop: CancellationToken,
     ) {
+        let mut takeovers = Takeovers::default();
         if let Some(deployment) = deployment {
             let older = self.wait_for_older_controllers(&deployment, &identity);
-            if stop.run_until_cancelled(older).await.is_none() {
+            let Some(has_waited) = stop.run_until_cancelled(older).await else {
                 return;
+            };
+            if has_waited {
+                takeovers.observe(None);
             }
         }
         let (server, role) = (&self.0.server, &self.0.role);
@@ -137,8 +156,12 @@ impl Kubernetes {
             match timeout(deadline, attempt(&mut locks, 2 * deadline, current)).await {
                 Ok(Ok(term)) => {
                     backoff.reset();
-                    let until = Some(end);
-                    let leader = |term| Role::Leader { term, until };
+                    takeovers.observe(term);
+                    let leader = |term| Role::Leader {
+                        term,
+                        until: Some(end),
+                        takeovers: takeovers.count,
+                    };
                     publish(role, term.map_or(Role::Follower, leader));
                     // A fast read does not show that etcd's writes are fast again.
                     let has_only_read =
@@ -182,7 +205,8 @@ impl Kubernetes {
         is_same.then_some(()).ok_or(WriteError::Conflict)
     }
 
-    async fn wait_for_older_controllers(&self, deployment: &str, identity: &str) {
+    /// Returns whether there were any.
+    async fn wait_for_older_controllers(&self, deployment: &str, identity: &str) -> bool {
         let mut has_waited = false;
         let (server, deployments) = (&self.0.server, self.deployments());
         loop {
@@ -202,6 +226,7 @@ impl Kubernetes {
         if has_waited {
             sleep(TERMINATION).await;
         }
+        has_waited
     }
 }
 
@@ -287,6 +312,27 @@ async fn attempt_first_permitted(mut locks: &mut [Lock], duration: Duration) -> 
 
 /// The Lease's `leaseTransitions` while this controller holds it. `None`: another controller is the leader.
 type Term = Option<i32>;
+
+/// Counts the terms before which another controller may have written statuses.
+#[derive(Default)]
+struct Takeovers {
+    count: u32,
+    /// `None` until the first attempt has a result.
+    last: Option<Term>,
+}
+
+impl Takeovers {
+    fn observe(&mut self, term: Term) {
+        let has_changed = self.last.replace(term).is_some_and(|last| last != term);
+        if has_changed && term.is_some() {
+            self.count = self.count.wrapping_add(1);
+            tracing::info!(
+                event = "takeover",
+                "this controller is the new leader, listing the Services before it assigns addresses"
+            );
+        }
+    }
+}
 
 /// A write of the Lease that the API server has confirmed.
 struct Renewal {

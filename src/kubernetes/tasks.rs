@@ -18,6 +18,7 @@ use super::api::{Api, PAGE_SIZE};
 use super::client::Server;
 use super::configuration::AllNodes;
 use super::decode::Omitted;
+use super::lease::Role;
 use super::objects;
 use super::status::Pending;
 use super::watch::{self, FirstList, ObjectChanges, Watch};
@@ -41,6 +42,12 @@ fn node_deleted(key: ObjectKey) -> Change {
     Change::NodeDeleted(key.name().into())
 }
 
+/// Waits for another takeover than the `known` one. Returns `None` if the role can no longer change.
+async fn next_takeover(role: &mut value::Receiver<Role>, known: u32) -> Option<u32> {
+    let is_new = |role: &Role| role.unlisted_takeover(known).is_some();
+    role.wait_for(is_new).await.ok()?.unlisted_takeover(known)
+}
+
 /// Starts the tasks that send changes.
 #[derive(Clone)]
 pub(super) struct Tasks {
@@ -59,28 +66,52 @@ impl Tasks {
 
     /// The controller needs all Services, to clean up those that are no longer of type LoadBalancer. Before it assigns an IP, it waits for
     /// `owners`, the first lists of the IPs that are in use by something other than Services.
+    ///
+    /// Each takeover in `role` starts another list.
     pub(super) fn watch_services(
         &self,
         pending: Arc<Pending>,
         specs: value::Sender<ServiceSpecs>,
         owners: Vec<FirstList>,
+        mut role: value::Receiver<Role>,
     ) {
-        let (watch, sender) = (self.services(None), self.sender.clone());
+        let (mut watch, sender) = (self.services(None), self.sender.clone());
         let mut services = ObjectChanges::new(Some(Kind::Services), Change::ServiceDeleted);
         self.spawn(async move {
             let all = join_all(owners.iter().map(|known| known.wait()));
             let _ = timeout(OWNERS_TIMEOUT, all).await;
             let mut is_listed = false;
-            let handle = |event, omitted, changes: &mut Vec<Change>| {
+            // The takeover before the newest list, and the one that the controller knows to be listed.
+            let (mut takeover, mut reported) = (0, 0);
+            loop {
+                let next = tokio::select! {
+                    biased;
+                    Some(number) = next_takeover(&mut role, takeover) => {
+                        takeover = number;
+                        watch.restart();
+                        continue;
+                    }
+                    next = watch.next_decoded() => next,
+                };
+                // Keep the cached Services while they cannot be read.
+                let Ok((event, omitted)) = next else {
+                    continue;
+                };
+                let mut changes = Vec::new();
                 if matches!(event, Event::Init) && std::mem::take(&mut is_listed) {
                     changes.push(Change::ServicesOutdated);
                 }
-                is_listed |= matches!(event, Event::InitDone);
+                let is_complete = matches!(event, Event::InitDone);
+                is_listed |= is_complete;
                 pending.observe(&event, &omitted);
-                services.handle(event, |service| service_changed(service, &omitted), changes);
+                let changed = |service| service_changed(service, &omitted);
+                services.handle(event, changed, &mut changes);
+                if is_complete && std::mem::replace(&mut reported, takeover) != takeover {
+                    changes.push(Change::ServicesListedAfterTakeover(takeover));
+                }
                 specs.send_modify(|specs| changes.iter().for_each(|change| specs.apply(change)));
-            };
-            watch.send_decoded(&sender, handle).await;
+                watch::send_all(&sender, changes, is_complete).await;
+            }
         });
     }
 

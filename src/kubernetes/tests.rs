@@ -51,9 +51,12 @@ fn run(answers: Vec<Answer>, start: impl FnOnce(&Tasks)) -> Running {
 }
 
 fn watch_services(answers: Vec<Answer>) -> Running {
-    run(answers, |tasks| {
-        tasks.watch_services(Arc::default(), value::Sender::default(), Vec::new())
-    })
+    run(answers, watch_as_leader)
+}
+
+fn watch_as_leader(tasks: &Tasks) {
+    let (_, role) = value::channel(Role::ALONE);
+    tasks.watch_services(Arc::default(), value::Sender::default(), Vec::new(), role);
 }
 
 fn watch_as_speaker(list_delay: Duration, answers: Vec<Answer>) -> Running {
@@ -228,11 +231,7 @@ async fn backs_off_if_only_a_later_step_of_a_watch_fails() {
         let (server, requests) =
             server(move |_, request| Answer::Late(latency, Box::new(answer(request))));
         let (sender, mut changes) = mpsc::channel(64);
-        Tasks { server, sender }.watch_services(
-            Arc::default(),
-            value::Sender::default(),
-            Vec::new(),
-        );
+        watch_as_leader(&Tasks { server, sender });
         let receive = async { while changes.recv().await.is_some() {} };
         let _ = timeout(Duration::from_secs(120), receive).await;
         counts.push(requests.lock().unwrap().len());
@@ -321,7 +320,7 @@ async fn retries_soon_after_an_outage() {
         }
     });
     let (sender, mut changes) = mpsc::channel(64);
-    Tasks { server, sender }.watch_services(Arc::default(), value::Sender::default(), Vec::new());
+    watch_as_leader(&Tasks { server, sender });
     changes.recv().await.unwrap();
     let times = times.lock().unwrap();
     assert!(times[7] - times[6] <= Duration::from_secs(1));

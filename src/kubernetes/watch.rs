@@ -158,6 +158,12 @@ where
         self.requests.list_again();
     }
 
+    /// Lists at once, and with the backoff of a first list. This can follow a cancelled call of [`Watch::next`].
+    pub(super) fn restart(&mut self) {
+        self.backoff.reset();
+        self.list_again();
+    }
+
     fn schedule_list(&mut self) {
         self.is_outdated = true;
         self.resync = Resync::ListAt(Instant::now() + self.server.list_delay.unwrap_or_default());
@@ -198,7 +204,8 @@ where
         self.next_decoded().await.map(|(event, _)| event)
     }
 
-    async fn next_decoded(&mut self) -> kube::Result<(Event<K>, Omitted)> {
+    /// Like [`Watch::next`], and says what the object of the event lacks.
+    pub(super) async fn next_decoded(&mut self) -> kube::Result<(Event<K>, Omitted)> {
         loop {
             let start = Instant::now();
             let step = tokio::select! {
@@ -324,28 +331,18 @@ where
 
     /// Sends the changes that `handle` makes of the events.
     pub(super) async fn send<T>(
-        self,
+        mut self,
         changes: &mpsc::Sender<T>,
         mut handle: impl FnMut(Event<K>, &mut Vec<T>),
     ) {
-        self.send_decoded(changes, |event, _, batch| handle(event, batch))
-            .await;
-    }
-
-    /// Like [`Watch::send`], and tells `handle` what the object of each event lacks.
-    pub(super) async fn send_decoded<T>(
-        mut self,
-        changes: &mpsc::Sender<T>,
-        mut handle: impl FnMut(Event<K>, Omitted, &mut Vec<T>),
-    ) {
         loop {
-            let event = self.next_decoded().await;
-            let is_listed = matches!(event, Ok((Event::InitDone, _)));
+            let event = self.next().await;
+            let is_listed = matches!(event, Ok(Event::InitDone));
             let is_refused = event.is_err();
             // Keep the cached objects while they cannot be read.
-            if let Ok((event, omitted)) = event {
+            if let Ok(event) = event {
                 let mut batch = Vec::new();
-                handle(event, omitted, &mut batch);
+                handle(event, &mut batch);
                 send_all(changes, batch, is_listed).await;
             }
             if is_listed || is_refused {

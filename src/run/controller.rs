@@ -76,6 +76,8 @@ pub async fn drive<C: Cluster>(
         reporter: Reporter::default(),
         writes: WriteQueue::new(WRITES),
         writers: JoinSet::new(),
+        elected: Role::ALONE,
+        listed_takeover: 0,
         role: Role::ALONE,
     };
     driver.set_role(*role.borrow_and_update());
@@ -148,6 +150,11 @@ struct Driver<C> {
     reporter: Reporter,
     writes: WriteQueue,
     writers: JoinSet<(StatusWrite, Result<(), WriteError>)>,
+    /// The result of the leader election.
+    elected: Role,
+    /// See [`Change::ServicesListedAfterTakeover`].
+    listed_takeover: u32,
+    /// The role in effect. After a takeover, the leader remains a follower until it has listed the Services.
     role: Role,
 }
 
@@ -157,6 +164,10 @@ impl<C: Cluster> Driver<C> {
             && kind != Kind::Config
         {
             self.context.health.known(kind);
+        }
+        if let Change::ServicesListedAfterTakeover(takeover) = change {
+            self.listed_takeover = takeover;
+            self.set_role(self.elected);
         }
         self.controller.apply(change);
         if self.controller.config_state().may_start() {
@@ -227,8 +238,13 @@ impl<C: Cluster> Driver<C> {
         self.cluster.mark_dead(is_on, bgp_prefixes.collect());
     }
 
-    fn set_role(&mut self, role: Role) {
-        if role.term() != self.role.term() || role == Role::Follower {
+    fn set_role(&mut self, elected: Role) {
+        self.elected = elected;
+        let role = match elected.unlisted_takeover(self.listed_takeover) {
+            Some(_) => Role::Follower,
+            None => elected,
+        };
+        if role.term() != self.role.term() {
             tracing::info!(
                 event = "leadership",
                 leads = role != Role::Follower,

@@ -27,6 +27,7 @@ mod regressions;
 mod reload;
 mod restore;
 mod status;
+mod takeover;
 mod undecodable;
 mod watches;
 mod without_gossip;

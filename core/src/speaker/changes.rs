@@ -94,6 +94,7 @@ impl Speaker {
             // No announcement depends on these.
             Change::ProbesForbidden
             | Change::ServicesOutdated
+            | Change::ServicesListedAfterTakeover(_)
             | Change::EndpointsWatched(_)
             | Change::ApiServers(_)
             | Change::ControlPlaneEndpoint(_)

@@ -526,10 +526,18 @@ async fn follower_marks_pods_if_the_leader_was_on_the_dead_node() {
 async fn leader_that_cannot_renew_marks_pods_unless_another_has_taken_over() {
     for (term, is_marked) in [(7, true), (8, false)] {
         let until = Some(Instant::now());
-        let cluster = Cluster::with(Role::Leader { term: 7, until }, |cluster| {
-            let spec = json!({"holderIdentity": "lb-1-b_0815", "leaseTransitions": term});
-            cluster.lease = Some(json!({"metadata": {"name": "ferrolb-controller"}, "spec": spec}));
-        })
+        let cluster = Cluster::with(
+            Role::Leader {
+                term: 7,
+                until,
+                takeovers: 0,
+            },
+            |cluster| {
+                let spec = json!({"holderIdentity": "lb-1-b_0815", "leaseTransitions": term});
+                cluster.lease =
+                    Some(json!({"metadata": {"name": "ferrolb-controller"}, "spec": spec}));
+            },
+        )
         .await;
         cluster.report("node-2", 2).await;
         cluster.report("node-3", 3).await;

@@ -417,7 +417,11 @@ async fn followers_write_nothing_and_take_over_with_the_statuses_of_others() {
     assert_eq!(fake.state().writes.len(), 0);
     let leader = |term, may_write: bool| {
         let until = (!may_write).then(Instant::now);
-        sender.send_replace(Role::Leader { term, until })
+        sender.send_replace(Role::Leader {
+            term,
+            until,
+            takeovers: 0,
+        })
     };
     leader(1, true);
     settle().await;
@@ -451,7 +455,11 @@ async fn only_a_follower_exports_no_pools() {
     let driven = driven_as(&fake, changes, role);
     fake.start("192.0.2.0/29").await;
     fake.put(service("web")).await;
-    let leader = |until| Role::Leader { term: 1, until };
+    let leader = |until| Role::Leader {
+        term: 1,
+        until,
+        takeovers: 0,
+    };
     for (role, exports_pools) in [
         (Role::Follower, false),
         (leader(None), true),

@@ -22,6 +22,7 @@ use ferrolb::telemetry::metrics::Registry;
 
 mod account;
 mod admission;
+mod lag;
 mod proxy;
 mod rate;
 mod requests;

@@ -389,6 +389,25 @@ impl Programs {
         }
     }
 
+    /// Starts one controller of a new revision, and returns its index. The older ones keep running.
+    pub(crate) fn begin_controller_update(&mut self) -> usize {
+        self.revision += 1;
+        let new = self.new_pod(format!("controller-{}", self.created), None, self.revision);
+        self.controllers.push(new);
+        // Keeps `continue_update` from ending them.
+        self.replicas = self.controllers.len();
+        self.update_deployment();
+        let index = self.controllers.len() - 1;
+        self.start(index, false);
+        index
+    }
+
+    /// Ends the update of [`Programs::begin_controller_update`].
+    pub(crate) fn end_older_controllers(&mut self) {
+        self.replicas = 1;
+        self.continue_update();
+    }
+
     /// An update that has stopped goes on when a new pod is ready: old ones end.
     pub(crate) fn continue_update(&mut self) {
         let (revision, replicas) = (self.revision, self.replicas);

@@ -205,7 +205,11 @@ async fn real_conflicts_and_deletions_cause_no_additional_request_and_no_report(
 #[tokio::test(start_paused = true)]
 async fn sleeps_while_a_due_write_lacks_the_lease() {
     let (fake, changes) = Fake::new(None);
-    let leader = |until| Role::Leader { term: 1, until };
+    let leader = |until| Role::Leader {
+        term: 1,
+        until,
+        takeovers: 0,
+    };
     let expiry = Instant::now() + Duration::from_millis(500);
     let (sender, role) = value::channel(leader(Some(expiry)));
     let driven = driven_as(&fake, changes, role);
