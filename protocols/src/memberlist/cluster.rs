@@ -26,6 +26,16 @@ const STALL: Duration = Duration::from_millis(500);
 /// number of such changes both grow with the cluster.
 const STATUS_DELAY_PER_MEMBER: Duration = Duration::from_millis(5);
 
+/// What this process has learnt about whether gossip works. A list with only this node counts unless all joins have failed: otherwise a
+/// speaker behind a closed port would take every IP, only because it was once the only speaker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Contact {
+    Untried,
+    /// A join has failed, and no other speaker has ever been a member.
+    Failed,
+    Established,
+}
+
 #[derive(Debug)]
 pub struct Memberlist {
     pub(super) members: Members,
@@ -44,6 +54,7 @@ pub struct Memberlist {
     sharing: [Sharing; 2],
     pub(super) status: Status,
     status_at: Option<Instant>,
+    contact: Contact,
     pub(super) counters: Counters,
     warnings: Warnings,
     /// The parts of this node's metadata that do not fit. Each change is logged.
@@ -73,6 +84,7 @@ impl Memberlist {
                 .map(|topic| Sharing::new(topic, process, config.metadata.shared(topic))),
             status: Status::Joining,
             status_at: Some(now),
+            contact: Contact::Untried,
             counters: Counters {
                 members: 1,
                 ..Counters::default()
@@ -327,6 +339,9 @@ impl Memberlist {
                     );
                 }
                 if self.push_pull.joining.is_empty() {
+                    if self.contact == Contact::Untried {
+                        self.contact = Contact::Failed;
+                    }
                     self.push_pull.first_join_until = None;
                     self.note_change();
                 }
@@ -360,7 +375,15 @@ impl Memberlist {
         };
         let (visible, hidden): (Vec<_>, Vec<_>) = self.members.live().partition(is_visible);
         self.status_at = hidden.iter().map(|member| member.visible_at).min();
-        let status = if known.is_some() || !visible.is_empty() || self.push_pull.has_no_peers() {
+        if !visible.is_empty() || !hidden.is_empty() {
+            self.contact = Contact::Established;
+        }
+        let knows_members = match self.contact {
+            Contact::Untried => known.is_some() || self.push_pull.has_no_peers(),
+            Contact::Failed => false,
+            Contact::Established => true,
+        };
+        let status = if knows_members {
             let others = visible
                 .into_iter()
                 .map(|member| (&member.node, Metadata::clone(&member.metadata)));

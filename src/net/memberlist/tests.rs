@@ -93,6 +93,18 @@ async fn node_with_wrong_key_is_isolated() {
     assert!(dropped.iter().sum::<u64>() > 0);
 }
 
+/// The speaker would otherwise announce all IPs for good, instead of following the pods.
+#[tokio::test]
+async fn only_speaker_becomes_isolated_when_it_cannot_join_a_new_one() {
+    let hosts = [host(8, 1, SECRET), host(8, 2, "another secret")];
+    for host in &hosts {
+        host.handle.set_peers(Some(BTreeSet::new()));
+    }
+    hosts[0].until(members(8, &[1])).await;
+    join(&hosts);
+    hosts[0].until(Status::Isolated).await;
+}
+
 #[tokio::test]
 async fn joining_node_is_not_isolated() {
     let hosts = [host(6, 1, SECRET), host(6, 2, SECRET)];

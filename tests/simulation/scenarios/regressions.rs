@@ -4,7 +4,7 @@
 //! is the duration: `(Event::CutNode(0, 12), 2)` partitions node 0 for 12 s, and the next event follows 2 s after its end.
 
 use crate::model::checks::Format;
-use crate::model::conditions::{Conditions, Kind};
+use crate::model::conditions::{Conditions, Environment, Kind};
 use crate::model::event::{Deletion, Event};
 use crate::model::history::History;
 use crate::model::manifest::Manifest;
@@ -698,6 +698,24 @@ fn port_that_is_reused_through_a_second_announcer_does_not_hang_after_a_joint_re
     };
     let conditions = Conditions {
         kind: Kind::OneAtATime,
+        ..Conditions::default()
+    };
+    assert!(!history.fails_under(conditions));
+}
+
+/// For a moment, the speaker of node 1 lists no other speaker.
+#[test]
+fn speaker_behind_a_closed_port_keeps_following_the_pods_after_the_other_one_was_replaced() {
+    let history = History {
+        seed: 208_270_231,
+        manifest: Manifest::Resources,
+        nodes: 2,
+        first: Format::Resources,
+        events: vec![(Event::ShareLocalIp, 0), (Event::Restart(2, true, 2), 0)],
+    };
+    let conditions = Conditions {
+        kind: Kind::OneAtATime,
+        environment: Environment::ClosedGossipPort,
         ..Conditions::default()
     };
     assert!(!history.fails_under(conditions));
