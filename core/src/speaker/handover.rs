@@ -37,7 +37,7 @@ pub use self::kernel::{
     ConnectionCounts, Count, ENOUGH_PASSES, Ingress, MAX_PASSES, NextHop, NextHops, RULE_RENEWAL,
     RULE_TIMEOUT, Reply, Request, TICKLE_PAUSES, TRAFFIC_TIMEOUT, Traffic,
 };
-use self::ring::{Rings, announces};
+use self::ring::Rings;
 use self::successors::Successors;
 use crate::config::Config;
 use crate::speaker::nodes::NodeTable;
@@ -318,10 +318,10 @@ impl Handover {
         for (ip, name) in names {
             if before.names.get(ip) != Some(name) {
                 self.own.request_cleanup(now, *ip);
-                if nodes.row(name).is_some_and(|row| announces(row, *ip)) {
-                    self.own.announced_elsewhere(now, *ip);
-                }
             }
+        }
+        for ip in self.successors.with_other_announcers_than(&before) {
+            self.own.announced_elsewhere(now, ip);
         }
         let is_joining = nodes.is_joining(&self.this_node);
         let former_nodes = names

@@ -720,3 +720,28 @@ fn speaker_behind_a_closed_port_keeps_following_the_pods_after_the_other_one_was
     };
     assert!(!history.fails_under(conditions));
 }
+
+/// The gossip about the end of node 0's drain is lost, so node 2 announces an IP beside it. Node 2 is not its successor in the ring.
+#[test]
+fn port_that_is_reused_through_a_second_announcer_does_not_hang_after_lost_gossip() {
+    let history = History {
+        seed: 208_270_366,
+        manifest: Manifest::ConfigMap,
+        nodes: 3,
+        first: Format::ConfigMap,
+        events: vec![
+            (Event::SetDrained(2, true), 13),
+            (Event::Restart(1, false, 2), 1),
+            (Event::RestartSpeakers(1), 4),
+            (Event::SetCordoned(2, false), 18),
+            (Event::Drain(0, 6), 0),
+            (Event::DropIpPackets(3, 1050), 4),
+            (Event::DrainAndReset(2, 11), 13),
+        ],
+    };
+    let conditions = Conditions {
+        kind: Kind::AnyAtOnce,
+        ..Conditions::default()
+    };
+    assert!(!history.fails_under(conditions));
+}

@@ -6,6 +6,7 @@
 //! The deletion has a risk of its own: if the client reuses the port through this node at that moment, the new connection loses its entry
 //! and is reset. A node therefore deletes these entries in each count while it does not announce the IP. If the IP comes back before they
 //! are all gone, as in a false alarm, the node deletes those from before the return, once, when it knows another holder.
+//! It does the same whenever another node begins or ceases to announce the IP beside it, as after lost gossip about a drain.
 //!
 //! Without the entries, masquerading can also reuse a port that the pod still has in `TIME_WAIT`, and that client repeats its SYN.
 //!

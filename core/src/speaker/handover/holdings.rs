@@ -92,7 +92,7 @@ impl Holdings {
         }
     }
 
-    /// Records that another node announces an IP. If this node has just taken the IP, the gossip of the other node is only late.
+    /// Records that another node announces an IP, or has done so until now. If this node has just taken the IP, the gossip of the other node is only late.
     pub(super) fn announced_elsewhere(&mut self, now: Instant, ip: IpAddr) {
         if self.announces(ip) && !self.has_just_taken(now, ip) {
             self.closed.record(now, ip);

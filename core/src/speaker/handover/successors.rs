@@ -9,7 +9,7 @@ use ferrolb_protocols::memberlist::Name;
 use ipnet::IpNet;
 
 use super::holdings::Holdings;
-use super::ring::Rings;
+use super::ring::{Rings, announces};
 use super::{Ingress, NextHop, NextHops};
 
 /// Where this node passes packets, as calculated from the rings.
@@ -23,6 +23,8 @@ pub(super) struct Successors {
     /// The IPs with a next hop of the previous process, until the first calculation. If this speaker gossiped that it has no rule for them,
     /// its node would change places in their rings, and packets would skip a holder meanwhile.
     pub(super) inherited: BTreeSet<IpAddr>,
+    /// The other nodes that announce an IP of this node too.
+    announcers: BTreeSet<(IpAddr, Name)>,
 }
 
 impl Successors {
@@ -34,10 +36,14 @@ impl Successors {
         rings: &Rings<'_>,
     ) -> Self {
         let (mut names, mut next_hops) = (BTreeMap::new(), NextHops::new());
-        let mut links = BTreeSet::new();
+        let (mut links, mut announcers) = (BTreeSet::new(), BTreeSet::new());
         for ip in holdings.ips() {
             let is_withdrawn = !holdings.announces(ip);
             let successor = rings.successor(this_node, ip, !is_withdrawn);
+            if successor.is_some() && !is_withdrawn {
+                let others = rings.holders(ip).filter(|(_, row)| announces(row, ip));
+                announcers.extend(others.map(|(name, _)| (ip, name.clone())));
+            }
             let mut default = None;
             for (own, link) in own_links.iter().filter(|(own, _)| own.contains(&ip)) {
                 let silent = rings.holders(ip).filter(|(_, row)| !row.may_forward(ip));
@@ -72,7 +78,14 @@ impl Successors {
             next_hops: Arc::new(next_hops),
             links,
             inherited: BTreeSet::new(),
+            announcers,
         }
+    }
+
+    /// The IPs of this node that another node has begun or ceased to announce.
+    pub(super) fn with_other_announcers_than(&self, before: &Self) -> Vec<IpAddr> {
+        let changed = self.announcers.symmetric_difference(&before.announcers);
+        changed.map(|(ip, _)| *ip).collect()
     }
 
     pub(super) fn has_rule(&self, ip: &IpAddr) -> bool {

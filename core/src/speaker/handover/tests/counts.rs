@@ -75,6 +75,18 @@ fn second_announcer_is_cleaned_up_once() {
     assert_eq!(speaker.cleanups(1).len(), 1);
 }
 
+/// Node 2 is the successor throughout.
+#[test]
+fn second_announcer_beyond_the_successor_is_cleaned_up_when_it_begins_and_when_it_withdraws() {
+    let mut speaker = Speaker::new(1);
+    speaker.set_members([holder(2, HAS_RULE)].into());
+    speaker.cleanups(1);
+    for flags in [HAS_RULE | ANNOUNCED, HAS_RULE] {
+        speaker.set_members([holder(2, HAS_RULE), holder(3, flags)].into());
+        assert_eq!(speaker.cleanups(1).len(), 1, "{flags}");
+    }
+}
+
 #[test]
 fn withdrawal_of_another_node_is_cleaned_up_only_after_a_start() {
     for is_joining in [true, false] {
