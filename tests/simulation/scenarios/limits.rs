@@ -2,7 +2,7 @@
 
 use crate::model::checks::Format;
 use crate::model::conditions::{Conditions, Environment, Kind};
-use crate::model::event::Event;
+use crate::model::event::{Deletion, Event};
 use crate::model::history::History;
 use crate::model::invariants::{self, EXCEPTIONS, Exception};
 use crate::model::manifest::Manifest;
@@ -156,6 +156,20 @@ fn all_speakers_are_killed_while_an_ip_has_a_former_node() {
     Limit::new(&events)
         .with(|limit| limit.history.seed = 1071)
         .assert_needs(invariants::JOINT_RESTART);
+}
+
+/// With MetalLB's RBAC, both speakers wait for a ConfigMap, and so join at the same instant.
+#[test]
+fn two_speakers_start_together_and_find_each_other_before_a_running_one() {
+    let events = [
+        Event::Delete(Deletion::ConfigMap),
+        Event::Freeze(2, 28),
+        Event::Crash(3, 13),
+    ];
+    Limit::new(&events)
+        .with_manifest_of_metallb()
+        .with(|limit| (limit.history.seed, limit.history.events[0].1) = (208_270_815, 65))
+        .assert_needs(invariants::JOINT_START);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::past::is_recent;
 use super::{Host, State, address, now};
 use crate::model::conditions::Kind;
 use crate::model::invariants::{
-    Exception, FAILOVER_WITH_ARP_SUPPRESSION, FAILOVER_WITHOUT_GOSSIP, FAST_FAILOVER,
+    Exception, FAILOVER_WITH_ARP_SUPPRESSION, FAILOVER_WITHOUT_GOSSIP, FAST_FAILOVER, JOINT_START,
     LONG_PARTITION, NO_API_SERVER, NO_CANDIDATE, SECOND_FAILOVER, SILENT_UPLINK, SLOW_FAILOVER,
     STALE_SUSPICION, TimeLimit,
 };
@@ -97,7 +97,12 @@ impl State {
         }
         let exception = self.why_moved(ip, from, to);
         match exception.filter(|exception| self.conditions.allows(*exception)) {
-            Some(exception) => self.tally.excuse_ip(exception),
+            Some(exception) => {
+                if exception == JOINT_START {
+                    self.hosts[to].past.overlooked = Some(from);
+                }
+                self.tally.excuse_ip(exception);
+            }
             None => self.violate(format!(
                 "{ip} has moved from {from} to {to} without a reason"
             )),
@@ -130,6 +135,8 @@ impl State {
             Some(LONG_PARTITION)
         } else if has_partition_ended && may_miss_owner {
             Some(STALE_SUSPICION)
+        } else if self.has_started_jointly_without(to, from) {
+            Some(JOINT_START)
         } else {
             // Only the pods of a Service with the policy `Local` decide about its node.
             let is_local = self.pods.serving.contains_key(&ip);

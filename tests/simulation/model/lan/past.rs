@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use super::{Lan, State, now};
 use crate::model::invariants::{
-    Exception, HOLDER_CRASHES, JOINT_RESTART, LONG_ABSENCE, SLOW_FAILOVER,
+    Exception, HOLDER_CRASHES, JOINT_RESTART, LONG_ABSENCE, MEMBERS_AFTER_JOINT_START,
+    SLOW_FAILOVER,
 };
 
 /// MetalLB's speakers can declare a node dead after this time, so its worst case loses the connections of a node that is away for longer.
@@ -31,6 +32,10 @@ pub(super) struct Past {
     /// Whether the last speaker could not tell its exit from a shutdown.
     pub(super) has_assumed_shutdown: bool,
     pub(super) members_changed_at: Option<Instant>,
+    /// When the speaker began to join memberlist.
+    joined_at: Option<Instant>,
+    /// The running speaker that this one has taken an IP from after a joint start, until it is a member.
+    pub(super) overlooked: Option<usize>,
     /// Whether all speakers were killed together, and this node's has not joined again yet.
     awaits_joint_restart: bool,
     /// The last time at which the speaker lacked a watch of Services, endpoints or Nodes.
@@ -106,6 +111,7 @@ impl State {
     /// Call this when the speaker of a node joins memberlist.
     pub(super) fn note_join(&mut self, node: usize) {
         let past = &mut self.hosts[node].past;
+        past.joined_at = Some(now());
         past.awaited_until = None;
         past.awaits_joint_restart = false;
         past.has_assumed_shutdown = false;
@@ -115,10 +121,42 @@ impl State {
         for node in 0..self.hosts.len() {
             self.follow_outage(node);
             self.follow_absence(node);
+            self.follow_joint_start(node);
             let past = &mut self.hosts[node].past;
             if past.is_reset_requested || past.may_reset() && past.has_outdated_view() {
                 past.reset_seen_at = Some(now());
             }
+        }
+    }
+
+    fn has_just_joined(&self, node: usize) -> bool {
+        let joined_at = self.hosts[node].past.joined_at;
+        joined_at.is_some_and(|at| now() <= at + MEMBERS_AFTER_JOINT_START.time)
+    }
+
+    /// Whether a speaker has just started, and has found another one that has, but not yet the speaker of `missing`.
+    pub(super) fn has_started_jointly_without(&self, node: usize, missing: usize) -> bool {
+        let is_partner = |other: usize| {
+            other != node && self.has_just_joined(other) && self.has_member(node, other)
+        };
+        self.has_just_joined(node)
+            && !self.has_member(node, missing)
+            && self.nodes().any(is_partner)
+    }
+
+    fn follow_joint_start(&mut self, node: usize) {
+        let Some(missing) = self.hosts[node].past.overlooked.take() else {
+            return;
+        };
+        if self.has_member(node, missing) {
+            return;
+        }
+        if self.has_just_joined(node) {
+            self.hosts[node].past.overlooked = Some(missing);
+        } else {
+            self.violate(format!(
+                "{node} still lacks the member {missing}: {MEMBERS_AFTER_JOINT_START:?}"
+            ));
         }
     }
 
