@@ -62,6 +62,8 @@ pub(crate) enum Feature {
     PreferDualStack,
     /// A BGPPeer without `dualStackAddressFamily` gets only the routes of its own family.
     PeerFamilies,
+    /// A BGPPeer with `disableMP` gets only the routes of its own family.
+    DisableMp,
     /// A Service with the annotation `allow-shared-ip` is announced by layer 2 although one of its L2Advertisements has `serviceSelectors`.
     SharingWithSelectors,
     /// `data.ferrolb`, `--watch-services-without-class`, a request for one IP with `PreferDualStack`, and announcements from excluded
@@ -84,6 +86,7 @@ impl Product {
             Feature::NewAnnotations => release.has_new_annotations(),
             Feature::PreferDualStack => release >= Release::new(14, 9),
             Feature::PeerFamilies => release >= Release::new(15, 0),
+            Feature::DisableMp => release >= Release::new(14, 4),
             Feature::SharingWithSelectors => release <= LAST_SHARING_WITH_SELECTORS,
             Feature::Extensions => false,
         }
@@ -166,7 +169,13 @@ impl Program {
                 .filter(|resource| resource["kind"] == "BGPPeer")
                 .filter_map(|peer| peer.get_mut("spec")?.as_object_mut());
             for spec in peers {
-                spec.insert("dualStackAddressFamily".to_owned(), true.into());
+                // The parser rejects a peer with both fields.
+                let has_own_family = spec.remove("disableMP") == Some(true.into())
+                    && self.product.has(Feature::DisableMp);
+                spec.insert(
+                    "dualStackAddressFamily".to_owned(),
+                    (!has_own_family).into(),
+                );
             }
         }
     }

@@ -8,7 +8,7 @@ fn plain(name: &str, ip: &str) -> Value {
 }
 
 /// The Services after the printed `kubectl patch` commands.
-fn repaired(services: &[Value], stderr: &str) -> Value {
+pub(super) fn repaired(services: &[Value], stderr: &str) -> Value {
     let mut services = services.to_vec();
     for (_, command) in stderr
         .lines()
@@ -31,7 +31,10 @@ fn repaired(services: &[Value], stderr: &str) -> Value {
             }
         }
         if patch["spec"]["ipFamilyPolicy"] == "SingleStack" {
-            service["spec"]["clusterIPs"].as_array_mut().unwrap().pop();
+            service["spec"]["clusterIPs"]
+                .as_array_mut()
+                .unwrap()
+                .truncate(1);
         }
     }
     json!({"items": services})
@@ -276,5 +279,44 @@ fn annotation_that_the_target_ignores_is_a_warning() {
                 .migrate(&["verify", "--target", release]);
         let is_named = stderr.contains("shop/web [newer-annotation]");
         assert_eq!((status, is_named), (0, is_ignored), "{stderr}");
+    }
+}
+
+#[test]
+fn peer_with_disable_mp_keeps_its_routes() {
+    let web = service("web", "192.0.2.1", &json!({}), json!({}));
+    let peer = json!({"myASN": 1, "peerASN": 1, "peerAddress": "198.51.100.1", "disableMP": true});
+    let cluster = with_services(&[web])
+        .failing(CONFIG_MAP, 404)
+        .with_specs("bgpadvertisements", &[json!({})])
+        .with_peers(&[peer]);
+    for release in ["0.13.12", "0.14.3", "0.14.4", "0.14.9", "0.15.0"] {
+        let (status, _, stderr) =
+            cluster.migrate(&["verify", "--bgp-mode=frr", "--target", release]);
+        assert_eq!(status, 0, "{release}: {stderr}");
+    }
+}
+
+/// A peer of the ConfigMap gets the routes of both families.
+#[test]
+fn disable_mp_ends_the_routes_of_the_other_family_if_the_release_knows_it() {
+    let config = json!({
+        "peers": [{"my-asn": 1, "peer-asn": 1, "peer-address": "2001:db8::1"}],
+        "address-pools": [{"name": "lan", "protocol": "bgp", "addresses": ["192.0.2.0/28"]}],
+    });
+    let peer = json!({"myASN": 1, "peerASN": 1, "peerAddress": "2001:db8::1", "disableMP": true});
+    let cluster = with_services(&[plain("web", "192.0.2.1")])
+        .with(CONFIG_MAP, json!({"data": {"config": config.to_string()}}))
+        .with_specs("l2advertisements", &[])
+        .with_specs("bgpadvertisements", &[json!({})])
+        .with_peers(&[peer]);
+    for (release, is_lost) in [("0.14.3", false), ("0.14.4", true)] {
+        let (status, _, stderr) =
+            cluster.migrate(&["verify", "--bgp-mode=frr", "--target", release]);
+        assert_eq!(
+            (status, stderr.contains("[service-not-announced]")),
+            (i32::from(is_lost), is_lost),
+            "{release}: {stderr}"
+        );
     }
 }
