@@ -70,6 +70,14 @@ pub(crate) fn list_in(vrf: Option<&str>) -> io::Result<Vec<Interface>> {
     Ok(interfaces)
 }
 
+/// Whether a BGP or BFD peer is directly connected: it is in a subnet of one of these interfaces.
+pub(crate) fn is_connected(interfaces: &[Interface], peer: IpAddr) -> bool {
+    interfaces
+        .iter()
+        .flat_map(|interface| &interface.addresses)
+        .any(|address| address.net.contains(&peer))
+}
+
 /// DHCPv6 assigns addresses as /128, and the subnet is only a route (RFC 5942). This gives such an address the prefix length of that route.
 fn add_on_link_prefix(netlink: &mut NetlinkSocket, interface: &mut Interface) {
     /// linux/rtnetlink.h: the reply describes the matching route, and not the destination. Linux ignores the flag before 4.13.

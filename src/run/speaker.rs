@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use ferrolb_protocols::bgp::PeerKey;
 use regex::RegexSet;
 use secrecy::ExposeSecret as _;
 use serde_json::Value;
@@ -76,7 +77,9 @@ impl Protocols {
         registry.add(move |out: &mut Exposition| metrics::bgp(&bgp.peers(), out));
         let (bgp, layer2) = (self.bgp.metrics(), self.layer2.downgrade());
         registry.add_state(move |state| {
-            metrics::bgp_state(&bgp.peers(), state);
+            let peers = bgp.peers();
+            metrics::bgp_state(&peers, state);
+            state.connected_peers = connected_peers(peers.keys());
             if let Some(layer2) = layer2.upgrade() {
                 metrics::layer2_state(&layer2, state);
             }
@@ -143,6 +146,22 @@ impl Protocols {
         bgp.shutdown().await;
         let _ = tokio::task::spawn_blocking(move || drop(bfd)).await;
     }
+}
+
+/// Whether each peer is in a subnet of this node. Leaves out unnumbered and link-local peers, which always are, and the peers of a VRF
+/// whose interfaces cannot be listed.
+fn connected_peers<'a>(peers: impl Iterator<Item = &'a PeerKey>) -> BTreeMap<PeerKey, bool> {
+    let mut interfaces_by_vrf = BTreeMap::new();
+    peers
+        .filter_map(|peer| {
+            let address = peer.routable_address()?;
+            let interfaces = interfaces_by_vrf
+                .entry(peer.vrf.as_deref())
+                .or_insert_with_key(|vrf| net::interfaces::list_in(*vrf).ok());
+            let is_connected = net::interfaces::is_connected(interfaces.as_ref()?, address);
+            Some((peer.clone(), is_connected))
+        })
+        .collect()
 }
 
 /// Runs [`net::layer2::probe::probe`] without blocking. If it fails, no IP counts as probed.

@@ -13,6 +13,7 @@ use ferrolb_core::reason::report::Reporter;
 use ferrolb_core::view::ObjectKey;
 use ferrolb_core::{controller, speaker};
 use ferrolb_protocols::memberlist::{Networks, Reach};
+use ipnet::IpNet;
 use serde::Serialize;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
@@ -324,6 +325,7 @@ pub struct Speaker {
     /// The probed IPs of other nodes, and when each last replied.
     answers: ArcSwap<Vec<(IpAddr, Option<speaker::ProbeReply>)>>,
     handover: ArcSwapOption<HandoverState>,
+    connected_ranges: ArcSwap<Vec<(IpNet, bool)>>,
     was_state_read: AtomicBool,
     query_sender: mpsc::Sender<Query>,
     queries: Mutex<mpsc::Receiver<Query>>,
@@ -338,6 +340,7 @@ impl Speaker {
             state: ArcSwap::default(),
             answers: ArcSwap::default(),
             handover: ArcSwapOption::default(),
+            connected_ranges: ArcSwap::default(),
             was_state_read: AtomicBool::new(false),
             query_sender,
             queries: Mutex::new(queries),
@@ -365,6 +368,12 @@ impl Speaker {
         state.is_drained_by_cordon = stats.is_drained_by_cordon;
         self.was_state_read.store(true, Ordering::Relaxed);
         state.handover = self.handover.load().as_deref().cloned();
+        state.connected_ranges = self
+            .connected_ranges
+            .load()
+            .iter()
+            .map(|(range, is_connected)| (range.to_string(), *is_connected))
+            .collect();
         self.problems.fill(state);
         state
             .announced
@@ -391,6 +400,10 @@ impl Speaker {
 
     pub fn publish_handover(&self, state: HandoverState) {
         self.handover.store(Some(Arc::new(state)));
+    }
+
+    pub fn publish_connected_ranges(&self, ranges: Vec<(IpNet, bool)>) {
+        self.connected_ranges.store(Arc::new(ranges));
     }
 
     pub fn publish_answers(&self, answers: Vec<(IpAddr, Option<speaker::ProbeReply>)>) {

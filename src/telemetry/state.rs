@@ -2,7 +2,8 @@
 //! `/problems`.
 //!
 //! The reader may be of another release, so every field has a default and unknown ones are ignored. Everyone in the cluster can read these
-//! routes: they must not contain sharing keys, passwords or other parts of the configuration that metrics do not show.
+//! routes: they must not contain sharing keys, passwords or the subnets of a node. Of the configuration, they have only what metrics show, and
+//! the ranges of layer 2 pools.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -42,6 +43,10 @@ pub struct ComponentState {
     pub probe_reply_ages: BTreeMap<String, u64>,
     /// The announced IPs that are in no subnet of the node.
     pub outside_subnets: Vec<String>,
+    /// For each CIDR of the layer 2 pools, whether the node is connected to it. Empty if the election ignores subnets.
+    pub connected_ranges: BTreeMap<String, bool>,
+    /// For each BGP peer of the node that is neither unnumbered nor link-local, whether it is in a subnet of the node.
+    pub connected_peers: BTreeMap<PeerKey, bool>,
     /// Whether the speaker's node is drained. `None`: the component cannot drain a node.
     pub is_drained: Option<bool>,
     /// Whether the node is cordoned, and the settings make that a drain.

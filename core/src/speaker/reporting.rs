@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use ferrolb_protocols::layer2::Command;
 use ferrolb_protocols::memberlist::{Name, Networks};
+use ipnet::IpNet;
 
 use super::announcer::{Announcer, Diagnosis};
 use super::conflicts::Conflicts;
@@ -83,6 +84,29 @@ impl Speaker {
     /// The subnets of this node as all speakers know them. `None`: the election ignores subnets.
     pub fn known_networks(&self) -> Option<&Networks> {
         self.nodes.shared().networks_of(self.announcer.node_name())
+    }
+
+    /// For each CIDR of the layer 2 pools, whether it overlaps a subnet in which clients reach this node, or one of `on-link-subnets`.
+    /// Empty if the election ignores subnets, as MetalLB's does.
+    pub fn connected_ranges(&self) -> Vec<(IpNet, bool)> {
+        let config = self.announcer.config();
+        let Some(config) = config.filter(|config| config.settings.layer2.prefers_reachable) else {
+            return Vec::new();
+        };
+        let is_connected = |range: &IpNet| {
+            self.own
+                .networks
+                .subnets()
+                .chain(&config.settings.layer2.on_link_subnets)
+                .any(|subnet| subnet.contains(range) || range.contains(subnet))
+        };
+        config
+            .pools
+            .iter()
+            .filter(|pool| config.l2_advertisements_of(pool).next().is_some())
+            .flat_map(|pool| &pool.addresses)
+            .map(|range| (*range, is_connected(range)))
+            .collect()
     }
 
     /// What decides where a Service is announced. `None`: the Service has no address, or the configuration does not allow its address.

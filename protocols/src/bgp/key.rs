@@ -1,7 +1,7 @@
 //! The identity of a peer in metrics, gossip, log lines and problems.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// Linux does not allow this character in the name of an interface, and so of a VRF.
@@ -35,6 +35,18 @@ impl PeerKey {
                 .map_or(Endpoint::Address(address), Endpoint::Interface),
             vrf: vrf.cloned(),
         }
+    }
+
+    /// The address of a peer that can be several hops away. `None` for an unnumbered or a link-local peer.
+    pub fn routable_address(&self) -> Option<IpAddr> {
+        let Endpoint::Address(address) = &self.endpoint else {
+            return None;
+        };
+        let is_link_local = match address.ip() {
+            IpAddr::V4(ip) => ip.is_link_local(),
+            IpAddr::V6(ip) => ip.is_unicast_link_local(),
+        };
+        (!is_link_local).then_some(address.ip())
     }
 
     /// Whether the peer is another BGP daemon on the same node.

@@ -252,10 +252,8 @@ fn scoped(address: IpAddr, port: u16, interface: u32) -> SocketAddr {
 
 /// Whether a peer is in a subnet of this node.
 fn is_connected(peer: &Peer) -> bool {
-    interfaces::list_in(peer.vrf.as_deref()).map_or(true, |all| {
-        let mut addresses = all.iter().flat_map(|interface| &interface.addresses);
-        addresses.any(|address| address.net.contains(&peer.address))
-    })
+    interfaces::list_in(peer.vrf.as_deref())
+        .map_or(true, |all| interfaces::is_connected(&all, peer.address))
 }
 
 fn log_stall(now: Instant, time: Duration, io: &mut Io) {

@@ -58,6 +58,7 @@ impl<C: Cluster, M: Membership> Driver<'_, C, M> {
             Output::PublishProblems => {
                 let was_state_read = metrics.take_state_read();
                 metrics.publish_handover(self.handover_state());
+                metrics.publish_connected_ranges(self.speaker.connected_ranges());
                 metrics.problems.publish(self.speaker.reporter());
                 // The next report follows in a second.
                 self.handle(Input::ApiAccess(cluster.api_access()));

@@ -15,6 +15,7 @@ use ferrolb_core::view::{
     StatusWrite,
 };
 
+mod connectivity;
 mod gossip;
 mod layer2_outage;
 mod membership;
@@ -115,6 +116,7 @@ struct Driven {
     gossip: FakeGossip,
     changes: mpsc::Sender<Change>,
     problems: watch::Sender<Vec<Problem>>,
+    networks: watch::Sender<BTreeSet<IpNet>>,
     bgp_reports: mpsc::UnboundedSender<bgp::Report>,
     bfd_reports: mpsc::UnboundedSender<bfd::Report>,
     bgp: Received<bgp::Command>,
@@ -162,6 +164,7 @@ fn driven() -> Driven {
 fn driven_with(has_memberlist: bool) -> Driven {
     let (changes, changed) = mpsc::channel(16);
     let problems = watch::Sender::default();
+    let networks = watch::Sender::new(EVERYWHERE.into());
     let (bgp_reports, bgp_reported) = mpsc::unbounded_channel();
     let (bfd_reports, bfd_reported) = mpsc::unbounded_channel();
     let (bgp, bfd) = (Received::default(), Received::default());
@@ -182,7 +185,7 @@ fn driven_with(has_memberlist: bool) -> Driven {
         cluster: fake.clone(),
         layer2: record_in(&commands),
         layer2_problems: problems.subscribe(),
-        networks: watch::channel(EVERYWHERE.into()).1,
+        networks: networks.subscribe(),
         is_requested: Box::new(|_| false),
         tests: silent(),
         bgp: Protocol {
@@ -208,6 +211,7 @@ fn driven_with(has_memberlist: bool) -> Driven {
         gossip,
         changes,
         problems,
+        networks,
         bgp_reports,
         bfd_reports,
         bgp,
