@@ -2,7 +2,7 @@
 //!
 //! Both are read into [`Config`]: [`convert`] writes it as resources, [`reverse`] as a ConfigMap, and
 //! [`compare`] compares two of them. [`switch`] finds the Services and nodes that a change of format affects.
-//! [`rejections`] knows which custom resources each release of MetalLB rejects.
+//! [`rejections`] knows which custom resources each release of MetalLB rejects, and [`differences`] what it accepts and does not serve.
 
 use std::fmt;
 
@@ -12,6 +12,7 @@ use crate::config::{BgpType, Config};
 pub mod address_pools;
 pub mod compare;
 pub mod convert;
+pub mod differences;
 pub mod exposure;
 pub mod ignored;
 pub mod names;
@@ -23,6 +24,7 @@ pub mod reverse;
 pub mod services;
 mod since;
 pub mod switch;
+mod targets;
 mod write;
 
 pub use self::write::to_yaml;
@@ -49,6 +51,8 @@ pub struct MigrationProblem {
     pub advice: Option<String>,
     /// The changes of Services that the advice introduces.
     pub patches: Vec<Patch>,
+    /// The later release that the advice names for one of its features, with the BGP mode if only one has that feature.
+    pub offer: Option<(Release, Option<BgpMode>)>,
 }
 
 impl MigrationProblem {
@@ -60,6 +64,7 @@ impl MigrationProblem {
             message,
             advice: None,
             patches: Vec::new(),
+            offer: None,
         }
     }
 
@@ -73,6 +78,13 @@ impl MigrationProblem {
     fn with_fix(self, advice: impl Into<String>) -> Self {
         Self {
             advice: Some(advice.into()),
+            ..self
+        }
+    }
+
+    fn offering(self, release: Release, mode: Option<BgpMode>) -> Self {
+        Self {
+            offer: Some((release, mode)),
             ..self
         }
     }

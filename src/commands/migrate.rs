@@ -26,6 +26,7 @@ mod output;
 mod report;
 mod reverse;
 mod states;
+mod target;
 mod verify;
 
 #[cfg(test)]

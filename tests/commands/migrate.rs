@@ -7,6 +7,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+mod differences;
 mod effects;
 mod exposure;
 mod newest_release;
@@ -21,6 +22,7 @@ const PODS: &str = "/api/v1/namespaces/metallb-system/pods";
 const RESOURCES: &str = "/apis/metallb.io/v1beta1/namespaces/metallb-system";
 
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// The objects by their path. Other lists are empty.
 #[derive(Clone)]
@@ -31,7 +33,10 @@ impl Cluster {
     fn new(speakers: &[&str], flags: &[&str]) -> Self {
         let config = "address-pools: [{name: lan, protocol: layer2, addresses: [192.0.2.0/28]}]";
         let labels = json!({EXCLUDED: "", "node-role.kubernetes.io/control-plane": ""});
-        let nodes = json!([{"metadata": {"name": "main", "labels": labels}}, {"metadata": {"name": "worker"}}]);
+        let mut nodes = json!([{"metadata": {"name": "main", "labels": labels}}, {"metadata": {"name": "worker"}}]);
+        for node in nodes.as_array_mut().unwrap() {
+            node["metadata"]["labels"][HOSTNAME] = node["metadata"]["name"].clone();
+        }
         let pod = |node: &&str| {
             json!({
                 "spec": {"nodeName": node, "containers": [{"name": "speaker", "args": flags}]},

@@ -8,7 +8,7 @@ use ferrolb_compat::names::{ANNOTATION_PREFIX, ANNOTATION_WITHOUT_ENDPOINTS};
 use serde_json::Value;
 
 use super::services::NEWER_ANNOTATION;
-use super::{MigrationProblem, Release, since};
+use super::{BgpMode, MigrationProblem, Release, since};
 use crate::reason::Code;
 use crate::text::list;
 use crate::view::Service;
@@ -65,14 +65,13 @@ pub fn check_fields(resources: &[Value], target: Release) -> Vec<MigrationProble
             let names = names_where(resources, kind, |spec| is_set(&spec[field]))?;
             let message =
                 format!("MetalLB {target} silently ignores spec.{field} of {kind} {names}");
-            let mode = match field {
-                AS_PATH_PREPEND_FIELD => " in frr-k8s mode",
-                _ => "",
-            };
+            let mode = (field == AS_PATH_PREPEND_FIELD).then_some(BgpMode::FrrK8s);
+            let in_mode = mode.map_or_else(String::new, |mode| format!(" in {mode} mode"));
             let advice = format!(
-                "choose MetalLB {first_release} or later{mode}, unless you can do without {field}"
+                "choose MetalLB {first_release} or later{in_mode}, unless you can do without {field}"
             );
-            Some(MigrationProblem::warning(Code::NewerField.as_str(), message).with_fix(advice))
+            let warning = MigrationProblem::warning(Code::NewerField.as_str(), message);
+            Some(warning.with_fix(advice).offering(first_release, mode))
         })
         .collect()
 }
@@ -95,7 +94,8 @@ pub fn check_allocations(resources: &[Value], target: Release) -> Option<Migrati
     let advice = format!(
         "remove serviceAllocation, or choose MetalLB {EMPTY_ALLOCATION_MATCHES_ALL} or later"
     );
-    Some(MigrationProblem::warning("empty-allocation", message).with_fix(advice))
+    let warning = MigrationProblem::warning("empty-allocation", message).with_fix(advice);
+    Some(warning.offering(EMPTY_ALLOCATION_MATCHES_ALL, None))
 }
 
 /// The names of the resources of one kind whose `spec` has a property, or `None` if there is no such resource.

@@ -8,7 +8,7 @@ use crate::reason::NodeReason;
 use crate::text::list;
 use crate::view::Node;
 
-const EXCLUDED: &str = "excluded-nodes";
+pub(super) const EXCLUDED: &str = "excluded-nodes";
 const NO_NETWORK: &str = "network-unavailable";
 const UNKNOWN: &str = "nodes-not-checked";
 
@@ -92,7 +92,7 @@ pub fn check_speakers(next: &State, prediction: &Prediction) -> Vec<MigrationPro
     problems
 }
 
-fn subject(names: &[&str]) -> String {
+pub(super) fn subject(names: &[&str]) -> String {
     match names {
         [name] => format!("node {name}"),
         _ => format!("the nodes {}", list(names)),

@@ -9,6 +9,8 @@ use serde_json::Value;
 
 use self::resources::Resources;
 use self::rules::{RULES, Rule};
+use super::differences::Differences;
+use super::targets::{in_modes, modes_of};
 use super::{MigrationProblem, Release};
 use crate::config::Config;
 use crate::release::BgpMode;
@@ -32,7 +34,7 @@ const KEEPALIVE_TIME: &str = "keepalive-time";
 const AS_PATH_PREPEND: &str = "as-path-prepend";
 
 /// The code of the rules that have no more specific one.
-const TARGET_REJECTS: &str = "target-rejects";
+pub(super) const TARGET_REJECTS: &str = "target-rejects";
 
 /// The codes that `ferrolb migrate verify --allow` accepts as long as no BGP mode is named, for a field that only some modes have.
 pub const CODES: [&str; 2] = [KEEPALIVE_TIME, AS_PATH_PREPEND];
@@ -66,6 +68,8 @@ pub struct Rejections<'a> {
     resources: Resources<'a>,
     /// For each of the [`RULES`]. No rule runs twice, however many releases are tried.
     findings: Vec<OnceCell<Vec<Finding>>>,
+    /// What else keeps the advice from offering a release or a mode.
+    differences: Option<&'a Differences>,
 }
 
 impl<'a> Rejections<'a> {
@@ -75,6 +79,15 @@ impl<'a> Rejections<'a> {
         Self {
             resources: Resources::new(config, objects, nodes),
             findings: RULES.iter().map(|_| OnceCell::new()).collect(),
+            differences: None,
+        }
+    }
+
+    /// The advice then offers no release or mode for which one of the `differences` is an error.
+    pub fn avoiding(self, differences: &'a Differences) -> Self {
+        Self {
+            differences: Some(differences),
+            ..self
         }
     }
 
@@ -105,8 +118,11 @@ impl<'a> Rejections<'a> {
             .collect()
     }
 
-    fn accepts(&self, release: Release, modes: &[BgpMode]) -> bool {
+    fn can_offer(&self, release: Release, modes: &[BgpMode]) -> bool {
         self.violations(release, modes, |_| true).next().is_none()
+            && self
+                .differences
+                .is_none_or(|differences| differences.spare(release, modes))
     }
 
     /// Without a `mode`, the resources have to suit every mode of the release. `allowed` are the codes of `--allow`.
@@ -116,10 +132,7 @@ impl<'a> Rejections<'a> {
         mode: Option<BgpMode>,
         allowed: &[String],
     ) -> Vec<MigrationProblem> {
-        let modes = match &mode {
-            Some(mode) => std::slice::from_ref(mode),
-            None => release.bgp_modes(),
-        };
+        let modes = &modes_of(release, mode);
         let alternatives = OnceCell::new();
         let mut errors = Vec::new();
         for (rule, findings) in self.violations(release, modes, |_| true) {
@@ -145,13 +158,13 @@ impl<'a> Rejections<'a> {
     }
 
     /// The beginning of each advice: the other modes, and the nearest later release, that accept all the resources. Empty without any.
-    fn alternatives(&self, release: Release, modes: &[BgpMode]) -> String {
+    pub(super) fn alternatives(&self, release: Release, modes: &[BgpMode]) -> String {
         let accepting = |release: Release| {
             let accepting_modes: Vec<BgpMode> = release
                 .bgp_modes()
                 .iter()
                 .copied()
-                .filter(|mode| self.accepts(release, &[*mode]))
+                .filter(|mode| self.can_offer(release, &[*mode]))
                 .collect();
             let named = accepting_modes
                 .iter()
@@ -165,7 +178,7 @@ impl<'a> Rejections<'a> {
         let in_other_mode = accepting(release);
         let with_same_modes = release
             .later()
-            .find(|later| self.accepts(*later, modes))
+            .find(|later| self.can_offer(*later, modes))
             .and_then(accepting);
         let mut choices: Vec<String> = in_other_mode.into_iter().chain(with_same_modes).collect();
         if choices.is_empty() {
@@ -179,13 +192,4 @@ impl<'a> Rejections<'a> {
             choices.join(", or ")
         )
     }
-}
-
-/// Such as ` in native or frr mode`. Empty for all modes of the release.
-fn in_modes(release: Release, modes: &[BgpMode]) -> String {
-    if modes == release.bgp_modes() {
-        return String::new();
-    }
-    let names: Vec<String> = modes.iter().map(ToString::to_string).collect();
-    format!(" in {} mode", names.join(" or "))
 }

@@ -14,8 +14,8 @@ use crate::text::{excerpt, list, suffix};
 use crate::view::Service;
 
 const POOL: &str = "service-pool";
-const ADDRESS: &str = "service-address";
-const CLASS: &str = "service-class";
+pub(super) const ADDRESS: &str = "service-address";
+pub(super) const CLASS: &str = "service-class";
 const NOT_ANNOUNCED: &str = "service-not-announced";
 const NOT_CHECKED: &str = "services-not-checked";
 pub(super) const NEWER_ANNOTATION: &str = "newer-annotation";
@@ -23,7 +23,7 @@ pub(super) const NEWER_ANNOTATION: &str = "newer-annotation";
 /// The codes of the errors about Services, which `ferrolb migrate verify --allow` accepts.
 pub const CODES: [&str; 6] = [POOL, ADDRESS, CLASS, NOT_ANNOUNCED, NOT_CHECKED, PENDING];
 
-const RUN_PATCHES: &str = "run this before the switch, and make the same change in the Service's source, such as its manifest or Helm values:";
+pub(super) const RUN_PATCHES: &str = "run this before the switch, and make the same change in the Service's source, such as its manifest or Helm values:";
 
 /// For a Service from a manifest, whose IP only the cluster knows.
 const REQUEST_IP: &str = "in the Service's source, request the IP that it has in the cluster with spec.loadBalancerIP, and remove the annotations that request a pool or another IP";
@@ -179,8 +179,8 @@ pub(super) fn lost_announcement(
 /// The earlier release comes first, because the `serviceSelectors` of the `blocking` advertisements may keep private Services unannounced.
 fn advice_for_shared_ip(blocking: &[String], exposure: &Exposure<'_>) -> String {
     let effect = match exposure.services_of(blocking) {
-        Some(services) => format!("and newly announces {services}"),
-        None => "although none of the present Services is newly announced".to_owned(),
+        Some(services) => format!("also to {services}"),
+        None => "although the selectors exclude none of the present Services".to_owned(),
     };
     format!(
         "choose MetalLB {LAST_SHARING_WITH_SELECTORS}, or remove serviceSelectors from every L2Advertisement that matches the Service ({}). Such an advertisement then applies to all Services of its pools, {effect}. Keep the annotation, because Services that share an IP need it to keep that IP",

@@ -53,11 +53,7 @@ impl Switch<'_> {
             return findings;
         }
         findings.services = self.lost_ips(&prediction);
-        let exposure = Exposure::new(
-            &prediction.after.controller,
-            &prediction.current,
-            &self.after.speaker_nodes,
-        );
+        let exposure = Exposure::new(&prediction.after.controller, &prediction.current);
         findings
             .services
             .extend(self.other_faults(&prediction, &exposure));

@@ -123,6 +123,11 @@ impl State {
             .collect()
     }
 
+    /// The speakers of this state, if each Service has a ready endpoint on each node.
+    pub(crate) fn replay(&self, now: Instant) -> Replay {
+        self.speakers(&self.start(now, &self.services), None)
+    }
+
     /// Like [`State::eligible_nodes`], for one Service with these IPs. `speakers` assumes a ready endpoint on each node.
     pub(super) fn nodes_for(
         &self,

@@ -13,6 +13,17 @@ use super::inputs::Inputs;
 /// The code for a format that the running controller cannot read.
 pub(super) const NO_PERMISSION: &str = "no-permission";
 
+/// The `state` once `product` reads `target`.
+pub(super) fn state_after(state: &State, target: &ConfigSource, product: Product) -> State {
+    let mut after = state.clone().with_config(target);
+    if product != Product::FerroLb {
+        after.is_replacement = true;
+        after.program.product = product;
+        after.program.access = Access::Only(target.format());
+    }
+    after
+}
+
 /// What happens when `product` reads `target` instead of the active configuration. `state` has all other objects.
 pub(super) fn predict(
     state: State,
@@ -20,12 +31,7 @@ pub(super) fn predict(
     target: &ConfigSource,
     product: Product,
 ) -> Findings {
-    let mut after = state.clone().with_config(target);
-    if product != Product::FerroLb {
-        after.is_replacement = true;
-        after.program.product = product;
-        after.program.access = Access::Only(target.format());
-    }
+    let after = state_after(&state, target, product);
     let before = match active {
         Some(active) => state.with_config(active),
         None => state,

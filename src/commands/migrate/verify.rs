@@ -2,26 +2,27 @@
 
 use std::io::Write;
 use std::path::PathBuf;
+use std::time::Instant;
 
 use clap::builder::PossibleValuesParser;
 use ferrolb_compat::Format;
 use ferrolb_core::config::parse;
-use ferrolb_core::migrate::rejections::{self, Rejections};
 use ferrolb_core::migrate::reverse::check_peers;
 use ferrolb_core::migrate::switch::Findings;
 use ferrolb_core::migrate::{
-    BgpMode, MigrationProblem, NOT_EQUIVALENT, Release, compare, exposure, format_name, ignored,
-    names, nodes, services,
+    BgpMode, MigrationProblem, NOT_EQUIVALENT, Release, compare, differences, exposure,
+    format_name, names, nodes, rejections, services,
 };
-use ferrolb_core::prediction::{Access, Product, Subject};
+use ferrolb_core::prediction::{Access, Product, State, Subject};
 use ferrolb_core::reason::MANUAL;
 use ferrolb_core::text::{counted, list};
-use ferrolb_core::view::Service;
+use ferrolb_core::view::ConfigSource;
 
 use super::inputs::Inputs;
 use super::options::{CommandLine, CommonArgs};
 use super::report::Report;
-use super::states::{NO_PERMISSION, node_objects, not_checked, predict};
+use super::states::{NO_PERMISSION, not_checked, predict, state_after};
+use super::target::Target;
 use crate::commands::shared::configuration::{Errors, NamespacedConfig};
 use crate::commands::shared::files::NO_CONFIG;
 
@@ -68,6 +69,7 @@ fn codes() -> Vec<&'static str> {
             exposure::CODE,
         ][..],
         &rejections::CODES,
+        &differences::CODES,
         &services::CODES,
         &nodes::CODES,
     ]
@@ -191,26 +193,24 @@ impl Verification<'_, '_> {
         }
     }
 
-    /// Reports the fields and annotations that the release of `--target` ignores or rejects.
+    /// Reports what happens when a release of MetalLB reads the `resources` instead of the configuration `current`.
     async fn check_target(
         &mut self,
+        release: Release,
         resources: &NamespacedConfig,
-        services: &[Service],
+        state: State,
+        current: &ConfigSource,
         active: Format,
     ) {
-        let Some(release) = self.args.target else {
-            return;
+        let target = Target {
+            release,
+            mode: self.args.bgp_mode,
+            allowed: &self.args.allow,
+            resources,
         };
-        let objects = resources.view.resources();
-        self.report.add(ignored::check_fields(objects, release));
-        self.report
-            .add(ignored::check_annotations(services, active, release));
-        self.report
-            .add(ignored::check_allocations(objects, release));
-        let nodes = node_objects(self.inputs).await;
-        let rejections = Rejections::new(&resources.config, objects, &nodes);
-        self.report
-            .add(rejections.errors(release, self.args.bgp_mode, &self.args.allow));
+        let (problems, findings) = target.check(self.inputs, state, current, active).await;
+        self.report.add(problems);
+        self.add(findings, true);
     }
 
     async fn switch(&mut self) -> Result<String, Errors> {
@@ -284,15 +284,14 @@ impl Verification<'_, '_> {
             state.services.clear();
             state.speaker_nodes.clear();
         }
-        self.check_target(
-            &resources,
-            &state.services,
-            active_format.unwrap_or_default(),
-        )
-        .await;
-        let product = args.target.map_or(Product::FerroLb, Product::MetalLb);
-        let findings = predict(state, Some(active), target, product);
-        self.add(findings, target.format().select_nodes());
+        if let Some(release) = args.target {
+            let format = active_format.unwrap_or_default();
+            self.check_target(release, &resources, state, active, format)
+                .await;
+        } else {
+            let findings = predict(state, Some(active), target, Product::FerroLb);
+            self.add(findings, target.format().select_nodes());
+        }
         Ok(format!(
             "equivalent: {} and {}",
             counted(new.pools.len(), "pool"),
@@ -363,10 +362,14 @@ impl Verification<'_, '_> {
             return Ok(String::new());
         }
         let state = self.inputs.complete_state(&[&resources.config]).await?;
-        self.check_target(&resources, &state.services, Format::Resources)
-            .await;
-        let view = &resources.view;
-        self.add(predict(state, Some(view), view, product), true);
+        self.check_target(
+            release,
+            &resources,
+            state,
+            &resources.view,
+            Format::Resources,
+        )
+        .await;
         Ok(self.ready_for(product, &resources))
     }
 
@@ -393,6 +396,15 @@ impl Verification<'_, '_> {
             )
         }));
         let state = self.inputs.complete_state(&[]).await?;
+        if let Some(cluster) = self.inputs.cluster {
+            let speakers = cluster.query_speakers(Format::ConfigMap).await;
+            let after = state_after(&state, &config_map.view, Product::MetalLb012);
+            self.report.add(differences::check_rollback(
+                Instant::now(),
+                &after,
+                &speakers,
+            ));
+        }
         self.add(
             predict(state, None, &config_map.view, Product::MetalLb012),
             false,

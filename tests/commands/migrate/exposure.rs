@@ -27,7 +27,12 @@ fn with(mut spec: Value, field: &str, value: Value) -> Value {
 fn advice_for_a_shared_ip_begins_with_0_16_1_and_names_the_exposed_services() {
     for (advertisements, is_exposed) in [
         (&[selecting("web")][..], true),
-        (&[selecting("web"), selecting("admin")], false),
+        (
+            &[
+                json!({"serviceSelectors": [{"matchExpressions": [{"key": "app", "operator": "Exists"}]}]}),
+            ],
+            false,
+        ),
     ] {
         let (status, _, stderr) = with_private_service()
             .with_specs("l2advertisements", advertisements)
@@ -40,75 +45,63 @@ fn advice_for_a_shared_ip_begins_with_0_16_1_and_names_the_exposed_services() {
     }
 }
 
-fn assert_exposure(cluster: &Cluster, way: Option<&str>) {
+/// `excluding` names the advertisements that exclude `admin`. None of them excludes `web`.
+fn assert_exposure(cluster: &Cluster, excluding: Option<&str>) {
     let (status, _, stderr) = cluster.verify_for("0.15.3");
-    assert_eq!(status, i32::from(way.is_some()), "{stderr}");
+    assert_eq!(status, i32::from(excluding.is_some()), "{stderr}");
     assert!(stderr.contains("[newer-field]"), "{stderr}");
-    if let Some(way) = way {
-        let error = format!("error: Service shop/admin would newly be announced {way},");
+    if let Some(excluding) = excluding {
+        let error = format!("error: Service shop/admin would newly be announced by {excluding},");
         assert!(stderr.contains(&error), "{stderr}");
         assert!(!stderr.contains("shop/web"), "{stderr}");
+        assert!(!stderr.contains("from a pool"), "{stderr}");
         assert_eq!(accept(cluster, &stderr).0, 0);
     }
     let (status, _, stderr) = cluster.verify_for("0.16.0");
     assert_eq!((status, messages(&stderr)), (0, 0), "{stderr}");
 }
 
+fn selecting_both() -> Value {
+    json!({"serviceSelectors": [{"matchLabels": {"app": "web"}}, {"matchLabels": {"app": "admin"}}]})
+}
+
 #[test]
-fn release_that_ignores_the_selectors_fails_if_layer_2_gains_a_service() {
-    let on = |spec, interface: &str| with(spec, "interfaces", json!([interface]));
-    let no_node = json!([{"matchLabels": {"rack": "none"}}]);
-    let first = Some("by L2Advertisement first");
-    for (advertisements, way) in [
+fn release_that_ignores_the_selectors_fails_if_an_l2_advertisement_excludes_a_service() {
+    let first = Some("L2Advertisement first");
+    for (advertisements, excluding) in [
         (vec![selecting("web")], first),
-        (
-            vec![on(selecting("web"), "eth1"), on(json!({}), "eth0")],
-            first,
-        ),
-        (
-            vec![
-                selecting("web"),
-                with(json!({}), "nodeSelectors", no_node.clone()),
-            ],
-            first,
-        ),
-        (
-            vec![on(selecting("web"), "eth0"), on(json!({}), "eth0")],
-            None,
-        ),
-        (vec![selecting("web"), json!({})], None),
-        (vec![selecting("web"), selecting("admin")], None),
-        (vec![with(selecting("web"), "nodeSelectors", no_node)], None),
+        (vec![selecting("web"), json!({})], first),
+        (vec![selecting_both()], None),
         (
             vec![with(selecting("web"), "ipAddressPools", json!(["other"]))],
             None,
         ),
     ] {
         let cluster = with_private_service().with_specs("l2advertisements", &advertisements);
-        assert_exposure(&cluster, way);
+        assert_exposure(&cluster, excluding);
     }
 }
 
 #[test]
-fn release_that_ignores_the_selectors_fails_if_a_peer_gains_a_service() {
-    let peers = ["198.51.100.1", "198.51.100.2"]
-        .map(|address| json!({"myASN": 1, "peerASN": 2, "peerAddress": address}));
-    let to = |spec, peer: &str| with(spec, "peers", json!([peer]));
-    for (advertisements, way) in [
-        (vec![selecting("web")], Some("to BGPPeer first,second")),
+fn release_that_ignores_the_selectors_fails_if_a_bgp_advertisement_excludes_a_service() {
+    let peer = json!({"myASN": 1, "peerASN": 1, "peerAddress": "198.51.100.1"});
+    let tagged = |spec, community: &str| with(spec, "communities", json!([community]));
+    let of_pool = Some("a BGPAdvertisement of pool lan");
+    for (advertisements, excluding) in [
+        (vec![selecting("web")], of_pool),
+        // The peer has both routes today, and the selectors only choose their communities.
         (
-            vec![selecting("web"), to(json!({}), "first")],
-            Some("to BGPPeer second"),
+            vec![
+                tagged(selecting("web"), "64512:100"),
+                tagged(json!({}), "65535:65281"),
+            ],
+            of_pool,
         ),
-        (
-            vec![to(selecting("web"), "first"), to(json!({}), "first")],
-            None,
-        ),
-        (vec![to(selecting("web"), "absent")], None),
+        (vec![selecting_both()], None),
     ] {
         let cluster = with_private_service()
-            .with_peers(&peers)
+            .with_peers(std::slice::from_ref(&peer))
             .with_specs("bgpadvertisements", &advertisements);
-        assert_exposure(&cluster, way);
+        assert_exposure(&cluster, excluding);
     }
 }

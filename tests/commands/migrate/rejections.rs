@@ -4,7 +4,7 @@ use super::newest_release::migrated;
 use super::services::{accept, service, with_services};
 use super::*;
 
-fn peer(address: &str, more: &Value) -> Value {
+pub(super) fn peer(address: &str, more: &Value) -> Value {
     let mut spec = json!({"myASN": 1, "peerASN": 2, "peerAddress": address});
     let fields = more.as_object().unwrap().clone();
     spec.as_object_mut().unwrap().extend(fields);

@@ -9,21 +9,14 @@ use super::peers::{self, Scope};
 use super::resources::{ADDRESS_POOL, IP_ADDRESS_POOL, Resources};
 use super::{
     AS_PATH_PREPEND, BFD, ECHO_MODE, FRR, Finding, IPV6, KEEPALIVE_TIME, LOCAL_PREF, PEER_PORT,
-    TARGET_REJECTS, in_modes, lists, pools,
+    TARGET_REJECTS, lists, pools,
 };
 use crate::config::parse::MIXED_RANGE;
+use crate::migrate::targets::{
+    ALL_MODES, FIRST, NATIVE, OPEN, WITH_FRR, WITHOUT_FRR_K8S, in_modes,
+};
 use crate::migrate::{Release, since};
 use crate::release::BgpMode;
-
-const FIRST: Release = Release::OLDEST;
-
-/// The end of the releases of a rule that the newest release still has.
-const OPEN: Release = Release::new(u8::MAX, 0);
-
-const ALL_MODES: &[BgpMode] = &[BgpMode::Native, BgpMode::Frr, BgpMode::FrrK8s];
-const NATIVE: &[BgpMode] = &[BgpMode::Native];
-const WITH_FRR: &[BgpMode] = &[BgpMode::Frr, BgpMode::FrrK8s];
-const WITHOUT_FRR_K8S: &[BgpMode] = &[BgpMode::Native, BgpMode::Frr];
 
 // The first releases with a field or a behaviour. Those that other modules need too are in `since`.
 const LARGE_COMMUNITIES: Release = Release::new(13, 10);

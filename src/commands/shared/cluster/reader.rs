@@ -17,6 +17,7 @@ use crate::commands::shared::configuration::{Errors, NamespacedConfig, nothing_t
 use crate::commands::shared::helm::Installed;
 use crate::kubernetes::{Observer, Pod, RESOURCES, http_status};
 
+mod differences;
 mod history;
 mod state;
 

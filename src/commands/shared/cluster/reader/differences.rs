@@ -1,0 +1,64 @@
+//! Reads what only the [differences](ferrolb_core::migrate::differences) between FerroLB and MetalLB depend on.
+
+use ferrolb_compat::Format;
+use ferrolb_core::migrate::differences::{Connectivity, Speakers};
+
+use super::{ClusterReader, has_status};
+use crate::commands::shared::cluster::{Component, Components, formats};
+
+impl ClusterReader {
+    /// Queries all speakers. `active` is the format that the controller uses.
+    pub(crate) async fn query_speakers(&self, active: Format) -> Speakers {
+        let pods = self.speakers().filter(|pod| !pod.cannot_start).cloned();
+        let speakers = Components::read(&self.observer, pods.collect()).await;
+        Speakers {
+            connectivity: speakers
+                .iter()
+                // If two nodes have the same IP, the reply can come from the other one.
+                .filter(|speaker| speaker.state.node.as_deref() == Some(&speaker.pod.node))
+                .map(|speaker| (speaker.pod.node.clone(), connectivity(speaker)))
+                .collect(),
+            has_later_metallb: speakers
+                .iter()
+                .any(|speaker| runs_later_metallb(speaker, active)),
+        }
+    }
+
+    /// Whether MetalLB's ConfigMap `bgpextras` has a text for FRR.
+    ///
+    /// # Errors
+    /// The ConfigMap cannot be read.
+    pub(crate) async fn has_bgp_extras(&self) -> anyhow::Result<bool> {
+        let path = format!(
+            "/api/v1/namespaces/{}/configmaps/bgpextras",
+            self.namespace()
+        );
+        match self.get(&path).await {
+            Err(error) if has_status(&error, 404) => Ok(false),
+            object => Ok(object?["data"]["extras"]
+                .as_str()
+                .is_some_and(|text| !text.is_empty())),
+        }
+    }
+}
+
+fn connectivity(speaker: &Component) -> Connectivity {
+    Connectivity {
+        ranges: speaker
+            .state
+            .connected_ranges
+            .iter()
+            .filter_map(|(range, is_connected)| Some((range.parse().ok()?, *is_connected)))
+            .collect(),
+        peers: speaker.state.connected_peers.clone(),
+    }
+}
+
+/// Whether a speaker runs, and is of MetalLB 0.13 or later. If its image has no version, the `active` format tells the releases apart.
+fn runs_later_metallb(speaker: &Component, active: Format) -> bool {
+    // MetalLB 0.16 protects its metrics, so only the image shows the product.
+    let has_metallb_image = speaker.pod.image.contains("metallb") && !speaker.has_ferrolb_tag();
+    let runs_metallb = speaker.is_metallb()
+        || speaker.pod.is_ready && !speaker.is_reachable() && has_metallb_image;
+    runs_metallb && formats::of_metallb(speaker).unwrap_or(active) == Format::Resources
+}
