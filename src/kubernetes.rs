@@ -64,7 +64,7 @@ use events::Events;
 pub use events::events_dropped;
 pub(crate) use failure::http_status;
 pub use lease::Role;
-pub(crate) use observe::{DEFAULT_NAMESPACE, HostPorts, shell_word, why_not_ready};
+pub(crate) use observe::{DEFAULT_NAMESPACE, HostPorts, SpeakerStatus, shell_word, why_not_ready};
 pub use observe::{DaemonSet, DryRun, LoggedError, Observer, Pod};
 use status::Pending;
 use tasks::Tasks;

@@ -319,7 +319,7 @@ pub struct Peer {
 
 impl Peer {
     /// The peer's address or interface.
-    pub(crate) fn place(&self) -> String {
+    pub fn place(&self) -> String {
         match &self.interface {
             Some(interface) => interface.to_string(),
             None => self.peer_address.to_string(),
@@ -341,7 +341,7 @@ impl Peer {
     }
 
     /// Whether a node with these labels connects to the peer.
-    pub(crate) fn selects(&self, labels: &Labels) -> bool {
+    pub fn selects(&self, labels: &Labels) -> bool {
         Selector::any(&self.node_selectors, labels)
     }
 }

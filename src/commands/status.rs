@@ -4,6 +4,8 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serde_json::Value;
+
 use crate::commands::shared::cluster::options::{ClusterOptions, Format, block_on};
 use crate::commands::shared::cluster::vip::Vips;
 use crate::commands::shared::cluster::{ClusterSnapshot, Finding, applications, installation};
@@ -49,6 +51,8 @@ enum Status {
         cluster: Box<ClusterSnapshot>,
         /// The reason to wait for a speaker that is being deleted. It is not part of the output.
         terminating_speaker: Option<String>,
+        /// What `--baseline` could not see.
+        unknown: Vec<&'static str>,
     },
     /// The cluster runs only `ferrolb vip`.
     Vips(Vips),
@@ -56,9 +60,9 @@ enum Status {
 
 impl Status {
     async fn read(args: &Args, observer: &mut Observer) -> anyhow::Result<Self> {
+        let uses_baseline = args.baseline.is_some() || args.save_baseline.is_some();
         if args.cluster.finds_nothing(observer).await?
-            && args.baseline.is_none()
-            && args.save_baseline.is_none()
+            && !uses_baseline
             && let vips = Vips::read(observer).await
             && !vips.is_empty()
         {
@@ -66,6 +70,9 @@ impl Status {
         }
         let mut cluster = ClusterSnapshot::read(observer, None).await?;
         cluster.ensure_resource_access(observer).await?;
+        if uses_baseline {
+            cluster.read_metallb_status(observer).await?;
+        }
         if args.ignore_applications {
             applications::tolerate_faults(&mut cluster.findings);
         }
@@ -73,8 +80,11 @@ impl Status {
             installation::tolerate_stopped_metallb(&mut cluster.findings);
         }
         ignored_nodes::tolerate(&mut cluster, &args.ignore_nodes);
+        let mut unknown = Vec::new();
         if let Some(baseline) = &args.baseline {
-            cluster.findings.extend(baseline.findings(&cluster));
+            let findings = baseline.findings(&cluster, &observer.namespace);
+            cluster.findings.extend(findings);
+            unknown = baseline::unknown::facts(&cluster);
         }
         cluster
             .findings
@@ -85,6 +95,7 @@ impl Status {
             terminating_speaker: wait::terminating_speaker(observer, &cluster, &args.ignore_nodes)
                 .await,
             cluster: Box::new(cluster),
+            unknown,
         })
     }
 
@@ -102,6 +113,7 @@ impl Status {
             Self::LoadBalancer {
                 cluster,
                 terminating_speaker,
+                ..
             } => wait::reason_to_wait(cluster, &args.ignore_nodes)
                 .or_else(|| terminating_speaker.clone()),
             Self::Vips(_) => None,
@@ -113,13 +125,30 @@ impl Status {
         match (self, format) {
             (Self::Vips(vips), Format::Json) => write_json(out, &vips.status_json()).map(|()| true),
             (Self::Vips(vips), _) => vips.write_status(out).map(|()| true),
-            (Self::LoadBalancer { cluster, .. }, Format::Json) => {
-                let status = status_json(cluster);
+            (
+                Self::LoadBalancer {
+                    cluster, unknown, ..
+                },
+                Format::Json,
+            ) => {
+                let mut status = status_json(cluster);
+                if let Some(not_known) = status["notKnown"].as_array_mut() {
+                    not_known.extend(unknown.iter().copied().map(Value::from));
+                }
                 write_json(out, &status)?;
                 Ok(status["healthy"] == true)
             }
-            (Self::LoadBalancer { cluster, .. }, _) => {
-                write_status(cluster, out, format == Format::Wide)
+            (
+                Self::LoadBalancer {
+                    cluster, unknown, ..
+                },
+                _,
+            ) => {
+                let is_healthy = write_status(cluster, out, format == Format::Wide)?;
+                if !unknown.is_empty() {
+                    writeln!(out, "Not known: {}", unknown.join(", and "))?;
+                }
+                Ok(is_healthy)
             }
         }
     }

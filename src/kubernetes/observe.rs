@@ -30,11 +30,13 @@ mod daemon_set;
 mod discovery;
 mod dry_run;
 mod pod;
+mod speaker_status;
 
 pub use daemon_set::DaemonSet;
 pub use dry_run::DryRun;
 pub use pod::Pod;
 pub(crate) use pod::{HostPorts, why_not_ready};
+pub(crate) use speaker_status::SpeakerStatus;
 
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -36,12 +36,12 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The kind of a resource, and its plural name.
-type Kind = (&'static str, &'static str);
+pub(super) type Kind = (&'static str, &'static str);
 
 const POOL: Kind = ("IPAddressPool", "ipaddresspools");
 pub(super) const CONFIGURATION: Kind = ("ConfigurationState", "configurationstates");
-const LAYER2: Kind = ("ServiceL2Status", "servicel2statuses");
-const BGP: Kind = ("ServiceBGPStatus", "servicebgpstatuses");
+pub(super) const LAYER2: Kind = ("ServiceL2Status", "servicel2statuses");
+pub(super) const BGP: Kind = ("ServiceBGPStatus", "servicebgpstatuses");
 
 /// The kind and name of an object.
 type Key = (Kind, String);

@@ -35,6 +35,7 @@ mod ip_changes;
 mod k3s;
 mod leftovers;
 mod metallb;
+mod metallb_status;
 mod missing_config;
 mod node_ips;
 mod nodes;
@@ -342,6 +343,9 @@ impl Cluster {
             Some("bgppeers") if self.has_crds() => "BGPPeer",
             Some("l2advertisements") if self.has_crds() => "L2Advertisement",
             Some("bgpadvertisements") if self.has_crds() => "BGPAdvertisement",
+            Some("configurationstates") if self.has_crds() => "ConfigurationState",
+            Some("servicel2statuses") if self.has_crds() => "ServiceL2Status",
+            Some("servicebgpstatuses") if self.has_crds() => "ServiceBGPStatus",
             Some("ingresses") => "Ingress",
             Some("networkpolicies") => "NetworkPolicy",
             Some("validatingwebhookconfigurations") => "ValidatingWebhookConfiguration",

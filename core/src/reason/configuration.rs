@@ -52,9 +52,10 @@ pub struct ConfigRefused {
 }
 
 /// # Manual: `config-refused` (installation)
-/// Cause: the newest configuration is invalid, or lacks an assigned address. The last valid configuration stays active
+/// Cause: the newest configuration is invalid, or lacks an assigned address. The last valid configuration stays active. With a
+/// baseline, `ferrolb status` also reports a speaker of MetalLB 0.16 whose ConfigurationState says `Invalid`
 ///
-/// Fix: correct the error that the Event reports
+/// Fix: correct the error that the Event or the message reports
 impl Describe for ConfigRefused {
     fn classification(&self) -> Classification {
         Classification::error(Code::ConfigRefused, "ConfigRefused")

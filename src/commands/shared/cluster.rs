@@ -30,6 +30,7 @@ pub(crate) mod handover;
 pub(crate) mod installation;
 mod ip_changes;
 mod metallb_metrics;
+mod metallb_status;
 pub(crate) mod moves;
 pub(crate) mod node_ips;
 mod nodes;

@@ -12,10 +12,11 @@ use ferrolb_core::reason::{Code, Description, MANUAL};
 use ferrolb_core::text::counted;
 use ferrolb_core::view::{ObjectKey, Service};
 
-use crate::commands::shared::cluster::{ClusterSnapshot, Finding, object};
+use crate::commands::shared::cluster::{ClusterSnapshot, Component, Finding, object};
 use crate::terminal::plain::Plain;
 
 mod file;
+pub(super) mod unknown;
 
 type Entries = BTreeSet<(ObjectKey, IpAddr)>;
 
@@ -39,8 +40,14 @@ impl Baseline {
         })
     }
 
+    pub(super) fn findings(&self, cluster: &ClusterSnapshot, namespace: &str) -> Vec<Finding> {
+        let mut findings = self.compare(cluster);
+        findings.extend(unknown::sessions_finding(cluster, namespace));
+        findings
+    }
+
     /// A finding for each IP that is no longer announced for its Service, or the warning that there is nothing to compare.
-    pub(super) fn findings(&self, cluster: &ClusterSnapshot) -> Vec<Finding> {
+    fn compare(&self, cluster: &ClusterSnapshot) -> Vec<Finding> {
         if self.entries.is_empty() {
             return vec![Finding::new(
                 object("File", "", &self.path),
@@ -192,7 +199,17 @@ fn describe_loss(cluster: &ClusterSnapshot, key: &ObjectKey, ip: IpAddr) -> Desc
             IF_INTENDED,
         );
     }
-    let advice = format!("run `ferrolb explain` for the Service; {IF_INTENDED}");
+    // `explain` does not read MetalLB's status resources, so it would not know of the loss.
+    let first_step = if cluster
+        .components
+        .speakers()
+        .any(Component::is_read_from_status_resources)
+    {
+        "see the Service's Events and the speakers' logs for why no speaker of MetalLB owns a ServiceL2Status or ServiceBGPStatus for it"
+    } else {
+        "run `ferrolb explain` for the Service"
+    };
+    let advice = format!("{first_step}; {IF_INTENDED}");
     Description::error(
         Code::NoLongerAnnounced,
         message("still has that IP"),

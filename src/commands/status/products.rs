@@ -42,7 +42,7 @@ fn product(component: &Component) -> Option<&'static str> {
     if !component.pod.is_ready {
         return None;
     }
-    if component.pod.image.contains("ferrolb") || component.has_ferrolb_tag() {
+    if component.has_ferrolb_image() {
         return Some(FERROLB);
     }
     component.metallb_release().map(|_| METALLB)

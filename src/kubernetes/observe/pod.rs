@@ -17,6 +17,7 @@ pub(crate) type HostPorts = BTreeSet<(u64, String)>;
 pub struct Pod {
     pub(crate) namespace: String,
     pub name: String,
+    pub(crate) uid: String,
     /// Empty until the pod is scheduled.
     pub node: Arc<str>,
     /// The node for which a DaemonSet has created this pod.
@@ -66,6 +67,7 @@ impl Pod {
         Some(Self {
             namespace: text(&pod["metadata"]["namespace"]),
             name: text(&pod["metadata"]["name"]),
+            uid: text(&pod["metadata"]["uid"]),
             node: text(&pod["spec"]["nodeName"]).into(),
             target_node: target_node(&pod["spec"]),
             daemon_set: list(&pod["metadata"]["ownerReferences"])

@@ -21,6 +21,8 @@ pub(crate) enum StateOrigin {
     State,
     /// The metrics of MetalLB.
     Metrics,
+    /// The status resources of a speaker of MetalLB that cannot be reached. They show only its announcements.
+    StatusResources,
     /// The speaker runs, but requests do not reach it: another node has the same IP, or its node is partitioned from the API server.
     Hidden,
     /// RBAC does not let this account send requests to pods.
@@ -51,6 +53,10 @@ impl Component {
 
     pub(crate) fn is_hidden(&self) -> bool {
         matches!(self.source, StateOrigin::Hidden)
+    }
+
+    pub(crate) fn is_read_from_status_resources(&self) -> bool {
+        matches!(self.source, StateOrigin::StatusResources)
     }
 
     /// Whether the process is known to work. On a NotReady node, the pod's status does not tell.
@@ -97,6 +103,10 @@ impl Component {
             .image_version()
             .and_then(|version| version.split('-').next());
         release == Some(env!("CARGO_PKG_VERSION"))
+    }
+
+    pub(crate) fn has_ferrolb_image(&self) -> bool {
+        self.pod.image.contains("ferrolb") || self.has_ferrolb_tag()
     }
 
     pub(super) fn serves_state(&self) -> bool {

@@ -130,11 +130,12 @@ impl Components {
             .collect()
     }
 
-    /// Whether the state of all speakers is known.
+    /// Whether the announcements of all speakers are known.
     pub(crate) fn knows_announcers(&self) -> bool {
         let down = self.nodes_down();
         self.speakers().all(|speaker| {
-            !speaker.is_hidden() && (!speaker.fails_to_reply() || down.contains(&*speaker.pod.node))
+            let is_unread = speaker.fails_to_reply() && !speaker.is_read_from_status_resources();
+            !speaker.is_hidden() && (!is_unread || down.contains(&*speaker.pod.node))
         })
     }
 

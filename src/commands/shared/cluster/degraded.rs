@@ -21,9 +21,11 @@ const CHECK_NODE: &str = "check the node's power and network, with `kubectl desc
 /// Fix: check the node
 ///
 /// # Manual: `unreachable` (installation)
-/// Cause: the metrics of a pod cannot be read, so `status` does not know what that pod announces
+/// Cause: the metrics of a pod cannot be read, so `status` does not know what that pod announces. With `--baseline`, the warning also
+/// names the BGP peers whose sessions cannot be read, as with MetalLB 0.16, and with MetalLB's modes with FRR
 ///
-/// Fix: open port 7472, or get [the permission](security.md#permissions-of-the-commands) for `pods/proxy`. MetalLB 0.16 serves metrics only to authenticated clients
+/// Fix: open port 7472, or get [the permission](security.md#permissions-of-the-commands) for `pods/proxy`. MetalLB 0.16 serves metrics only
+/// to authenticated clients, so [a baseline uses its status resources](troubleshooting.md#baselines). Check the sessions on the routers
 pub(super) fn unreachable_components(
     observer: &Observer,
     nodes: &Nodes,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ferrolb_core::reason::causes::FAILED_PROBES;
 use ferrolb_core::reason::{Code, Description};
 use ferrolb_core::text::counted;
-use ferrolb_core::view::{Change, Node, ObjectKey, Service};
+use ferrolb_core::view::{Change, Labels, Node, ObjectKey, Service};
 
 use super::component::StateOrigin;
 use super::{Component, Components, Finding, is_in_scope, names, object};
@@ -26,6 +26,10 @@ impl Nodes {
             _ => None,
         });
         Self(nodes.collect())
+    }
+
+    pub(crate) fn labels(&self, name: &str) -> Option<&Labels> {
+        self.0.get(name).map(|node| &node.labels)
     }
 
     fn is_ready(&self, name: &str) -> bool {
