@@ -11,6 +11,16 @@ use crate::{get, kubectl};
 /// Shows the arguments of `verify`, and ends the block there, because the lab has no image of FRR.
 const SHOW_VERIFY: &str = r#"ferrolb() { echo "ferrolb $*"; false; }"#;
 
+/// Gives the speaker's container the name that it has in Bitnami's chart.
+const AS_BITNAMI: &str = r"sed -E 's/^( {6}- | {8})name: speaker$/\1name: metallb-speaker/'";
+
+/// A block whose Helm prints the objects as Bitnami's chart would name them.
+fn with_bitnami_chart(block: &str) -> String {
+    format!(
+        "helm() {{ command helm \"$@\" | {AS_BITNAMI} | tee renamed.yaml; grep -qE '^ {{6}}- name: metallb-speaker$' renamed.yaml; }}\n{block}"
+    )
+}
+
 impl Operator {
     /// Both formats have a BFD profile, which only native mode rejects. Nothing else is in the way.
     fn start_with_bfd(helm: Option<String>) -> Self {
@@ -95,6 +105,11 @@ fn blocks_with_manifests_verify_the_mode_of_the_manifest() {
     for mode in ["frr", operator.default_mode()] {
         operator.assert_verifies(&with_manifest(mode), mode);
     }
+    let renamed = format!(
+        "{AS_BITNAMI} metallb-$release/config/manifests/metallb-frr.yaml >metallb-before.yaml
+        grep -qx '        name: metallb-speaker' metallb-before.yaml\n{back}"
+    );
+    operator.assert_verifies(&renamed, "frr");
 }
 
 #[test]
@@ -106,6 +121,7 @@ fn blocks_with_helm_verify_the_mode_of_the_rendered_chart() {
     let with_values = |values: &str| format!("echo '{values}' >values-metallb.yaml\n{switch}");
     let frr = "{speaker: {frr: {enabled: true}}, frrk8s: {enabled: false}}";
     operator.assert_verifies(&with_values(frr), "frr");
+    operator.assert_verifies(&with_bitnami_chart(&with_values(frr)), "frr");
     operator.assert_verifies(&with_values(""), operator.default_mode());
     operator.assert_stops_before_verifying(&with_values("{configInline: {peers: []}}"));
 }
@@ -121,5 +137,6 @@ fn rollback_with_helm_verifies_the_mode_of_the_revision() {
         .unwrap();
     operator.assert_verifies(&to_revision(1), "native");
     operator.assert_verifies(&to_revision(2), "frr");
+    operator.assert_verifies(&with_bitnami_chart(&to_revision(2)), "frr");
     operator.assert_stops_before_verifying(&to_revision(3));
 }
