@@ -57,7 +57,7 @@ lint_workflows() {
   if [[ -x $program ]] || GOBIN=${program%/*} go install "github.com/rhysd/actionlint/cmd/actionlint@v$version"; then
     step "workflows" "$program"
   else
-    skip "workflows" "actionlint cannot be built"
+    skip "workflows" "actionlint cannot be built; it needs Go 1.25 or later"
   fi
 }
 

@@ -28,6 +28,13 @@ def link_system_programs(folder: Path, missing: str) -> None:
             (folder / name).symlink_to(program)
 
 
+def write_mocks(root: Path, mocks: dict[str, str]) -> None:
+    for name, commands in mocks.items():
+        (root / name).parent.mkdir(exist_ok=True)
+        (root / name).write_text(f"#!/bin/sh\n{commands}\n")
+        (root / name).chmod(0o755)
+
+
 def run(arguments: str, mocks: dict[str, str], missing: str = "") -> subprocess.CompletedProcess[str]:
     """`missing` is a program that the PATH lacks, although dpkg has its package."""
     healthy = dict.fromkeys(SUCCEEDING, "true") | {
@@ -41,10 +48,7 @@ def run(arguments: str, mocks: dict[str, str], missing: str = "") -> subprocess.
         shutil.copytree(TESTS / "runner", root / "tests/runner")
         for script in [TESTS / "run", *TESTS.glob("*.sh")]:
             shutil.copy(script, root / "tests")
-        for name, commands in (healthy | mocks).items():
-            (root / name).parent.mkdir(exist_ok=True)
-            (root / name).write_text(f"#!/bin/sh\n{commands}\n")
-            (root / name).chmod(0o755)
+        write_mocks(root, healthy | mocks)
         if missing:
             (root / "bin" / missing).unlink()
         link_system_programs(root / "system", missing)
@@ -142,6 +146,20 @@ class LeftOut(unittest.TestCase):
         }
         left_out = run("all", mocks).stdout.partition("\nleft out")[2].partition("\nskipped:")[0]
         self.assertEqual(left_out, ", 2 tests:\n  e2e compare::systemd::a\n  netns scenarios::memory::a")
+
+
+class MergeCheck(unittest.TestCase):
+    def test_stops_at_the_start_without_a_recent_go(self) -> None:
+        for version, starts in [("", False), ("go1.9.7", False), ("go1.19.8", False), ("go1.26.0", True), ("go1.100rc1", True)]:
+            with tempfile.TemporaryDirectory() as folder:
+                root = Path(folder)
+                shutil.copytree(TESTS.parent / ".ci", root / ".ci")
+                link_system_programs(root / "system", "go")
+                write_mocks(root, {"tests/run": "echo started"} | ({"bin/go": f"echo {version}"} if version else {}))
+                environment = {"PATH": f"{root}/bin:{root}/system"}
+                result = subprocess.run([root / ".ci/run"], env=environment, capture_output=True, text=True, timeout=120, check=False)
+            self.assertEqual((result.returncode == 0, "started" in result.stdout), (starts, starts), version)
+            self.assertEqual("Go 1.26" in result.stderr, not starts, version)
 
 
 class Packages(unittest.TestCase):
