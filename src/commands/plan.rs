@@ -55,7 +55,10 @@ For a Kustomization of Flux, include its patches and its targetNamespace:
 
   flux build kustomization NAME --path FOLDER --kustomization-file FILE | ferrolb plan -
 
-`plan` then misses fields that were set only in the cluster, and may not know whether the cluster has a second IP family. It renders no \
+That command reads the variables of `substituteFrom` from the cluster. To preview an edit of one, use as FILE a copy of the Kustomization \
+that has the new value in `spec.postBuild.substitute`.
+
+With rendered objects, `plan` misses fields that were set only in the cluster, and may not know whether the cluster has a second IP family. It renders no \
 HelmRelease, HelmChart, Application or ApplicationSet itself, and does not see the Services that other controllers create.
 
 For FerroLB's own chart, name the values. That covers pools, settings, classes, the speakers' nodes, and objects in use that the \
@@ -68,7 +71,7 @@ If a parent chart's own templates make the pools, render only those, with the op
 `plan` also reads what `ferrolb check` reads, and changes nothing. Each object replaces the one of its name in the cluster. Absent objects \
 are assumed to stay, although Helm, Flux and Argo CD can delete them: preview that with --delete. If a folder, Flux's build or an \
 Application lacks custom resources that Flux or Argo CD would prune, and a Service needs them, they are `not checked`. So are files that \
-their folder's kustomization does not list, if the folder passes only with them.
+a kustomization in or above their folder does not list, if the result is worse without them.
 
 After a line `not checked`, take the step that it names, or give `plan` the rendered objects. If you have checked that part yourself, \
 repeat the command with --strict=false.

@@ -1,7 +1,7 @@
 //! `check` and `migrate verify` do not approve a folder of which Kustomize applies less than they have read.
 
 use crate::folder::Folder;
-use crate::own_release::flux_release;
+use crate::own_release::{flux_release, release};
 
 pub(crate) const UNLISTED: &str = "does not list this file";
 
@@ -102,6 +102,110 @@ fn unlisted_file_that_nothing_needs_stops_nothing() {
         for (code, output) in check_and_verify(&folder, "lb") {
             assert!(code == 0 && !output.contains(UNLISTED), "{text}");
         }
+    }
+}
+
+/// Like [`migration`], with the custom resources in the subfolders `pools` and `l2`.
+fn migration_in_subfolders(resources: &str, more: &[(&str, &str)]) -> Folder {
+    let (old, kustomization) = (config_map(), format!("resources: [{resources}]"));
+    let files = [
+        ("old.yaml", &*old),
+        ("web.yaml", SERVICE),
+        ("lb/kustomization.yaml", &kustomization),
+        ("lb/pools/lan.yaml", POOL),
+        ("lb/l2/lan.yaml", ADVERTISEMENT),
+    ];
+    Folder::new(&[&files, more].concat())
+}
+
+const OWN_KUSTOMIZATIONS: [(&str, &str); 2] = [
+    ("lb/pools/kustomization.yaml", "resources: [lan.yaml]"),
+    ("lb/l2/kustomization.yaml", "resources: [lan.yaml]"),
+];
+
+#[test]
+fn file_in_a_subfolder_is_unlisted_if_the_kustomization_above_reaches_other_resources() {
+    let second = ADVERTISEMENT.replace("lan", "second");
+    let (unused, release) = (
+        [("lb/drafts/second.yaml", &*second)],
+        flux_release("values: {}"),
+    );
+    for (resources, more, unlisted) in [
+        ("pools/lan.yaml, l2/lan.yaml", &[][..], None),
+        ("pools/lan.yaml", &[], Some("lb/l2/lan.yaml")),
+        ("l2/lan.yaml", &[], Some("lb/pools/lan.yaml")),
+        ("pools, l2", &OWN_KUSTOMIZATIONS, None),
+        ("pools", &OWN_KUSTOMIZATIONS, Some("lb/l2/lan.yaml")),
+        ("l2", &OWN_KUSTOMIZATIONS, Some("lb/pools/lan.yaml")),
+        ("pools/lan.yaml, l2/lan.yaml", &unused, None),
+        ("release.yaml", &[("lb/release.yaml", &*release)], None),
+    ] {
+        let folder = migration_in_subfolders(resources, more);
+        for (code, output) in check_and_verify(&folder, "lb") {
+            assert_eq!(code, i32::from(unlisted.is_some()), "{resources}");
+            assert_eq!(output.contains(UNLISTED), unlisted.is_some());
+            assert!(unlisted.is_none_or(|file| output.contains(file) && output.contains("\"lb\"")));
+        }
+    }
+}
+
+#[test]
+fn subfolder_that_is_applied_by_itself_needs_no_entry_above() {
+    for (resources, more) in [("pools/lan.yaml", &[][..]), ("pools", &OWN_KUSTOMIZATIONS)] {
+        let folder = migration_in_subfolders(resources, more);
+        for (input, expected) in [
+            ("lb lb/l2", 0),
+            ("lb lb/pools", 1),
+            ("lb lb/l2/lan.yaml", 1),
+        ] {
+            let (code, _) = folder.run(&format!("check --strict {input}"));
+            assert_eq!(code, expected, "{resources}: {input}");
+        }
+        // None of these objects mentions the load balancer.
+        for (kind, spec, expected) in [
+            ("Kustomization", "{path: ./lb/l2}", 0),
+            ("Kustomization", "{path: ./lb}", 1),
+            ("Application", "{source: {path: lb/l2}}", 0),
+            ("Application", "{sources: [{path: lb}, {path: lb/l2}]}", 0),
+            ("Application", "{source: {path: lb/pools}}", 1),
+        ] {
+            let owner = release(kind, "network", spec);
+            let files = [more, &[("lb/owners/network.yaml", &*owner)]].concat();
+            let folder = migration_in_subfolders(resources, &files);
+            for (code, _) in check_and_verify(&folder, "lb") {
+                assert_eq!(code, expected, "{resources}: {owner}");
+            }
+        }
+    }
+}
+
+#[test]
+fn overlay_below_another_one_is_not_unlisted() {
+    let of_staging = POOL.replace("192.0.2.", "198.51.100.");
+    let folder = Folder::new(&[
+        ("kustomization.yaml", "resources: [base, pool.yaml]"),
+        ("pool.yaml", POOL),
+        ("base/kustomization.yaml", "resources: [l2.yaml]"),
+        ("base/l2.yaml", ADVERTISEMENT),
+        (
+            "staging/kustomization.yaml",
+            "resources: [../base, pool.yaml]",
+        ),
+        ("staging/pool.yaml", &of_staging),
+    ]);
+    assert_eq!(folder.run("check --strict .").0, 0);
+}
+
+#[test]
+fn unlisted_second_configuration_is_checked_too() {
+    for (example, expected) in [(POOL.to_owned(), 0), (POOL.replace("/28", "/33"), 1)] {
+        let more = [
+            ("lb/example/pools.yaml", &*example),
+            ("lb/example/announce.yaml", ADVERTISEMENT),
+        ];
+        let folder = migration("resources: [pools.yaml, announce.yaml]", &more);
+        let (code, output) = folder.run("check --strict lb");
+        assert_eq!((code, output.contains(UNLISTED)), (expected, false));
     }
 }
 

@@ -12,7 +12,7 @@ use crate::config::pool_index::PoolIndex;
 use crate::config::{BgpType, Config};
 use crate::dry_run::DryRun;
 use crate::effects::{PASSWORD, peer_effects, pool_effects, text_of_absent};
-use crate::reason::Code;
+use crate::reason::{Code, MANUAL};
 use crate::view::ConfigSource;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,7 +81,11 @@ pub(super) fn faults(states: [&State; 2], old: &DryRun, outcome: &Outcome) -> Ve
     if let Some(read) = states[1].program.access.only().or(new.format())
         && writes_other_format(read, before, after)
     {
-        let cause = format!("the controller uses only {}", format_name(read));
+        let cause = format!(
+            "the controller uses only {} (in a migration, the other format takes effect with a later step, so check it with \
+             `ferrolb migrate verify` instead: {MANUAL}/migration.md)",
+            format_name(read)
+        );
         faults.push(ConfigFault::Ignored(cause));
     }
     faults

@@ -96,6 +96,7 @@ impl LocalService<'_> {
     /// `withdrawn`: the IPs that no node announces afterwards.
     fn change(&self, withdrawn: Vec<AnnouncementChange>, reason: Option<&Reason>) -> ServiceChange {
         ServiceChange {
+            error: reason.map(Reason::code),
             key: self.new.key.clone(),
             old_ips: self.ips.clone(),
             new_ips: NewIps::Certain(self.ips.clone()),

@@ -25,6 +25,8 @@ pub struct ServiceChange {
     pub announcements: Vec<AnnouncementChange>,
     /// In the words of the controller or the speakers. Empty if they have nothing to report.
     pub reason: String,
+    /// The Service's first error afterwards. Only this shows that a new IP is not announced.
+    pub(crate) error: Option<Code>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +41,18 @@ pub enum NewIps {
 impl ServiceChange {
     pub fn is_harmful(&self) -> bool {
         !self.is_removed && (self.may_lose_ip || self.is_withdrawn())
+    }
+
+    /// Whether this change harms the Service, and the Service's change in another prediction does not, or does so in another way.
+    /// Which new IP replaces a lost one makes no difference.
+    pub fn adds_harm_to(&self, other: Option<&Self>) -> bool {
+        let is_same_harm = |other: &Self| {
+            other.is_harmful()
+                && (other.may_lose_ip || !self.may_lose_ip)
+                && (other.is_withdrawn() || !self.is_withdrawn())
+                && (self.error.is_none() || self.error == other.error)
+        };
+        self.is_harmful() && !other.is_some_and(is_same_harm)
     }
 
     /// Whether the Service keeps an IP that no node announces any more.
@@ -84,6 +98,7 @@ impl Comparison<'_> {
                     true => "the type is no longer LoadBalancer".to_owned(),
                     false => "the Service is deleted".to_owned(),
                 },
+                error: None,
             });
         let mut changes: Vec<ServiceChange> = remaining
             .values()
@@ -197,6 +212,7 @@ impl Comparison<'_> {
             !is_contested && run.controller.interpret(service).requests_ip()
         };
         let why_replaced = run.controller.why_replaced(key).map(str::to_owned);
+        let error = problem.map(Reason::code);
         let problem = problem.map(ToString::to_string);
         let reason = if ips.is_empty() || !may_lose_ip {
             problem
@@ -221,6 +237,7 @@ impl Comparison<'_> {
             may_lose_ip,
             announcements,
             reason: reason.unwrap_or_default(),
+            error,
         })
     }
 }

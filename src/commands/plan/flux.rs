@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use ferrolb_compat::yaml::NodeRef;
 use ferrolb_core::text::list;
 
-use crate::commands::shared::files::{FLUX_BUILD, File, NamedPaths, is_empty};
+use crate::commands::shared::files::{
+    EDITED_FLUX_VARIABLES, FLUX_BUILD, File, NamedPaths, is_empty,
+};
 
 pub(super) const KIND: &str = "Kustomization";
 
@@ -81,7 +83,11 @@ impl<'a> Kustomizations<'a> {
             .collect();
         if !changing_fields.is_empty() {
             let fields = list(&changing_fields);
-            return Some(format!("only Flux can evaluate {fields} (use: {preview})"));
+            let advice = match kustomization.get(&["spec", "postBuild", "substituteFrom"]) {
+                Some(_) => format!("{preview}; {EDITED_FLUX_VARIABLES}"),
+                None => preview,
+            };
+            return Some(format!("only Flux can evaluate {fields} (use: {advice})"));
         }
         let path = kustomization.text(&["spec", "path"]);
         // Every repository has a root, so finding this path does not show that the files are the right ones.

@@ -1,7 +1,5 @@
 //! Applies the input to the cluster's state, and judges the result. The state is read once, also if the input is judged twice.
 
-use std::collections::HashSet;
-
 use anyhow::{Context as _, anyhow, bail};
 use ferrolb_core::prediction::State;
 
@@ -9,7 +7,7 @@ use super::configuration::ConfigMapData;
 use super::edit::Edit;
 use super::remarks::{Remarks, in_file};
 use super::values::{self, Values};
-use super::verdict::{Plan, Verdict};
+use super::verdict::Plan;
 use super::{Args, DefaultNamespaces, instances, pods};
 use crate::commands::shared::cluster::reader::ClusterReader;
 use crate::commands::shared::files::repository::Group;
@@ -42,16 +40,14 @@ impl Preview<'_> {
         let usages = Usages::new(groups, &self.args.files);
         let inventory = Inventory::of(groups, &usages);
         let mut plan = self.of_files(groups, &inventory).await?;
-        let Some(unlisted) = Unlisted::find(groups, &usages).filter(|_| finds_no_harm(&plan))
-        else {
+        let Some(unlisted) = Unlisted::find(groups, &usages) else {
             return Ok(plan);
         };
         let rest = unlisted
             .rest_with_references(&self.args.files)
             .map_err(|error| anyhow!("cannot read {error}"))?;
         let of_rest = self.of_files(&rest, &inventory.without_unlisted()).await?;
-        let known: HashSet<&String> = plan.unchecked.iter().collect();
-        if !finds_no_harm(&of_rest) || of_rest.unchecked.iter().any(|part| !known.contains(part)) {
+        if of_rest.is_worse_than(&plan) {
             let warnings = unlisted.warnings();
             plan.unchecked
                 .extend(warnings.map(|(_, (file, warning))| in_file(file, &warning)));
@@ -135,8 +131,4 @@ impl Preview<'_> {
         }
         Ok(Plan::new(prediction, [before, &after], &remarks, cluster))
     }
-}
-
-fn finds_no_harm(plan: &Plan) -> bool {
-    matches!(plan.verdict(false), Verdict::Safe)
 }

@@ -7,7 +7,8 @@ use ferrolb_core::prediction::{ConfigChange, ConfigFault};
 use ferrolb_core::reason::MANUAL;
 use ferrolb_core::view::ObjectKey;
 
-use crate::commands::shared::files::{FLUX_BUILD, advice_for_plan};
+use crate::commands::shared::files::{EDITED_FLUX_VARIABLES, FLUX_BUILD, advice_for_plan};
+use crate::commands::shared::helm::ownership::{FULL_PROTECTION, SYNC_OPTIONS};
 use crate::commands::shared::pruning::Pruning;
 
 /// The preview for objects that `kubectl apply` manages. Advice has to name that condition: this dry run removes only the fields that kubectl
@@ -62,7 +63,8 @@ impl Remarks {
             ),
             None => format!(
                 "restore them, and list them if there is a kustomization; if their owner has several folders, name them all; if they move to \
-                 another Kustomization or Application, first protect them from pruning, in a commit of its own: {MANUAL}/{PRUNING}"
+                 another Kustomization or Application, first protect them from pruning, in a commit of its own, under Argo CD with \
+                 `{SYNC_OPTIONS}: {FULL_PROTECTION}`: {MANUAL}/{PRUNING}"
             ),
         };
         self.caveats.insert(format!(
@@ -76,7 +78,7 @@ impl Remarks {
         self.has_skipped_pools.then(|| {
             format!(
                 "an IPAddressPool of the input was skipped, so first check the built output: with Flux, use \
-                 `{FLUX_BUILD} | ferrolb plan -`, and otherwise render the objects"
+                 `{FLUX_BUILD} | ferrolb plan -`, and otherwise render the objects; {EDITED_FLUX_VARIABLES}"
             )
         })
     }

@@ -1,5 +1,6 @@
 //! Combines the prediction with what was not checked, and decides whether an edit is safe.
 
+use std::collections::{BTreeMap, HashSet};
 use std::time::Instant;
 
 use ferrolb_core::config::error::Diagnostic;
@@ -67,7 +68,7 @@ impl Plan {
             config: remarks.changes.clone(),
             lacks_input: remarks.lacks_input,
             compares_only_ips: before.has_earlier_config && knows_config,
-            errors: errors(&prediction, remarks),
+            errors: errors(&prediction, after, remarks),
             unchecked: remarks
                 .skipped
                 .iter()
@@ -128,6 +129,25 @@ impl Plan {
         }
     }
 
+    /// Whether this plan has a harm, an error or an unchecked part that the other one lacks.
+    pub(super) fn is_worse_than(&self, other: &Self) -> bool {
+        let finds_no_harm = |plan: &Self| matches!(plan.verdict(false), Verdict::Safe);
+        let changes: BTreeMap<_, _> = other
+            .services
+            .iter()
+            .map(|change| (&change.key, change))
+            .collect();
+        let adds_harm =
+            |change: &ServiceChange| change.adds_harm_to(changes.get(&change.key).copied());
+        let codes: HashSet<&str> = other.errors.iter().map(|(code, _)| *code).collect();
+        let unchecked: HashSet<&String> = other.unchecked.iter().collect();
+        finds_no_harm(other) && !finds_no_harm(self)
+            || self.services.iter().any(adds_harm)
+            // An empty input is an error, but changes nothing in the cluster.
+            || !self.lacks_input && self.errors.iter().any(|(code, _)| !codes.contains(code))
+            || self.unchecked.iter().any(|part| !unchecked.contains(part))
+    }
+
     pub(super) fn verdict(&self, is_strict: bool) -> Verdict<'_> {
         if !self.errors.is_empty() || self.services.iter().any(ServiceChange::is_harmful) {
             Verdict::Unsafe
@@ -141,7 +161,11 @@ impl Plan {
     }
 }
 
-fn errors(prediction: &Prediction, remarks: &Remarks) -> Vec<(&'static str, String)> {
+fn errors(
+    prediction: &Prediction,
+    after: &State,
+    remarks: &Remarks,
+) -> Vec<(&'static str, String)> {
     let of_files = remarks
         .errors
         .iter()
@@ -158,7 +182,10 @@ fn errors(prediction: &Prediction, remarks: &Remarks) -> Vec<(&'static str, Stri
         .chain(&remarks.ignored)
         .map(|fault| {
             let located = locate(fault, &remarks.config_errors);
-            let message = match remarks.advice_for_skipped_pool() {
+            let advice = remarks
+                .advice_for_skipped_pool()
+                .or_else(|| advice_for_overlap(fault, after));
+            let message = match advice {
                 Some(advice) => format!("{located} ({advice})"),
                 None => located.to_string(),
             };
@@ -188,6 +215,31 @@ fn errors(prediction: &Prediction, remarks: &Remarks) -> Vec<(&'static str, Stri
         .chain(of_requests)
         .chain(of_class)
         .collect()
+}
+
+/// The way on if a pool overlaps with one that only the cluster has, as the new name of a renamed pool does with the old one.
+fn advice_for_overlap(fault: &ConfigFault, after: &State) -> Option<String> {
+    let ConfigFault::Rejected(error) = fault else {
+        return None;
+    };
+    if !error.contains("[cidr-overlap]") {
+        return None;
+    }
+    let name = after
+        .newest_config()?
+        .resources()
+        .iter()
+        .filter(|resource| resource["kind"] == "IPAddressPool")
+        .filter_map(|pool| pool["metadata"]["name"].as_str())
+        .filter(|name| error.contains(&format!("in pool {name:?}")))
+        .find(|name| {
+            !after
+                .applied_objects
+                .contains(&format!("IPAddressPool {name}"))
+        })?;
+    Some(format!(
+        "only the cluster has the pool {name:?}, and `plan` assumes that it stays; to rename a pool, see {MANUAL}/configuration.md#rename-a-pool"
+    ))
 }
 
 /// The controller counts lines from the start of `data.config`, and knows no file.

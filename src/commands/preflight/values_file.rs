@@ -9,7 +9,9 @@ use ferrolb_core::reason::{Code, Description};
 use serde_json::Value;
 
 use crate::commands::shared::files::repository::Group;
-use crate::commands::shared::files::{FLUX_BUILD, HELM_USES_LAST, Input, helm_value};
+use crate::commands::shared::files::{
+    EDITED_FLUX_VARIABLES, FLUX_BUILD, HELM_USES_LAST, Input, helm_value,
+};
 use crate::commands::shared::helm::instances::Target;
 use crate::commands::shared::helm::{ChartValues, Installed, key};
 use crate::kubernetes::shell_word;
@@ -127,7 +129,7 @@ fn read_values(path: &Path) -> anyhow::Result<ValuesFile<Value>> {
 /// It is a warning if they have the update strategy `OnDelete`, with which the upgrade replaces no speaker
 ///
 /// Fix: in a file with your values, copy the ConfigMap's configuration to `configInline`, or correct the value that the message names.
-/// Then run `ferrolb preflight --values FILE`. If the values have variables of Flux, check the output of `flux build kustomization`.
+/// Then run `ferrolb preflight --values FILE`. If the values have variables of Flux, check [the output of `flux build kustomization`](check.md#variables-of-flux).
 /// Before an Application changes its chart, [protect its custom resources](check.md#custom-resources-that-flux-or-argo-cd-would-prune)
 pub(super) fn values_differ(change: &str, fix: &str, file: Option<&ValuesFile>) -> Description {
     let (source, advice) = match file {
@@ -149,7 +151,8 @@ fn substitute_variables(file: &str) -> String {
     let file = shell_word(file);
     format!(
         "{file} has variables, which preflight does not replace. Leave them in that file: run `{FLUX_BUILD} >COPY` with a path outside your \
-         repository, and run preflight with --values COPY. Without Flux's command, export the variables, and run `envsubst <{file} >COPY`. \
+         repository, and run preflight with --values COPY. {EDITED_FLUX_VARIABLES}. \
+         Without Flux's command, export the variables, and run `envsubst <{file} >COPY`. \
          That keeps the quotes around a number, so remove those in the copy"
     )
 }

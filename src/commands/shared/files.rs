@@ -64,9 +64,11 @@ pub use repeated_keys::Role;
 pub use requests::IpRequest;
 pub use services::{FoundService, ServiceManifest, Services};
 pub use source::{Checked, Origin, Source};
-pub use unchecked::{FLUX_BUILD, NOT_CHECKED, PIPE_TO_CHECK, SHOW_ONLY_POOLS, advice_for_plan};
+pub use unchecked::{
+    EDITED_FLUX_VARIABLES, FLUX_BUILD, NOT_CHECKED, PIPE_TO_CHECK, SHOW_ONLY_POOLS, advice_for_plan,
+};
 pub use unlisted::Unlisted;
-pub use usage::{Reach, Usage, Usages};
+pub use usage::{Reach, UpperKustomizations, Usage, Usages};
 
 /// The configuration's own fields.
 const SECTIONS: [&str; 4] = ["address-pools", "peers", "bgp-communities", "bfd-profiles"];

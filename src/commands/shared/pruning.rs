@@ -17,13 +17,12 @@ pub(crate) use self::inventory::Inventory;
 use self::owners::Owner;
 use super::cluster::backends::text;
 use super::cluster::names;
-use super::helm::ownership::{NO_PRUNING, SYNC_OPTIONS};
+use super::helm::ownership::{FULL_PROTECTION, SYNC_OPTIONS};
 use super::predictor::Predictor;
 use crate::kubernetes::{Observer, RESOURCES};
 
 mod inventory;
 mod owners;
-mod subfolders;
 
 /// The kind and the name of a custom resource.
 type Id = (&'static str, String);
@@ -77,7 +76,7 @@ pub(crate) async fn predict(
         consequence,
         for_plain_chart: has_plain_chart.then(|| {
             format!(
-                "give those resources the annotation `{SYNC_OPTIONS}: {NO_PRUNING}`, and sync that before you change the chart; if the \
+                "give those resources the annotation `{SYNC_OPTIONS}: {FULL_PROTECTION}`, and sync that before you change the chart; if the \
                  chart is a parent chart that keeps them, check the plain values instead"
             )
         }),
@@ -146,15 +145,10 @@ fn without<'a>(state: &State, deleted: impl Iterator<Item = &'a Id>) -> State {
 
 /// The harm that only the prediction `pruned` has, as a clause.
 fn added_harm(baseline: &Prediction, pruned: &Prediction, after: &State) -> Option<String> {
-    let is_harmed = |key| {
-        baseline
-            .change_of(key)
-            .is_some_and(|change| change.is_harmful())
-    };
     let services: Vec<&ObjectKey> = pruned
         .changes
         .iter()
-        .filter(|change| change.is_harmful() && !is_harmed(&change.key))
+        .filter(|change| change.adds_harm_to(baseline.change_of(&change.key)))
         .map(|change| &change.key)
         .collect();
     if !services.is_empty() {

@@ -150,6 +150,39 @@ fn configuration_without_effect_is_an_error() {
 }
 
 #[test]
+fn other_format_is_left_to_migrate_verify() {
+    let (mut with_config_map, _) = shop();
+    with_config_map.api_groups.push("metallb.io");
+    let with_resources = with_pools(&[lan(), spare()]);
+    let in_namespace = |namespace| manifest(config_map(namespace, "config", CONFIG));
+    for (cluster, input, is_migration) in [
+        (&with_config_map, lan().to_string(), true),
+        (&with_resources, in_namespace(NAMESPACE), true),
+        (&with_config_map, in_namespace("default"), false),
+    ] {
+        let (_, json) = plan(cluster, &input, &[]);
+        let error = &json["errors"][0];
+        assert_eq!(error["code"], "config-ignored", "{input}");
+        assert_eq!(error.to_string().contains("migrate verify"), is_migration);
+    }
+}
+
+#[test]
+fn overlap_with_a_pool_that_only_the_cluster_has_may_be_a_rename() {
+    let cluster = with_pools(&[lan(), spare()]);
+    let renamed = pool("office", "192.0.2.1-192.0.2.9");
+    for (input, is_rename) in [
+        (renamed.to_string(), true),
+        (format!("---\n{renamed}\n---\n{}", lan()), false),
+    ] {
+        let (status, json) = plan(&cluster, &input, &[]);
+        let errors = json["errors"].to_string();
+        assert!(status == 1 && errors.contains("overlaps"));
+        assert_eq!(errors.contains("#rename-a-pool"), is_rename, "{errors}");
+    }
+}
+
+#[test]
 fn deletions_count_after_their_delay() {
     let mut cluster = with_pools(&[lan(), spare()]);
     let web = cluster.serve("default/web", Some("192.0.2.1"));

@@ -267,6 +267,7 @@ fn variable_of_flux_is_not_replaced_by_the_password() {
         let output = preflight(&cluster("hunter2"), Some(&file), 1);
         assert!(output.contains("envsubst <") && !output.contains("copy the ConfigMap"));
         assert!(output.contains("flux build kustomization") && !output.contains("hunter2"));
+        assert!(output.contains("spec.postBuild.substitute"));
     }
     preflight(&cluster("hunter2"), Some(&values(RANGES[0], "hunter2")), 0);
 

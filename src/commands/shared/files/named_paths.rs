@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::File;
-use super::disk::KUSTOMIZATIONS;
+use super::disk::{KUSTOMIZATIONS, folder_of, is_kustomization};
 
 /// The canonical paths of the files and folders on the command line.
 pub struct NamedPaths(BTreeSet<PathBuf>);
@@ -26,6 +26,25 @@ impl NamedPaths {
     /// The canonical form of a path that an object in this file has. `None`: the path does not exist, or the command does not read it.
     pub fn locate(&self, file: &File, path: &str) -> Option<PathBuf> {
         in_repository_of(file, path).filter(|found| self.covers(found))
+    }
+
+    /// The named folders and kustomizations.
+    pub(super) fn repositories(&self) -> Vec<PathBuf> {
+        self.0
+            .iter()
+            .filter(|path| path.is_dir() || is_kustomization(path))
+            .cloned()
+            .collect()
+    }
+
+    /// The named folders, and those of the named kustomizations.
+    pub(super) fn folders(&self) -> impl Iterator<Item = PathBuf> {
+        self.repositories()
+            .into_iter()
+            .map(|path| match path.is_dir() {
+                true => path,
+                false => folder_of(&path).to_owned(),
+            })
     }
 
     fn covers(&self, path: &Path) -> bool {

@@ -22,6 +22,10 @@ pub const PIPE_TO_CHECK: &str = "| ferrolb check";
 pub const FLUX_BUILD: &str =
     "flux build kustomization NAME --path FOLDER --kustomization-file FILE";
 
+/// Follows [`FLUX_BUILD`] in advice about a variable. Without this step, the preview of an edited variable shows no change.
+pub const EDITED_FLUX_VARIABLES: &str = "`flux build` reads the variables of `substituteFrom` from the cluster, so if you edit one, give \
+    --kustomization-file a copy of the Kustomization that has the new value in `spec.postBuild.substitute`";
+
 /// The speakers' DaemonSet says which ConfigMap they read.
 const APPLIED_CONFIG_MAP: &str = "kubectl get -n metallb-system configmaps,daemonsets -o yaml";
 const APPLIED_RESOURCES: &str = "kubectl get -n metallb-system ipaddresspools,l2advertisements,bgpadvertisements,bgppeers.metallb.io,bfdprofiles,communities -o yaml";
@@ -48,7 +52,9 @@ pub fn advice_for_plan(help: &str) -> String {
         "| ferrolb plan -"
     };
     let advice = step.replace(PIPE_TO_CHECK, pipe);
-    if step.contains("kubectl kustomize") || step.contains("envsubst") {
+    if step.contains("envsubst") {
+        format!("{advice}; with Flux, use: {FLUX_BUILD} {pipe}; {EDITED_FLUX_VARIABLES}")
+    } else if step.contains("kubectl kustomize") {
         format!("{advice}; with Flux, use: {FLUX_BUILD} {pipe}")
     } else {
         advice
@@ -147,15 +153,28 @@ pub(super) fn patches() -> Diagnostic {
 /// The other way on, for a folder whose kustomization does not say what the cluster gets.
 const NAME_ONLY_FILES: &str = "name only the files, without their folder";
 
+const NEEDS_UNLISTED: &str = "the result is worse without the unlisted files";
+
 /// `objects` are those of the file.
 pub(super) fn unlisted(objects: &str) -> Diagnostic {
     let message = format!(
-        "the kustomization in this folder does not list this file with {objects}, and the input passes only with its unlisted files"
+        "the kustomization in this folder does not list this file with {objects}, and {NEEDS_UNLISTED}"
     );
     let help = format!(
         "list the file in that kustomization; if it is applied in another way, {NAME_ONLY_FILES}"
     );
     not_checked(&message, &help)
+}
+
+/// `upper` is the folder of the kustomization that leaves out the file.
+pub(super) fn unlisted_in_subfolder(objects: &str, upper: &str) -> Diagnostic {
+    let message = format!(
+        "the kustomization in the folder {upper:?} reaches other custom resources but does not list this file with {objects}, and {NEEDS_UNLISTED}"
+    );
+    let help = "list the file or its folder in that kustomization; if the file's folder is applied by itself, name that folder too, or add \
+                the Kustomization or Application with that `path` to the input; `migrate verify` also takes all files as one YAML stream \
+                on standard input";
+    not_checked(&message, help)
 }
 
 /// `fault` says why Kustomize cannot build a folder, such as `cannot be parsed`.

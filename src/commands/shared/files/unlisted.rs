@@ -1,11 +1,11 @@
-//! Finds the load balancer's files that the kustomization in their folder does not list, and makes the input without them.
+//! Finds the load balancer's files that the kustomization in or above their folder does not list, and makes the input without them.
 //!
 //! Such a file may be applied in another way, so `ferrolb check`, `migrate verify` and `plan` first judge all files. They then judge the
 //! listed ones, and report the [warnings](Unlisted::warnings) only if that result is worse.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ferrolb_compat::yaml::Budget;
 use ferrolb_core::text::list;
@@ -21,24 +21,36 @@ pub struct Unlisted<'g> {
     /// Each file with the first group that has it.
     files: Vec<(&'g Group, &'g File)>,
     names: HashSet<&'g str>,
+    /// The folder of the kustomization above each file that is unlisted only by the rule for subfolders, by the file's name.
+    uppers: HashMap<&'g str, PathBuf>,
 }
 
 impl<'g> Unlisted<'g> {
     /// `None` if there is no such file.
     pub fn find(groups: &'g [Group], usages: &Usages) -> Option<Self> {
+        let mut uppers = usages.dropped_files(groups);
         let mut seen = HashSet::new();
         let files: Vec<(&Group, &File)> = groups
             .iter()
             .flat_map(|group| group.input.files().map(move |file| (group, file)))
             .filter(|(_, file)| seen.insert(&file.name))
-            .filter(|(_, file)| usages.of(file) == Usage::Unlisted)
+            .filter(|(_, file)| {
+                usages.of(file) == Usage::Unlisted || uppers.contains_key(&*file.name)
+            })
             .filter(|(group, file)| may_concern_load_balancer(&group.input, file))
             .collect();
+        // The kustomization beside a file is the first that has to list the file.
+        for (_, file) in &files {
+            if usages.of(file) == Usage::Unlisted {
+                uppers.remove(&*file.name);
+            }
+        }
         let names = files.iter().map(|(_, file)| &*file.name).collect();
         (!files.is_empty()).then_some(Self {
             groups,
             files,
             names,
+            uppers,
         })
     }
 
@@ -53,7 +65,12 @@ impl<'g> Unlisted<'g> {
                     format!("{kind} {}", object.text(&["metadata", "name"]))
                 })
                 .collect();
-            (group, (&*file.name, unchecked::unlisted(&list(&objects))))
+            let objects = list(&objects);
+            let warning = match self.uppers.get(&*file.name) {
+                Some(upper) => unchecked::unlisted_in_subfolder(&objects, &as_named(upper, file)),
+                None => unchecked::unlisted(&objects),
+            };
+            (group, (&*file.name, warning))
         })
     }
 
@@ -88,6 +105,13 @@ impl<'g> Unlisted<'g> {
             referenced: ReferencedValues::default(),
         }
     }
+}
+
+/// The canonical path of a folder above a file, written like the file's name if that name includes the folder.
+fn as_named(upper: &Path, file: &File) -> String {
+    let is_upper = |above: &&Path| above.canonicalize().is_ok_and(|path| path == upper);
+    let named = Path::new(&file.name).ancestors().find(is_upper);
+    named.unwrap_or(upper).display().to_string()
 }
 
 /// Repositories keep the ConfigMaps and releases of disabled applications as unlisted files, which no warning should name.

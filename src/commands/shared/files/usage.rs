@@ -1,17 +1,21 @@
 //! Tells whether Kustomize, Flux or Argo CD would apply a file of the input, if one of them applies the folder that has the file.
 //!
 //! The commands read every file of a folder, but those tools leave out some, and prune their objects. [`super::unlisted`] and the check
-//! for pruning both ask here.
+//! for pruning both ask here, also about [`subfolders`].
 
-use std::collections::{BTreeSet, HashSet};
-use std::fs;
+use std::cell::LazyCell;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use ferrolb_compat::yaml::NodeRef;
 
+pub use self::subfolders::{Reach, UpperKustomizations};
 use super::disk::{KUSTOMIZATIONS, folder_of, is_manifest};
 use super::repository::{Group, Listings};
 use super::{File, NamedPaths, releases};
+
+mod applied_folders;
+mod subfolders;
 
 /// Naming a file beside its folder does not change its usage, because that does not make a tool apply the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,15 +30,6 @@ pub enum Usage {
     /// The file is in or below the folder of a kustomization that does not list it, or has no manifest's extension. It may reach the
     /// cluster in another way.
     Doubtful,
-}
-
-/// The folders of the kustomizations around a file that one of them lists.
-#[derive(Default)]
-pub struct Reach {
-    /// These kustomizations reach the file, directly or through others.
-    pub reached_by: BTreeSet<PathBuf>,
-    /// These are in the named folders above the file, and do not reach it.
-    pub left_out_by: Vec<PathBuf>,
 }
 
 pub struct Usages {
@@ -65,9 +60,7 @@ impl Usages {
     }
 
     pub fn of(&self, file: &File) -> Usage {
-        // Standard input and pipes have no canonical path. A symbolic link belongs to the folder that has the link.
-        let name = Path::new(&file.name);
-        let (Ok(path), Ok(folder)) = (name.canonicalize(), folder_of(name).canonicalize()) else {
+        let Some((path, folder)) = locate(file) else {
             return Usage::Alone;
         };
         // A kustomization that lists nothing of interest has no group, so only the disk shows it.
@@ -81,7 +74,8 @@ impl Usages {
             Usage::Alone
         } else if file.top_level_objects().any(needs_listing) && has_kustomization() {
             Usage::Unlisted
-        } else if !is_manifest(name) || folder.ancestors().any(|above| self.folders.contains(above))
+        } else if !is_manifest(Path::new(&file.name))
+            || folder.ancestors().any(|above| self.folders.contains(above))
         {
             Usage::Doubtful
         } else {
@@ -89,14 +83,19 @@ impl Usages {
         }
     }
 
-    /// Empty for a file that no kustomization lists.
+    /// Empty for a file that is [alone](Usage::Alone).
     pub fn reach(&self, file: &File) -> Reach {
-        let path = fs::canonicalize(&file.name).ok();
-        let Some(path) = path.filter(|path| self.listings.contains(path)) else {
+        let Some((path, own_folder)) = locate(file) else {
             return Reach::default();
         };
+        // A kustomization that lists a symbolic link is recorded with the link's target.
+        let folder = match self.listings.contains(&path) {
+            true => folder_of(&path),
+            false if self.named_paths.is_in_named_path(&own_folder) => &own_folder,
+            false => return Reach::default(),
+        };
         let reached_by = self.listings.reaching(vec![&path]);
-        let left_out_by = path
+        let left_out_by = folder
             .ancestors()
             .filter(|above| self.folders.contains(*above) && !reached_by.contains(above))
             .filter(|above| self.named_paths.is_in_named_path(above))
@@ -107,12 +106,54 @@ impl Usages {
             left_out_by,
         }
     }
+
+    /// The names of the files with custom resources that a kustomization above them leaves out by [the rule for subfolders](subfolders),
+    /// each with that kustomization's folder. `groups` are those of [`Usages::new`].
+    pub(super) fn dropped_files<'g>(&self, groups: &'g [Group]) -> HashMap<&'g str, PathBuf> {
+        let mut seen = HashSet::new();
+        let files: Vec<(&File, Reach)> = groups
+            .iter()
+            .flat_map(|group| group.input.files())
+            .filter(|file| seen.insert(&file.name))
+            .filter(|file| file.top_level_objects().any(is_custom_resource))
+            .map(|file| (file, self.reach(file)))
+            .collect();
+        let reaches: Vec<&Reach> = files.iter().map(|(_, reach)| reach).collect();
+        let uppers = UpperKustomizations::new(&reaches);
+        // Most inputs have no such file, and then need no second reading.
+        let applied = LazyCell::new(|| applied_folders::find(groups, &self.named_paths));
+        files
+            .iter()
+            .filter_map(|&(file, ref reach)| {
+                let upper = uppers.dropping(reach)?;
+                let (_, folder) = locate(file)?;
+                let mut up_to_upper = folder.ancestors().take_while(|above| *above != upper);
+                let is_exempt = self.broken.contains(upper)
+                    || up_to_upper
+                        .any(|above| self.broken.contains(above) || applied.contains(above))
+                    || reach.reached_by.iter().any(|own| applied.contains(own));
+                (!is_exempt).then(|| (&*file.name, upper.to_owned()))
+            })
+            .collect()
+    }
+}
+
+/// The canonical paths of a file and of its folder. Standard input and pipes have none. A symbolic link belongs to the folder that has
+/// the link.
+fn locate(file: &File) -> Option<(PathBuf, PathBuf)> {
+    let name = Path::new(&file.name);
+    Some((
+        name.canonicalize().ok()?,
+        folder_of(name).canonicalize().ok()?,
+    ))
+}
+
+fn is_custom_resource(object: NodeRef<'_>) -> bool {
+    object.text(&["apiVersion"]).starts_with("metallb.io/")
 }
 
 /// Whether an object is a ConfigMap, one of MetalLB's custom resources, or a release.
 pub(super) fn needs_listing(object: NodeRef<'_>) -> bool {
     let kind = object.text(&["kind"]);
-    kind == "ConfigMap"
-        || releases::KINDS.contains(&kind)
-        || object.text(&["apiVersion"]).starts_with("metallb.io/")
+    kind == "ConfigMap" || releases::KINDS.contains(&kind) || is_custom_resource(object)
 }

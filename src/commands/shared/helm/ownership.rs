@@ -39,7 +39,10 @@ pub(crate) fn is_marked_by_argo_cd(object: &Value) -> bool {
 }
 
 /// The sync option that keeps Argo CD from pruning an object.
-pub(crate) const NO_PRUNING: &str = "Prune=false";
+const NO_PRUNING: &str = "Prune=false";
+
+/// The sync options to advise. If an Application is deleted, its finalizer ignores [`NO_PRUNING`], and obeys only `Delete=false`.
+pub(crate) const FULL_PROTECTION: &str = "Prune=false,Delete=false";
 
 /// Whether an object's annotation has [`NO_PRUNING`]. The same option in an Application has no effect before Argo CD 3.4.
 pub(crate) fn is_protected_from_argo_cd(object: &Value) -> bool {

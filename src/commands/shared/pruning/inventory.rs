@@ -7,10 +7,9 @@ use ferrolb_core::view::RESOURCE_KINDS;
 
 use super::Id;
 use super::owners::Owner;
-use super::subfolders::UpperKustomizations;
 use crate::commands::shared::files::repository::Group;
 use crate::commands::shared::files::{
-    Chart, File, Reach, Release, Tool, Usage, Usages, has_variable,
+    Chart, File, Reach, Release, Tool, UpperKustomizations, Usage, Usages, has_variable,
 };
 
 /// Namespaces are not compared: a custom resource in another namespace than the load balancer's has an error of its own.
@@ -154,7 +153,8 @@ impl Inventory {
         let uppers = UpperKustomizations::new(&reaches);
         let provides = |(usage, reach): &(Usage, Reach)| match usage {
             Usage::Alone => true,
-            Usage::Applied => !uppers.have_dropped(reach),
+            // No folder is exempt here: the old owner also prunes a subfolder that a new one applies.
+            Usage::Applied => uppers.dropping(reach).is_none(),
             Usage::Unlisted => !self.lacks_unlisted,
             // If none of the owner's resources is applied in the usual way, the owner must get them from these files.
             Usage::Doubtful => !has_applied_file,

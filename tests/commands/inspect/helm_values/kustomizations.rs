@@ -1,6 +1,6 @@
 //! `plan` does not approve a folder of which Kustomize applies less than `plan` has read.
 
-use super::super::ip_changes::{lan, resource, spare};
+use super::super::ip_changes::{lan, pool, resource, spare};
 use super::*;
 use crate::kustomizations::UNLISTED;
 
@@ -37,6 +37,68 @@ fn unlisted_file_that_a_service_needs_is_not_checked() {
         }
         let files = ["release.yaml", "pools.yaml", "announce.yaml"];
         assert_eq!(plan_in(&cluster, &folder, &files).0, Passes);
+    }
+}
+
+#[test]
+fn unlisted_file_in_a_subfolder_that_a_service_needs_is_not_checked() {
+    let (cluster, _) = migration("");
+    let (release, lan) = (helm_release("{}", ""), lan().to_string());
+    let advertisement = resource("L2Advertisement", "all", &json!({})).to_string();
+    let own_kustomizations = [
+        ("pools/kustomization.yaml", "resources: [lan.yaml]"),
+        ("l2/kustomization.yaml", "resources: [all.yaml]"),
+    ];
+    for (resources, more, expected) in [
+        ("pools/lan.yaml, l2/all.yaml", &[][..], Passes),
+        ("pools/lan.yaml", &[], NotChecked),
+        ("pools, l2", &own_kustomizations, Passes),
+        ("pools", &own_kustomizations, NotChecked),
+        ("", &own_kustomizations, Passes),
+    ] {
+        let kustomization = format!("resources: [release.yaml, {resources}]");
+        let files = [
+            ("kustomization.yaml", &*kustomization),
+            ("release.yaml", &release),
+            ("pools/lan.yaml", &lan),
+            ("l2/all.yaml", &advertisement),
+        ];
+        let folder = Folder::new(&[&files, more].concat());
+        let (verdict, output) = plan_in(&cluster, &folder, &["."]);
+        assert_eq!(verdict, expected, "{resources}");
+        assert_eq!(output.contains(UNLISTED), expected == NotChecked);
+        assert_eq!(plan_in(&cluster, &folder, &[".", "l2"]).0, Passes);
+    }
+}
+
+#[test]
+fn intended_change_of_an_ip_does_not_hide_an_unlisted_file() {
+    let (mut one_service, _) = migration("");
+    one_service.serve("default/web", Some("192.0.2.1"));
+    let mut two_services = one_service.clone();
+    two_services.serve("default/mail", Some("192.0.2.5"));
+    let smaller = pool("lan", "192.0.2.2-192.0.2.9").to_string();
+    let advertisement = resource("L2Advertisement", "all", &json!({})).to_string();
+    let unused = resource(
+        "L2Advertisement",
+        "unused",
+        &json!({"ipAddressPools": ["other"]}),
+    );
+    // With one Service, the listed files harm no further one, but leave its new IP unannounced.
+    for cluster in [one_service, two_services] {
+        for (resources, is_needed) in [("pools.yaml, announce.yaml", false), ("pools.yaml", true)] {
+            let kustomization = format!("resources: [release.yaml, {resources}]");
+            let folder = Folder::new(&[
+                ("kustomization.yaml", &kustomization),
+                ("release.yaml", &helm_release("{}", "")),
+                ("pools.yaml", &smaller),
+                ("announce.yaml", &advertisement),
+                ("unused.yaml", &unused.to_string()),
+            ]);
+            let (verdict, output) = plan_in(&cluster, &folder, &["."]);
+            assert_eq!(verdict, Fails);
+            assert_eq!(output.contains(UNLISTED), is_needed, "{resources}");
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use crate::own_release::release;
 
 const FLUX: &str = "kustomize.toolkit.fluxcd.io";
 const SYNC_OPTIONS: &str = "argocd.argoproj.io/sync-options";
+const ADVISED_OPTIONS: &str = "Prune=false,Delete=false";
 
 fn advertisement() -> Value {
     resource("L2Advertisement", "all", &json!({}))
@@ -251,9 +252,16 @@ fn advice_for_a_move_is_to_protect_the_resources_first() {
     let remaining = [spare(), advertisement()];
     let (verdict, output) = plan_folder(&cluster, &remaining);
     assert!(verdict == NotChecked && output.contains("first protect them from pruning"));
-    let protected = with_mark(lan(), "annotations", SYNC_OPTIONS, "Prune=false");
-    cluster.add(&of_application(protected, "lb"));
-    assert_eq!(plan_folder(&cluster, &remaining).0, Passes);
+    assert!(output.contains(ADVISED_OPTIONS));
+    for (options, expected) in [
+        (ADVISED_OPTIONS, Passes),
+        ("Prune=false", Passes),
+        ("Delete=false", NotChecked),
+    ] {
+        let protected = with_mark(lan(), "annotations", SYNC_OPTIONS, options);
+        cluster.add(&of_application(protected, "lb"));
+        assert_eq!(plan_folder(&cluster, &remaining).0, expected, "{options}");
+    }
 }
 
 #[test]
@@ -361,6 +369,17 @@ fn harm_of_the_input_stays_an_error() {
 }
 
 #[test]
+fn intended_change_of_an_ip_does_not_hide_pruning() {
+    let cluster = cluster(of_kustomization);
+    let mut smaller = lan();
+    smaller["spec"]["addresses"] = json!(["192.0.2.8-192.0.2.9"]);
+    for (remaining, is_needed) in [(advertisement(), false), (spare(), true)] {
+        let (verdict, output) = plan_folder(&cluster, &[smaller.clone(), remaining]);
+        assert_eq!((verdict, output.contains("prunes")), (Fails, is_needed));
+    }
+}
+
+#[test]
 fn application_with_only_the_chart_prunes_its_resources() {
     const CHART: &str = "source: {chart: ferrolb}";
     const KEEP: &str = "syncPolicy: {syncOptions: [Prune=false]}";
@@ -407,7 +426,7 @@ fn application_with_only_the_chart_prunes_its_resources() {
             helm::preflight(cluster, Some(&input), prunes.into()),
         ] {
             assert_eq!(
-                output.contains("IPAddressPool lan") && output.contains("Prune=false"),
+                output.contains("IPAddressPool lan") && output.contains(ADVISED_OPTIONS),
                 prunes,
                 "{input}"
             );
@@ -423,7 +442,7 @@ fn application_with_only_the_chart_prunes_its_resources() {
         for path in [".", "all.yaml"] {
             let (verdict, output) = plan_in(cluster, &folder, &[path]);
             assert_eq!(verdict, if prunes { NotChecked } else { Passes });
-            assert_eq!(output.contains("Prune=false"), prunes);
+            assert_eq!(output.contains(ADVISED_OPTIONS), prunes);
         }
         helm::preflight(cluster, Some(&input), prunes.into());
     }

@@ -123,3 +123,29 @@ fn messages_about_kustomizations_advise_flux_build() {
         );
     }
 }
+
+#[test]
+fn advice_about_a_variable_covers_an_edit_of_its_value() {
+    let (cluster, _) = shop();
+    let with_variable = CONFIG.replace("192.0.2.1-192.0.2.9", "'${RANGE}'");
+    let from_config_map = "postBuild: {substituteFrom: [{kind: ConfigMap, name: settings}]}";
+    for (input, may_read_cluster) in [
+        (
+            manifest(config_map(NAMESPACE, "config", &with_variable)),
+            true,
+        ),
+        (kustomization("home", from_config_map), true),
+        (
+            kustomization("home", "postBuild: {substitute: {A: b}}"),
+            false,
+        ),
+    ] {
+        let (_, json) = plan(&cluster, &input, &[]);
+        let message = json["unchecked"][0].to_string();
+        assert!(message.contains(FLUX_BUILD), "{message}");
+        assert_eq!(
+            message.contains("`spec.postBuild.substitute`"),
+            may_read_cluster
+        );
+    }
+}
