@@ -18,6 +18,7 @@ mod latency;
 #[path = "../support/log.rs"]
 mod log;
 mod ndp;
+mod old_kernel;
 mod ping;
 mod reachability;
 mod sockets;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ferrolb_protocols::layer2::{Command, Problem};
 
 use crate::frames::{Advertisement, Arp};
+use crate::old_kernel::without_filtered_dumps;
 use crate::world::{CLIENT, HOST, Lan, Mac, Running, TIMEOUT, Tap, eventually, mac, now};
 
 const VIP: &str = "192.0.2.10";
@@ -25,6 +26,16 @@ fn lan(rp_filter: &str) -> Lan {
     lan.host.write("net/ipv4/conf/all/rp_filter", "0");
     lan.host.write("net/ipv4/conf/spare/rp_filter", rp_filter);
     lan
+}
+
+fn add_routes_of_the_main_port(lan: &Lan, count: u16) {
+    let routes: String = (0..count)
+        .map(u16::to_be_bytes)
+        .map(|[high, low]| format!("route add 10.{high}.{low}.0/24 via 192.0.2.2\n"))
+        .collect();
+    let batch = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&batch, routes).unwrap();
+    lan.host.ip(&format!("-batch {}", batch.path().display()));
 }
 
 /// The client's ends of both cables, and layer 2 with [`VIP`].
@@ -183,23 +194,42 @@ fn port_that_may_accept_packets_announces() {
 fn routes_of_other_interfaces_do_not_count() {
     let lan = lan("2");
     // More than the speaker reads of a whole table.
-    let routes: String = (0..5000)
-        .map(|number| {
-            format!(
-                "route add 10.{}.{}.0/24 via 192.0.2.2\n",
-                number / 256,
-                number % 256
-            )
-        })
-        .collect();
-    let batch = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&batch, routes).unwrap();
-    lan.host.ip(&format!("-batch {}", batch.path().display()));
+    add_routes_of_the_main_port(&lan, 5000);
     lan.host.ip("route add blackhole 10.244.0.0/26");
     lan.host
         .ip("route add default nexthop via 192.0.2.2 nexthop via 192.0.2.3");
     lan.host.ip("address add 2001:db8::1/64 dev spare nodad");
     Ports::new(lan).assert_only_the_main_port_replies();
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn port_is_silent_on_an_old_kernel() {
+    without_filtered_dumps(|| {
+        let lan = lan("2");
+        add_routes_of_the_main_port(&lan, 1900);
+        lan.host.ip("route add blackhole 10.244.0.0/26");
+        Ports::new(lan).assert_only_the_main_port_replies();
+    });
+}
+
+#[test]
+#[ignore = "needs root: run `tests/run net`"]
+fn port_announces_if_an_old_kernel_leaves_its_routes_in_doubt() {
+    without_filtered_dumps(|| {
+        for command in [
+            "route add 198.51.100.0/24 dev spare",
+            "route add default nexthop via 192.0.2.2 nexthop via 192.0.2.3",
+        ] {
+            let lan = lan("2");
+            lan.host.ip(command);
+            Ports::new(lan).assert_spare_port_announces();
+        }
+
+        let lan = lan("2");
+        add_routes_of_the_main_port(&lan, 2000);
+        Ports::new(lan).assert_spare_port_announces();
+    });
 }
 
 #[test]
