@@ -314,7 +314,8 @@ fn change_object(index: usize, object: &Value, add: &mut AddAny<'_>) {
         objects[index]["metadata"]["namespace"] = json!("default")
     });
     if let Some([_, _]) = object["spec"]["addresses"].as_array().map(Vec::as_slice) {
-        let names = vec!["into one pool".to_owned()];
+        // A Service that requests both of its IPs gets the second advice.
+        let names = vec!["into one pool".to_owned(), "merge the pools".to_owned()];
         add("a pool for each family", "", names, &|objects| {
             let mut second = objects[index].clone();
             second["metadata"]["name"] = json!(format!("{name}-v6"));
