@@ -40,11 +40,16 @@ pub(super) struct IpLoss<'a> {
 impl IpLoss<'_> {
     pub(super) fn describe(self, after: &DryRun, format: Format, target: &str) -> MigrationProblem {
         let (service, configuration) = (self.service, format_name(format));
-        let change = match (self.has_status, &after.ips(service)[..]) {
-            (true, []) => format!("lose {}", list(&service.ingress)),
-            (true, new) => format!("get {} instead of {}", list(new), list(&service.ingress)),
-            (false, []) => "lose its IP".to_owned(),
-            (false, _) => "get another IP".to_owned(),
+        let (old, new) = (list(&service.ingress), after.ips(service));
+        // A Service can conflict with another one that shares its IP, and get the IP back when that one loses it.
+        let gets_ips_back = ips_in_status(service).iter().all(|ip| new.contains(ip));
+        let change = match (self.has_status, &new[..]) {
+            (true, []) => format!("would lose {old}"),
+            (true, _) if gets_ips_back => format!("could lose {old} for a moment"),
+            (true, new) => format!("would get {} instead of {old}", list(new)),
+            (false, []) => "would lose its IP".to_owned(),
+            (false, _) if gets_ips_back => "could lose its IP for a moment".to_owned(),
+            (false, _) => "would get another IP".to_owned(),
         };
         let (code, cause) = cause(service, &after.controller);
         let has_new_key = |patch: &Patch| patch.repaired.sharing_key.starts_with(NEW_KEY);
@@ -62,7 +67,7 @@ impl IpLoss<'_> {
             Some(_) => RUN_PATCHES.to_owned(),
         };
         let message = format!(
-            "Service {} would {change} with {target}{}",
+            "Service {} {change} with {target}{}",
             service.key,
             suffix(&cause)
         );

@@ -116,13 +116,22 @@ impl Verdict {
 
     /// The Services in errors with one of these codes.
     fn names(&self, codes: &[&str]) -> BTreeSet<String> {
+        self.services_in(|line| {
+            codes
+                .iter()
+                .any(|code| line.ends_with(&format!("[service-{code}]")))
+        })
+    }
+
+    /// The Services that could lose their IPs only for a moment.
+    fn interrupted(&self) -> BTreeSet<String> {
+        self.services_in(|line| line.contains(" for a moment with "))
+    }
+
+    fn services_in(&self, is_chosen: impl Fn(&str) -> bool) -> BTreeSet<String> {
         self.stderr
             .lines()
-            .filter(|line| {
-                codes
-                    .iter()
-                    .any(|code| line.ends_with(&format!("[service-{code}]")))
-            })
+            .filter(|line| is_chosen(line))
             .filter_map(|line| {
                 line.strip_prefix("error: Service default/")?
                     .split(' ')
@@ -207,7 +216,8 @@ async fn switch(seed: u64, first: Format, with_repairs: bool) -> Verdict {
     programs.run_for(Duration::from_secs(55)).await;
     let after = Observation::of(&programs);
 
-    let mut named = verdict.names(&["pool", "address", "class", "not-announced"]);
+    let mut named =
+        &verdict.names(&["pool", "address", "class", "not-announced"]) - &verdict.interrupted();
     let harmed = before.harmed_in(&after);
     // If the settings differ, a Service can lose one protocol, and stay reachable by the other.
     if verdict.stderr.contains("[not-equivalent]") {
@@ -242,6 +252,15 @@ fn check_cases(first: Format) {
 #[test]
 fn verify_predicts_the_change_to_custom_resources() {
     check_cases(Format::ConfigMap);
+}
+
+/// `service-5` conflicts with `service-9`, which shares its IP and then loses it.
+#[test]
+fn verify_says_that_a_service_gets_its_shared_ip_back() {
+    let seed = 208_270_032;
+    let verdict = in_virtual_time(seed, switch(seed, Format::ConfigMap, false));
+    let expected = "error: Service default/service-5 could lose 10.2.0.2 for a moment";
+    assert!(verdict.stderr.contains(expected), "{}", verdict.stderr);
 }
 
 #[test]
