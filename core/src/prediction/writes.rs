@@ -52,8 +52,8 @@ pub(super) fn apply(
     has_rejected_config: bool,
 ) -> Outcome {
     let (config, services) = (config_writes(before, after), service_writes(before, after));
-    let run_with = |order: Vec<&Change>, batch_size: usize| {
-        let mut run = before.start(now, &before.services);
+    let run_with = |state: &State, order: Vec<&Change>, batch_size: usize| {
+        let mut run = state.start(now, &state.services);
         let old = run.controller.config().cloned();
         for batch in order.chunks(batch_size) {
             run.edit(batch);
@@ -74,25 +74,37 @@ pub(super) fn apply(
         other_orders.push(services.iter().rev().chain(&config).collect());
     }
     let (mut histories, mut possible_rejection) = (Vec::new(), None);
-    let mut try_order = |order, batch_size| {
-        let (run, _) = run_with(order, batch_size);
+    let mut try_order = |state: &State, order: Vec<&Change>, batch_size| {
+        let (run, _) = run_with(state, order, batch_size);
         if let Some((_, error)) = run.controller.refused() {
             possible_rejection = Some(error.to_owned());
         }
         histories.push(run.history().clone());
     };
     for order in other_orders {
-        try_order(order, 1);
+        try_order(before, order, 1);
     }
     // A rejected configuration becomes active when the IPs that it lacks are released, unless a write of the same batch takes one.
     if has_rejected_config && services.len() > 1 {
-        try_order(services.iter().chain(&config).collect(), services.len());
         try_order(
+            before,
+            services.iter().chain(&config).collect(),
+            services.len(),
+        );
+        try_order(
+            before,
             services.iter().rev().chain(&config).collect(),
             services.len(),
         );
     }
-    let (run, old) = run_with(config.iter().chain(&services).collect(), 1);
+    // A waiting Service can take one too: while the IP that replaces it is being probed, the configuration stays rejected.
+    if has_rejected_config && !services.is_empty() && before.configs.len() > 1 {
+        let mut active = before.clone();
+        active.configs.pop();
+        let newest = config_writes(&active, after);
+        try_order(&active, services.iter().chain(&newest).collect(), 1);
+    }
+    let (run, old) = run_with(before, config.iter().chain(&services).collect(), 1);
     histories.push(run.history().clone());
     let is_deterministic = config.len() + services.len() <= 1
         && run

@@ -70,6 +70,18 @@ fn expects_that_a_batch_of_writes_can_keep_a_configuration_rejected() {
     assert_eq!(effects(&plan)[1], "may-get-ip");
 }
 
+/// `service-1` takes the IP that the rejected ConfigMap lacks, so `service-2` does not get the new one.
+#[test]
+fn expects_that_a_waiting_service_can_keep_a_configuration_rejected() {
+    let preparation = [
+        service(1, Some("10.1.0.1")),
+        service(2, None),
+        config_map("10.1.0.2"),
+    ];
+    let plan = plan_after(&preparation, &[service(0, Some("10.1.0.8"))]);
+    assert_eq!(effects(&plan), ["changes-ip", "may-get-ip", "may-get-ip"]);
+}
+
 #[test]
 fn says_that_speakers_can_use_a_rejected_configuration() {
     for (only_ip, is_rejected) in [("10.1.0.1", false), ("10.1.0.2", true)] {
