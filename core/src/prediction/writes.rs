@@ -97,7 +97,7 @@ pub(super) fn apply(
             services.len(),
         );
     }
-    // A waiting Service can take one too: while the IP that replaces it is being probed, the configuration stays rejected.
+    // A waiting Service can also take a released IP, because the configuration stays rejected while the former holder's new IP is probed.
     if has_rejected_config && !services.is_empty() && before.configs.len() > 1 {
         let mut active = before.clone();
         active.configs.pop();
