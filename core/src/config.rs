@@ -289,6 +289,8 @@ pub struct Peer {
     pub my_asn: u32,
     /// 0 accepts any AS other than `my_asn`.
     pub peer_asn: u32,
+    /// Whether `peer_asn` follows from `dynamicASN`.
+    pub has_dynamic_asn: bool,
     /// Unspecified for the router on `interface`.
     pub peer_address: IpAddr,
     /// The interface of a peer that is configured without an address (unnumbered BGP).

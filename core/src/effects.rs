@@ -226,6 +226,8 @@ fn peer_facts(config: &Config, peer: &Peer) -> (String, BTreeMap<&'static str, S
         // `migrate::reverse::check_peers` warns of these two, because their effect depends on the settings and on MetalLB's release.
         graceful_restart: _,
         is_dual_stack: _,
+        // Only changes the advice for a failed session.
+        has_dynamic_asn: _,
         my_asn,
         peer_asn,
         vrf,

@@ -324,6 +324,7 @@ fn session_advice(error: &SessionError) -> String {
         Cause::NoOpen => format!("the router's packets do not reach the node: if they pass another router, enable eBGP multihop for the neighbor {node} on the router"),
         Cause::NoKeepalive => format!("the node's packets do not reach the router: remove TTL security from the neighbor {node} on the router, or set bgp.ttl-security in FerroLB's settings"),
         Cause::PeerAs => "set peerASN (peer-asn) of the peer to the router's AS number".to_owned(),
+        Cause::DynamicAs => "set dynamicASN of the BGPPeer to internal if the router has the AS number in myASN, and otherwise to external".to_owned(),
         Cause::OwnAs => format!("set myASN (my-asn) of the peer to the remote AS that the router has for the neighbor {node}"),
         Cause::Identifier => "remove routerID (router-id) from the peer, or set one that differs from the router's".to_owned(),
         Cause::Shutdown => format!("enable the neighbor {node} on the router again"),

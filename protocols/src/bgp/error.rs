@@ -35,6 +35,8 @@ pub enum Cause {
     NoKeepalive,
     /// The peer has another AS number than the configured one.
     PeerAs,
+    /// The same, if the configuration only says whether the peer is internal or external. A session reports this as `PeerAs`.
+    DynamicAs,
     /// The peer expects another AS number of the node.
     OwnAs,
     /// Both ends have the same BGP identifier, or one of them has an invalid one.

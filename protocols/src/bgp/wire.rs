@@ -40,7 +40,7 @@ pub enum Error {
     Type(u8),
     #[error("Unsupported Version Number: {0}")]
     Version(u8),
-    #[error("Bad Peer AS: received AS {received}, expected AS {expected}")]
+    #[error("Bad Peer AS: received AS {received}, expected {}", describe_expected_as(*expected))]
     PeerAs { received: u32, expected: u32 },
     #[error("Bad BGP Identifier: {0}")]
     Identifier(Ipv4Addr),
@@ -56,6 +56,14 @@ pub enum Error {
     NetworkField,
     #[error("ROUTE-REFRESH Message Error: invalid length")]
     RouteRefreshLength,
+}
+
+/// See [`Params::peer_asn`](super::Params::peer_asn).
+fn describe_expected_as(asn: u32) -> String {
+    match asn {
+        0 => "another AS than the node's, because dynamicASN is external".to_owned(),
+        _ => format!("AS {asn}"),
+    }
 }
 
 impl Error {

@@ -77,10 +77,12 @@ impl Rules<'_> {
                 .error("unknown-bfd-profile", profile.node, message)
                 .help(defined(self.bfd_profiles.iter().copied())));
         }
+        let has_dynamic_asn = !raw.dynamic_asn.value.is_empty();
         Ok(Peer {
             name: name.to_owned(),
             my_asn,
             peer_asn,
+            has_dynamic_asn,
             peer_address,
             peer_port: match raw.peer_port.value {
                 0 => DEFAULT_PORT,
@@ -93,7 +95,8 @@ impl Rules<'_> {
             node_selectors,
             password,
             bfd_profile: profile.value.clone(),
-            ebgp_multihop: raw.ebgp_multihop.value,
+            // MetalLB accepts the field beside `dynamicASN: internal`, and FRR ignores it for iBGP.
+            ebgp_multihop: raw.ebgp_multihop.value && !(has_dynamic_asn && my_asn == peer_asn),
             connect_time,
             graceful_restart: raw.enable_graceful_restart.value,
             is_dual_stack: self.config.format == Format::ConfigMap
@@ -222,7 +225,7 @@ fn autonomous_systems(place: &Scope<'_>, raw: &raw::Peer) -> Result<(u32, u32)> 
             return error("conflict", dynamic.node, message);
         }
     };
-    if my_asn == peer_asn && raw.ebgp_multihop.value {
+    if my_asn == raw.peer_asn.value && raw.ebgp_multihop.value {
         let message = "invalid ebgp-multihop for an iBGP peer (my-asn equals peer-asn)";
         return error("ibgp-multihop", raw.ebgp_multihop.node, message)
             .map_err(|error| error.help("remove it: iBGP peers may be any number of hops away"));

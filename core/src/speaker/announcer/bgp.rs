@@ -112,10 +112,14 @@ impl Announcer {
     /// The reasons for the sessions that are down.
     pub(super) fn failed_sessions(&self) -> impl Iterator<Item = Reason> + '_ {
         self.bgp.peers.current.iter().filter_map(|peer| {
+            let mut why = peer.session.as_ref().err()?.clone();
+            if why.cause == bgp::Cause::PeerAs && peer.desired.has_dynamic_asn {
+                why.cause = bgp::Cause::DynamicAs;
+            }
             Some(Reason::new(reason::BgpSessionDown {
                 peer: peer.desired.params.key(),
                 was_up: peer.was_up,
-                why: peer.session.as_ref().err()?.clone(),
+                why,
             }))
         })
     }

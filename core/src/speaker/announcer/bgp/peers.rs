@@ -25,6 +25,8 @@ pub(crate) struct DesiredPeer {
     pub(crate) names: Vec<String>,
     /// Not in `params`: a change must not close the session.
     prepend: u8,
+    /// Not in `params` either.
+    pub(crate) has_dynamic_asn: bool,
     pub(crate) params: Arc<Params>,
     pub(crate) bfd: Option<(bfd::Peer, bfd::Params)>,
     /// The format of the configuration that `params` come from.
@@ -79,6 +81,7 @@ pub(crate) fn desired<'a>(
         desired.push(DesiredPeer {
             names: vec![peer.name.clone()],
             prepend: settings.as_path_prepend,
+            has_dynamic_asn: peer.has_dynamic_asn,
             params,
             bfd,
             format: config.format,

@@ -529,6 +529,21 @@ fn session_follows_the_fields_of_its_peer() {
             },
         ),
         (
+            "peerASN: 0, dynamicASN: internal, ebgpMultiHop: true",
+            bgp::Params {
+                peer_asn: 64512,
+                ..(*default).clone()
+            },
+        ),
+        (
+            "peerASN: 0, dynamicASN: external, ebgpMultiHop: true",
+            bgp::Params {
+                peer_asn: 0,
+                ebgp_multihop: true,
+                ..(*default).clone()
+            },
+        ),
+        (
             "keepaliveTime: 5s",
             bgp::Params {
                 hold_time: seconds(15),
@@ -546,6 +561,32 @@ fn session_follows_the_fields_of_its_peer() {
         let host = running(&[("BGPPeer", "first", &spec)]);
         let peers: Vec<_> = host.peers.into_values().collect();
         assert_eq!(peers, [Arc::new(expected)], "{spec}");
+    }
+}
+
+#[test]
+fn wrong_as_number_names_the_field_that_the_peer_has() {
+    for (asn, received, field, other_field) in [
+        ("peerASN: 64513", 64514, "peerASN", "dynamicASN"),
+        ("peerASN: 64512", 64514, "peerASN", "dynamicASN"),
+        ("dynamicASN: internal", 64514, "dynamicASN", "peerASN"),
+        ("dynamicASN: external", 64512, "dynamicASN", "peerASN"),
+    ] {
+        let spec = format!("myASN: 64512, peerAddress: 192.0.2.1, {asn}");
+        let mut host = running(&[("BGPPeer", "first", &spec)]);
+        let (id, params) = host.peers.first_key_value().unwrap();
+        let error = bgp::wire::Error::PeerAs {
+            received,
+            expected: params.peer_asn,
+        };
+        host.handle(Event::Bgp(bgp::Report::Down(*id, (&error).into())));
+        let reason = host.problems().next().unwrap().reason;
+        let text = format!("{reason}: {:?}", reason.fix());
+        assert!(text.contains(field), "{text}");
+        assert!(
+            !text.contains(other_field) && !text.contains("AS 0"),
+            "{text}"
+        );
     }
 }
 
