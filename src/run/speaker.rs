@@ -148,8 +148,8 @@ impl Protocols {
     }
 }
 
-/// Whether each peer is in a subnet of this node. Leaves out unnumbered and link-local peers, which always are, and the peers of a VRF
-/// whose interfaces cannot be listed.
+/// Whether each peer is in a subnet of this node. Leaves out unnumbered and IPv6 link-local peers, which always are, and the peers of a
+/// VRF whose interfaces cannot be listed.
 fn connected_peers<'a>(peers: impl Iterator<Item = &'a PeerKey>) -> BTreeMap<PeerKey, bool> {
     let mut interfaces_by_vrf = BTreeMap::new();
     peers

@@ -45,7 +45,7 @@ pub struct ComponentState {
     pub outside_subnets: Vec<String>,
     /// For each CIDR of the layer 2 pools, whether the node is connected to it. Empty if the election ignores subnets.
     pub connected_ranges: BTreeMap<String, bool>,
-    /// For each BGP peer of the node that is neither unnumbered nor link-local, whether it is in a subnet of the node.
+    /// For each BGP peer of the node that is neither unnumbered nor in fe80::/10, whether it is in a subnet of the node.
     pub connected_peers: BTreeMap<PeerKey, bool>,
     /// Whether the speaker's node is drained. `None`: the component cannot drain a node.
     pub is_drained: Option<bool>,

@@ -37,15 +37,14 @@ impl PeerKey {
         }
     }
 
-    /// The address of a peer that can be several hops away. `None` for an unnumbered or a link-local peer.
+    /// The address of a peer that can be several hops away. `None` for an unnumbered or an IPv6 link-local peer.
+    ///
+    /// Despite RFC 3927 §2.7, some hosting companies have multihop peers in 169.254.0.0/16.
     pub fn routable_address(&self) -> Option<IpAddr> {
         let Endpoint::Address(address) = &self.endpoint else {
             return None;
         };
-        let is_link_local = match address.ip() {
-            IpAddr::V4(ip) => ip.is_link_local(),
-            IpAddr::V6(ip) => ip.is_unicast_link_local(),
-        };
+        let is_link_local = matches!(address.ip(), IpAddr::V6(ip) if ip.is_unicast_link_local());
         (!is_link_local).then_some(address.ip())
     }
 

@@ -51,11 +51,16 @@ fn distant_ebgp_peer_needs_multihop_with_frr() {
         .clone()
         .with_router(&dynamic)
         .expect(FRR, Error, CODE);
+    // Unlike an IPv6 link-local peer, this one can be behind a router.
+    far_from(healthy(), "169.254.77.1:179")
+        .with_router(&json!({"peerAddress": "169.254.77.1"}))
+        .expect(FRR, Error, CODE);
 
     healthy().with_router(&json!({})).expect(FRR, Silent, CODE);
     for fields in [
         json!({"ebgpMultiHop": true}),
         json!({"peerASN": 1}),
+        json!({"peerASN": 0, "dynamicASN": "internal", "ebgpMultiHop": true}),
         only_near(),
         json!({"peerAddress": "fe80::1"}),
         json!({"peerAddress": "", "interface": "eth0"}),

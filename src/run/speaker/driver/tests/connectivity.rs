@@ -49,12 +49,16 @@ fn peer_is_connected_if_it_is_in_a_subnet_of_the_node() {
     let peers = [
         "127.0.0.2:179",
         "203.0.113.77:179",
+        "169.254.77.1:179",
         "[fe80::1]:179",
-        "169.254.0.1:179",
         "eth0",
         "127.0.0.2:179%absent",
     ]
     .map(bgp::PeerKey::from);
-    let expected = [(peers[0].clone(), true), (peers[1].clone(), false)];
+    let expected = [
+        (peers[0].clone(), true),
+        (peers[1].clone(), false),
+        (peers[2].clone(), false),
+    ];
     assert_eq!(connected_peers(peers.iter()), expected.into());
 }
