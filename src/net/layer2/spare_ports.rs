@@ -30,7 +30,7 @@ struct RouteSearch {
 /// The last search for each interface that has a reverse path filter and no address, by its index.
 ///
 /// A search is repeated only after [`RECHECK`]. The kernel walks through all its routes for it, which would delay the reaction to a lost
-/// link.
+/// link. The monitor can wake just before a search is due and then sleep as long again, so a new route takes up to twice that time.
 #[derive(Debug, Default)]
 pub(super) struct SparePorts(BTreeMap<u32, RouteSearch>);
 
