@@ -198,6 +198,20 @@ fn ready_nodes_that_never_saw_each_other_all_answer() {
     }
 }
 
+/// After a failed join, memberlist is isolated exactly while it knows of another node.
+#[test]
+fn node_that_never_joined_another_keeps_the_vip_while_that_one_comes_and_goes() {
+    let mut nodes = Nodes::new();
+    let node = &mut nodes.nodes[0];
+    node.set_members(nodes.now, &Status::Isolated);
+    node.set_check(nodes.now, Check::Ready);
+    let alone = Status::Members([("0".into(), node.metadata())].into());
+    for (step, status) in (1..).zip([&alone, &Status::Isolated, &alone]) {
+        node.set_members(nodes.now + step * 10 * SECOND, status);
+        assert!(node.is_owner(), "{status:?}");
+    }
+}
+
 #[test]
 fn owner_that_returns_at_once_keeps_address() {
     for (pause, owner) in [(SECOND / 5, 0), (SECOND, 1)] {

@@ -26,8 +26,8 @@ const STALL: Duration = Duration::from_millis(500);
 /// number of such changes both grow with the cluster.
 const STATUS_DELAY_PER_MEMBER: Duration = Duration::from_millis(5);
 
-/// What this process has learnt about whether gossip works. A list with only this node counts unless all joins have failed: otherwise a
-/// speaker behind a closed port would take every IP, only because it was once the only speaker.
+/// What this process has learnt about whether gossip works. If all joins have failed, a list with only this node counts only while there
+/// is no other speaker: otherwise a speaker behind a closed port would take every IP, only because it was once the only speaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Contact {
     Untried,
@@ -380,7 +380,7 @@ impl Memberlist {
         }
         let knows_members = match self.contact {
             Contact::Untried => known.is_some() || self.push_pull.has_no_peers(),
-            Contact::Failed => false,
+            Contact::Failed => self.push_pull.has_no_peers(),
             Contact::Established => true,
         };
         let status = if knows_members {

@@ -80,7 +80,7 @@ pub enum Status {
     /// The first join is in progress.
     #[default]
     Joining,
-    /// No other speaker has ever responded. That stays so if the others are no longer listed.
+    /// Other speakers are listed, or may exist, and none has ever responded.
     Isolated,
     /// The live nodes, including suspects, and including this one unless it is leaving.
     Members(BTreeMap<Name, Metadata>),

@@ -93,16 +93,20 @@ async fn node_with_wrong_key_is_isolated() {
     assert!(dropped.iter().sum::<u64>() > 0);
 }
 
-/// The speaker would otherwise announce all IPs for good, instead of following the pods.
+/// The speaker has to follow the pods while there is another one, and must not depend on the readiness of its own pod afterwards.
 #[tokio::test]
-async fn only_speaker_becomes_isolated_when_it_cannot_join_a_new_one() {
+async fn only_speaker_is_isolated_while_one_is_listed_that_it_cannot_join() {
     let hosts = [host(8, 1, SECRET), host(8, 2, "another secret")];
     for host in &hosts {
         host.handle.set_peers(Some(BTreeSet::new()));
     }
     hosts[0].until(members(8, &[1])).await;
-    join(&hosts);
-    hosts[0].until(Status::Isolated).await;
+    for _ in 0..2 {
+        join(&hosts);
+        hosts[0].until(Status::Isolated).await;
+        hosts[0].handle.set_peers(Some(BTreeSet::new()));
+        hosts[0].until(members(8, &[1])).await;
+    }
 }
 
 #[tokio::test]
