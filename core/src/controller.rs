@@ -187,7 +187,6 @@ impl Controller {
             | Change::EndpointsDeleted(_)
             | Change::EndpointsWatched(_)
             | Change::Speakers(_)
-            | Change::SpeakerAddresses(_)
             | Change::Synced(_) => {}
         }
     }

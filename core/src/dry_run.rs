@@ -15,7 +15,7 @@ use ferrolb_protocols::memberlist::{Metadata, PodNetwork};
 use crate::config::sources::{DELETION_DELAY, SETTLE_TIME};
 use crate::controller::{Controller, Effect};
 use crate::speaker::{Params, Replay};
-use crate::view::{Change, Endpoints, Kind, Node, ObjectKey, Service, StatusWrite};
+use crate::view::{Change, Endpoints, Kind, Node, ObjectKey, Service, SpeakerPods, StatusWrite};
 
 /// Announces if no node is known. This node has no Node object, so every BGP peer counts as selecting it.
 const ANY_NODE: &str = "any";
@@ -138,17 +138,19 @@ impl DryRun {
                 ..service
             }))
         });
-        let changes = std::iter::once(Change::Speakers(Some(names.iter().cloned().collect())))
-            .chain(nodes.iter().cloned().map(Change::Node))
-            .chain(config)
-            .chain(
-                endpoints
-                    .into_iter()
-                    .flatten()
-                    .cloned()
-                    .map(Change::Endpoints),
-            )
-            .chain(services);
+        let changes = std::iter::once(Change::Speakers(Some(SpeakerPods::ready_on(
+            names.iter().cloned(),
+        ))))
+        .chain(nodes.iter().cloned().map(Change::Node))
+        .chain(config)
+        .chain(
+            endpoints
+                .into_iter()
+                .flatten()
+                .cloned()
+                .map(Change::Endpoints),
+        )
+        .chain(services);
         let healthy = Metadata {
             pod_network: Some(PodNetwork::Up),
             ..Metadata::default()

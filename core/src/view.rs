@@ -432,6 +432,29 @@ pub struct UndecodableObject {
     pub field: String,
 }
 
+/// The speakers' pods, without terminating ones.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SpeakerPods {
+    /// The nodes with a Ready pod.
+    pub ready: BTreeSet<Arc<str>>,
+    /// The node and the IP of each pod that has both. Memberlist joins these IPs.
+    pub ips: BTreeSet<(Arc<str>, IpAddr)>,
+}
+
+impl SpeakerPods {
+    /// Ready pods on these nodes, whose IPs are unknown.
+    pub fn ready_on(nodes: impl IntoIterator<Item = impl Into<Arc<str>>>) -> Self {
+        Self {
+            ready: nodes.into_iter().map(Into::into).collect(),
+            ips: BTreeSet::new(),
+        }
+    }
+
+    pub fn addresses(&self) -> BTreeSet<IpAddr> {
+        self.ips.iter().map(|(_, ip)| *ip).collect()
+    }
+}
+
 /// A change of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
@@ -465,10 +488,8 @@ pub enum Change {
         labels: Labels,
     },
     NamespaceDeleted(Arc<str>),
-    /// The nodes with a Ready speaker pod. `None` if no pod labels are configured or listing is forbidden.
-    Speakers(Option<BTreeSet<Arc<str>>>),
-    /// The addresses of all speaker pods, which memberlist joins. Follows [`Change::Speakers`].
-    SpeakerAddresses(Option<BTreeSet<IpAddr>>),
+    /// `None` if no pod labels are configured or listing is forbidden.
+    Speakers(Option<SpeakerPods>),
     /// All undecodable objects, whenever they have changed.
     Undecodable(Vec<UndecodableObject>),
     /// All objects of this kind have been reported. Repeated after each complete list.

@@ -2,11 +2,10 @@
 //!
 //! MetalLB 0.12's RBAC allows listing pods, not watching them.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ferrolb_core::view::SpeakerPods;
 use ferrolb_protocols::memberlist::Status;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::ListParams;
@@ -42,6 +41,7 @@ pub(super) async fn run(
     // From the API server's cache, because many speakers send this request often.
     let params = labels.map(|labels| ListParams::default().labels(&labels).match_any());
     let mut reported = None;
+    let mut has_only_failed_joins = false;
     loop {
         let listed_at = Instant::now();
         let mut starting = Vec::new();
@@ -56,16 +56,14 @@ pub(super) async fn run(
                 }
                 listed.ok().map(|pods| {
                     starting = nodes_without_address(&pods);
-                    nodes_and_addresses(&pods)
+                    speaker_pods(&pods)
                 })
             }
         };
         // Keep the last reported speakers if RBAC forbids the list.
         let is_new = found.is_some() && reported.as_ref() != Some(&found);
         if is_new || reported.is_none() {
-            let (nodes, addresses) = found.clone().unzip();
-            let _ = changes.send(Change::Speakers(nodes)).await;
-            let _ = changes.send(Change::SpeakerAddresses(addresses)).await;
+            let _ = changes.send(Change::Speakers(found.clone())).await;
             if reported.replace(found).is_none() {
                 let _ = changes.send(Change::Synced(Kind::Speakers)).await;
             }
@@ -73,8 +71,18 @@ pub(super) async fn run(
         if params.is_none() {
             return;
         }
-        let interval = || {
+        let mut interval = || {
             let status = gossip.as_ref().map(|status| status.borrow());
+            has_only_failed_joins = match status.as_deref() {
+                Some(Status::Isolated) => true,
+                Some(Status::Members(members)) if members.len() > 1 => false,
+                _ => has_only_failed_joins,
+            };
+            // An isolated speaker becomes the only member while no other pod is listed. If that pod returns, its speaker cannot join this
+            // one either, and both announce its IPs until the next list.
+            if has_only_failed_joins {
+                return INTERVAL;
+            }
             list_interval(status.as_deref(), &starting, listed_at - started_at)
         };
         tokio::time::sleep(INTERVAL).await;
@@ -155,13 +163,15 @@ fn nodes_without_address(pods: &[Pod]) -> Vec<Arc<str>> {
         .collect()
 }
 
-/// The nodes of the speaker pods that are ready, and the addresses of all speaker pods.
-fn nodes_and_addresses(pods: &[Pod]) -> (BTreeSet<Arc<str>>, BTreeSet<IpAddr>) {
+fn speaker_pods(pods: &[Pod]) -> SpeakerPods {
     let running = pods.iter().filter(|pod| pod.phase != Phase::Terminating);
-    let ready_nodes = running
+    let ready = running
         .clone()
         .filter(|pod| pod.is_ready)
         .filter_map(|pod| pod.node.clone())
         .collect();
-    (ready_nodes, running.filter_map(|pod| pod.ip).collect())
+    let ips = running
+        .filter_map(|pod| pod.node.clone().zip(pod.ip))
+        .collect();
+    SpeakerPods { ready, ips }
 }

@@ -89,7 +89,7 @@ impl Running {
                 "no config".to_owned()
             }
             Change::Config(it) => format!("{:?}", it.source.config),
-            Change::Speakers(nodes) => format!("{nodes:?}"),
+            Change::Speakers(Some(pods)) => format!("{:?} {:?}", pods.ready, pods.addresses()),
             other => format!("{other:?}"),
         }
     }
@@ -898,13 +898,11 @@ async fn reports_changes_of_the_ready_speakers() {
         pods(&["n1"]),
     ];
     let mut running = list_speakers(answers, Some("app=metallb"), None);
-    let addresses = "SpeakerAddresses(Some({10.0.0.1}))";
     running
         .expect(&[
-            r#"Some({"n1", "n2"})"#,
-            addresses,
+            r#"{"n1", "n2"} {10.0.0.1}"#,
             "Synced(Speakers)",
-            r#"Some({"n1"})"#,
+            r#"{"n1"} {10.0.0.1}"#,
         ])
         .await;
 }
@@ -914,7 +912,7 @@ async fn does_not_know_the_speakers_without_labels_or_permission() {
     for (answers, labels) in [(vec![], None), (vec![error(403, "forbidden")], Some("a=b"))] {
         let mut running = list_speakers(answers, labels, None);
         running
-            .expect(&["None", "SpeakerAddresses(None)", "Synced(Speakers)"])
+            .expect(&["Speakers(None)", "Synced(Speakers)"])
             .await;
     }
 }
@@ -926,6 +924,34 @@ async fn lists_speakers_rarely_while_gossip_works() {
     let running = list_speakers(answers, Some("a=b"), Some(gossip));
     tokio::time::sleep(Duration::from_secs(700)).await;
     assert_eq!(running.requests().len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lists_speakers_often_from_a_failed_join_until_there_is_another_member() {
+    let members = |names: &[&str]| {
+        Status::Members(
+            names
+                .iter()
+                .map(|name| ((*name).into(), Default::default()))
+                .collect(),
+        )
+    };
+    let (status, gossip) = value::channel(Status::Joining);
+    let answers = (0..50).map(|_| pods(&["n1"])).collect();
+    let running = list_speakers(answers, Some("a=b"), Some(gossip));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    for (next, lists) in [
+        (members(&["n1"]), 0),
+        (Status::Isolated, 10),
+        (members(&["n1"]), 10),
+        (members(&["n1", "n2"]), 0),
+        (members(&["n1"]), 0),
+    ] {
+        let before = running.requests().len();
+        status.send_replace(next.clone());
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        assert_eq!(running.requests().len() - before, lists, "{next:?}");
+    }
 }
 
 /// Lists the speakers while gossip has these members. In the first `lists_without_ip`, the pod on n2 has no IP.
@@ -946,7 +972,7 @@ fn list_starting_speakers(members: &[&str], lists_without_ip: usize) -> Running 
 async fn finds_a_speaker_whose_pod_had_no_ip_at_first() {
     let mut running = list_starting_speakers(&["n1"], 2);
     let started_at = tokio::time::Instant::now();
-    while running.next().await != "SpeakerAddresses(Some({10.0.0.1}))" {}
+    while running.next().await != r#"{"n2"} {10.0.0.1}"# {}
     assert_eq!(started_at.elapsed(), Duration::from_secs(4));
 }
 

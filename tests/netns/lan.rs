@@ -19,7 +19,7 @@ use ferrolb::run::speaker::probe;
 use ferrolb::telemetry::metrics;
 use ferrolb_core::view::{
     self, ConfigSource, DrainRequest, Endpoint, EndpointIps, Endpoints, KubernetesEvent, ObjectKey,
-    Port, Service, StatusWrite,
+    Port, Service, SpeakerPods, StatusWrite,
 };
 use ferrolb_protocols::memberlist::Key;
 use regex::RegexSet;
@@ -197,7 +197,14 @@ impl Lan {
     }
 
     pub(crate) fn start(&mut self, i: usize) {
-        let addresses: BTreeSet<IpAddr> = self.nodes.iter().map(|node| node.ip).collect();
+        let pods = SpeakerPods {
+            ips: self
+                .nodes
+                .iter()
+                .map(|node| (node.name.as_str().into(), node.ip))
+                .collect(),
+            ..SpeakerPods::default()
+        };
         let known: Vec<Change> = std::iter::once(config_map(&self.config, &self.settings))
             .chain(self.services.values().cloned())
             .chain(self.endpoints.values().cloned())
@@ -280,7 +287,7 @@ impl Lan {
         for change in known {
             running.send(change);
         }
-        running.send(Change::SpeakerAddresses(Some(addresses)));
+        running.send(Change::Speakers(Some(pods)));
         for kind in [Kind::Config, Kind::Services, Kind::Endpoints, Kind::Nodes] {
             running.send(Change::Synced(kind));
         }

@@ -42,7 +42,7 @@ pub struct Connectivity {
 
 impl Connectivity {
     /// `None` if the speaker reports no range with this IP.
-    fn is_connected_to(&self, ip: IpAddr) -> Option<bool> {
+    pub fn is_connected_to(&self, ip: IpAddr) -> Option<bool> {
         let (range, is_connected) = self.ranges.range(..=IpNet::from(ip)).next_back()?;
         range.contains(&ip).then_some(*is_connected)
     }

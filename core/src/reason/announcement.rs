@@ -268,6 +268,8 @@ pub enum NodeReason {
     Rebooted,
     /// One of the two. The gossip cannot tell them apart if the word `fwd` does not fit into a speaker's metadata.
     NewLinkOrReboot,
+    /// The explaining speaker is isolated, and this node's speaker pod has an IP in none of that speaker's subnets.
+    Distant,
 }
 
 impl Display for NodeReason {
@@ -284,6 +286,7 @@ impl Display for NodeReason {
             Self::NewLink => "comes last: its interface was down less than a minute ago",
             Self::Rebooted => "comes last: it cannot forward yet after a reboot",
             Self::NewLinkOrReboot => "comes last: its interface was down less than a minute ago, or it cannot forward yet after a reboot",
+            Self::Distant => "comes last only for speakers that are in other subnets and reach no other speaker by gossip",
         })
     }
 }

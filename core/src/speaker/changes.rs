@@ -9,7 +9,7 @@ use super::drain::Drain;
 use super::lifecycle::Phase;
 use super::nodes::CandidateChange;
 use super::{Output, Speaker};
-use crate::view::{Change, DrainRequest, Endpoints, Node};
+use crate::view::{Change, DrainRequest, Endpoints, Node, SpeakerPods};
 
 impl Speaker {
     /// The protocols get only the result of the whole batch.
@@ -32,13 +32,6 @@ impl Speaker {
                 }
                 return self.continue_start(now);
             }
-            Change::SpeakerAddresses(addresses) => {
-                if let Some(ips) = addresses {
-                    self.nodes.set_pod_ips(ips);
-                }
-                self.lifecycle.speaker_addresses = Some(addresses.clone());
-                return self.join();
-            }
             Change::Node(node) => {
                 if node.name == this_node && self.lifecycle.phase <= Phase::Running {
                     self.handover.set_leaving(false);
@@ -50,8 +43,12 @@ impl Speaker {
             }
             Change::NodeDeleted(name) if *name == this_node => self.handover.set_leaving(true),
             Change::NodeDeleted(_) => self.handover.invalidate(),
-            // With memberlist, the live speakers are known only from its first status on.
-            Change::Speakers(_) => self.lifecycle.knows_speakers |= !self.lifecycle.has_memberlist,
+            Change::Speakers(pods) => {
+                // With memberlist, the live speakers are known only from its first status on.
+                self.lifecycle.knows_speakers |= !self.lifecycle.has_memberlist;
+                self.lifecycle.speaker_addresses = Some(pods.as_ref().map(SpeakerPods::addresses));
+                self.join();
+            }
             _ => {}
         }
         self.update_announcements(now, change);
@@ -84,10 +81,16 @@ impl Speaker {
             ),
             Change::Node(node) => self.set_node(now, &node.name.clone(), Some(node)),
             Change::NodeDeleted(name) => self.set_node(now, &name, None),
-            Change::Speakers(speakers) => {
-                let change = self.nodes.set_ready_pods(speakers);
+            Change::Speakers(pods) => {
+                let (ready, ips) = pods.map(|pods| (pods.ready, pods.ips)).unzip();
+                let change = self.nodes.set_ready_pods(ready);
                 self.speakers_changed(&change);
-                self.elect_all(&change);
+                let has_new_ranks = ips.is_some_and(|ips| self.nodes.set_pod_ips(ips));
+                self.elect_all(if has_new_ranks {
+                    &CandidateChange::All
+                } else {
+                    &change
+                });
             }
             Change::IpConflicts(records) => self.conflicts.set_records(now, records),
             Change::Undecodable(objects) => self.reporting.undecodable = objects,
@@ -100,7 +103,6 @@ impl Speaker {
             | Change::ControlPlaneEndpoint(_)
             | Change::Namespace { .. }
             | Change::NamespaceDeleted(_)
-            | Change::SpeakerAddresses(_)
             | Change::Synced(_) => {}
         }
         self.settle_without_commands(now, trigger);

@@ -77,7 +77,7 @@ pub(super) struct Lifecycle {
     pub(super) has_memberlist: bool,
     pub(super) knows_speakers: bool,
     is_ready_without_config: bool,
-    /// The last [`Change::SpeakerAddresses`](crate::view::Change::SpeakerAddresses).
+    /// The addresses of the last [`Change::Speakers`](crate::view::Change::Speakers).
     pub(super) speaker_addresses: Option<Option<BTreeSet<IpAddr>>>,
     /// Whether memberlist has told the other speakers of the exit.
     has_left: bool,

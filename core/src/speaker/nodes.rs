@@ -4,6 +4,8 @@
 //! what this speaker alone has seen, each fact with its age. Handover, protected IPs, reachability probes and dead-node reports query the
 //! table, and keep no liveness of their own.
 //!
+//! Exception: an isolated speaker also elects by the [`distant`] nodes, about which only the speakers of the same subnets agree.
+//!
 //! "The speaker is gone" and "the node is gone" are different facts. Memberlist reports the first. The second needs probes of the node's
 //! kernel or a read of its Node, which [`checks`] schedules. All transitions and their thresholds are in [`row`] and
 //! [`corroboration`].
@@ -38,6 +40,7 @@ use std::time::{Duration, Instant};
 
 use ferrolb_protocols::layer2::MacAddr;
 use ferrolb_protocols::memberlist::{Hosts, Metadata, Name, shortest_detection};
+use ipnet::IpNet;
 
 pub use self::checks::{Check, KernelProbe, LinkProbe};
 pub(crate) use self::checks::{Checks, Interest};
@@ -48,6 +51,7 @@ use crate::view::Node;
 
 mod checks;
 mod corroboration;
+mod distant;
 mod row;
 mod shared;
 mod signals;
@@ -154,8 +158,19 @@ impl NodeTable {
         self.shared.set_ready_pods(nodes)
     }
 
-    /// Takes the IPs of all speaker pods. A speaker that starts has no other way to know the IP of a node whose speaker is down.
-    pub(crate) fn set_pod_ips(&mut self, ips: &BTreeSet<IpAddr>) {
+    /// Takes the nodes and IPs of all speaker pods. Returns whether nodes rank differently now.
+    pub(crate) fn set_pod_ips(&mut self, pod_ips: BTreeSet<(Name, IpAddr)>) -> bool {
+        self.update_unmet_speakers(&pod_ips.iter().map(|(_, ip)| *ip).collect());
+        self.shared.distant.set_pod_ips(pod_ips) && self.shared.is_isolated()
+    }
+
+    /// Takes the subnets of this node's interfaces that use ARP. Returns whether nodes rank differently now.
+    pub(crate) fn set_own_subnets(&mut self, subnets: impl Iterator<Item = IpNet>) -> bool {
+        self.shared.distant.set_subnets(subnets) && self.shared.is_isolated()
+    }
+
+    /// Without the IPs of the pods, a speaker that starts would not know the IP of a node whose speaker is down.
+    fn update_unmet_speakers(&mut self, ips: &BTreeSet<IpAddr>) {
         let unmet = self.unmet_speakers.get_or_insert_with(|| ips.clone());
         let met: BTreeSet<IpAddr> = self
             .speakers

@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use super::announcer::{Announcer, Trigger};
 use super::conflicts::Conflicts;
 use super::conflicts::prober::{self, Surroundings};
-use super::nodes::NodeTable;
+use super::nodes::{CandidateChange, NodeTable};
 use super::{Output, Speaker};
 use crate::ip_conflicts::ProbeResult;
 use crate::view::{KubernetesEvent, ObjectReference};
@@ -102,6 +102,10 @@ impl Speaker {
 
     pub(super) fn set_local_network(&mut self, now: Instant, local: LocalNetwork) {
         self.handover.set_links(local.links.clone());
+        let subnets = local.subnets.values().flatten().copied();
+        if self.nodes.set_own_subnets(subnets) {
+            self.elect_all(&CandidateChange::All);
+        }
         let before = std::mem::replace(&mut self.conflicts.local, local);
         let former_gateways: Vec<IpAddr> = before
             .gateways

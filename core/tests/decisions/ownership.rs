@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use ferrolb_core::rebalance::{self, Placement};
 use ferrolb_core::speaker::{self, Output, Params, Speaker};
-use ferrolb_core::view::{Change, ConfigSource, Endpoint, Endpoints, Kind, ObjectKey, Service};
+use ferrolb_core::view::{
+    Change, ConfigSource, Endpoint, Endpoints, Kind, ObjectKey, Service, SpeakerPods,
+};
 use ferrolb_protocols::memberlist::{Held, Input, Metadata, Networks, Reach, Status};
 use ferrolb_protocols::random::Random;
 
@@ -118,7 +120,7 @@ impl Cluster {
             settings: Some(settings.into()),
             ..ConfigSource::default()
         };
-        let pods = self.nodes().map(name).collect();
+        let pods = SpeakerPods::ready_on(self.nodes().map(name));
         let mut changes = vec![Change::Config(config.into()), Change::Speakers(Some(pods))];
         for number in 0..ADDRESSES {
             let nodes = if number == LOCAL { 0..2 } else { self.nodes() };
@@ -307,7 +309,7 @@ impl Cluster {
     fn update_pods(&mut self) {
         let running = self.nodes().filter(|node| self.network.is_running(*node));
         let running: Vec<usize> = running.collect();
-        let pods: BTreeSet<_> = running.iter().map(|node| name(*node)).collect();
+        let pods = SpeakerPods::ready_on(running.iter().map(|node| name(*node)));
         for node in running {
             self.handle(
                 node,

@@ -197,7 +197,18 @@ fn add_announcers(
     announcers: &BTreeSet<Arc<str>>,
     moves: &[MoveReport],
 ) {
+    let ranges = reachability::ConnectedRanges::new(components);
+    let has_subnet = |node: &str, expected: bool| {
+        let mut ips = service.ingress.iter();
+        ips.all(|ip| ranges.has_subnet(node, ip) == Some(expected))
+    };
+    let is_served_in_subnet = announcers.iter().any(|node| has_subnet(node, true));
     for node in announcers.iter().take(MAX_NODES) {
+        if is_served_in_subnet && has_subnet(node, false) {
+            let text = "also announces it, but has no interface in the IP's subnet, so clients do not connect through that node";
+            lines.add(node, text.to_owned());
+            continue;
+        }
         let requests = requests(components, node, &service.ingress);
         let outside = reachability::outside_networks(components, node, &service.ingress);
         // A router can have a route to any node for an IP outside the subnet.

@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use ferrolb_core::controller::Controller;
-use ferrolb_core::view::{self, ObjectKey};
+use ferrolb_core::view::{self, ObjectKey, SpeakerPods};
 use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
 use tokio::sync::{Mutex, Notify, mpsc};
 use tokio::task::block_in_place;
@@ -183,7 +183,7 @@ impl Folder {
         if let Some(mut responses) = self.responses() {
             responses.end_edit();
         }
-        let speakers = BTreeSet::from([self.0.node.clone()]);
+        let speakers = SpeakerPods::ready_on([self.0.node.clone()]);
         self.send(Change::Speakers(Some(speakers))).await;
         for kind in [Kind::Config, Kind::Nodes, Kind::Endpoints, Kind::Services] {
             self.send(Change::Synced(kind)).await;

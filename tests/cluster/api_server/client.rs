@@ -337,12 +337,10 @@ async fn reports_nodes_and_ready_speakers() {
 
     let mut speaker = Client::speaker(speaker_options()).await;
     let speakers = |nodes: &[&str]| {
-        Change::Speakers(Some(
-            nodes
-                .iter()
-                .map(|node| (*node).into())
-                .collect::<BTreeSet<_>>(),
-        ))
+        nodes
+            .iter()
+            .map(|node| (*node).into())
+            .collect::<BTreeSet<_>>()
     };
     for (ready, expected) in [
         ("True", speakers(&["fake-1", "fake-2"])),
@@ -350,7 +348,10 @@ async fn reports_nodes_and_ready_speakers() {
     ] {
         set_ready(&pod("fake-2"), ready);
         speaker
-            .until("speakers", |change| *change == expected)
+            .until(
+                "speakers",
+                |change| matches!(change, Change::Speakers(Some(pods)) if pods.ready == expected),
+            )
             .await;
     }
     set_ready("nodes/fake-2", "Unknown");

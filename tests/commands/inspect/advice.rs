@@ -156,3 +156,36 @@ fn bgp_hints_name_the_pod_network_unless_the_policy_is_local() {
         assert_eq!(hints.contains("pod network"), !is_local);
     }
 }
+
+#[test]
+fn isolated_speakers_are_two_announcers_only_if_both_may_reach_the_clients() {
+    for (members, has_subnet, expected) in [
+        (1, [Some(true), Some(false)], &["no-gossip"][..]),
+        (1, [Some(false), Some(false)], &["no-gossip"]),
+        (1, [Some(true), Some(true)], &["two-announcers"]),
+        (1, [Some(true), None], &["two-announcers"]),
+        (1, [None, None], &["two-announcers"]),
+        (2, [Some(true), Some(false)], &["two-announcers"]),
+    ] {
+        let mut cluster = announced_by("layer2", &[1, 2]);
+        for (number, has_subnet) in (1..).zip(has_subnet) {
+            let state = state(&mut cluster, number);
+            state["members"] = json!(members);
+            if let Some(has_subnet) = has_subnet {
+                state["connectedRanges"] =
+                    json!({"192.0.2.0/28": has_subnet, "192.0.2.16/28": true});
+            }
+        }
+        let status = cluster.read(&["status"]);
+        assert_eq!(codes(&status), expected, "{members} {has_subnet:?}");
+        assert_eq!(status["healthy"], expected[0] == "no-gossip");
+        let output = cluster.run(&["explain", "web"]);
+        let explanation = text(&output.stdout);
+        let is_distant = |line: &str| line.contains("node-2") && line.contains("also announces it");
+        assert_eq!(
+            explanation.lines().any(is_distant),
+            has_subnet == [Some(true), Some(false)],
+            "{explanation}"
+        );
+    }
+}

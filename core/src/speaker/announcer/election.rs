@@ -7,6 +7,8 @@
 //! knows cannot change the result. It can only keep the elected node from announcing a protected IP: see `conflicts/protected_ips.rs`. The
 //! node's own drain state and claims are the exceptions, because the node uses them a moment before its gossip has reached the others.
 //!
+//! An isolated speaker is another exception: it ranks the nodes of other subnets last, so each subnet has its own announcer.
+//!
 //! The candidates are the nodes with a live speaker. With externalTrafficPolicy Local, they also need a ready endpoint. The live
 //! speakers are determined by the first available source:
 //!
@@ -336,6 +338,14 @@ impl<'a> Election<'a> {
     pub(super) fn has_other_candidate(&self, state: ServiceState<'_>) -> bool {
         let mut able = self.able(self.nodes_for(state), state);
         state.endpoints.any && able.any(|(_, node)| *node != self.rules.this_node)
+    }
+
+    /// Whether a [distant](SharedView::is_distant) node can announce a Service. Its speaker then elects without this node.
+    pub(super) fn has_distant_candidate(&self, state: ServiceState<'_>) -> bool {
+        let distant = self
+            .nodes_for(state)
+            .filter(|node| self.health.is_distant(node));
+        self.able(distant, state).next().is_some()
     }
 
     /// Why nodes cannot announce a Service, or rank last. Nodes with an endpoint are listed first.

@@ -193,6 +193,8 @@ impl Announcer {
             NodeReason::NoLink | NodeReason::NewLink | NodeReason::NoNetwork => MoveCause::LinkDown,
             NodeReason::NoEndpoint => MoveCause::NoReadyPod,
             NodeReason::NotSelected | NodeReason::Excluded => MoveCause::ConfigurationChanged,
+            // The former node was distant before too, so this node has only now become a candidate.
+            NodeReason::Distant => return None,
             _ => MoveCause::Unknown,
         })
     }

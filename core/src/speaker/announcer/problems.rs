@@ -312,6 +312,11 @@ impl<'a> Diagnosis<'a> {
             return excluded;
         }
         let address = addresses.find(|ip| !networks.clone().any(|subnet| subnet.contains(ip)))?;
+        // Isolated speakers in different subnets all announce the IP, and the other node may well have the IP's subnet.
+        let state = self.announcer.pools.state_of(entry);
+        if state.is_ok_and(|state| self.election().has_distant_candidate(state)) {
+            return None;
+        }
         let is_of_pods = |subnet: &IpNet| self.own.pod_networks().contains(subnet);
         let networks = networks
             .filter(|subnet| subnet.addr().is_ipv4() == address.is_ipv4() && !is_of_pods(subnet));

@@ -17,7 +17,7 @@ use crate::speaker::{Announcement, Output, Params, Speaker, Stats};
 use crate::test_log::{self, Line, Log};
 use crate::view::{
     Change, ConfigSource, Endpoint, Endpoints, KubernetesEvent, NetworkCondition, Node, ObjectKey,
-    Service,
+    Service, SpeakerPods,
 };
 use ferrolb_protocols::bfd;
 use ferrolb_protocols::bgp::{self, Attributes, PeerId};
@@ -29,6 +29,7 @@ mod as_path;
 mod bgp_peers;
 mod bgp_routes;
 mod configuration;
+mod distant;
 mod drain;
 mod election;
 mod event;
@@ -450,9 +451,9 @@ fn endpoints(name: &str, nodes: &[&str]) -> Event {
 }
 
 fn speakers(nodes: &[&str]) -> Event {
-    Event::Change(Change::Speakers(Some(
-        nodes.iter().map(|&node| Arc::from(node)).collect(),
-    )))
+    Event::Change(Change::Speakers(Some(SpeakerPods::ready_on(
+        nodes.iter().copied(),
+    ))))
 }
 
 fn member_list(members: Option<BTreeMap<Arc<str>, Metadata>>) -> Event {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use ferrolb_protocols::memberlist::{Forwarding, Metadata, Networks, PodNetwork, Reach};
 use ipnet::IpNet;
 
+use super::distant::DistantNodes;
 use super::signals::{Gossip, NodeObjects, Nodes};
 use crate::reason::NodeReason;
 use crate::view::{DrainRequest, NetworkCondition, Node};
@@ -25,6 +26,8 @@ pub(crate) struct NodeHealth {
 /// The conditions that rank a live node behind others, the most important first. The lowest value is the healthiest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Penalties {
+    /// See [`SharedView::is_distant`].
+    is_distant: bool,
     /// Whether the node's condition `NetworkUnavailable` is set, and is not held down.
     has_no_network: bool,
     /// How clients reach the node in the IP's subnet.
@@ -77,6 +80,8 @@ pub(crate) struct SharedView {
     members: Option<Nodes>,
     /// The nodes with a Ready speaker pod, if known.
     ready_pods: Option<Nodes>,
+    /// Counts only while this speaker is isolated, because speakers in different subnets do not agree about it.
+    pub(super) distant: DistantNodes,
     pub(crate) gossip: Gossip,
     /// The drained nodes, which announce nothing that another node can announce.
     pub(crate) drained: Nodes,
@@ -100,6 +105,7 @@ impl SharedView {
         NodeHealth {
             has_speaker: self.live().map(|live| live.contains(node)),
             penalties: Penalties {
+                is_distant: self.is_distant(node),
                 has_no_network: self.gossip.has_no_network(node),
                 reach: self.reach(node, ip),
                 is_rebooted: self.gossip.forwarding(node) == Some(Forwarding::Pending),
@@ -118,6 +124,9 @@ impl SharedView {
     ) -> Option<NodeReason> {
         if penalties.is_drained {
             return Some(NodeReason::Drained);
+        }
+        if penalties.is_distant && !best.is_distant {
+            return Some(NodeReason::Distant);
         }
         if penalties.of_traffic() <= best.of_traffic() {
             return None;
@@ -212,6 +221,16 @@ impl SharedView {
 
     pub(crate) fn has_members(&self) -> bool {
         self.members.is_some()
+    }
+
+    /// Whether memberlist runs, and no other speaker has responded.
+    pub(super) fn is_isolated(&self) -> bool {
+        self.objects.has_memberlist && !self.has_members()
+    }
+
+    /// Whether this speaker is isolated, and the speaker pod of another node has an IP in none of this node's subnets.
+    pub(crate) fn is_distant(&self, node: &str) -> bool {
+        self.is_isolated() && self.distant.contains(node) && *node != *self.this_node
     }
 
     /// Replaces the nodes with a Ready speaker pod. An empty list counts as none: no pod is Ready yet, or

@@ -1,5 +1,6 @@
 //! Reads the state of a running controller, speaker or `ferrolb vip`.
 
+use ferrolb_core::migrate::differences::Connectivity;
 use ferrolb_core::reason::Code;
 use ferrolb_core::view::ObjectKey;
 use tokio::time::error::Elapsed;
@@ -31,6 +32,20 @@ pub(crate) enum StateOrigin {
 }
 
 impl Component {
+    /// What a speaker reports about the subnets of its node.
+    pub(crate) fn connectivity(&self) -> Option<Connectivity> {
+        // If two nodes have the same IP, the reply can come from the other one.
+        (self.state.node.as_deref() == Some(&self.pod.node)).then(|| Connectivity {
+            ranges: self
+                .state
+                .connected_ranges
+                .iter()
+                .filter_map(|(range, is_connected)| Some((range.parse().ok()?, *is_connected)))
+                .collect(),
+            peers: self.state.connected_peers.clone(),
+        })
+    }
+
     pub(crate) async fn read(observer: &Observer, pod: Pod) -> Self {
         let (state, source) = read_state(observer, &pod)
             .await

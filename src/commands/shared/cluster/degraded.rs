@@ -1,6 +1,7 @@
 //! Detects a cluster that is degraded although it looks healthy.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use ferrolb_core::config::sources::DELETION_DELAY;
 use ferrolb_core::reason::{Code, Description, MANUAL};
@@ -8,6 +9,7 @@ use ferrolb_core::text::list;
 use ferrolb_core::view::ObjectKey;
 
 use super::nodes::Nodes;
+use super::reachability::ConnectedRanges;
 use super::{Assignments, Components, Finding, is_in_scope, object};
 use crate::kubernetes::{Observer, Pod};
 
@@ -84,7 +86,8 @@ pub(super) fn unreachable_components(
 /// Fix: allow TCP and UDP port 7946 between the nodes
 ///
 /// # Manual: `two-announcers` (installation)
-/// Cause: several of FerroLB's speakers reply to ARP or NDP for the same IP. MetalLB's metrics cannot show this
+/// Cause: several of FerroLB's speakers reply to ARP or NDP for the same IP, unless they are isolated and at most one of their nodes has the
+/// IP's subnet. MetalLB's metrics cannot show this
 ///
 /// Fix: open port 7946 (TCP and UDP) between the nodes. If it is open, the speakers' keys differ, because the Secret `memberlist` was
 /// replaced. Then [delete all speaker pods at once](security.md#change-the-gossip-key), which resets open connections
@@ -112,6 +115,7 @@ pub(super) fn split_brain(
     };
     let mut findings = Vec::new();
     let mut blamed = BTreeSet::new();
+    let ranges = ConnectedRanges::new(components);
     for (key, ip, nodes) in components.announcers("layer2") {
         let service = assignments.services.get(&key).filter(|_| nodes.len() > 1);
         let about = service.map(|service| service.reference());
@@ -123,6 +127,11 @@ pub(super) fn split_brain(
             .map(|pod| &pod.node)
             .filter(|node| nodes.contains(node))
             .collect();
+        // Isolated speakers in different subnets each announce the IP, and clients get a reply from only one of them.
+        let may_reach_clients = |node: &&Arc<str>| ranges.has_subnet(node, &ip) != Some(false);
+        if !causes.is_empty() && nodes.iter().filter(may_reach_clients).count() <= 1 {
+            continue;
+        }
         let message = match causes[..] {
             [] => format!("several nodes announce {ip}: {}", list(&nodes)),
             [node] => format!(

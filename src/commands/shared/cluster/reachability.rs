@@ -1,10 +1,11 @@
 //! Whether clients can reach the addresses that layer 2 announces.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ferrolb_core::config::Config;
 use ferrolb_core::config::settings::Layer2Settings;
+use ferrolb_core::migrate::differences::Connectivity;
 use ferrolb_core::reason::Code;
 use ferrolb_core::view::Service;
 
@@ -101,4 +102,21 @@ pub(crate) fn outside_networks<'a>(
         .flat_map(|speaker| &speaker.state.outside_subnets)
         .collect();
     addresses.iter().filter(|ip| outside.contains(ip)).collect()
+}
+
+/// To which ranges of the layer 2 pools each node is connected. Unlike [`outside_networks`], this is also known without gossip.
+pub(crate) struct ConnectedRanges<'a>(BTreeMap<&'a str, Connectivity>);
+
+impl<'a> ConnectedRanges<'a> {
+    pub(crate) fn new(components: &'a Components) -> Self {
+        let by_node = components
+            .speakers()
+            .filter_map(|speaker| Some((&*speaker.pod.node, speaker.connectivity()?)));
+        Self(by_node.collect())
+    }
+
+    /// Whether a node has the subnet of an IP. `None`: its speaker does not report that.
+    pub(crate) fn has_subnet(&self, node: &str, ip: &str) -> Option<bool> {
+        self.0.get(node)?.is_connected_to(ip.parse().ok()?)
+    }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ferrolb_core::classes::Classes;
 use ferrolb_core::reason::{NodeReason, Problem};
 use ferrolb_core::speaker::{self, Params};
-use ferrolb_core::view::{Change, ObjectKey};
+use ferrolb_core::view::{Change, ObjectKey, SpeakerPods};
 use ferrolb_protocols::bgp::Families;
 use ferrolb_protocols::memberlist::{Metadata, Networks, PodNetwork, Reach};
 
@@ -34,9 +34,9 @@ impl Replay {
         let ready = components
             .speakers()
             .filter(|speaker| speaker.pod.is_ready)
-            .map(|speaker| speaker.pod.node.clone())
-            .collect();
-        let changes = std::iter::once(Change::Speakers(Some(ready))).chain(changes.iter().cloned());
+            .map(|speaker| speaker.pod.node.clone());
+        let pods = SpeakerPods::ready_on(ready);
+        let changes = std::iter::once(Change::Speakers(Some(pods))).chain(changes.iter().cloned());
         let gossip: BTreeMap<_, _> = components
             .speakers()
             .map(|speaker| (speaker.pod.node.clone(), metadata(speaker)))

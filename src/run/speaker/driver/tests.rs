@@ -12,7 +12,7 @@ use crate::cluster::WriteError;
 use crate::run::speaker::*;
 use ferrolb_core::view::{
     ConfigSource, Endpoint, Endpoints, KubernetesEvent, NetworkCondition, Node, ObjectKey, Service,
-    StatusWrite,
+    SpeakerPods, StatusWrite,
 };
 
 mod connectivity;
@@ -339,9 +339,7 @@ async fn announces_nothing_before_all_kinds_are_known() {
         settle().await;
         assert_eq!(driven.commands(), []);
     }
-    driven
-        .send(Change::Speakers(Some(["node-1".into()].into())))
-        .await;
+    driven.send(speakers(&["node-1"], &[])).await;
     driven
         .until("the announcement", |driven| !driven.commands().is_empty())
         .await;
@@ -463,6 +461,11 @@ async fn publishes_metrics_with_a_delay() {
     );
 }
 
-fn addresses(ips: &[&str]) -> Change {
-    Change::SpeakerAddresses(Some(ips.iter().map(|ip| ip.parse().unwrap()).collect()))
+/// The nodes with a Ready speaker pod, and the IPs of the pods on node-1, node-2 and so on.
+fn speakers(ready: &[&str], ips: &[&str]) -> Change {
+    let pod = |(number, ip): (u8, &&str)| (format!("node-{number}").into(), ip.parse().unwrap());
+    Change::Speakers(Some(SpeakerPods {
+        ips: (1..).zip(ips).map(pod).collect(),
+        ..SpeakerPods::ready_on(ready.iter().copied())
+    }))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ferrolb::cluster::{Change, Cluster as _, Kind};
 use ferrolb::process::options::Speaker;
+use ferrolb_core::view::SpeakerPods;
 use serde_json::json;
 
 use super::{Client, apply, lab, patch_status, prepare, speaker_options};
@@ -43,11 +44,14 @@ async fn reports_ips_and_ready_nodes_except_for_terminating_pods() {
     kubectl(&["delete", "pod", "terminating", "--wait=false"]);
 
     let mut speaker = speaker_with_labels("app=listed").await;
-    let ips = ["192.0.2.1", "2001:db8::2"].map(|ip| ip.parse().unwrap());
-    let ips = Change::SpeakerAddresses(Some(BTreeSet::from(ips)));
-    let changes = speaker.until("IPs", |change| *change == ips).await;
-    let ready = Change::Speakers(Some(BTreeSet::from(["ready".into()])));
-    assert!(changes.contains(&ready), "{changes:?}");
+    let ips = [("ready", "192.0.2.1"), ("starting", "2001:db8::2")];
+    let pods = Change::Speakers(Some(SpeakerPods {
+        ready: BTreeSet::from(["ready".into()]),
+        ips: ips
+            .map(|(node, ip)| (node.into(), ip.parse().unwrap()))
+            .into(),
+    }));
+    speaker.until("the pods", |change| *change == pods).await;
     drop(speaker);
 
     // Without memberlist, the chart gives a speaker no labels.

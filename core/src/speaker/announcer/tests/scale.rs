@@ -15,7 +15,9 @@ fn address(number: u32) -> IpAddr {
 fn crowd() -> Host {
     let mut host = Host::new("n0");
     host.handle(config(WIDE));
-    host.handle(Event::Change(Change::Speakers(Some(live(NODES)))));
+    host.handle(Event::Change(Change::Speakers(Some(
+        SpeakerPods::ready_on(live(NODES)),
+    ))));
     for number in 0..SERVICES {
         let name = format!("s{number}");
         cluster(&name, &[&address(number).to_string()]).apply(&mut host.speaker, host.now);
@@ -43,7 +45,9 @@ fn failed_node_moves_only_its_services() {
     );
     let mut left = live(NODES);
     left.remove("n7");
-    host.handle(Event::Change(Change::Speakers(Some(left))));
+    host.handle(Event::Change(Change::Speakers(Some(
+        SpeakerPods::ready_on(left),
+    ))));
     let gained: Vec<IpAddr> = host.addresses.difference(&before).copied().collect();
     assert!(host.addresses.is_superset(&before));
     assert!((1..60).contains(&gained.len()), "{}", gained.len());
@@ -56,7 +60,9 @@ fn failed_node_moves_only_its_services() {
             .min_by_key(|node| plain_hash(node, &ip));
         assert_eq!(first.as_deref(), Some("n7"));
     }
-    host.handle(Event::Change(Change::Speakers(Some(live(NODES)))));
+    host.handle(Event::Change(Change::Speakers(Some(
+        SpeakerPods::ready_on(live(NODES)),
+    ))));
     assert_eq!(host.addresses, before);
 }
 

@@ -1,7 +1,7 @@
 //! Reads what only the [differences](ferrolb_core::migrate::differences) between FerroLB and MetalLB depend on.
 
 use ferrolb_compat::Format;
-use ferrolb_core::migrate::differences::{Connectivity, Speakers};
+use ferrolb_core::migrate::differences::Speakers;
 
 use super::{ClusterReader, has_status};
 use crate::commands::shared::cluster::{Component, Components, formats};
@@ -14,9 +14,7 @@ impl ClusterReader {
         Speakers {
             connectivity: speakers
                 .iter()
-                // If two nodes have the same IP, the reply can come from the other one.
-                .filter(|speaker| speaker.state.node.as_deref() == Some(&speaker.pod.node))
-                .map(|speaker| (speaker.pod.node.clone(), connectivity(speaker)))
+                .filter_map(|speaker| Some((speaker.pod.node.clone(), speaker.connectivity()?)))
                 .collect(),
             has_later_metallb: speakers
                 .iter()
@@ -39,18 +37,6 @@ impl ClusterReader {
                 .as_str()
                 .is_some_and(|text| !text.is_empty())),
         }
-    }
-}
-
-fn connectivity(speaker: &Component) -> Connectivity {
-    Connectivity {
-        ranges: speaker
-            .state
-            .connected_ranges
-            .iter()
-            .filter_map(|(range, is_connected)| Some((range.parse().ok()?, *is_connected)))
-            .collect(),
-        peers: speaker.state.connected_peers.clone(),
     }
 }
 

@@ -19,9 +19,7 @@ async fn state_says_to_which_layer_2_ranges_the_node_is_connected() {
         .networks
         .send_replace([subnet.parse().unwrap()].into());
     driven.send_config(POOLS).await;
-    driven
-        .send(Change::Speakers(Some(["node-1".into()].into())))
-        .await;
+    driven.send(speakers(&["node-1"], &[])).await;
     for kind in [Kind::Config, Kind::Services, Kind::Endpoints, Kind::Nodes] {
         driven.send(Change::Synced(kind)).await;
     }

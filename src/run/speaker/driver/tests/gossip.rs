@@ -120,8 +120,7 @@ async fn start(number: usize, gossip: Arc<memberlist::Handle>, timeline: &Timeli
             }],
         }));
     }
-    objects.push(Change::Speakers(Some(["node-1".into()].into())));
-    objects.push(addresses(&PEERS));
+    objects.push(speakers(&["node-1"], &PEERS));
     objects.extend(REQUIRED.map(Change::Synced));
     for change in objects {
         changes.send(change).await.unwrap();

@@ -14,7 +14,7 @@ async fn started(config: &str) -> Driven {
     driven.context.health.set_fault(Some(ERROR));
     driven.send_all().await;
     driven.send_config(config).await;
-    driven.send(Change::SpeakerAddresses(Some([].into()))).await;
+    driven.send(speakers(&[], &[])).await;
     for kind in [Kind::Services, Kind::Endpoints, Kind::Nodes] {
         driven.send(Change::Synced(kind)).await;
     }

@@ -19,6 +19,8 @@ fn rank(node: &str) -> Vec<u8> {
     rank_for(node, ADDRESS)
 }
 
+const POD_IPS: [&str; 2] = ["10.0.0.1", "10.0.0.2"];
+
 pub(super) fn rank_for(node: &str, ip: impl Display) -> Vec<u8> {
     let text = format!("{node}#{ip}");
     let hash = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
@@ -29,10 +31,7 @@ pub(super) fn rank_for(node: &str, ip: impl Display) -> Vec<u8> {
 async fn with_memberlist() -> Driven {
     let driven = driven_with(true);
     driven.send_all().await;
-    driven
-        .send(Change::Speakers(Some(["node-1".into()].into())))
-        .await;
-    driven.send(addresses(&["10.0.0.1", "10.0.0.2"])).await;
+    driven.send(speakers(&["node-1"], &POD_IPS)).await;
     driven.send(Change::Synced(Kind::Speakers)).await;
     for kind in REQUIRED {
         if kind != Kind::Speakers {
@@ -52,11 +51,7 @@ async fn with_memberlist() -> Driven {
 #[tokio::test(start_paused = true)]
 async fn joins_memberlist_before_announcing() {
     let driven = with_memberlist().await;
-    let peers = Some(
-        ["10.0.0.1", "10.0.0.2"]
-            .map(|ip| ip.parse().unwrap())
-            .into(),
-    );
+    let peers = Some(POD_IPS.map(|ip| ip.parse().unwrap()).into());
     assert_eq!(*driven.gossip.peers.lock().unwrap(), [peers]);
     settle().await;
     assert_eq!(driven.commands(), []);
@@ -68,10 +63,10 @@ async fn joins_memberlist_before_announcing() {
         .until("the announcement", |driven| !driven.commands().is_empty())
         .await;
     assert_eq!(driven.commands(), [Command::Announce(address())]);
+    driven.send(speakers(&["node-2"], &POD_IPS)).await;
+    settle().await;
+    driven.gossip.peers.lock().unwrap().clear();
     // A changed Node causes another join.
-    driven
-        .send(Change::Speakers(Some(["node-2".into()].into())))
-        .await;
     driven.send(Change::NodeDeleted("node-2".into())).await;
     driven
         .send(Change::Node(Node {
@@ -85,7 +80,7 @@ async fn joins_memberlist_before_announcing() {
         .await;
     driven
         .until("the next join", |driven| {
-            driven.gossip.peers.lock().unwrap().len() == 2
+            driven.gossip.peers.lock().unwrap().len() == 1
         })
         .await;
     assert_eq!(driven.commands().len(), 1);
@@ -108,7 +103,7 @@ async fn leaves_addresses_to_others_until_the_configuration_is_valid() {
         if has_service {
             driven.send(Change::Service(Box::new(service()))).await;
         }
-        driven.send(addresses(&["10.0.0.1", "10.0.0.2"])).await;
+        driven.send(speakers(&[], &POD_IPS)).await;
         for kind in REQUIRED {
             driven.send(Change::Synced(kind)).await;
         }
@@ -160,11 +155,7 @@ async fn uses_ready_pods_while_isolated() {
     let first = ["node-1", "node-2"]
         .into_iter()
         .min_by_key(|node| rank(node));
-    driven
-        .send(Change::Speakers(Some(
-            ["node-1".into(), "node-2".into()].into(),
-        )))
-        .await;
+    driven.send(speakers(&["node-1", "node-2"], &POD_IPS)).await;
     settle().await;
     let is_owner = driven.commands().last() == Some(&Command::Announce(address()));
     assert_eq!(is_owner, first == Some("node-1"));
@@ -348,7 +339,7 @@ async fn announces_all_addresses_before_recording_events() {
             .unwrap();
         changes.send(Change::Endpoints(endpoints)).await.unwrap();
     }
-    changes.send(Change::SpeakerAddresses(None)).await.unwrap();
+    changes.send(Change::Speakers(None)).await.unwrap();
     for kind in REQUIRED {
         changes.send(Change::Synced(kind)).await.unwrap();
     }
