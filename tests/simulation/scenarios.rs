@@ -14,6 +14,7 @@ mod first_start;
 mod handover;
 mod hosts;
 mod ip_conflicts;
+mod isolated;
 mod limits;
 mod memory;
 mod migration;

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::api::{Api, NAMESPACE};
 use super::checks::{Format, Model, Source};
-use super::conditions::{Conditions, Kind};
+use super::conditions::{Conditions, DISTANT_NODE, Kind};
 use super::event::{Deletion, Event};
 use super::history::History;
 use super::invariants::{DRAIN, SKIPPED_REVISION};
@@ -51,6 +51,11 @@ impl Cluster {
         api: &Api,
     ) -> Result<Self, String> {
         create_nodes(api, history.nodes);
+        if conditions.is_distant(DISTANT_NODE) {
+            api.change("nodes", "", &super::node_name(DISTANT_NODE), |node| {
+                node["status"]["addresses"][0]["address"] = json!(conditions.address(DISTANT_NODE));
+            });
+        }
         if history.manifest != Manifest::Metallb {
             api.put("configmaps", NAMESPACE, TAKEN_ADDRESSES, json!({}));
         }

@@ -1,6 +1,12 @@
 //! The conditions under which a history runs. They decide what is judged, and hold from its start to its end.
 
+use std::net::IpAddr;
+
 use super::invariants::Exception;
+use super::lan::{self, DISTANT_ADDRESS};
+
+/// Each cluster with several nodes has this one, and no event removes it or requests its IP.
+pub(crate) const DISTANT_NODE: usize = 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Kind {
@@ -19,6 +25,8 @@ pub(crate) enum Environment {
     #[default]
     Usual,
     ClosedGossipPort,
+    /// The port is closed too, and [`DISTANT_NODE`] is in another subnet than the clients and the other nodes.
+    ClosedPortAndTwoSubnets,
     NoMemberlist,
     /// The switch drops the packets that nodes pass on.
     SourceGuard,
@@ -36,10 +44,28 @@ pub(crate) struct Conditions {
 
 impl Conditions {
     pub(crate) fn has_gossip(self) -> bool {
-        !matches!(
+        !self.has_closed_port() && self.environment != Environment::NoMemberlist
+    }
+
+    pub(crate) fn has_closed_port(self) -> bool {
+        matches!(
             self.environment,
-            Environment::ClosedGossipPort | Environment::NoMemberlist
+            Environment::ClosedGossipPort | Environment::ClosedPortAndTwoSubnets
         )
+    }
+
+    /// Whether a node is outside the clients' subnet, so that it can serve no layer 2 IP.
+    pub(crate) fn is_distant(self, node: usize) -> bool {
+        self.environment == Environment::ClosedPortAndTwoSubnets && node == DISTANT_NODE
+    }
+
+    /// The IP of a node, and of its speaker pod.
+    pub(crate) fn address(self, node: usize) -> IpAddr {
+        if self.is_distant(node) {
+            DISTANT_ADDRESS.addr().into()
+        } else {
+            lan::address(node)
+        }
     }
 
     /// Whether each reset, hang, move and outage needs a reason or an exception.

@@ -62,6 +62,9 @@ const CLIENTS: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 15);
 
 const CLIENTS_V6: Ipv6Net = Ipv6Net::new_assert(Ipv6Addr::new(0xfd00, 1, 0, 0, 0, 0, 0, 0), 64);
 
+/// The IP and the subnet of a [distant](Conditions::is_distant) node. As for all nodes, the last octet follows from its number.
+pub(crate) const DISTANT_ADDRESS: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(10, 8, 0, 2), 24);
+
 /// What an operator can get wrong around the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Site {
@@ -285,6 +288,7 @@ enum Event {
     Tickle,
 }
 
+/// The IP of a node in the clients' subnet.
 pub(crate) fn address(node: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, u8::try_from(node + 1).unwrap()))
 }
@@ -303,7 +307,7 @@ fn now() -> Instant {
 impl Lan {
     /// Must be called on a Tokio runtime.
     pub(crate) fn new(api: Api, nodes: usize, seed: u64, conditions: Conditions) -> Self {
-        let has_closed_port = conditions.environment == Environment::ClosedGossipPort;
+        let has_closed_port = conditions.has_closed_port();
         let host = |_| Host {
             faults: Faults {
                 closed: Vec::from_iter(has_closed_port.then_some(Port::Gossip)),

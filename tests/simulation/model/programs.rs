@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::api::{Api, NAMESPACE};
 use super::conditions::Environment;
 use super::invariants::SKIPPED_REVISION;
-use super::lan::{self, Lan};
+use super::lan::Lan;
 use super::manifest::Manifest;
 use super::nodes::{Kubelet, set_ready};
 use ferrolb::cluster::Kind;
@@ -165,7 +165,7 @@ impl Programs {
             "controller"
         };
         let container = self.manifest.container(node);
-        let address = node.map(|node| lan::address(node).to_string());
+        let address = node.map(|node| self.lan.conditions().address(node).to_string());
         let host = node.unwrap_or(self.created % self.kubelets.len());
         let mut args = container.args.clone();
         args.extend(self.flags.iter().map(ToString::to_string));
@@ -493,7 +493,7 @@ impl Programs {
 fn start(api: &Api, lan: &Lan, manifest: Manifest, pod: &Pod) -> Process {
     let container = manifest.container(pod.node);
     let node = super::node_name(pod.node.unwrap_or(0));
-    let address = lan::address(pod.node.unwrap_or(0)).to_string();
+    let address = lan.conditions().address(pod.node.unwrap_or(0)).to_string();
     let env = |name: &str| {
         let (_, value) = container.env.iter().find(|(known, _)| known == name)?;
         value.clone().or_else(|| {

@@ -122,9 +122,13 @@ impl Clients {
 }
 
 impl State {
+    pub(super) fn has_link_to_clients(&self, node: usize) -> bool {
+        self.unplugged != Some(node) && !self.conditions.is_distant(node)
+    }
+
     pub(super) fn is_reachable(&self, node: usize) -> bool {
         let faults = &self.hosts[node].faults;
-        !faults.is_cut && !faults.is_blocked && self.unplugged != Some(node)
+        !faults.is_cut && !faults.is_blocked && self.has_link_to_clients(node)
     }
 
     pub(super) fn works(&self, node: usize) -> bool {
@@ -216,7 +220,7 @@ impl State {
 
     pub(super) fn has_no_pool(&self, node: usize) -> bool {
         let subnets = self.hosts[node].metadata.networks.as_ref();
-        self.unplugged != Some(node) && subnets.is_some_and(|subnets| subnets.0.is_empty())
+        self.has_link_to_clients(node) && subnets.is_some_and(|subnets| subnets.0.is_empty())
     }
 
     fn open_connections(&mut self) {

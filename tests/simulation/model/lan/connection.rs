@@ -15,7 +15,7 @@ use ipnet::IpNet;
 use tokio::sync::watch;
 
 use super::kernel::Kernel;
-use super::{Host, INTERFACE, Lan, Occupant, PORT, Port, State, address, node_at, now};
+use super::{Host, INTERFACE, Lan, Occupant, PORT, Port, State, node_at, now};
 use crate::model::node_name;
 use ferrolb::net::liveness::{LivenessFn, Probe};
 use ferrolb::net::memberlist::Hosts;
@@ -67,6 +67,10 @@ impl Connection {
                     }
                     layer2::Command::Announce(ip) | layer2::Command::AnnounceOn(ip, _) => {
                         host.layer2.insert(ip);
+                        // Neither the clients nor the devices see the announcement.
+                        if state.conditions.is_distant(plug.node) {
+                            return;
+                        }
                         state.send_gratuitous(plug.node, ip);
                         state.check_protected_ips(plug.node, ip);
                         state.check_conflict(plug.node, ip);
@@ -242,12 +246,13 @@ impl Membership for Member {
             if state.hosts[node].list.is_none() {
                 state.note_join(node);
             }
+            let address = SocketAddr::new(state.conditions.address(node), PORT);
             let host = &mut state.hosts[node];
             let metadata = &host.metadata;
             host.list.get_or_insert_with(|| {
                 let config = Config {
                     name: node_name(node).into(),
-                    address: SocketAddr::new(address(node), PORT),
+                    address,
                     metadata: metadata.clone(),
                 };
                 Memberlist::new(now(), config, random)

@@ -49,7 +49,8 @@ impl State {
     /// Sends one request for each IP from a node, and returns the replies.
     pub(super) fn probe(&mut self, node: usize, ips: &[IpAddr]) -> BTreeMap<IpAddr, Replies> {
         let is_node = |ip| {
-            (0..self.hosts.len()).any(|other| address(other) == ip && self.reaches(node, other))
+            (0..self.hosts.len())
+                .any(|other| self.conditions.address(other) == ip && self.reaches(node, other))
         };
         let is_near = |ip: &IpAddr| match ip {
             IpAddr::V4(near) => is_node(*ip) || self.site.network.contains(near),
@@ -77,7 +78,7 @@ impl State {
                     .map(mac_of),
             }
         };
-        let is_connected = !self.hosts[node].faults.is_cut && !self.networks(node).is_empty();
+        let is_connected = !self.hosts[node].faults.is_cut && self.has_link_to_clients(node);
         let replies: BTreeMap<IpAddr, Replies> = ips
             .iter()
             .filter(|ip| is_connected && is_near(ip))
@@ -95,7 +96,7 @@ impl State {
             conflict.unanswered.remove(&speaker);
         }
         for (ip, conflict) in &mut sent.conflicts {
-            if !is_connected && ips.contains(ip) {
+            if !is_connected && ips.contains(ip) && !self.conditions.is_distant(node) {
                 conflict.unanswered.insert(speaker);
                 conflict.has_missed_probe = true;
             }

@@ -58,7 +58,7 @@ impl State {
         let host = &self.hosts[node];
         self.has_joined(node)
             && !host.faults.is_cut
-            && self.unplugged != Some(node)
+            && self.has_link_to_clients(node)
             && host.faults.forwards_after_boot != Some(false)
     }
 

@@ -48,8 +48,15 @@ impl Lan {
         state.exchange_packets();
         state.use_connections(true);
         // With MetalLB's RBAC, a Service gets the gateway's IP if it requests that, and no node may announce it.
-        let needs_owner =
-            |ip: &&IpAddr| state.routes(**ip).is_empty() && state.site.gateway != Some(**ip);
+        // No client reaches a Service with the policy `Local` whose pod is on a distant node.
+        let is_distant = |ip| {
+            state
+                .only_candidate(ip)
+                .is_some_and(|node| state.conditions.is_distant(node))
+        };
+        let needs_owner = |ip: &&IpAddr| {
+            state.routes(**ip).is_empty() && state.site.gateway != Some(**ip) && !is_distant(**ip)
+        };
         for ip in ips.iter().filter(needs_owner) {
             let owners = state.owners(*ip);
             let neighbour = state.clients.neighbours.get(ip).or(owners.first());

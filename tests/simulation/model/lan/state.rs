@@ -18,10 +18,9 @@ use ferrolb_protocols::{bfd, bgp};
 use ipnet::IpNet;
 
 use super::{
-    ASNS, BFD, CLIENTS_V6, Event, Host, INTERFACE_INDEX, OTHER_ROUTERS, PORT, Port, ROUTER, Route,
-    State, address, node_at, now,
+    ASNS, BFD, CLIENTS_V6, DISTANT_ADDRESS, Event, Host, INTERFACE, INTERFACE_INDEX, OTHER_ROUTERS,
+    PORT, Port, ROUTER, Route, State, address, node_at, now,
 };
-use crate::model::conditions::Environment;
 use crate::model::invariants::UNKNOWN_NODE;
 use crate::model::node_name;
 use ferrolb::net::memberlist;
@@ -58,24 +57,46 @@ impl State {
     }
 
     pub(super) fn local_network(&self, node: usize) -> LocalNetwork {
-        let own = IpNet::new(address(node), self.site.network.prefix_len()).unwrap();
+        let is_distant = self.conditions.is_distant(node);
+        let own = if is_distant {
+            DISTANT_ADDRESS.into()
+        } else {
+            IpNet::new(address(node), self.site.network.prefix_len()).unwrap()
+        };
         let link = Link {
             index: INTERFACE_INDEX,
             has_carrier: self.unplugged != Some(node),
         };
         LocalNetwork {
-            addresses: [(own, mac_of(address(node)))].into(),
+            addresses: [(own, mac_of(own.addr()))].into(),
+            subnets: [(INTERFACE.to_owned(), self.subnets(node))].into(),
             links: [(own, link)].into(),
-            gateways: self.site.gateway.into_iter().collect(),
+            gateways: self
+                .site
+                .gateway
+                .into_iter()
+                .filter(|_| !is_distant)
+                .collect(),
             has_ipvs: self.site.has_ipvs,
             ..LocalNetwork::default()
         }
     }
 
+    /// The subnets of a node's interface, also while that has no carrier.
+    fn subnets(&self, node: usize) -> BTreeSet<IpNet> {
+        if self.conditions.is_distant(node) {
+            [DISTANT_ADDRESS.trunc().into()].into()
+        } else {
+            [self.site.network.into(), CLIENTS_V6.into()].into()
+        }
+    }
+
     pub(super) fn networks(&self, node: usize) -> BTreeSet<IpNet> {
         let is_plugged = self.unplugged != Some(node);
-        let all = [self.site.network.into(), CLIENTS_V6.into()];
-        all.into_iter().filter(|_| is_plugged).collect()
+        self.subnets(node)
+            .into_iter()
+            .filter(|_| is_plugged)
+            .collect()
     }
 
     pub(super) fn publish_networks(&self) {
@@ -98,8 +119,7 @@ impl State {
     pub(super) fn check_protected_ips(&mut self, node: usize, ip: IpAddr) {
         let is_victim = |other| other != node && address(other) == ip && self.reaches(node, other);
         let has_victim = (0..self.hosts.len()).any(is_victim);
-        let is_unknown = self.conditions.environment == Environment::ClosedGossipPort
-            && self.conditions.allows(UNKNOWN_NODE);
+        let is_unknown = self.conditions.has_closed_port() && self.conditions.allows(UNKNOWN_NODE);
         if has_victim && is_unknown {
             self.tally.excuse_ip(UNKNOWN_NODE);
         } else if has_victim || self.site.gateway == Some(ip) {
@@ -309,7 +329,7 @@ impl State {
             Event::Datagram(from, bytes) => {
                 let messages = decode_datagram(&bytes, None);
                 let messages = messages.into_iter().map(Result::unwrap).collect();
-                let from = SocketAddr::new(address(from), PORT);
+                let from = SocketAddr::new(self.conditions.address(from), PORT);
                 list.handle(now, Input::Datagram { from, messages });
             }
             Event::Request(from, life, bytes) => {
@@ -321,7 +341,7 @@ impl State {
             }
             Event::Reply(_, life, _) if life != host.life => {}
             Event::Reply(with, _, answer) => {
-                let with = SocketAddr::new(address(with), PORT);
+                let with = SocketAddr::new(self.conditions.address(with), PORT);
                 let answer = answer.map(|bytes| decode_datagram(&bytes, None).remove(0).unwrap());
                 let input = match answer {
                     Some(Message::Ack { seq_no }) => Input::StreamAck { seq_no },
