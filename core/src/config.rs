@@ -56,7 +56,8 @@ impl Config {
         self.l2_advertisements.of(&pool.name)
     }
 
-    pub(crate) fn has_layer2_pool(&self) -> bool {
+    /// Whether a pool has a layer 2 advertisement.
+    pub fn has_layer2_pool(&self) -> bool {
         self.pools
             .iter()
             .any(|pool| self.l2_advertisements_of(pool).next().is_some())

@@ -26,6 +26,11 @@ impl Mixture {
     }
 }
 
+/// Whether the speaker is known to be MetalLB's. Its status resources show that even if its image has another name.
+pub(super) fn is_metallb_speaker(speaker: &Component) -> bool {
+    speaker.is_read_from_status_resources() || product(speaker) == Some(METALLB)
+}
+
 /// The image decides only for a Ready pod that cannot be read, such as MetalLB 0.16's with its protected metrics.
 fn product(component: &Component) -> Option<&'static str> {
     // Speakers listen on their node's IP, so during a rollout MetalLB's process can reply in place of the pod that replaces it.

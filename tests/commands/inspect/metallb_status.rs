@@ -10,6 +10,7 @@ const EARLIER_UID: &str = "uid-of-an-earlier-speaker";
 const BASELINE: &str = "shop/web 192.0.2.1\n";
 const LAYER2: &str = "ServiceL2Status";
 const BGP: &str = "ServiceBGPStatus";
+const REPLIES: &str = "whether MetalLB's speakers reply to ARP and NDP";
 
 /// The Service `shop/web` has its IP, and nothing shows whether it is announced.
 fn without_status() -> Cluster {
@@ -101,7 +102,7 @@ enum Verdict {
 fn verdict(cluster: &Cluster) -> Verdict {
     let (code, report) = compare(cluster, &[]);
     let is_lost = report.contains("error[no-longer-announced] Service shop/web");
-    let is_unknown = last_line(&report) == "Not known: whether the IPs are announced";
+    let is_unknown = last_line(&report).starts_with("Not known: whether the IPs are announced");
     match (code, is_lost, is_unknown) {
         (0, false, false) => Verdict::Announced,
         (1, true, false) => Verdict::Lost,
@@ -189,7 +190,8 @@ fn objects_of_a_node_that_is_not_ready_prove_nothing() {
         &json!({"kind": "Node", "metadata": {"name": "node-1"}, "status": {"conditions": conditions}}),
     );
     let (_, report) = compare(&cluster, &[]);
-    assert!(last_line(&report).starts_with("Not known"), "{report}");
+    let unknown = "Not known: whether the IPs are announced";
+    assert!(last_line(&report).starts_with(unknown), "{report}");
 }
 
 #[test]
@@ -294,7 +296,7 @@ fn peers_whose_sessions_cannot_be_seen_are_named() {
             assert!(!warning.contains("elsewhere"), "{warning}");
         }
         assert_eq!(
-            last_line(&report) == format!("Not known: {UNKNOWN}"),
+            last_line(&report) == format!("Not known: {UNKNOWN}, and {REPLIES}"),
             is_unknown
         );
         let (_, json) = compare(&cluster, &["-o", "json"]);
@@ -303,6 +305,46 @@ fn peers_whose_sessions_cannot_be_seen_are_named() {
         assert_eq!(not_known.contains(&json!(UNKNOWN)), is_unknown);
         assert!(!text(&cluster.run(&["status"]).stdout).contains("BGP sessions"));
     }
+}
+
+/// Whether the last line and the JSON say so. The exit code has to be 0.
+fn are_replies_unknown(cluster: &Cluster) -> bool {
+    let (code, report) = compare(cluster, &[]);
+    assert_eq!(code, 0, "{report}");
+    let last_line = last_line(&report);
+    let is_unknown = last_line.starts_with("Not known: ") && last_line.ends_with(REPLIES);
+    let (_, json) = compare(cluster, &["-o", "json"]);
+    let json: Value = serde_json::from_str(&json).unwrap();
+    let not_known = json["notKnown"].as_array().unwrap();
+    assert_eq!(not_known.contains(&json!(REPLIES)), is_unknown);
+    assert!(!text(&cluster.run(&["status"]).stdout).contains(REPLIES));
+    is_unknown
+}
+
+#[test]
+fn replies_of_metallb_are_unknown_however_its_speakers_are_read() {
+    assert!(are_replies_unknown(&without_status()));
+
+    let mut mirrored = announcing();
+    mirrored.add(&speaker("example.com/speaker@sha256:0123"));
+    assert!(are_replies_unknown(&mirrored));
+
+    let mut with_config_map = Cluster::new(NAMESPACE);
+    with_config_map.serve("shop/web", Some("192.0.2.1"));
+    assert!(!are_replies_unknown(&with_config_map));
+    with_config_map.run_metallb("speaker");
+    with_config_map.announce("speaker", "shop/web", "192.0.2.1", "layer2");
+    assert!(are_replies_unknown(&with_config_map));
+}
+
+#[test]
+fn replies_are_not_mentioned_without_layer_2() {
+    let mut cluster = silent();
+    cluster.remove(&resource("L2Advertisement", "lan", &json!({})));
+    cluster.add(&resource("BGPAdvertisement", "lan", &json!({})));
+    add_peer(&mut cluster, "top-of-rack", "10.0.0.9", &json!([]));
+    cluster.add(&announcement(BGP, "web", UID));
+    assert!(!are_replies_unknown(&cluster));
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! What `status --baseline` could not see. Its exit code is the last check of a change, so the report must not let the reader take a
 //! pass for more than it is.
 
-use ferrolb_core::config::{BgpType, Peer};
+use ferrolb_core::config::{BgpType, Config, Peer};
 use ferrolb_core::reason::{Code, Description};
 
 use crate::commands::shared::cluster::{ClusterSnapshot, Component, Finding, names, object};
+use crate::commands::status::products::is_metallb_speaker;
 
 /// Each entry continues the words "Not known:".
 pub(in crate::commands::status) fn facts(cluster: &ClusterSnapshot) -> Vec<&'static str> {
@@ -12,7 +13,19 @@ pub(in crate::commands::status) fn facts(cluster: &ClusterSnapshot) -> Vec<&'sta
         (!cluster.components.knows_announcers()).then_some("whether the IPs are announced");
     let sessions = (!peers_with_unknown_sessions(cluster).is_empty())
         .then_some("whether the BGP sessions are established");
-    announcements.into_iter().chain(sessions).collect()
+    let replies =
+        has_layer2_of_metallb(cluster).then_some("whether MetalLB's speakers reply to ARP and NDP");
+    [announcements, sessions, replies]
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+/// MetalLB reports an IP as announced even if it excludes the clients' interface, and its speakers do not probe each other.
+fn has_layer2_of_metallb(cluster: &ClusterSnapshot) -> bool {
+    let config = cluster.assignments.config();
+    config.is_some_and(Config::has_layer2_pool)
+        && cluster.components.speakers().any(is_metallb_speaker)
 }
 
 /// The warning that names the routers on which the user has to look.
