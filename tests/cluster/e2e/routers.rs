@@ -14,12 +14,13 @@ use crate::lab::{
     FERROLB, apply, client, ingress, kubectl, lab as lab_command, root, run, try_run, wait_for,
     wait_or_show,
 };
+use crate::namespace::ip;
 use crate::problems::{assert_described, assert_explained, assert_healthy, assert_served_during};
 use crate::{
     LATER, NATIVE, SOON, apply_file, apply_resources, config_map, delete_config_map,
     delete_services, install, install_manifest, ready_pods,
 };
-use crate::{failover, kernel};
+use crate::{failover, kernel, stack};
 
 const ADDRESS: &str = "198.51.100.1";
 pub(crate) const NODES: [&str; 3] = ["172.30.0.11", "172.30.0.12", "172.30.0.13"];
@@ -231,11 +232,13 @@ fn add_remote_client() {
         "-n labfar link set eth0 up",
         "-n labfar route add default via 192.0.2.1",
         "netns exec labclient sysctl -qw net.ipv4.ip_forward=1",
-        "-n labn1 route replace 192.0.2.0/24 via 172.30.0.200",
-        "-n labn2 route replace 192.0.2.0/24 via 172.30.0.200",
-        "-n labn3 route replace 192.0.2.0/24 via 172.30.0.200",
     ] {
-        run("ip", &line.split(' ').collect::<Vec<_>>());
+        ip(line);
+    }
+    for node in stack::nodes().take(NODES.len()) {
+        ip(&format!(
+            "-n labn{node} route replace 192.0.2.0/24 via {ROUTER}"
+        ));
     }
 }
 

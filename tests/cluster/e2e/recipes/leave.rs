@@ -1,8 +1,10 @@
 //! Runs the blocks of `docs/leave.md` up to a real later MetalLB, with a full pool and a pending Service, and returns by
 //! `docs/replace-later-metallb.md`. METALLB_LATER names the folder of that release, which is 0.13.7 or 0.16.2.
 
+mod client;
 mod guides;
 mod modes;
+mod network;
 mod obstacle;
 mod operator;
 mod restarts;
@@ -58,7 +60,7 @@ fn stalled_switch_stops_uninstalling_and_has_a_way_back() {
     let switch = commands(RETURN, "With manifests");
     let single_apply = in_one_step(&switch);
     let prepare = commands(LEAVE, "1. Prepare");
-    let download = prepare.lines().last().unwrap();
+    let (_, without_status) = prepare.split_once('\n').unwrap();
     // With the images that are missing, the rollout that stalls, and the number of speakers that keep running.
     for (block, images, rollout, speakers) in [
         (&switch, "", "deployment/controller", 2),
@@ -71,7 +73,7 @@ fn stalled_switch_stops_uninstalling_and_has_a_way_back() {
         assert_eq!(ready_images("speaker").len(), speakers);
         assert_both_blocks_stop(operator.dist());
 
-        operator.paste(download).unwrap();
+        operator.paste(without_status).unwrap();
         for heading in ["3. Verify", "4. Switch", "5. Remove"] {
             operator.step(heading).unwrap();
         }

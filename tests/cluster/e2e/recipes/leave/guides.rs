@@ -35,13 +35,17 @@ impl Operator {
         self.paste(&commands(LEAVE, heading))
     }
 
-    /// The steps of leaving from the verification on, which are the same for both formats.
-    pub(super) fn change_to_metallb(&self) {
-        let heading = if self.helm.is_some() {
+    pub(super) fn switch_heading(&self) -> &'static str {
+        if self.helm.is_some() {
             "With Helm"
         } else {
             "4. Switch"
-        };
+        }
+    }
+
+    /// The steps of leaving from the verification on, which are the same for both formats.
+    pub(super) fn change_to_metallb(&self) {
+        let heading = self.switch_heading();
         let [verify, switch, remove] =
             ["3. Verify", heading, "5. Remove"].map(|heading| commands(LEAVE, heading));
         // The later steps stop by themselves if the operator overlooks the error.

@@ -77,6 +77,19 @@ impl Operator {
         operator
     }
 
+    /// Installs FerroLB with the CRDs, and without a pool.
+    pub(super) fn start_with_custom_resources(helm: Option<String>) -> Self {
+        let operator = Self::new(helm);
+        let install = if operator.helm.is_some() {
+            "helm install -n metallb-system --create-namespace metallb ferrolb-$VERSION.tgz --set crds.enabled=true"
+        } else {
+            "kubectl apply -f manifests/metallb-native.yaml"
+        };
+        operator.paste(install).unwrap();
+        operator.wait_for_rollout();
+        operator
+    }
+
     /// Installs MetalLB in the mode `native` or `frr-k8s`, and fills its pool. The pods of frr-k8s never start, so only layer 2 works.
     pub(super) fn start_with_metallb(helm: Option<String>, mode: &str) -> Self {
         let mut operator = Self::new(helm);
