@@ -147,3 +147,23 @@ fn ferrolb_whose_pods_never_ran_can_be_uninstalled() {
     }
     assert!(!stops_uninstalling(&cluster));
 }
+
+#[test]
+fn image_with_the_names_of_both_products_is_not_taken_for_metallb() {
+    for (image, is_metallb) in [
+        ("example.com/metallb/controller:stable", true),
+        ("example.com/ferrolb/metallb-controller:stable", false),
+        ("example.com/metallb/controller:v0.2.0", false),
+    ] {
+        let mut cluster = Cluster::new(NAMESPACE);
+        set_image(&mut cluster, "controller", image);
+        set_image(
+            &mut cluster,
+            "speaker",
+            &image.replace("controller", "speaker"),
+        );
+        cluster.disconnect_all();
+        let line = first_line_of_status(&cluster);
+        assert_eq!(line.contains("MetalLB"), is_metallb, "{line}");
+    }
+}

@@ -162,6 +162,9 @@ fn all_differences_are_warnings_while_a_later_metallb_runs() {
         ("quay.io/metallb/speaker:v0.16.2", false, 1),
         ("quay.io/metallb/speaker:v0.12.1", true, 1),
         ("registry.example/metallb/speaker:v0.1.0", true, 1),
+        ("registry.example/metallb/speaker:v0.2.0", true, 1),
+        ("registry.example/ferrolb/metallb-speaker:stable", true, 1),
+        ("registry.example/mirror/speaker:stable", true, 1),
     ] {
         let mut cluster = cluster.clone().with_far_image(image);
         if !is_ready {

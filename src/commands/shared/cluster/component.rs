@@ -9,6 +9,18 @@ use super::{is_forbidden, metallb_metrics};
 use crate::kubernetes::{Observer, Pod};
 use crate::telemetry::state::{ComponentState, ProblemReport, ServiceDecision};
 
+/// The minor number of the oldest release of MetalLB that the commands know. Lower versions are FerroLB's.
+const FIRST_METALLB_RELEASE: u32 = 3;
+
+/// The product that the name and the tag of an image suggest.
+#[derive(PartialEq, Eq)]
+enum Image {
+    FerroLb,
+    MetalLb,
+    /// A mirror can rename either product's image.
+    Unknown,
+}
+
 pub(crate) struct Component {
     pub(crate) pod: Pod,
     /// Empty if the pod is unreachable.
@@ -92,17 +104,22 @@ impl Component {
         matches!(self.source, StateOrigin::Metrics)
     }
 
+    /// Whether the component is MetalLB's. For a pod that cannot be read, such as MetalLB 0.16's with its protected metrics, the image decides.
+    pub(crate) fn seems_to_be_metallb(&self) -> bool {
+        self.is_metallb() || !self.is_reachable() && self.product_of_image() == Image::MetalLb
+    }
+
     /// The minor number of MetalLB's release, such as 12 for 0.12.1, if the image's tag shows it.
     pub(crate) fn metallb_release(&self) -> Option<u32> {
-        let image = self.pod.image.split('@').next()?;
-        let (name, tag) = image.rsplit_once(':')?;
-        let may_be_metallb = self.is_metallb() || !self.is_reachable() && name.contains("metallb");
-        let minor = tag
-            .trim_start_matches('v')
-            .strip_prefix("0.")?
-            .split(|c: char| !c.is_ascii_digit())
-            .next()?;
-        minor.parse().ok().filter(|_| may_be_metallb)
+        self.minor_version()
+            .filter(|_| self.seems_to_be_metallb() && !self.has_ferrolb_tag())
+    }
+
+    /// The second number of a tag such as `v0.12.1`.
+    fn minor_version(&self) -> Option<u32> {
+        let numbers = self.image_version()?.strip_prefix("0.")?;
+        let minor = numbers.split(|c: char| !c.is_ascii_digit()).next()?;
+        minor.parse().ok()
     }
 
     /// The tag of the image, without a leading `v`.
@@ -112,16 +129,30 @@ impl Component {
         Some(tag.trim_start_matches('v'))
     }
 
-    /// Whether the image is tagged as a build of this release. A private registry can have FerroLB's images under MetalLB's names.
+    /// Whether the image is tagged as a release of FerroLB. A private registry can have FerroLB's images under MetalLB's names.
     pub(crate) fn has_ferrolb_tag(&self) -> bool {
         let release = self
             .image_version()
             .and_then(|version| version.split('-').next());
         release == Some(env!("CARGO_PKG_VERSION"))
+            || self
+                .minor_version()
+                .is_some_and(|minor| minor < FIRST_METALLB_RELEASE)
     }
 
     pub(crate) fn has_ferrolb_image(&self) -> bool {
-        self.pod.image.contains("ferrolb") || self.has_ferrolb_tag()
+        self.product_of_image() == Image::FerroLb
+    }
+
+    /// The only rule by which an image names a product. Signs of FerroLB come first, because its images often keep MetalLB's name too.
+    fn product_of_image(&self) -> Image {
+        if self.pod.image.contains("ferrolb") || self.has_ferrolb_tag() {
+            Image::FerroLb
+        } else if self.pod.image.contains("metallb") {
+            Image::MetalLb
+        } else {
+            Image::Unknown
+        }
     }
 
     pub(super) fn serves_state(&self) -> bool {

@@ -82,8 +82,7 @@ impl Components {
             return "unknown".to_owned();
         };
         let image = &component.pod.image;
-        let is_metallb =
-            !component.has_ferrolb_tag() && (component.is_metallb() || image.contains("metallb"));
+        let is_metallb = component.seems_to_be_metallb() && !component.has_ferrolb_tag();
         match component.image_version() {
             Some(version) if is_metallb => format!("MetalLB {version}"),
             None if is_metallb => "MetalLB".to_owned(),

@@ -19,9 +19,7 @@ use crate::kubernetes::Observer;
 /// The format that MetalLB's controller reads, if its image shows the release.
 pub(super) fn of_metallb(controller: &Component) -> Option<Format> {
     match controller.metallb_release()? {
-        // These are the versions of FerroLB's images, in a registry whose name contains `metallb`.
-        ..3 => None,
-        3..13 => Some(Format::ConfigMap),
+        ..13 => Some(Format::ConfigMap),
         13.. => Some(Format::Resources),
     }
 }

@@ -42,9 +42,7 @@ impl ClusterReader {
 
 /// Whether a speaker runs, and is of MetalLB 0.13 or later. If its image has no version, the `active` format tells the releases apart.
 fn runs_later_metallb(speaker: &Component, active: Format) -> bool {
-    // MetalLB 0.16 protects its metrics, so only the image shows the product.
-    let has_metallb_image = speaker.pod.image.contains("metallb") && !speaker.has_ferrolb_tag();
-    let runs_metallb = speaker.is_metallb()
-        || speaker.pod.is_ready && !speaker.is_reachable() && has_metallb_image;
+    let runs_metallb =
+        speaker.seems_to_be_metallb() && (speaker.is_reachable() || speaker.pod.is_ready);
     runs_metallb && formats::of_metallb(speaker).unwrap_or(active) == Format::Resources
 }
