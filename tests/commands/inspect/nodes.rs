@@ -313,3 +313,39 @@ fn verdicts_do_not_depend_on_the_wording_of_a_release() {
     let status = reworded(cluster, 3).read(&["status"]);
     assert_eq!(codes(&status), ["node-not-ready"]);
 }
+
+#[test]
+fn announcing_speaker_without_a_node_is_to_be_shut_down() {
+    for why in [Outcome::NoNeighbour, Outcome::NoConnection] {
+        let mut cluster = healthy();
+        report(
+            &mut cluster,
+            2,
+            "default/web",
+            failed_probe("192.0.2.1", why),
+        );
+        let other = reason::NoAnswer {
+            node: "node-2".into(),
+            ..failed_probe("192.0.2.2", why)
+        };
+        report(&mut cluster, 3, "default/other", other);
+        cluster.decisions.get_mut("default/other").unwrap()["candidates"] =
+            json!(["node-2", "node-1"]);
+        let advises_shutdown = |cluster: &Cluster, command: &[&str]| {
+            let output = cluster.read(command);
+            assert!(codes(&output).contains(&"no-answer"), "{output}");
+            let problems = output["problems"].to_string();
+            let advises = problems.contains("shut the machine node-1 down");
+            assert_eq!(problems.contains("Node does not exist"), advises);
+            advises
+        };
+        assert!(!advises_shutdown(&cluster, &["status"]));
+
+        // The other speakers still elect node-1, whose speaker stays in memberlist.
+        cluster.remove(&node("node-1", "True", ""));
+        cluster.remove(&pod(NAMESPACE, "speaker-1"));
+        assert!(advises_shutdown(&cluster, &["status"]));
+        assert!(advises_shutdown(&cluster, &["explain", "web"]));
+        assert!(!advises_shutdown(&cluster, &["explain", "other"]));
+    }
+}

@@ -1,7 +1,8 @@
 //! Faults of single nodes and their speakers. From the outside they look like faults of the network, so these findings come first, and
 //! replace those that would blame a switch or a firewall.
 //!
-//! [`examine`] runs before anything else uses the speakers' states, and [`replace_symptoms`] when the other findings are known.
+//! [`examine`] runs before anything else uses the speakers' states, and [`replace_symptoms`] and
+//! [`explain_deleted_nodes`] when the other findings are known.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use ferrolb_core::text::counted;
 use ferrolb_core::view::{Change, Labels, Node, ObjectKey, Service};
 
 use super::component::StateOrigin;
-use super::{Component, Components, Finding, is_in_scope, names, object};
+use super::{ClusterSnapshot, Component, Components, Finding, is_in_scope, names, object};
 use crate::kubernetes::{Observer, Pod, shell_word};
 use crate::telemetry::state::ComponentState;
 
@@ -30,6 +31,10 @@ impl Nodes {
 
     pub(crate) fn labels(&self, name: &str) -> Option<&Labels> {
         self.0.get(name).map(|node| &node.labels)
+    }
+
+    fn exists(&self, name: &str) -> bool {
+        self.0.contains_key(name)
     }
 
     fn is_ready(&self, name: &str) -> bool {
@@ -246,6 +251,35 @@ fn not_ready(observer: &Observer, speaker: &Component) -> Finding {
         Description::error(Code::NodeNotReady, message, advice)
     };
     Finding::new(object("Node", "", &pod.node), description)
+}
+
+/// A machine whose Node was deleted can keep its speaker. That speaker stays in memberlist, and wins IPs that it cannot serve. Its pod is
+/// gone, so only the election of the other speakers shows it. This replaces the advice of the failed probes for those IPs.
+pub(super) async fn explain_deleted_nodes(
+    observer: &Observer,
+    snapshot: &ClusterSnapshot,
+    findings: &mut [Finding],
+) {
+    let is_symptom = |finding: &Finding| finding.is_any(&FAILED_PROBES);
+    let services: BTreeSet<ObjectKey> = findings
+        .iter()
+        .filter(|finding| is_symptom(finding))
+        .map(|finding| finding.about.key.clone())
+        .collect();
+    let decisions = snapshot.decisions_about(observer, services.iter()).await;
+    for finding in findings {
+        let decision = decisions.get(&finding.about.key);
+        if let Some(node) = decision.and_then(|decision| decision.candidates.first())
+            && is_symptom(finding)
+            && !snapshot.nodes.exists(node)
+        {
+            finding.text +=
+                &format!("; the speaker on {node} still runs, but that Node does not exist");
+            finding.fix = format!(
+                "shut the machine {node} down, so that other nodes take over its IPs. Without a Node, its speaker and kube-proxy can miss changes of Services and pods"
+            );
+        }
+    }
 }
 
 /// Removes the findings of Services that the fault of a node explains, and names those Services in the finding about that node.

@@ -127,6 +127,7 @@ pub(super) async fn collect(
     on_hold::explain(services, &mut findings);
     split_configuration::explain(components, &mut findings);
     nodes::replace_symptoms(components, services, only, &mut findings);
+    nodes::explain_deleted_nodes(observer, snapshot, &mut findings).await;
     if !is_preflight {
         findings.extend(stalled::expired_lease(observer, components, &assignments.classes).await);
         let mut waiting = stalled::waiting_services(components, assignments, &findings);
