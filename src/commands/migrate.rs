@@ -55,6 +55,15 @@ impl MigrateCommand {
         }
     }
 
+    /// The command that reads the ConfigMap, or with `is_resources` the custom resources, from a pipe.
+    fn with_standard_input(&self, is_resources: bool) -> String {
+        match self {
+            Self::Convert(_) => "ferrolb migrate convert -".to_owned(),
+            Self::Verify(args) => args.with_standard_input(is_resources),
+            Self::Reverse(_) => "ferrolb migrate reverse -".to_owned(),
+        }
+    }
+
     fn reads_cluster(&self) -> bool {
         match self {
             Self::Convert(args) => args.input.is_none(),
@@ -78,7 +87,7 @@ impl MigrateCommand {
             }
             None => None,
         };
-        let mut inputs = Inputs::new(self.common(), cluster.as_ref(), stdin);
+        let mut inputs = Inputs::new(self, cluster.as_ref(), stdin);
         let (result, path) = match self {
             Self::Convert(args) => (args.run(&mut inputs, stderr).await, args.output.as_deref()),
             Self::Verify(args) => (args.run(&mut inputs, stderr).await, None),

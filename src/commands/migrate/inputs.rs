@@ -11,6 +11,7 @@ use ferrolb_compat::yaml::Budget;
 use ferrolb_core::config::{BgpType, Config};
 use ferrolb_core::prediction::{State, Subject, Unchecked};
 
+use super::MigrateCommand;
 use super::options::CommonArgs;
 use crate::commands::shared::cluster::reader::{ClusterReader, Wanted};
 use crate::commands::shared::configuration::{Errors, NamespacedConfig, nothing_to_convert};
@@ -32,6 +33,7 @@ impl Read for Recorded<'_> {
 }
 
 pub(super) struct Inputs<'a> {
+    command: &'a MigrateCommand,
     args: &'a CommonArgs,
     pub(super) cluster: Option<&'a ClusterReader>,
     stdin: Recorded<'a>,
@@ -49,12 +51,13 @@ pub(super) struct Inputs<'a> {
 
 impl<'a> Inputs<'a> {
     pub(super) fn new(
-        args: &'a CommonArgs,
+        command: &'a MigrateCommand,
         cluster: Option<&'a ClusterReader>,
         stdin: &'a mut dyn Read,
     ) -> Self {
         Self {
-            args,
+            command,
+            args: command.common(),
             cluster,
             stdin: Recorded {
                 reader: stdin,
@@ -114,9 +117,8 @@ impl<'a> Inputs<'a> {
             &mut self.budget,
             &mut warnings,
         );
-        // The commands in the advice must lead back here. `verify` takes the same inputs as these two.
-        let command = if is_resources { "reverse" } else { "convert" };
-        let pipe = format!("| ferrolb migrate {command} -");
+        // The commands in the advice must lead back here.
+        let pipe = format!("| {}", self.command.with_standard_input(is_resources));
         let adapt = |message: &String| message.replace(PIPE_TO_CHECK, &pipe);
         for warning in &warnings {
             let _ = writeln!(stderr, "{}", adapt(warning));

@@ -22,7 +22,7 @@ pub(super) struct CommonArgs {
     pub(super) config_name: Option<String>,
     /// The kubeconfig file to use
     #[arg(long, value_name = "FILE")]
-    kubeconfig: Option<PathBuf>,
+    pub(super) kubeconfig: Option<PathBuf>,
     /// The context in the kubeconfig
     #[arg(long, value_name = "NAME")]
     context: Option<String>,

@@ -88,6 +88,32 @@ impl VerifyArgs {
             .fold(line, |line, (flag, _)| line.word(flag))
     }
 
+    /// This command with `-` in the place of the ConfigMap, or with `is_resources` of the custom resources.
+    pub(super) fn with_standard_input(&self, is_resources: bool) -> String {
+        let (mut args, stdin) = (self.clone(), PathBuf::from("-"));
+        let paths = [
+            &mut args.input,
+            &mut args.resources,
+            &mut args.common.services,
+            &mut args.common.kubeconfig,
+        ];
+        for path in paths.into_iter().flatten() {
+            if *path == stdin {
+                // Only one input can come from the pipe, so the user has to save an earlier one.
+                *path = "SAVED_FILE".into();
+            } else if let Ok(absolute) = std::path::absolute(&*path) {
+                // Some advice runs in the folder of a chart or a kustomization.
+                *path = absolute;
+            }
+        }
+        if is_resources {
+            args.resources = Some(stdin);
+        } else {
+            args.input = Some(stdin);
+        }
+        args.command_line().0
+    }
+
     fn check_mode(&self) -> Result<(), Errors> {
         match self.target.zip(self.bgp_mode) {
             Some((release, mode)) if !release.bgp_modes().contains(&mode) => {

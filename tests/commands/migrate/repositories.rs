@@ -195,3 +195,71 @@ fn verify_warns_if_the_order_of_automatic_pools_changes() {
         assert_eq!((status, output.contains("[pool-order]")), (0, is_warned));
     }
 }
+
+/// Has `repo/site`, whose own files lack the advertisement that its kustomization takes from a base.
+fn with_overlay() -> Folder {
+    let folder = Folder::new();
+    let resources = folder.read("resources.yaml");
+    let (pool, advertisement) = resources.rsplit_once("---\n").unwrap();
+    folder.write("repo/site/pool.yaml", pool);
+    folder.write("repo/base/advertisement.yaml", advertisement);
+    folder.write(
+        "repo/base/kustomization.yaml",
+        "resources: [advertisement.yaml]",
+    );
+    folder.write(
+        "repo/site/kustomization.yaml",
+        "resources: [../base, pool.yaml]",
+    );
+    folder
+}
+
+#[test]
+fn several_configurations_name_the_kustomization_that_suffices() {
+    let folder = with_overlay();
+    folder.write("repo/lb/kustomization.yaml", "resources: [config.yaml]");
+    folder.write("repo/lb/old.yaml", &CONFIG.replace(".19", ".18"));
+    for (command, path) in [
+        (
+            "migrate verify repo/lb/config.yaml --resources",
+            "repo/site",
+        ),
+        ("migrate reverse", "repo/site"),
+        ("migrate convert", "repo/lb"),
+    ] {
+        let (status, output) = folder.run(&format!("{command} {path}"));
+        assert!(
+            status == 1 && output.contains("[several-configurations]"),
+            "{output}"
+        );
+        let (_, advice) = output.split_once("(name ").unwrap();
+        let (file, _) = advice.split_once(' ').unwrap();
+        let (status, output) = folder.run(&format!("{command} {file}"));
+        assert_eq!(status, 0, "{file}: {output}");
+    }
+}
+
+#[test]
+fn pipe_in_the_advice_of_verify_leads_back_to_verify() {
+    let folder = with_overlay();
+    let patch = "patches: [{patch: '{kind: IPAddressPool, metadata: {name: lan}, spec: {autoAssign: true}}'}]";
+    folder.write(
+        "repo/site/kustomization.yaml",
+        &format!("resources: [../base, pool.yaml]\n{patch}"),
+    );
+    let (status, output) = folder.run("migrate verify repo/lb --resources repo/site");
+    assert!(status == 1 && !output.contains("reverse"), "{output}");
+    // Naming the kustomization would not help, because it has a patch.
+    assert!(!output.contains("to use what it applies"), "{output}");
+    let (_, advice) = output
+        .split_once("kubectl kustomize . | ferrolb ")
+        .expect(&output);
+    let (command, _) = advice.split_once(')').unwrap();
+    let piped = Command::new(env!("CARGO_BIN_EXE_ferrolb"))
+        .args(command.split(' '))
+        .current_dir(folder.0.path().join("repo/site"))
+        .stdin(fs::File::open(folder.0.path().join("resources.yaml")).unwrap())
+        .output()
+        .unwrap();
+    assert!(piped.stdout.starts_with(b"equivalent"), "{piped:?}");
+}

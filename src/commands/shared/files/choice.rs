@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::slice;
 
 use anyhow::Context as _;
@@ -14,6 +14,7 @@ use ferrolb_core::config::sources::is_address_pool;
 use ferrolb_core::migrate::compare;
 use ferrolb_core::text::list;
 
+use super::disk::KUSTOMIZATIONS;
 use super::repository::{self, Group};
 use super::{
     Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK, Problem, Role, Source, Unlisted,
@@ -23,9 +24,46 @@ use crate::commands::shared::configuration::{Errors, NamespacedConfig, nothing_t
 
 const SEVERAL: &str = "several-configurations";
 
+/// How the advice of each error with the code [`SEVERAL`] begins.
+const NAME_INSTEAD: &str = " (name ";
+
 /// Returns the configuration, and all files that were read. `is_resources` is whether custom resources are expected. Otherwise the result
 /// consists of custom resources only if the input has AddressPools instead of a ConfigMap.
 pub(crate) fn choose(
+    path: &Path,
+    is_resources: bool,
+    stdin: &mut dyn Read,
+    budget: &mut Budget,
+    warnings: &mut Vec<String>,
+) -> Result<(NamespacedConfig, Vec<Group>), Errors> {
+    let unused_budget = budget.clone();
+    choose_in_path(path, is_resources, stdin, budget, warnings).map_err(|Errors(mut errors)| {
+        let code = format!("[{SEVERAL}]");
+        if let Some(error) = errors.iter_mut().find(|error| error.ends_with(&code))
+            && let Some((cause, _)) = error.split_once(NAME_INSTEAD)
+            && let Some(file) = sufficient_kustomization(path, is_resources, unused_budget)
+        {
+            let file = file.display();
+            *error = format!("{cause}{NAME_INSTEAD}{file} instead, to use what it applies) {code}");
+        }
+        Errors(errors)
+    })
+}
+
+/// The kustomization directly in a folder, if naming that file gives one configuration.
+fn sufficient_kustomization(
+    folder: &Path,
+    is_resources: bool,
+    mut budget: Budget,
+) -> Option<PathBuf> {
+    let mut files = KUSTOMIZATIONS.iter().map(|name| folder.join(name));
+    let file = files.find(|file| file.is_file())?;
+    let (stdin, warnings) = (&mut io::empty(), &mut Vec::new());
+    let chosen = choose_in_path(&file, is_resources, stdin, &mut budget, warnings);
+    chosen.is_ok().then_some(file)
+}
+
+fn choose_in_path(
     path: &Path,
     is_resources: bool,
     stdin: &mut dyn Read,
@@ -208,7 +246,7 @@ fn compare_with_repository(
         different.extend(group.is_patched.then_some(&*input.name));
         if repository::is_kustomization_of(input.name.as_ref(), folder) && !different.is_empty() {
             return Err(Errors(vec![format!(
-                "{}: this kustomization applies another configuration than the one directly in {name} (name the file to use, or run: kubectl kustomize {name} {PIPE_TO_CHECK}) [{SEVERAL}]",
+                "{}: this kustomization applies another configuration than the one directly in {name}{NAME_INSTEAD}the file to use, or run: kubectl kustomize {name} {PIPE_TO_CHECK}) [{SEVERAL}]",
                 input.name
             )]));
         }
@@ -225,7 +263,9 @@ fn compare_with_repository(
 
 fn several(name: &str, names: &BTreeSet<&str>) -> String {
     let names = Vec::from_iter(names.iter().copied()).join(", ");
-    format!("{name}: found several configurations: {names} (name one of them instead) [{SEVERAL}]")
+    format!(
+        "{name}: found several configurations: {names}{NAME_INSTEAD}one of them instead) [{SEVERAL}]"
+    )
 }
 
 /// The warnings about AddressPools beside the chosen ConfigMap, unless they have its pools, as with MetalLB's operator.
@@ -314,7 +354,7 @@ fn choose_in_repository(
         errors.extend(own);
     } else {
         errors.push(format!(
-            "{name}: the files above may change or replace the configuration in {} (if they do not, name it instead) [{SEVERAL}]",
+            "{name}: the files above may change or replace the configuration in {}{NAME_INSTEAD}that file instead if they do not) [{SEVERAL}]",
             first.name
         ));
     }
