@@ -3,7 +3,7 @@
 use ferrolb_compat::Format;
 
 use super::exposure::Exposure;
-use super::pending::PENDING;
+use super::pending::{PENDING, Recreation};
 use super::repair::{NEW_KEY, Patch};
 use super::{MigrationProblem, format_name};
 use crate::controller::Controller;
@@ -138,6 +138,7 @@ pub(super) fn lost_announcement(
     service: &Service,
     change: &ServiceChange,
     exposure: &Exposure<'_>,
+    recreation: &mut Recreation,
     program: &Program,
     format: Format,
     target: &str,
@@ -152,16 +153,22 @@ pub(super) fn lost_announcement(
         .load_balancer_class
         .as_ref()
         .filter(|_| format.match_class() && !program.effective_params().classes.contains(service));
+    let mut patches = Vec::new();
     let (code, message, advice) = match other_class {
         Some(class) => {
             let alternative = match program.product {
                 Product::FerroLb => format!("Either start FerroLB's controller and speakers with --lb-class={class} --watch-services-without-class, or"),
                 _ => "MetalLB serves either one class or the Services without one, so".to_owned(),
             };
+            let steps;
+            (steps, patches) = recreation.advise(&format!(
+                "create the Service again without the class and with a request for {}, which interrupts it",
+                list(&service.ingress)
+            ));
             (
                 CLASS,
                 format!("Service {key} would no longer be announced with {target}: it has loadBalancerClass {class:?}, which the speakers ignore only with the ConfigMap"),
-                format!("the class is immutable. {alternative} create the Service again without the class and with a request for {}, which interrupts it. If another load balancer serves the Service, accept the change. See {MANUAL}/migration.md#services-that-would-change", list(&service.ingress)),
+                format!("the class is immutable. {alternative} {steps}. If another load balancer serves the Service, accept the change. See {MANUAL}/migration.md#services-that-would-change"),
             )
         }
         None if !blocking.is_empty() => (
@@ -177,6 +184,7 @@ pub(super) fn lost_announcement(
     };
     Some(MigrationProblem {
         advice: Some(advice),
+        patches,
         ..MigrationProblem::error(code, message)
     })
 }

@@ -6,6 +6,7 @@ use std::time::Instant;
 use ferrolb_compat::Format;
 
 use super::exposure::Exposure;
+use super::pending::Recreation;
 use super::services::{self, IpLoss};
 use super::{MigrationProblem, NOT_EQUIVALENT, format_name, nodes, pending, repair};
 use crate::dry_run::ips_in_status;
@@ -151,6 +152,7 @@ impl Switch<'_> {
         exposure: &Exposure<'_>,
     ) -> Vec<MigrationProblem> {
         let mut problems = Vec::new();
+        let mut recreation = Recreation::new(self.before);
         for (service, current) in self.before.services.iter().zip(&prediction.current) {
             if current.ingress.is_empty() && !ips_in_status(service).is_empty() {
                 problems.push(services::fault_with_both(
@@ -165,6 +167,7 @@ impl Switch<'_> {
                     current,
                     change,
                     exposure,
+                    &mut recreation,
                     &self.after.program,
                     self.target_format(),
                     &self.target_name(),

@@ -213,8 +213,8 @@ pub struct InvalidRequest {
 }
 
 /// # Manual: `invalid-request` (assignment)
-/// Cause: the requested address cannot be parsed, the Service requests addresses in two places, or it is [on hold](leave.md) for a
-/// change to MetalLB
+/// Cause: the requested address cannot be parsed, the Service requests addresses in two places, or it is [on
+/// hold](migration.md#services-that-would-change) for a step of a migration
 ///
 /// Fix: write IP addresses, separated by commas, in one place. With the Event `LoadBalancerFailed`, the Service still has an IP: request
 /// that one to keep it, because any other request changes it

@@ -8,7 +8,7 @@ use super::{BGP_SESSION, Difference, Input};
 use crate::config::Peer;
 use crate::migrate::nodes::subject;
 use crate::migrate::rejections::TARGET_REJECTS;
-use crate::migrate::targets::{FRR_K8S, NATIVE, OPEN, WITH_FRR};
+use crate::migrate::targets::{ALL_MODES, FRR_K8S, NATIVE, OPEN, WITH_FRR};
 use crate::migrate::{BgpMode, Release, since};
 use crate::text::list;
 use crate::view::Node;
@@ -40,6 +40,10 @@ struct Peers<'a> {
 /// FRR sends the packets for such a peer with a TTL of 1.
 fn is_single_hop_ebgp(peer: &Peer) -> bool {
     peer.my_asn != peer.peer_asn && !peer.ebgp_multihop
+}
+
+fn is_unnumbered(peer: &Peer) -> bool {
+    peer.interface.is_some()
 }
 
 /// `None` without peers.
@@ -151,34 +155,68 @@ impl<'a> Peers<'a> {
         differences
     }
 
-    /// Only FRR can send with a TTL of 255, which it does for iBGP and with `ebgpMultiHop`.
+    /// Only FRR can send with a TTL of 255, which it does for iBGP and with `ebgpMultiHop`. It rejects that option for an unnumbered peer.
     fn with_ttl_security(&self) -> Vec<Difference> {
-        const TURN_OFF: &str = "turn off TTL security on the router, and remove the setting ttl-security, which restarts the peer's sessions";
-        let settings = &self.input.config.settings.bgp;
-        let difference = |is_single_hop: bool, advice: String| {
+        let has_low_ttl_with_frr = |peer: &Peer| {
+            is_single_hop_ebgp(peer) || is_unnumbered(peer) && peer.my_asn != peer.peer_asn
+        };
+        let uses_frr = matches!(self.input.mode, Some(BgpMode::Frr | BgpMode::FrrK8s));
+        let difference = |(unnumbered, in_all_modes): (bool, bool)| {
             let peers = self.names_where(|peer| {
-                settings.of(peer).ttl_security.is_some()
-                    && is_single_hop_ebgp(peer) == is_single_hop
+                self.has_ttl_security(peer)
+                    && is_unnumbered(peer) == unnumbered
+                    && has_low_ttl_with_frr(peer) == in_all_modes
             })?;
-            Some(Difference::new(
-                BGP_SESSION,
-                format!("the setting ttl-security applies to BGPPeer {peers}"),
-                "sends its packets with a TTL below 255, so a router with TTL security drops them",
-                advice,
-            ))
+            let advice = if unnumbered {
+                self.how_to_turn_off_for_unnumbered()
+            } else if in_all_modes && uses_frr {
+                self.how_to_set_multihop()
+            } else {
+                // The routers of the other peers drop FerroLB's packets if the setting for all peers is removed.
+                "turn off TTL security on the router, and set `ttl-security: 0` in the peer's entry of the setting bgp.peers, which restarts the peer's sessions".to_owned()
+            };
+            Some(Difference {
+                modes: if in_all_modes { ALL_MODES } else { NATIVE },
+                ..Difference::new(
+                    BGP_SESSION,
+                    format!("the setting ttl-security applies to BGPPeer {peers}"),
+                    "sends its packets with a TTL below 255, so a router with TTL security drops them",
+                    advice,
+                )
+            })
         };
-        let advice_for_single_hop = match self.input.mode {
-            Some(BgpMode::Frr | BgpMode::FrrK8s) => self.how_to_set_multihop(),
-            Some(BgpMode::Native) | None => TURN_OFF.to_owned(),
-        };
-        let of_others = difference(false, TURN_OFF.to_owned()).map(|difference| Difference {
-            modes: NATIVE,
-            ..difference
-        });
-        difference(true, advice_for_single_hop)
+        [(false, true), (false, false), (true, true), (true, false)]
             .into_iter()
-            .chain(of_others)
+            .filter_map(difference)
             .collect()
+    }
+
+    fn has_ttl_security(&self, peer: &Peer) -> bool {
+        let settings = &self.input.config.settings.bgp;
+        settings.of(peer).ttl_security.is_some()
+    }
+
+    /// An unnumbered peer cannot have an entry in `bgp.peers`, so the setting for all peers has to go.
+    fn how_to_turn_off_for_unnumbered(&self) -> String {
+        let peers = &self.input.config.peers;
+        let mut advice = "turn off TTL security on the routers of all BGPPeers that have spec.interface, and remove the setting bgp.ttl-security, which restarts their sessions".to_owned();
+        let others = peers
+            .iter()
+            .filter(|peer| !is_unnumbered(peer) && self.has_ttl_security(peer));
+        if let Some(others) = names(others) {
+            advice = format!(
+                "first give BGPPeer {others} an entry in the setting bgp.peers with its present ttl-security, or its router drops FerroLB's packets. Then {advice}"
+            );
+        }
+        let with_multihop = peers
+            .iter()
+            .filter(|peer| is_unnumbered(peer) && peer.ebgp_multihop);
+        if let Some(peers) = names(with_multihop) {
+            advice += &format!(
+                ". Also remove ebgpMultiHop from BGPPeer {peers}, because FRR rejects that option for an interface"
+            );
+        }
+        advice
     }
 
     fn with_source_address(&self) -> Option<Difference> {
@@ -211,6 +249,13 @@ impl<'a> Peers<'a> {
             .filter_map(|object| object["metadata"]["name"].as_str())
             .collect();
         let peers = self.names_where(|peer| with_field.contains(&*peer.name))?;
+        let all = self.input.config.peers.iter();
+        let own_numbers: BTreeSet<u32> = all.map(|peer| peer.my_asn).collect();
+        let advice = if own_numbers.len() == 1 {
+            "remove localASN, and write its value in myASN"
+        } else {
+            "make the router expect the AS number in myASN, and remove localASN, which restarts the peer's sessions. Keep myASN, because FRR needs the same value for all peers of a node and VRF"
+        };
         Some(Difference {
             releases: since::LOCAL_ASN..OPEN,
             modes: FRR_K8S,
@@ -218,7 +263,7 @@ impl<'a> Peers<'a> {
                 BGP_SESSION,
                 format!("BGPPeer {peers} has spec.localASN"),
                 "drops that field, so the router sees myASN",
-                "remove localASN, and write its value in myASN".to_owned(),
+                advice.to_owned(),
             )
         })
     }
@@ -233,7 +278,7 @@ impl<'a> Peers<'a> {
                 format!("the password of BGPPeer {peers} contains white space"),
                 "cannot pass such a password to FRR, whose parser can reject the whole configuration",
                 format!(
-                    "set a password without white space on the router, and in the BGPPeer or its Secret{}",
+                    "set a password without white space on the router, and in the BGPPeer or its Secret{}. A Secret changes the password of all BGPPeers that name it, so change all their routers at the same time",
                     self.also_in_config_map("change the password")
                 ),
             )
@@ -257,7 +302,7 @@ impl<'a> Peers<'a> {
                     subject(&Vec::from_iter(nodes))
                 ),
                 "has no BGP session on such a node",
-                "make the label equal to the node's name. The kubelet sets the label to its host name, or to its --hostname-override. Selectors and local volumes that use the label need the new value".to_owned(),
+                "first let each selector that has the label's value match the node's name too, in the nodeSelectors of BGPPeers and advertisements, in workloads and in local volumes, or the node loses those sessions, IPs and pods. Then make the label equal to the node's name. The kubelet sets the label to its host name, or to its --hostname-override".to_owned(),
             )
         })
     }

@@ -8,10 +8,12 @@ use std::time::Instant;
 
 use serde_json::json;
 
-use super::{Difference, Input, NODE_SUBNETS, Speakers};
+use super::{Connectivity, Difference, Input, NODE_SUBNETS, Speakers};
+use crate::config::Config;
 use crate::config::pool_index::PoolIndex;
 use crate::dry_run::ips_in_status;
 use crate::migrate::nodes::{EXCLUDED, subject};
+use crate::migrate::pending::Recreation;
 use crate::migrate::repair::Patch;
 use crate::migrate::services::{ADDRESS, CLASS, RUN_PATCHES};
 use crate::migrate::targets::OPEN;
@@ -86,35 +88,41 @@ fn both_class_flags(state: &State) -> Option<Difference> {
     let class = additional_class(state)?;
     let (with_class, without_class): (Vec<&Service>, Vec<&Service>) =
         handled_services(state).partition(|service| service.load_balancer_class.is_some());
-    let advice = if with_class.is_empty() {
-        format!("if no Service has the class, {REMOVE_BOTH}")
+    let (advice, patches) = if with_class.is_empty() {
+        let advice = format!("if no Service has the class, {REMOVE_BOTH}");
+        (advice, Vec::new())
     } else if without_class.is_empty() {
-        format!(
+        let advice = format!(
             "all Services have the class, so remove only --watch-services-without-class (Helm: watchServicesWithoutClass), and keep the class for MetalLB. That is step 3 in {MANUAL}/services.md#load-balancer-classes"
-        )
+        );
+        (advice, Vec::new())
     } else {
-        format!(
+        Recreation::new(state).advise(&format!(
             "create each Service that has the class ({}) again, without the class and with a request for its current IP, which interrupts the Service. Then {REMOVE_BOTH}",
             keys(&with_class)
-        )
+        ))
     };
-    Some(Difference::new(
-        CLASS,
-        format!("FerroLB runs with --lb-class={class} and --watch-services-without-class"),
-        "serves either that class or the Services without a class, and the IPs of the others go down",
-        advice,
-    ))
+    Some(Difference {
+        patches,
+        ..Difference::new(
+            CLASS,
+            format!("FerroLB runs with --lb-class={class} and --watch-services-without-class"),
+            "serves either that class or the Services without a class, and the IPs of the others go down",
+            advice,
+        )
+    })
 }
 
-/// Names the layer 2 IPs that are in a subnet of only some of their candidates, and the other candidates. `None` without such an IP.
+/// Names the layer 2 IPs that are in a subnet of only some of their candidates, and the other candidates. Returns that sentence and
+/// the IPs, or `None` without such an IP.
 ///
 /// If no candidate has the subnet, a router delivers the traffic, and FerroLB does not prefer a node either.
 fn describe_unconnected_nodes(
     state: &State,
     speakers: &Speakers,
     replay: &LazyCell<Replay, impl FnOnce() -> Replay>,
-) -> Option<String> {
-    let mut services = Vec::new();
+) -> Option<(String, Vec<IpAddr>)> {
+    let (mut services, mut ips) = (Vec::new(), Vec::new());
     let mut nodes = BTreeSet::new();
     for service in &state.services {
         for ip in ips_in_status(service) {
@@ -136,26 +144,72 @@ fn describe_unconnected_nodes(
                 .partition(|(_, is_connected)| *is_connected);
             if !connected.is_empty() && !unconnected.is_empty() {
                 services.push(format!("{} ({ip})", service.key));
+                ips.push(ip);
                 nodes.extend(unconnected.into_iter().map(|(node, _)| node));
             }
         }
     }
     let nodes: Vec<&str> = nodes.iter().map(|node| &**node).collect();
-    (!services.is_empty()).then(|| {
+    let cause = format!(
+        "the layer 2 IP of Service {} is in a subnet of some nodes, but not of {}",
+        list(&services),
+        subject(&nodes)
+    );
+    (!ips.is_empty()).then_some((cause, ips))
+}
+
+/// How to keep these IPs on the nodes of their subnets. A node selector applies to all pools of its advertisement, and to all their ranges.
+fn how_to_select_nodes(config: &Config, speakers: &Speakers, ips: &[IpAddr]) -> String {
+    let index = PoolIndex::new(&config.pools);
+    let indices: BTreeSet<usize> = ips.iter().filter_map(|ip| index.find(*ip)).collect();
+    let (mut shared, mut in_several_subnets) = (BTreeSet::new(), Vec::new());
+    for (position, pool) in config.pools.iter().enumerate() {
+        if !indices.contains(&position) {
+            continue;
+        }
+        shared.extend(
+            config
+                .l2_advertisements_of(pool)
+                .filter(|advertisement| advertisement.pools.iter().any(|name| *name != pool.name))
+                .map(|advertisement| advertisement.name.as_str()),
+        );
+        let has_only_some_ranges = |node: &Connectivity| {
+            let reports: BTreeSet<bool> = node
+                .ranges
+                .iter()
+                .filter(|(range, _)| index.find(range.addr()) == Some(position))
+                .map(|(_, is_connected)| *is_connected)
+                .collect();
+            reports.len() > 1
+        };
+        if speakers.connectivity.values().any(has_only_some_ranges) {
+            in_several_subnets.push(pool.name.as_str());
+        }
+    }
+    let recipe = format!("{MANUAL}/migration.md#select-the-nodes-of-one-pool");
+    let advice = if shared.is_empty() {
+        "add nodeSelectors to each L2Advertisement of the IP's pool, so that they select only the nodes in that subnet".to_owned()
+    } else {
         format!(
-            "the layer 2 IP of Service {} is in a subnet of some nodes, but not of {}",
-            list(&services),
-            subject(&nodes)
+            "give the IP's pool its own copy of L2Advertisement {}, and let only the copy select the nodes in that subnet, as in {recipe}. The original also has other pools, whose IPs a node selector there can take down",
+            list(&Vec::from_iter(shared))
         )
-    })
+    };
+    if in_several_subnets.is_empty() {
+        return advice;
+    }
+    format!(
+        "{advice}. Before that, check the ranges of pool {}: they are in the subnets of different nodes, so a selector can take one of them down. See {recipe}",
+        list(&in_several_subnets)
+    )
 }
 
 fn unconnected_nodes(
     input: &Input<'_>,
     replay: &LazyCell<Replay, impl FnOnce() -> Replay>,
 ) -> Option<Difference> {
-    let cause = describe_unconnected_nodes(input.state, input.speakers, replay)?;
-    let mut advice = "add nodeSelectors to each L2Advertisement of the IP's pool, so that they select only the nodes in that subnet".to_owned();
+    let (cause, ips) = describe_unconnected_nodes(input.state, input.speakers, replay)?;
+    let mut advice = how_to_select_nodes(input.config, input.speakers, &ips);
     if input.uses_config_map {
         advice = format!(
             "the ConfigMap cannot select nodes, so first finish the migration to custom resources ({MANUAL}/migration.md#switch-ferrolb-to-custom-resources). Then {advice}"
@@ -176,9 +230,9 @@ pub fn check_rollback(
     speakers: &Speakers,
 ) -> Option<MigrationProblem> {
     let replay = LazyCell::new(|| state.replay(now));
-    let cause = describe_unconnected_nodes(state, speakers, &replay)?;
+    let (cause, _) = describe_unconnected_nodes(state, speakers, &replay)?;
     let message = format!("{cause}. {} {ELECTS_ALL_NODES}", state.program.product);
-    let advice = "connect those nodes to the subnet, or keep MetalLB's speakers off them";
+    let advice = "connect those nodes to the subnet. Keep MetalLB's speakers off a node only if no other pool, BGP peer, or Service with externalTrafficPolicy Local needs a speaker there";
     Some(MigrationProblem::warning(NODE_SUBNETS, message).with_fix(advice))
 }
 
@@ -231,7 +285,7 @@ fn cordoned_nodes(
             EXCLUDED,
             format!("spec.unschedulable is set on {}, where a speaker runs", subject(&nodes)),
             "announces nothing from a cordoned node. A Service with externalTrafficPolicy Local then needs a pod on another node",
-            "run `kubectl uncordon` for each such node".to_owned(),
+            "run `kubectl uncordon` for each such node, once its maintenance has ended".to_owned(),
         )
     })
 }

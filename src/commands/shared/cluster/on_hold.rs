@@ -1,4 +1,4 @@
-//! Describes the Services that were put on hold for a change to MetalLB, for `ferrolb status`, `explain` and `preflight`.
+//! Describes the Services that were put on hold on the advice of `ferrolb migrate verify`, for `ferrolb status`, `explain` and `preflight`.
 //!
 //! The hold is a request for an invalid IP, so the controller reports it like a typo.
 
@@ -15,9 +15,9 @@ pub(crate) fn describe(service: &Service) -> Option<Description> {
     is_on_hold(service).then(|| {
         Description::error(
             Code::InvalidRequest,
-            "is on hold and gets no IP, so that a starting MetalLB cannot give it the IP of another Service",
+            "is on hold and gets no IP, so that it cannot take the IP of another Service",
             format!(
-                "once MetalLB runs, or if you stay with FerroLB, {}",
+                "once the step that needed the hold is done or given up, such as starting MetalLB or creating a Service again, {}",
                 how_to_release()
             ),
         )

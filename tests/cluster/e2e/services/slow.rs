@@ -13,6 +13,8 @@ use crate::{
     ADDRESS, LATER, SOON, apply, config_map, fresh, get, kubectl, lab, lab_command, owner, wait_for,
 };
 
+mod advice;
+
 const POOL: &str = "address-pools: [{name: lan, protocol: layer2, addresses: [172.30.0.128/26]}]\n";
 
 /// A page that never ends.

@@ -104,10 +104,12 @@ fn advice_covers_both_formats_while_the_config_map_is_active() {
     with_fields("ebgp-multihop: true", json!({"ebgpMultiHop": true})).expect(FRR, Silent, CODE);
 }
 
+fn with_settings(settings: &str) -> Cluster {
+    healthy().with(CONFIG_MAP, json!({"data": {"ferrolb": settings}}))
+}
+
 #[test]
 fn ttl_security_works_only_with_frr_and_only_for_multihop_and_ibgp() {
-    let with_settings =
-        |settings: &str| healthy().with(CONFIG_MAP, json!({"data": {"ferrolb": settings}}));
     let secured = with_settings("bgp: {ttl-security: 1}");
     let stderr = expect_in_modes(&secured.clone().with_router(&json!({})), [Error; 4], CODE);
     assert_has(
@@ -120,9 +122,71 @@ fn ttl_security_works_only_with_frr_and_only_for_multihop_and_ibgp() {
     }
     let exempt =
         format!("bgp: {{ttl-security: 1, peers: [{{peer-address: {ROUTER}, ttl-security: 0}}]}}");
+    let stderr = secured.with_router(&json!({})).expect(NATIVE, Error, CODE);
+    assert_has(&stderr, &["`ttl-security: 0`", "bgp.peers"]);
     with_settings(&exempt)
         .with_router(&json!({}))
         .expect(NATIVE, Silent, CODE);
+}
+
+#[test]
+fn unnumbered_peer_has_to_give_up_ttl_security_and_other_peers_keep_it() {
+    let unnumbered =
+        |multihop: bool| peer("", &json!({"interface": "eth0", "ebgpMultiHop": multihop}));
+    let other = peer(ROUTER, &json!({"ebgpMultiHop": true}));
+    let before = "bgp: {ttl-security: 1}";
+    for multihop in [false, true] {
+        let cluster = with_settings(before).with_peers(&[unnumbered(multihop), other.clone()]);
+        for flags in [FRR, FRR_K8S] {
+            let stderr = cluster.expect(flags, Error, CODE);
+            assert_has(
+                &stderr,
+                &[
+                    "applies to BGPPeer first.",
+                    "give BGPPeer second an entry",
+                    "remove the setting bgp.ttl-security",
+                ],
+            );
+            assert!(!stderr.contains("set ebgpMultiHop"), "{stderr}");
+            assert_eq!(stderr.contains("remove ebgpMultiHop"), multihop, "{stderr}");
+        }
+    }
+
+    let entry = format!("peers: [{{peer-address: {ROUTER}, ttl-security: 1}}]");
+    let with_entry = format!("bgp: {{ttl-security: 1, {entry}}}");
+    let after = format!("bgp: {{{entry}}}");
+    for (settings, verdict) in [(before, Error), (&with_entry, Error), (&after, Silent)] {
+        // Native mode fails only for a peer that still has TTL security.
+        with_settings(settings)
+            .with_peers(std::slice::from_ref(&other))
+            .expect(NATIVE, Error, CODE);
+        with_settings(settings)
+            .with_peers(&[unnumbered(false), other.clone()])
+            .expect(FRR, verdict, CODE);
+    }
+    let internal = json!({"peerAddress": "", "interface": "eth0", "peerASN": 1});
+    with_settings(before)
+        .with_router(&internal)
+        .expect(FRR, Silent, CODE);
+}
+
+#[test]
+fn local_asn_becomes_my_asn_only_if_that_suits_the_other_peers() {
+    const OTHER: &str = "198.51.100.2";
+    let cluster = |first: Value, second: Value| {
+        let mut peers = [peer(ROUTER, &first), peer(OTHER, &second)];
+        peers[1]["ebgpMultiHop"] = json!(true);
+        healthy().with_peers(&peers)
+    };
+    let (local, own) = (|| json!({"localASN": 3}), || json!({"myASN": 3}));
+    let stderr = cluster(local(), local()).expect(FRR_K8S, Error, CODE);
+    assert_has(&stderr, &["write its value in myASN"]);
+    cluster(own(), own()).expect(FRR_K8S, Silent, CODE);
+
+    let stderr = cluster(local(), json!({})).expect(FRR_K8S, Error, CODE);
+    assert_has(&stderr, &["remove localASN", "Keep myASN"]);
+    assert!(!stderr.contains("write its value"), "{stderr}");
+    cluster(json!({}), json!({})).expect(FRR_K8S, Silent, CODE);
 }
 
 #[test]
@@ -178,6 +242,15 @@ fn frr_k8s_needs_the_name_of_a_node_in_its_hostname_label() {
     let cluster = renamed.clone().with_router(&json!({}));
     let stderr = expect_in_modes(&cluster, [Silent, Silent, Error, Warning], CODE);
     assert_has(&stderr, &[HOSTNAME, "node far "]);
+    assert_has(&stderr, &["first let each selector"]);
+    // The peer selects the node before and after the change of the label, as the advice demands.
+    let selectors = ["ip-10-0-0-2", "far"].map(|name| json!({"matchLabels": {HOSTNAME: name}}));
+    let selecting = json!({"nodeSelectors": selectors});
+    for (cluster, verdict) in [(renamed.clone(), Error), (healthy(), Silent)] {
+        cluster
+            .with_router(&selecting)
+            .expect(FRR_K8S, verdict, CODE);
+    }
     renamed.expect(FRR_K8S, Silent, CODE);
     renamed
         .with_router(&only_near())

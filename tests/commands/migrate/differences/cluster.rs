@@ -5,6 +5,7 @@ use super::Verdict::{Error, Silent, Warning};
 use super::*;
 
 const SUBNETS: &str = "node-subnets";
+const RECIPE: &str = "migration.md#select-the-nodes-of-one-pool";
 
 fn far_from_pool(cluster: Cluster) -> Cluster {
     cluster.with_far_state("connectedRanges", json!({"192.0.2.0/28": false}))
@@ -46,6 +47,49 @@ fn layer_2_ip_in_the_subnet_of_only_some_nodes_needs_node_selectors() {
         healthy().failing(&page("far", "state"), 403),
     ] {
         cluster.expect(NATIVE, Silent, SUBNETS);
+    }
+}
+
+#[test]
+fn node_selectors_are_advised_only_for_advertisements_without_other_pools() {
+    let pools = ["192.0.2.0/28", "203.0.113.0/28"].map(|range| json!({"addresses": [range]}));
+    let cluster = far_from_pool(healthy()).with_specs("ipaddresspools", &pools);
+    let of = |pools: &[&str]| json!({"ipAddressPools": pools});
+    for (advertisements, shared) in [
+        (vec![of(&["first"]), of(&["second"])], None),
+        (vec![of(&["first", "second"])], Some("first")),
+        (vec![json!({})], Some("first")),
+        (vec![json!({"ipAddressPoolSelectors": [{}]})], Some("first")),
+        (vec![of(&["first"]), json!({})], Some("second")),
+    ] {
+        let stderr = cluster
+            .clone()
+            .with_specs("l2advertisements", &advertisements)
+            .expect(NATIVE, Error, SUBNETS);
+        assert_eq!(
+            stderr.contains("add nodeSelectors"),
+            shared.is_none(),
+            "{stderr}"
+        );
+        assert_eq!(stderr.contains(RECIPE), shared.is_some(), "{stderr}");
+        if let Some(name) = shared {
+            assert_has(&stderr, &[&format!("copy of L2Advertisement {name},")]);
+        }
+    }
+}
+
+#[test]
+fn advice_warns_of_a_pool_whose_ranges_are_in_the_subnets_of_different_nodes() {
+    let pool = json!({"addresses": ["192.0.2.0/28", "203.0.113.0/28"]});
+    for far_has_second_range in [false, true] {
+        let ranges = json!({"192.0.2.0/28": false, "203.0.113.0/28": far_has_second_range});
+        let stderr = healthy()
+            .with_specs("ipaddresspools", std::slice::from_ref(&pool))
+            .with_far_state("connectedRanges", ranges)
+            .expect(NATIVE, Error, SUBNETS);
+        for part in ["ranges of pool first", RECIPE] {
+            assert_eq!(stderr.contains(part), far_has_second_range, "{stderr}");
+        }
     }
 }
 
@@ -111,6 +155,56 @@ fn both_class_flags_have_one_error_whose_advice_depends_on_the_services() {
     }
     cluster(&both[..1], &[&with_class, &of_other_class]).expect(NATIVE, Silent, CODE);
     cluster(&both[1..], &[&web()]).expect(NATIVE, Silent, CODE);
+}
+
+#[test]
+fn pending_services_go_on_hold_before_a_service_is_created_again() {
+    let classed = |name, ip| service(name, ip, &json!({}), json!({"loadBalancerClass": "a.b/c"}));
+    let requesting = json!({"metallb.io/loadBalancerIPs": "192.0.2.2"});
+    let of_other_class = json!({"loadBalancerClass": "x.y/z"});
+    let services = [
+        web(),
+        classed("vpn", "192.0.2.2"),
+        classed("dns", "192.0.2.3"),
+        service("theirs", "", &json!({}), of_other_class),
+        service("late", "", &json!({}), json!({})),
+        service("rival", "", &requesting, json!({})),
+    ];
+    let with_both_flags = healthy().edit(PODS, |pods| {
+        for pod in pods["items"].as_array_mut().unwrap() {
+            pod["spec"]["containers"][0]["args"] =
+                json!(["--lb-class=a.b/c", "--watch-services-without-class"]);
+        }
+    });
+    for (cluster, args) in [
+        (with_both_flags, &["verify", "--target=0.16.2"][..]),
+        (with_config_map(), &["verify"]),
+        (with_config_map(), &["verify", "--target=0.16.2"]),
+    ] {
+        let verify = |services: Value| {
+            let (status, _, stderr) = cluster.clone().with(SERVICES, services).migrate(args);
+            assert!(
+                status == 1 && stderr.contains("[service-class]"),
+                "{stderr}"
+            );
+            stderr
+        };
+        let stderr = verify(json!({"items": services}));
+        let (before, _) = stderr.split_once(" again").unwrap();
+        assert_has(before, &["pending Services (shop/late,shop/rival) on hold"]);
+        assert_eq!(stderr.matches(r#""on-hold:""#).count(), 2, "{stderr}");
+
+        let held = repaired(&services, &stderr);
+        let annotations = &held["items"][5]["metadata"]["annotations"];
+        assert_eq!(
+            annotations["metallb.io/loadBalancerIPs"],
+            "on-hold:192.0.2.2"
+        );
+        for services in [held, json!({"items": services[..4]})] {
+            let stderr = verify(services);
+            assert!(!stderr.contains("hold"), "{stderr}");
+        }
+    }
 }
 
 #[test]
