@@ -98,7 +98,7 @@ impl History {
             }
             has_deleted |= matches!(event, Event::Delete(_));
             cluster.programs.api.log(|| format!("EVENT {event:?}"));
-            let announced = lan.announced();
+            let announced = lan.announced_to_clients();
             cluster.play(event).await;
             cluster.wait(*pause).await;
             if kind == Kind::OneAtATime {

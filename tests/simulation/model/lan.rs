@@ -669,6 +669,20 @@ impl Lan {
             .collect()
     }
 
+    /// The same without those that only a distant node announces by layer 2.
+    pub(crate) fn announced_to_clients(&self) -> BTreeSet<IpAddr> {
+        let state = self.lock();
+        let hosts = state.hosts.iter().enumerate();
+        hosts
+            .flat_map(|(node, host)| {
+                let is_near = !state.conditions.is_distant(node);
+                let layer2 = host.layer2.iter().filter(move |_| is_near);
+                layer2.chain(host.routes.keys())
+            })
+            .copied()
+            .collect()
+    }
+
     /// The other BGP peers of a speaker, by which the simulation recognises its configuration.
     pub(crate) fn peers(&self, node: usize) -> BTreeSet<IpAddr> {
         let state = self.lock();

@@ -8,7 +8,7 @@ use super::event::{Deletion, Event};
 use super::history::{DELETION, History};
 use super::manifest::Manifest;
 
-/// The environments differ in how often they are drawn. Half of the histories with a closed port have two subnets.
+/// The environments differ in how often they are drawn.
 const ENVIRONMENTS: [Environment; 8] = [
     Environment::Usual,
     Environment::Usual,
@@ -23,12 +23,7 @@ const ENVIRONMENTS: [Environment; 8] = [
 impl History {
     pub(crate) fn random(seed: u64, kind: Kind) -> (Self, Conditions) {
         let mut random = Random::seeded(seed);
-        let environment = match ENVIRONMENTS[random.index(ENVIRONMENTS.len())] {
-            Environment::ClosedGossipPort if seed.is_multiple_of(2) => {
-                Environment::ClosedPortAndTwoSubnets
-            }
-            environment => environment,
-        };
+        let environment = ENVIRONMENTS[random.index(ENVIRONMENTS.len())];
         let manifests = [Manifest::Metallb, Manifest::ConfigMap, Manifest::Resources];
         let manifest = manifests[random.index(4).min(2)];
         let first = match manifest {

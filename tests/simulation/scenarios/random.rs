@@ -46,11 +46,25 @@ fn for_each_seed(seeds: Range<u64>, run: impl Fn(u64) + Sync) {
     });
 }
 
+/// The history of a seed behind a closed port, with one node in another subnet.
+///
+/// No seed draws that environment. Its totals would hide those of the others, because a `Local` Service is unserved for as long as its
+/// pod runs on that node, whatever the speakers do.
+fn in_two_subnets(seed: u64, kind: Kind) -> (History, Conditions) {
+    let (history, mut conditions) = History::random(seed, kind);
+    conditions.environment = Environment::ClosedPortAndTwoSubnets;
+    (history, conditions)
+}
+
 /// Runs histories, and prints what they have judged. Panics with the shortest form of each that fails.
-fn run_all(kind: Kind, seeds: Range<u64>) -> Tally {
+fn run_all(
+    kind: Kind,
+    seeds: Range<u64>,
+    generate: fn(u64, Kind) -> (History, Conditions),
+) -> Tally {
     let results = Mutex::new((Tally::default(), Vec::new()));
     for_each_seed(seeds, |seed| {
-        let (history, conditions) = History::random(seed, kind);
+        let (history, conditions) = generate(seed, kind);
         let mut tally = Tally::default();
         let (result, _) = history.run_under(conditions, false, &mut tally);
         let failure = result.is_err().then(|| {
@@ -89,7 +103,7 @@ mod fixed {
     #[test]
     #[ignore = "takes a minute: run by tests/run scenarios"]
     fn histories_with_one_fault_at_a_time() {
-        let tally = run_all(Kind::OneAtATime, 0..QUICK_HISTORIES);
+        let tally = run_all(Kind::OneAtATime, 0..QUICK_HISTORIES, History::random);
         assert!(tally.failovers_within(FAST_FAILOVER) > 0);
     }
 
@@ -97,7 +111,12 @@ mod fixed {
     #[ignore = "takes a minute: run by tests/run scenarios"]
     fn histories_with_any_faults_at_once() {
         // The same seeds would begin with the same events as the other kind.
-        let totals = run_all(Kind::AnyAtOnce, QUICK_HISTORIES..2 * QUICK_HISTORIES).totals;
+        let totals = run_all(
+            Kind::AnyAtOnce,
+            QUICK_HISTORIES..2 * QUICK_HISTORIES,
+            History::random,
+        )
+        .totals;
         assert!(
             totals.lost <= CEILINGS.lost
                 && totals.long_stalls <= CEILINGS.long_stalls
@@ -105,6 +124,13 @@ mod fixed {
                 && totals.unserved <= CEILINGS.unserved,
             "{totals}, but the ceilings are {CEILINGS}"
         );
+    }
+
+    #[test]
+    #[ignore = "takes ten seconds: run by tests/run scenarios"]
+    fn histories_in_two_subnets() {
+        run_all(Kind::OneAtATime, 0..5, in_two_subnets);
+        run_all(Kind::AnyAtOnce, 5..10, in_two_subnets);
     }
 }
 
@@ -182,13 +208,21 @@ mod slow {
     #[test]
     #[ignore = "takes ten minutes: run by tests/run simulation"]
     fn many_histories_with_one_fault_at_a_time() {
-        run_all(Kind::OneAtATime, chosen_seeds(2_000));
+        run_all(Kind::OneAtATime, chosen_seeds(2_000), History::random);
     }
 
     #[test]
     #[ignore = "takes ten minutes: run by tests/run simulation"]
     fn many_histories_with_any_faults_at_once() {
-        run_all(Kind::AnyAtOnce, chosen_seeds(2_000));
+        run_all(Kind::AnyAtOnce, chosen_seeds(2_000), History::random);
+    }
+
+    #[test]
+    #[ignore = "takes two minutes: run by tests/run simulation"]
+    fn many_histories_in_two_subnets() {
+        for kind in [Kind::OneAtATime, Kind::AnyAtOnce] {
+            run_all(kind, chosen_seeds(250), in_two_subnets);
+        }
     }
 
     #[test]
@@ -223,7 +257,7 @@ mod slow {
     }
 }
 
-/// `KIND=any` selects the history with any faults at once, and `CONTROL=1` runs it with `defaults: metallb`.
+/// `KIND=any` selects the history with any faults at once, `SUBNETS=2` runs it [`in_two_subnets`], and `CONTROL=1` with `defaults: metallb`.
 #[test]
 #[ignore = "to examine one seed"]
 fn one() {
@@ -231,7 +265,11 @@ fn one() {
         Ok("any") => Kind::AnyAtOnce,
         _ => Kind::OneAtATime,
     };
-    let (mut history, mut conditions) = History::random(variable("SEED", 0), kind);
+    let generate = match variable("SUBNETS", 1) {
+        2 => in_two_subnets,
+        _ => History::random,
+    };
+    let (mut history, mut conditions) = generate(variable("SEED", 0), kind);
     if variable("CONTROL", 0) > 0 {
         history.keep_settings();
         conditions.is_control = true;

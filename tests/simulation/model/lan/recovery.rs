@@ -67,7 +67,11 @@ impl Lan {
                 ));
             }
         }
-        let mut open = state.clients.open.iter();
+        let mut open = state
+            .clients
+            .open
+            .iter()
+            .filter(|(one, _)| !is_distant(one.ip));
         match open.find(|(one, progress)| progress.stall.is_some() && !one.client.only_reads()) {
             Some((connection, _)) => Err(format!("{connection:?} hangs")),
             None => Ok(()),
