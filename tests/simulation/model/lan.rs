@@ -637,6 +637,12 @@ impl Lan {
             .collect()
     }
 
+    /// How many members the speaker on a node counts, if it runs memberlist.
+    pub(crate) fn member_count(&self, node: usize) -> Option<u64> {
+        let state = self.lock();
+        Some(state.hosts[node].list.as_ref()?.counters().members)
+    }
+
     /// How many established BGP sessions the running speakers have closed because of their configuration.
     pub(crate) fn closed_sessions(&self) -> usize {
         let state = self.lock();

@@ -550,6 +550,8 @@ fn start(api: &Api, lan: &Lan, manifest: Manifest, pod: &Pod) -> Process {
     registry.add_state(move |state| metrics::bgp_state(&sessions.sessions(node), state));
     let sessions = lan.clone();
     registry.add(move |out| metrics::bgp(&sessions.sessions(node), out));
+    let members = lan.clone();
+    registry.add_state(move |state| state.members = members.member_count(node));
     let (connection, has_just_booted) = (lan.connect(node), lan.has_just_booted(node));
     let allows_memberlist = lan.conditions().environment != Environment::NoMemberlist;
     let task = async move {

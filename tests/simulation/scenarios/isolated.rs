@@ -3,9 +3,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ferrolb::commands::explain::explain;
+use ferrolb::commands::shared::cluster::ClusterSnapshot;
+use ferrolb::commands::status::write_status;
+use ferrolb_core::view::ObjectKey;
 use serde_json::json;
 
 use super::cordon::ROUTED;
+use super::moves::observer;
 use crate::model::api::{Api, NAMESPACE};
 use crate::model::checks::Format;
 use crate::model::conditions::{Conditions, DISTANT_NODE, Environment};
@@ -110,6 +115,43 @@ fn distant_node_takes_no_ip_from_the_nodes_of_the_clients() {
             assert_one_owner(cluster, "after an update");
             assert_eq!(lan.routes(ROUTED), Vec::from_iter(0..nodes));
             assert_eq!(cluster.programs.problems(), [].into());
+        });
+    }
+}
+
+#[test]
+fn commands_warn_only_of_the_closed_port_if_the_speakers_report_their_subnets() {
+    for is_control in [false, true] {
+        let conditions = Conditions {
+            is_control,
+            ..in_environment(Environment::ClosedPortAndTwoSubnets)
+        };
+        simulate(conditions, Manifest::ConfigMap, 2, async |cluster, api| {
+            cluster.wait(60).await;
+            let snapshot = ClusterSnapshot::read(&observer(api), None).await.unwrap();
+            let mut status = Vec::new();
+            let is_healthy = write_status(&snapshot, &mut status, false).unwrap();
+            let status = String::from_utf8(status).unwrap();
+            // With `defaults: metallb`, the speakers do not report their subnets.
+            assert_eq!(is_healthy, !is_control, "{status}");
+            if is_control {
+                return assert!(status.contains("error[two-announcers]"), "{status}");
+            }
+            assert!(status.contains("warning[no-gossip]"), "{status}");
+            assert!(status.ends_with("No errors, 1 warning\n"), "{status}");
+
+            let key = ObjectKey::new("default", "service-1");
+            let snapshot = ClusterSnapshot::read(&observer(api), Some(&key))
+                .await
+                .unwrap();
+            let mut text = Vec::new();
+            explain(&snapshot, None).unwrap().write(&mut text).unwrap();
+            let text = String::from_utf8(text).unwrap();
+            let about_distant_node = |line: &str| {
+                line.contains(&node_name(DISTANT_NODE))
+                    && line.contains("no interface in the IP's subnet")
+            };
+            assert!(text.lines().any(about_distant_node), "{text}");
         });
     }
 }
