@@ -205,7 +205,7 @@ fn add_announcers(
     let is_served_in_subnet = announcers.iter().any(|node| has_subnet(node, true));
     for node in announcers.iter().take(MAX_NODES) {
         if is_served_in_subnet && has_subnet(node, false) {
-            let text = "also announces it, but has no interface in the IP's subnet, so clients do not connect through that node";
+            let text = "also announces it, but has no interface in the IP's subnet, so clients can reach that node only if they share its link";
             lines.add(node, text.to_owned());
             continue;
         }
