@@ -6,6 +6,7 @@
 
 pub mod classes;
 pub mod config;
+pub mod connectivity;
 pub mod controller;
 pub mod dry_run;
 mod effects;

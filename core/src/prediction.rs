@@ -2,7 +2,7 @@
 //!
 //! `ferrolb preflight`, `check`, `migrate` and `plan` build a [`State`] for now and one for afterwards, call [`predict`], and print the
 //! result. The prediction assumes ready endpoints, established BGP sessions and no IP conflicts. [`Prediction::add_pods`] adds what
-//! depends on the real endpoints.
+//! depends on the real endpoints, and [`Prediction::add_subnets`] what depends on the subnets of the nodes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,7 +15,9 @@ pub use self::program::{Access, Product, Program};
 pub(crate) use self::program::{Feature, LAST_SHARING_WITH_SELECTORS};
 pub use self::services::{NewIps, ServiceChange};
 pub use self::sessions::SessionRestart;
+pub(crate) use self::state::candidates;
 pub use self::state::{State, Subject, Unchecked};
+pub use self::subnets::SubnetLoss;
 use crate::dry_run::{DryRun, ips_in_status, with_status};
 use crate::speaker::Replay;
 use crate::view::{ObjectKey, Service};
@@ -28,6 +30,7 @@ mod repair;
 mod services;
 mod sessions;
 mod state;
+mod subnets;
 mod writes;
 
 /// What is different once all delays have passed.
@@ -39,6 +42,8 @@ pub struct Prediction {
     pub config_faults: Vec<ConfigFault>,
     /// The input that this result does not cover.
     pub unchecked: Vec<Unchecked>,
+    /// Empty until [`Prediction::add_subnets`] is called.
+    pub subnet_losses: Vec<SubnetLoss>,
     pub before: DryRun,
     pub after: DryRun,
     /// The Services of the first state in their order, each with the IPs that work in that state.
@@ -87,6 +92,7 @@ pub fn predict(now: Instant, before: &State, after: &State) -> Prediction {
         changes,
         config_faults: configuration::faults([before, after], &old, &outcome),
         unchecked,
+        subnet_losses: Vec::new(),
         before: old,
         after: outcome.run,
         current,

@@ -18,6 +18,7 @@ use crate::commands::shared::cluster::options::{ClusterOptions, block_on};
 use crate::commands::shared::cluster::reader::{ClusterReader, Wanted};
 use crate::commands::shared::files::repository::{self, Group};
 use crate::commands::shared::helm::instances::{Choice, Target, choose};
+use crate::commands::shared::predictor::Subnets;
 use crate::kubernetes::Observer;
 use crate::terminal::output::ErrorOutput;
 use crate::terminal::plain::{Plain, write_json};
@@ -162,6 +163,7 @@ pub async fn run_with(
         cluster: &cluster,
         choice: choice.as_ref(),
         before,
+        subnets: Subnets::new(&cluster),
         config_map,
         namespaces_error: namespaces.err(),
     };

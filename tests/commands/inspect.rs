@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Output};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use ferrolb_core::reason::{self, Reason};
 use ferrolb_protocols::bgp::{Cause, SessionError};
@@ -90,6 +90,8 @@ struct Cluster {
     version: &'static str,
     /// The API groups that add-ons have installed.
     api_groups: Vec<&'static str>,
+    /// The paths that have been requested, from this cluster or from a clone.
+    requests: Arc<Mutex<Vec<String>>>,
 }
 
 /// See [`Cluster::change_after`].
@@ -117,6 +119,7 @@ impl Cluster {
             selects_types: true,
             version: "v1.30.0",
             api_groups: Vec::new(),
+            requests: Arc::default(),
         };
         cluster.add(&config_map(namespace, "config", CONFIG));
         for name in ["controller", "speaker"] {
@@ -230,6 +233,7 @@ impl Cluster {
                 let _ = reader.read_to_end(&mut Vec::new());
                 return None;
             }
+            self.requests.lock().unwrap().push(path.to_owned());
             let (code, body) = self.answer(path, query, &sent);
             let length = body.len();
             let head = if code == 429 {

@@ -4,14 +4,9 @@
 //! and keeps the advice of other problems from leading to one. `bgp` and `cluster` have the checks.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Instant;
 
-use ferrolb_protocols::bgp::PeerKey;
-use ipnet::IpNet;
 use serde_json::Value;
 
 pub use self::cluster::{check_rollback, with_one_class};
@@ -20,6 +15,7 @@ use super::repair::Patch;
 use super::targets::{ALL_MODES, FIRST, OPEN, in_modes, modes_of};
 use super::{BgpMode, MigrationProblem, Release};
 use crate::config::Config;
+use crate::connectivity::Reports;
 use crate::prediction::State;
 
 mod bgp;
@@ -31,28 +27,10 @@ const NODE_SUBNETS: &str = "node-subnets";
 /// The codes that only differences have. `ferrolb migrate verify --allow` accepts them.
 pub const CODES: [&str; 2] = [BGP_SESSION, NODE_SUBNETS];
 
-/// What one of FerroLB's speakers reports about the subnets of its node.
-#[derive(Debug, Clone, Default)]
-pub struct Connectivity {
-    /// For each CIDR of the layer 2 pools, whether the node is connected to it.
-    pub ranges: BTreeMap<IpNet, bool>,
-    /// For each of the node's peers, whether it is directly connected.
-    pub peers: BTreeMap<PeerKey, bool>,
-}
-
-impl Connectivity {
-    /// `None` if the speaker reports no range with this IP.
-    pub fn is_connected_to(&self, ip: IpAddr) -> Option<bool> {
-        let (range, is_connected) = self.ranges.range(..=IpNet::from(ip)).next_back()?;
-        range.contains(&ip).then_some(*is_connected)
-    }
-}
-
 /// What the running speakers show. Empty without a cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Speakers {
-    /// By the name of the node. MetalLB's speakers, and those that cannot be reached, report nothing.
-    pub connectivity: BTreeMap<Arc<str>, Connectivity>,
+    pub connectivity: Reports,
     /// Whether a speaker of MetalLB 0.13 or later runs. The user is then on the way back, which no difference may block.
     pub has_later_metallb: bool,
 }

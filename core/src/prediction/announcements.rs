@@ -88,8 +88,14 @@ fn without_layer2(announcements: Announcements) -> Option<Announcements> {
 }
 
 /// Where the advertisements of a Service allow its announcement. The elected node itself also depends on endpoints and on the past.
-#[derive(Default, PartialEq)]
+#[derive(Default)]
 struct Placement<'a> {
+    layer2: Layer2Placement<'a>,
+    bgp_nodes: BTreeSet<&'a [Selector]>,
+}
+
+#[derive(Default, PartialEq)]
+struct Layer2Placement<'a> {
     nodes: BTreeSet<&'a [Selector]>,
     preferred_nodes: BTreeSet<&'a (u32, Selector)>,
     interfaces: BTreeSet<&'a [String]>,
@@ -101,21 +107,34 @@ impl<'a> Placement<'a> {
         let Some((config, pool)) = run.controller.config().zip(run.controller.pool_with(ip)) else {
             return placement;
         };
-        for layer2 in matching_l2_advertisements(run, service, ip) {
-            placement.nodes.insert(&layer2.node_selectors);
-            placement.preferred_nodes.extend(&layer2.preferred_nodes);
-            placement.interfaces.insert(&layer2.interfaces);
+        let layer2 = &mut placement.layer2;
+        for advertisement in matching_l2_advertisements(run, service, ip) {
+            layer2.nodes.insert(&advertisement.node_selectors);
+            layer2
+                .preferred_nodes
+                .extend(&advertisement.preferred_nodes);
+            layer2.interfaces.insert(&advertisement.interfaces);
         }
         for bgp in config.bgp_advertisements_of(pool) {
             if Selector::any(&bgp.service_selectors, &service.labels) {
-                placement.nodes.insert(&bgp.node_selectors);
+                placement.bgp_nodes.insert(&bgp.node_selectors);
             }
         }
         placement
     }
 
     fn selects_nodes(&self) -> bool {
-        self.nodes.iter().any(|selectors| !selectors.is_empty())
+        self.layer2
+            .nodes
+            .iter()
+            .chain(&self.bgp_nodes)
+            .any(|selectors| !selectors.is_empty())
+    }
+
+    /// Only the protocols of these announcements count: a BGPAdvertisement without a peer moves nothing.
+    fn differs_from(&self, other: &Self, announcements: &Announcements) -> bool {
+        announcements.by_layer2 && self.layer2 != other.layer2
+            || !announcements.routes.is_empty() && self.bgp_nodes != other.bgp_nodes
     }
 }
 
@@ -180,9 +199,11 @@ impl<'a> Comparison<'a> {
         if !old.as_ref().is_some_and(|old| old.by_layer2) {
             blocking_advertisements.clear();
         }
-        let may_move = placements[0] != placements[1]
-            || versions[0].local_traffic_policy != versions[1].local_traffic_policy;
-        (old != new || old.is_some() && may_move).then_some(AnnouncementChange {
+        let may_move = old.as_ref().is_some_and(|old| {
+            placements[0].differs_from(&placements[1], old)
+                || versions[0].local_traffic_policy != versions[1].local_traffic_policy
+        });
+        (old != new || may_move).then_some(AnnouncementChange {
             ip,
             old,
             new,

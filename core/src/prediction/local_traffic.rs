@@ -265,6 +265,6 @@ fn outlook_of_present_pods(is_withdrawn: bool, eligible_nodes: &BTreeSet<Arc<str
 }
 
 /// The speakers ignore the policy of a Service that needs no endpoint.
-fn is_local(service: &Service) -> bool {
+pub(super) fn is_local(service: &Service) -> bool {
     service.local_traffic_policy && !service.needs_no_endpoint
 }

@@ -195,3 +195,12 @@ impl State {
         )
     }
 }
+
+/// The nodes that can be elected to announce a Service by layer 2.
+pub(crate) fn candidates(speakers: &Replay, service: &ObjectKey) -> BTreeSet<Arc<str>> {
+    speakers
+        .explain(service)
+        .into_iter()
+        .flat_map(|explanation| explanation.candidates)
+        .collect()
+}

@@ -13,7 +13,7 @@ use crate::commands::shared::cluster::reader::ClusterReader;
 use crate::commands::shared::files::repository::Group;
 use crate::commands::shared::files::{Contents, NamedPaths, Unlisted, Usages};
 use crate::commands::shared::helm::instances::Choice;
-use crate::commands::shared::predictor::Predictor;
+use crate::commands::shared::predictor::{Predictor, Subnets};
 use crate::commands::shared::pruning::{self, Inventory};
 
 pub(super) struct Preview<'a> {
@@ -23,6 +23,7 @@ pub(super) struct Preview<'a> {
     /// Which release is judged, if the namespace has several.
     pub(super) choice: Option<&'a Choice>,
     pub(super) before: State,
+    pub(super) subnets: Subnets<'a>,
     pub(super) config_map: ConfigMapData,
     /// Why the state lacks the Namespaces.
     pub(super) namespaces_error: Option<anyhow::Error>,
@@ -109,6 +110,7 @@ impl Preview<'_> {
                 true => Vec::new(),
                 false => pods::workloads(groups, &self.defaults.services),
             },
+            subnets: Some(&self.subnets),
         };
         let (after, prediction) = match values.filter(Values::are_for_release) {
             Some(values) => values.predict(edited, &predictor, &mut remarks).await?,

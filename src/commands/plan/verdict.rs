@@ -271,6 +271,12 @@ fn limits(prediction: &Prediction, before: &State, after: &State) -> Vec<String>
             "a Service that is written before the configuration, because the active one cannot be read (apply the configuration separately beforehand)".to_owned(),
         );
     }
+    limits.extend(prediction.subnet_losses.iter().map(|loss| {
+        format!(
+            "whether clients still reach an IP: {loss} (let a node with that subnet announce the Service: the node needs a speaker, an \
+             L2Advertisement that selects it, and with externalTrafficPolicy Local a ready pod)"
+        )
+    }));
     let interfaces = Vec::from_iter(prediction.changed_interfaces());
     if !interfaces.is_empty() {
         limits.push(format!(

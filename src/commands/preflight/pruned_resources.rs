@@ -29,6 +29,7 @@ pub(super) async fn finding(
         before: &switched,
         observer,
         workloads: Vec::new(),
+        subnets: None,
     };
     let baseline = &replacement.prediction;
     let pruning = pruning::predict(&release.inventory, &predictor, &switched, baseline).await?;

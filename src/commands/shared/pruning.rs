@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use ferrolb_core::prediction::{ConfigFault, Prediction, State};
+use ferrolb_core::prediction::{ConfigFault, Prediction, State, SubnetLoss};
 use ferrolb_core::text::list;
 use ferrolb_core::view::ObjectKey;
 use serde_json::Value;
@@ -168,6 +168,14 @@ fn added_harm(baseline: &Prediction, pruned: &Prediction, after: &State) -> Opti
     };
     if let Some(fault) = pruned.config_faults.iter().find(is_new) {
         return Some(fault.to_string());
+    }
+    let known: BTreeSet<_> = baseline.subnet_losses.iter().collect();
+    let subnet_losses = pruned
+        .subnet_losses
+        .iter()
+        .filter(|loss| !known.contains(loss));
+    if let Some(clause) = SubnetLoss::summarize(subnet_losses) {
+        return Some(clause);
     }
     let known: BTreeSet<_> = baseline.unchecked.iter().collect();
     let unknown = pruned

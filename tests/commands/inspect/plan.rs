@@ -1,6 +1,6 @@
 //! The input, the output and the exit codes of `ferrolb plan`. The simulation checks that its predictions come true.
 
-use super::ip_changes::{lan, pool, resource, spare, with_pools};
+use super::ip_changes::{lan, pool, resource, spare, store, with_pools};
 use super::*;
 
 mod flux;
@@ -12,6 +12,7 @@ mod releases;
 mod removed_config;
 mod repairs;
 mod sessions;
+mod subnets;
 mod values;
 mod verdicts;
 mod workload_values;

@@ -1,16 +1,18 @@
 //! The differences that come from the cluster's nodes and Services, and from the flags of the installation.
 
 use std::cell::LazyCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Instant;
 
 use serde_json::json;
 
-use super::{Connectivity, Difference, Input, NODE_SUBNETS, Speakers};
+use super::{Difference, Input, NODE_SUBNETS, Speakers};
 use crate::config::Config;
 use crate::config::pool_index::PoolIndex;
+use crate::connectivity::{Connectivity, NodesBySubnet};
 use crate::dry_run::ips_in_status;
 use crate::migrate::nodes::{EXCLUDED, subject};
 use crate::migrate::pending::Recreation;
@@ -18,10 +20,10 @@ use crate::migrate::repair::Patch;
 use crate::migrate::services::{ADDRESS, CLASS, RUN_PATCHES};
 use crate::migrate::targets::OPEN;
 use crate::migrate::{MigrationProblem, Release};
-use crate::prediction::State;
+use crate::prediction::{State, candidates};
 use crate::reason::MANUAL;
 use crate::speaker::Replay;
-use crate::text::list;
+use crate::text::{MAX_NAMES, list};
 use crate::view::Service;
 
 /// From this release on, the controller adds an IP of the other family to a Service with `PreferDualStack`, even if the Service has no
@@ -113,6 +115,9 @@ fn both_class_flags(state: &State) -> Option<Difference> {
     })
 }
 
+/// For each IP, the candidates that have its subnet.
+type ConnectedCandidates = BTreeMap<IpAddr, Vec<Arc<str>>>;
+
 /// Names the layer 2 IPs that are in a subnet of only some of their candidates, and the other candidates. Returns that sentence and
 /// the IPs, or `None` without such an IP.
 ///
@@ -121,31 +126,20 @@ fn describe_unconnected_nodes(
     state: &State,
     speakers: &Speakers,
     replay: &LazyCell<Replay, impl FnOnce() -> Replay>,
-) -> Option<(String, Vec<IpAddr>)> {
-    let (mut services, mut ips) = (Vec::new(), Vec::new());
+) -> Option<(String, ConnectedCandidates)> {
+    let reports = &speakers.connectivity;
+    let (mut services, mut ips) = (Vec::new(), ConnectedCandidates::new());
     let mut nodes = BTreeSet::new();
     for service in &state.services {
         for ip in ips_in_status(service) {
-            let is_reported = |is_connected: bool| {
-                let mut all = speakers.connectivity.values();
-                all.any(|node| node.is_connected_to(ip) == Some(is_connected))
-            };
-            if !is_reported(false) || !is_reported(true) {
+            if !NodesBySubnet::of_all(ip, reports).is_mixed() {
                 continue;
             }
-            let (connected, unconnected): (Vec<_>, Vec<_>) = replay
-                .explain(&service.key)
-                .into_iter()
-                .flat_map(|explanation| explanation.candidates)
-                .filter_map(|node| {
-                    let is_connected = speakers.connectivity.get(&node)?.is_connected_to(ip)?;
-                    Some((node, is_connected))
-                })
-                .partition(|(_, is_connected)| *is_connected);
-            if !connected.is_empty() && !unconnected.is_empty() {
+            let candidates = NodesBySubnet::new(&candidates(replay, &service.key), ip, reports);
+            if candidates.is_mixed() {
                 services.push(format!("{} ({ip})", service.key));
-                ips.push(ip);
-                nodes.extend(unconnected.into_iter().map(|(node, _)| node));
+                ips.insert(ip, candidates.connected);
+                nodes.extend(candidates.unconnected);
             }
         }
     }
@@ -158,10 +152,29 @@ fn describe_unconnected_nodes(
     (!ips.is_empty()).then_some((cause, ips))
 }
 
+/// Names the nodes to select for each of the first pools. The IPs of one pool can need different nodes, so each sentence has one IP.
+fn nodes_to_select(config: &Config, index: &PoolIndex, ips: &ConnectedCandidates) -> String {
+    let mut first_ips = BTreeMap::new();
+    for (ip, nodes) in ips {
+        if let Some(pool) = index.find(*ip).and_then(|index| config.pools.get(index)) {
+            first_ips.entry((&pool.name, nodes)).or_insert(ip);
+        }
+    }
+    let sentences: Vec<String> = first_ips
+        .into_iter()
+        .take(MAX_NAMES)
+        .map(|((pool, nodes), ip)| {
+            let nodes: Vec<&str> = nodes.iter().map(|node| &**node).collect();
+            format!("For {ip} in pool {pool}, select {}", subject(&nodes))
+        })
+        .collect();
+    sentences.join(". ")
+}
+
 /// How to keep these IPs on the nodes of their subnets. A node selector applies to all pools of its advertisement, and to all their ranges.
-fn how_to_select_nodes(config: &Config, speakers: &Speakers, ips: &[IpAddr]) -> String {
+fn how_to_select_nodes(config: &Config, speakers: &Speakers, ips: &ConnectedCandidates) -> String {
     let index = PoolIndex::new(&config.pools);
-    let indices: BTreeSet<usize> = ips.iter().filter_map(|ip| index.find(*ip)).collect();
+    let indices: BTreeSet<usize> = ips.keys().filter_map(|ip| index.find(*ip)).collect();
     let (mut shared, mut in_several_subnets) = (BTreeSet::new(), Vec::new());
     for (position, pool) in config.pools.iter().enumerate() {
         if !indices.contains(&position) {
@@ -195,6 +208,7 @@ fn how_to_select_nodes(config: &Config, speakers: &Speakers, ips: &[IpAddr]) -> 
             list(&Vec::from_iter(shared))
         )
     };
+    let advice = format!("{advice}. {}", nodes_to_select(config, &index, ips));
     if in_several_subnets.is_empty() {
         return advice;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ferrolb_core::prediction::Prediction;
+use ferrolb_core::prediction::{Prediction, SubnetLoss};
 use ferrolb_core::reason::Code;
 use ferrolb_core::text::list;
 use ferrolb_core::view::ObjectKey;
@@ -20,6 +20,7 @@ pub(super) enum Harm {
     /// With the problem code.
     Configuration(&'static str),
     Service(ObjectKey),
+    Subnet(SubnetLoss),
     /// With the message.
     Unchecked(String),
 }
@@ -35,12 +36,13 @@ pub(super) fn harm(outcome: &Outcome, prediction: &Prediction) -> BTreeSet<Harm>
     faults
         .map(|fault| Harm::Configuration(fault.code().as_str()))
         .chain(services.cloned().map(Harm::Service))
+        .chain(prediction.subnet_losses.iter().cloned().map(Harm::Subnet))
         .chain(unchecked.map(|input| Harm::Unchecked(input.message.clone())))
         .collect()
 }
 
 pub(super) struct Difference<'a> {
-    /// Whether Helm's reading has only a part of the other one's harm.
+    /// Whether Helm's reading has only a part of the other one's harm, apart from losses of a subnet.
     pub(super) is_better_in_helm: bool,
     /// The harm that only the worse reading has.
     harm: Vec<&'a Harm>,
@@ -55,10 +57,16 @@ impl<'a> Difference<'a> {
         [of_helm, certain]: [&Outcome; 2],
         harms: &'a [BTreeSet<Harm>; 2],
     ) -> Option<Self> {
-        let is_better_in_helm = harms[0].is_subset(&harms[1]);
-        let harm: Vec<&Harm> = match is_better_in_helm {
-            true => harms[1].difference(&harms[0]).collect(),
-            false => harms[0].difference(&harms[1]).collect(),
+        let only_in_helm: Vec<&Harm> = harms[0].difference(&harms[1]).collect();
+        let only_in_certain: Vec<&Harm> = harms[1].difference(&harms[0]).collect();
+        // The loss of a subnet is never an error, so it must not make one out of the harm that only the other reading has.
+        let has_only_subnets =
+            |all: &[&Harm]| all.iter().all(|harm| matches!(harm, Harm::Subnet(_)));
+        let is_better_in_helm = only_in_helm.is_empty()
+            || has_only_subnets(&only_in_helm) && !has_only_subnets(&only_in_certain);
+        let harm = match is_better_in_helm {
+            true => only_in_certain,
+            false => only_in_helm,
         };
         (!harm.is_empty()).then(|| Self {
             is_better_in_helm,
@@ -122,9 +130,13 @@ impl<'a> Difference<'a> {
             .iter()
             .filter_map(|harm| match harm {
                 Harm::Service(key) => Some(key),
-                Harm::Configuration(_) | Harm::Unchecked(_) => None,
+                Harm::Configuration(_) | Harm::Subnet(_) | Harm::Unchecked(_) => None,
             })
             .collect();
+        let subnet_losses = self.harm.iter().filter_map(|harm| match harm {
+            Harm::Subnet(loss) => Some(loss),
+            Harm::Configuration(_) | Harm::Service(_) | Harm::Unchecked(_) => None,
+        });
         match self.harm.first() {
             Some(Harm::Configuration(code)) if *code == Code::ConfigMissing.as_str() => format!(
                 "the load balancer would lose the pools in ConfigMap {}",
@@ -134,6 +146,7 @@ impl<'a> Difference<'a> {
                 "the configuration would be rejected or ignored".to_owned()
             }
             Some(Harm::Service(_)) => format!("{} would no longer be served", list(&services)),
+            Some(Harm::Subnet(_)) => SubnetLoss::summarize(subnet_losses).unwrap_or_default(),
             Some(Harm::Unchecked(_)) | None => {
                 "Services with externalTrafficPolicy Local could lose their announcement".to_owned()
             }

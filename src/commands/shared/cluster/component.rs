@@ -1,6 +1,6 @@
 //! Reads the state of a running controller, speaker or `ferrolb vip`.
 
-use ferrolb_core::migrate::differences::Connectivity;
+use ferrolb_core::connectivity::Connectivity;
 use ferrolb_core::reason::Code;
 use ferrolb_core::view::ObjectKey;
 use tokio::time::error::Elapsed;

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use ferrolb_core::connectivity::Reports;
 use ferrolb_core::reason::Code;
 use ferrolb_core::view::ObjectKey;
 use futures::{StreamExt as _, stream};
@@ -30,6 +31,13 @@ impl Components {
 
     pub(crate) fn speakers(&self) -> impl Iterator<Item = &Component> + Clone {
         self.0.iter().filter(|component| component.pod.is_speaker)
+    }
+
+    /// What the speakers report about the subnets of their nodes.
+    pub(crate) fn connectivity(&self) -> Reports {
+        self.speakers()
+            .filter_map(|speaker| Some((speaker.pod.node.clone(), speaker.connectivity()?)))
+            .collect()
     }
 
     /// Whether the speakers run without memberlist, as those of minikube's add-on do.

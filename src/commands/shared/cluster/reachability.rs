@@ -1,11 +1,11 @@
 //! Whether clients can reach the addresses that layer 2 announces.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ferrolb_core::config::Config;
 use ferrolb_core::config::settings::Layer2Settings;
-use ferrolb_core::migrate::differences::Connectivity;
+use ferrolb_core::connectivity::Reports;
 use ferrolb_core::reason::Code;
 use ferrolb_core::view::Service;
 
@@ -105,14 +105,11 @@ pub(crate) fn outside_networks<'a>(
 }
 
 /// To which ranges of the layer 2 pools each node is connected. Unlike [`outside_networks`], this is also known without gossip.
-pub(crate) struct ConnectedRanges<'a>(BTreeMap<&'a str, Connectivity>);
+pub(crate) struct ConnectedRanges(Reports);
 
-impl<'a> ConnectedRanges<'a> {
-    pub(crate) fn new(components: &'a Components) -> Self {
-        let by_node = components
-            .speakers()
-            .filter_map(|speaker| Some((&*speaker.pod.node, speaker.connectivity()?)));
-        Self(by_node.collect())
+impl ConnectedRanges {
+    pub(crate) fn new(components: &Components) -> Self {
+        Self(components.connectivity())
     }
 
     /// Whether a node has the subnet of an IP. `None`: its speaker does not report that.

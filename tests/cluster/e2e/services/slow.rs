@@ -14,6 +14,7 @@ use crate::{
 };
 
 mod advice;
+mod plan;
 
 const POOL: &str = "address-pools: [{name: lan, protocol: layer2, addresses: [172.30.0.128/26]}]\n";
 

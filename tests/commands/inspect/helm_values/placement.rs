@@ -97,3 +97,43 @@ fn merge_key_overrides_the_keys_before_it_except_in_a_helm_release() {
         configInline: {address-pools: [{<<: *pool, addresses: [192.0.2.1-192.0.2.9]}]}";
     assert_verdicts(&cluster, &mapping(&[pools]), HEALTHY);
 }
+
+/// Only the tainted node `edge` has the subnet of `default/web`, which has no class and the policy Cluster.
+fn with_subnet_on_edge(values: &str) -> Cluster {
+    let mut cluster = with_taint(values);
+    let mut objects = cluster.objects.iter_mut();
+    let web = objects.find(|object| object["kind"] == "Service").unwrap();
+    web["spec"]["externalTrafficPolicy"] = json!("Cluster");
+    web["spec"]["loadBalancerClass"] = Value::Null;
+    for node in ["node-1", "edge"] {
+        let state = cluster.state(&format!("lb-metallb-speaker-{node}"));
+        state["node"] = json!(node);
+        state["connectedRanges"] = json!({"192.0.2.0/28": node == "edge"});
+    }
+    cluster
+}
+
+#[test]
+fn absent_toleration_of_the_only_node_with_the_subnet_stops_only_plan() {
+    let cluster = with_subnet_on_edge(&speaker(TOLERATION));
+    assert_verdicts(&cluster, &speaker(TOLERATION), HEALTHY);
+    let [of_values, of_release, _] =
+        assert_verdicts(&cluster, &speaker(""), (NotChecked, NotChecked, 0));
+    assert!(of_values.contains("lack speaker.tolerations"));
+    for output in [of_values, of_release] {
+        assert!(output.contains("is on edge"), "{output}");
+    }
+}
+
+/// The Service is left out only if another values file still has the class.
+#[test]
+fn lost_subnet_makes_no_error_of_an_uncertain_harm() {
+    let tolerating = format!("speaker: {{{TOLERATION}}}");
+    let cluster = with_subnet_on_edge(&mapping(&[POOLS, CLASS, WITHOUT_CLASS, &tolerating]));
+    let only_class = "watchServicesWithoutClass: false";
+    let (verdict, output) = plan(&cluster, &[&mapping(&[POOLS, only_class])]);
+    assert_eq!(verdict, NotChecked);
+    for part in ["If other values still have that", "is on edge"] {
+        assert!(output.contains(part), "{output}");
+    }
+}

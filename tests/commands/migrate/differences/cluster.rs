@@ -20,6 +20,7 @@ fn layer_2_ip_in_the_subnet_of_only_some_nodes_needs_node_selectors() {
             &stderr,
             &["shop/web (192.0.2.1)", "node far.", "nodeSelectors"],
         );
+        assert_has(&stderr, &["in pool lan, select node near"]);
         assert!(!stderr.contains("ConfigMap"), "{stderr}");
     }
     let local = |services: &mut Value| {
@@ -91,6 +92,30 @@ fn advice_warns_of_a_pool_whose_ranges_are_in_the_subnets_of_different_nodes() {
             assert_eq!(stderr.contains(part), far_has_second_range, "{stderr}");
         }
     }
+}
+
+#[test]
+fn each_pool_has_its_own_nodes_to_select() {
+    let pools = ["192.0.2.0/28", "203.0.113.0/28"].map(|range| json!({"addresses": [range]}));
+    let mail = service("mail", "203.0.113.1", &json!({}), json!({}));
+    let stderr = healthy()
+        .with_specs("ipaddresspools", &pools)
+        .with(SERVICES, json!({"items": [web(), mail]}))
+        .edit(&page("near", "state"), |state| {
+            state["connectedRanges"] = json!({"192.0.2.0/28": true, "203.0.113.0/28": false})
+        })
+        .with_far_state(
+            "connectedRanges",
+            json!({"192.0.2.0/28": false, "203.0.113.0/28": true}),
+        )
+        .expect(NATIVE, Error, SUBNETS);
+    assert_has(
+        &stderr,
+        &[
+            "pool first, select node near",
+            "pool second, select node far",
+        ],
+    );
 }
 
 #[test]

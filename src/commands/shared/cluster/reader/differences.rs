@@ -1,6 +1,8 @@
-//! Reads what only the [differences](ferrolb_core::migrate::differences) between FerroLB and MetalLB depend on.
+//! Reads what the [differences](ferrolb_core::migrate::differences) between FerroLB and MetalLB depend on. `ferrolb plan` needs only the
+//! subnets of the nodes.
 
 use ferrolb_compat::Format;
+use ferrolb_core::connectivity::Reports;
 use ferrolb_core::migrate::differences::Speakers;
 
 use super::{ClusterReader, has_status};
@@ -9,17 +11,23 @@ use crate::commands::shared::cluster::{Component, Components, formats};
 impl ClusterReader {
     /// Queries all speakers. `active` is the format that the controller uses.
     pub(crate) async fn query_speakers(&self, active: Format) -> Speakers {
-        let pods = self.speakers().filter(|pod| !pod.cannot_start).cloned();
-        let speakers = Components::read(&self.observer, pods.collect()).await;
+        let speakers = self.read_speakers().await;
         Speakers {
-            connectivity: speakers
-                .iter()
-                .filter_map(|speaker| Some((speaker.pod.node.clone(), speaker.connectivity()?)))
-                .collect(),
+            connectivity: speakers.connectivity(),
             has_later_metallb: speakers
                 .iter()
                 .any(|speaker| runs_later_metallb(speaker, active)),
         }
+    }
+
+    /// Queries all speakers for the subnets of their nodes.
+    pub(crate) async fn query_connectivity(&self) -> Reports {
+        self.read_speakers().await.connectivity()
+    }
+
+    async fn read_speakers(&self) -> Components {
+        let pods = self.speakers().filter(|pod| !pod.cannot_start).cloned();
+        Components::read(&self.observer, pods.collect()).await
     }
 
     /// Whether MetalLB's ConfigMap `bgpextras` has a text for FRR.

@@ -15,14 +15,14 @@ use crate::{
 const VERIFY_TARGET: &str = "ferrolb migrate verify --strict --target 0.16.2 --bgp-mode native";
 
 /// Long enough for the speakers to act on an edit, and for a client to find an IP silent.
-const SETTLED: Duration = Duration::from_secs(5);
+pub(super) const SETTLED: Duration = Duration::from_secs(5);
 
 /// A subnet that only one node and the client have.
-struct Link(usize);
+pub(super) struct Link(usize);
 
 impl Link {
     /// `prefix` has the first three numbers of the subnet.
-    fn new(node: usize, prefix: &str) -> Self {
+    pub(super) fn new(node: usize, prefix: &str) -> Self {
         let commands = format!(
             "ip link add second{node} netns labclient type veth peer name second netns labn{node}
             ip -n labclient address add {prefix}.200/24 dev second{node}
@@ -42,19 +42,19 @@ impl Drop for Link {
 }
 
 /// A pool, and the IP of its Service.
-struct Pool {
-    name: &'static str,
-    ip: &'static str,
+pub(super) struct Pool {
+    pub(super) name: &'static str,
+    pub(super) ip: &'static str,
     /// The only node in the pool's subnet. `None` for all nodes.
     node: Option<usize>,
 }
 
-const LAN: Pool = Pool {
+pub(super) const LAN: Pool = Pool {
     name: "lan",
     ip: "172.30.0.144",
     node: None,
 };
-const FIRST_RACK: Pool = Pool {
+pub(super) const FIRST_RACK: Pool = Pool {
     name: "first",
     ip: "192.0.2.128",
     node: Some(1),
@@ -68,13 +68,13 @@ const SECOND_RACK: Pool = Pool {
 /// In [`FIRST_RACK`], of a Service that `serviceSelectors` can exclude.
 const PRIVATE_IP: &str = "192.0.2.129";
 
-fn resource(kind: &str, name: &str, spec: &Value) -> Value {
+pub(super) fn resource(kind: &str, name: &str, spec: &Value) -> Value {
     let metadata =
         json!({"namespace": "metallb-system", "name": name, "labels": {"use": "layer2"}});
     json!({"apiVersion": "metallb.io/v1beta1", "kind": kind, "metadata": metadata, "spec": spec})
 }
 
-fn service(name: &str, mut spec: Value) -> Value {
+pub(super) fn service(name: &str, mut spec: Value) -> Value {
     spec["type"] = json!("LoadBalancer");
     spec["selector"] = json!({"app": "nginx"});
     spec["ports"] = json!([{"port": 80}]);
@@ -83,13 +83,13 @@ fn service(name: &str, mut spec: Value) -> Value {
 }
 
 /// Whether a client with an empty neighbour cache gets the page.
-fn is_served(ip: &str) -> bool {
+pub(super) fn is_served(ip: &str) -> bool {
     let script = format!("ip neighbour flush to {ip} && curl -sfm 5 http://{ip}/");
     client(&["sh", "-c", &script]).is_some()
 }
 
 /// Installs FerroLB with these pools, a Service for each, and one L2Advertisement. The only pod runs on node 2.
-fn install_pools(pools: &[Pool], advertisement: &Value) {
+pub(super) fn install_pools(pools: &[Pool], advertisement: &Value) {
     fresh();
     install_manifest(NATIVE);
     kubectl(&["delete", "service", "nginx"]);
@@ -260,7 +260,8 @@ fn recreated_service_gets_its_ip_back_although_others_are_pending() {
 
     run_commands(
         folder,
-        "kubectl get services late rival -o json | sed s/on-hold://g | kubectl replace -f -",
+        r#"kubectl get services late rival -o json |
+            jq '.items[].metadata.annotations |= map_values(ltrimstr("on-hold:") | select(. != ""))' | kubectl replace -f -"#,
     );
     paste(folder, VERIFY_TARGET).unwrap();
     assert!(has_ip("vpn"));
