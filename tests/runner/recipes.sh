@@ -85,7 +85,11 @@ on_release() { # KUBERNETES NODES FUNCTION
   in_lab "$2" "$3"
 }
 
-recipe_leave() {
+recipe_leave() { together check_of_layer2 leave_for_metallb; }
+check_of_layer2() {
+  step "ping and zsh" install iputils-ping zsh && test_modules "the guide's check of layer 2" e2e --nocapture recipes::leave::client
+}
+leave_for_metallb() {
   if [[ ! ${METALLB_LATER:-} ]]; then
     skip "leave for MetalLB" "METALLB_LATER does not name a folder with MetalLB 0.13.7 or 0.16.2"
     return
@@ -95,17 +99,17 @@ recipe_leave() {
   HELM_3=$(build_helm_3) METALLB_LATER=$(realpath "$METALLB_LATER")
   # Only 0.13 has to run on old Kubernetes, and only the later release has all that the tests of restarts and of the network need, such as
   # frr-k8s mode and excluded interfaces.
-  local of_this_release=("in_lab 2 restarts_in_a_stall" "in_lab 2 leave_with_silent_ips")
+  local of_this_release=("in_lab 2 restarts_in_a_stall" "in_lab 2 leave_with_silent_ips" "in_lab 2 ways_back_with_old_files")
   ! grep -q '^version: 0\.13\.' "$METALLB_LATER/charts/metallb/Chart.yaml" || of_this_release=("on_release 1.22.4 1 leave_on_1_22")
-  together "in_lab 1 with_leave" "in_lab 1 leave_with_helm" "in_lab 1 leave_in_each_mode" "in_lab 2 leave_after_stalls" check_of_layer2 "${of_this_release[@]}"
+  together "in_lab 1 with_leave" "in_lab 1 leave_with_helm" "in_lab 1 leave_in_each_mode" "in_lab 2 leave_after_stalls" "${of_this_release[@]}"
 }
 with_leave() { test_modules "leave for MetalLB, and return${1:-}" e2e --nocapture recipes::leave::services_keep_their_ips_from_both_formats; }
 leave_on_1_22() { with_leave " on Kubernetes 1.22"; }
 leave_after_stalls() { test_modules "the way back to MetalLB after a stalled switch" e2e --nocapture recipes::leave::stalled_switch_stops_uninstalling_and_has_a_way_back; }
 leave_with_helm() { test_modules "leave and return with Helm" e2e --nocapture recipes::leave::services_keep_their_ips_with_each_helm; }
 leave_in_each_mode() { test_modules "the guides verify the BGP mode that they install" e2e --test-threads=1 --nocapture recipes::leave::modes; }
-check_of_layer2() { test_modules "the guide's check of layer 2" e2e --nocapture recipes::leave::client; }
 leave_with_silent_ips() { test_modules "IPs that are silent with MetalLB, and the way back" e2e --test-threads=1 --nocapture recipes::leave::network; }
+ways_back_with_old_files() { test_modules "ways back with the files of earlier steps" e2e --test-threads=1 --nocapture recipes::leave::ways_back; }
 restarts_in_a_stall() { test_modules "restarts of MetalLB's speakers in a stalled switch" e2e --test-threads=1 --nocapture recipes::leave::restarts; }
 
 recipe_backup() {

@@ -8,6 +8,7 @@ mod network;
 mod obstacle;
 mod operator;
 mod restarts;
+mod ways_back;
 
 use self::guides::{LEAVE, RETURN, commands, in_one_step};
 use self::operator::Operator;

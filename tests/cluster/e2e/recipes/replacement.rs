@@ -9,12 +9,14 @@ use crate::{kubectl, lab, old_chart};
 
 const GUIDE: &str = "docs/replace-with-helm.md";
 
-const INSTALL: &str = r#"helm install -n metallb-system --create-namespace metallb metallb/metallb --set psp.create=false \
-    --set-json 'configInline={"address-pools": [{"name": "lan", "protocol": "layer2", "addresses": ["192.0.2.0/28"]}]}'"#;
+const INSTALL: &str = "helm install -n metallb-system --create-namespace metallb metallb/metallb --set psp.create=false,speaker.podAnnotations.owner=old";
 
-/// Each of these is a conflict for server-side apply.
-const EDITS: &str = r#"
-    kubectl get -n metallb-system configmap/metallb -o yaml | sed 's#0/2[78]#0/26#' | kubectl replace -f -
+const POOLS: &str = r#"--set-json 'configInline={"address-pools": [{"name": "lan", "protocol": "layer2", "addresses": ["192.0.2.0/28"]}]}'"#;
+
+/// This edit and each of the next ones is a conflict for server-side apply.
+const POOL_EDIT: &str = "kubectl get -n metallb-system configmap/metallb -o yaml | sed 's#0/2[78]#0/26#' | kubectl replace -f -";
+
+const WORKLOAD_EDITS: &str = r#"
     kubectl set image -n metallb-system daemonset/metallb-speaker speaker=mirror.example.com/speaker:edited
     kubectl patch -n metallb-system daemonset/metallb-speaker --type=json \
         -p '[{"op": "add", "path": "/spec/template/spec/tolerations/-", "value": {"key": "edge", "operator": "Exists"}}]'"#;
@@ -61,7 +63,7 @@ fn block(page: &str, heading: &str) -> String {
 }
 
 /// Controller, speakers and RBAC are those of `product`.
-fn assert_installed(product: &str, pool: &str) {
+fn assert_installed(product: &str, pool: Option<&str>) {
     let show = |kinds, output| kubectl(&["get", "-n", "metallb-system", kinds, "-o", output]);
     let mut expected = vec!["controller", "speaker"];
     if product == "metallb" {
@@ -86,8 +88,10 @@ fn assert_installed(product: &str, pool: &str) {
         product == "ferrolb",
         "{names}"
     );
-    let config = show("configmap/metallb", "jsonpath={.data.config}");
-    assert!(config.contains(pool), "{config}");
+    if let Some(pool) = pool {
+        let config = show("configmap/metallb", "jsonpath={.data.config}");
+        assert!(config.contains(pool), "{config}");
+    }
 }
 
 /// While the DaemonSet keeps its UID and its update strategy, Kubernetes replaces the speakers one at a time.
@@ -103,21 +107,29 @@ fn speaker_rollout() -> String {
     ])
 }
 
-/// Edits by hand before the switch, and again before the way back, which must end with `final_pool`.
-fn switch_and_go_back(save: &str, switch: &str, back: &str, final_pool: &str) {
+/// Edits by hand before the switch, and again before the way back, which must end with `final_pool`. Without that pool, the values have
+/// no `configInline`, like those of MetalLB 0.13 and later.
+fn switch_and_go_back(save: &str, switch: &str, back: &str, final_pool: Option<&str>) {
+    let (values, pool_edit) = match final_pool {
+        Some(_) => (POOLS, POOL_EDIT),
+        None => ("--set crds.enabled=false", ""),
+    };
+    let edits = &format!("{pool_edit}{WORKLOAD_EDITS}");
+    let correct = "sed -i 's#0/28#0/27#; s/owner: old/owner: new/' values.yaml";
     for installer in [Helm::V3, Helm::V4] {
         for helm in [Helm::V4, Helm::V3] {
             println!("== Helm {installer:?} installs, and Helm {helm:?} switches");
             let folder = Folder::new();
-            folder.run(installer, INSTALL);
+            folder.run(installer, &format!("{INSTALL} {values}"));
             let before = speaker_rollout();
             // Saving again must keep the corrected values.
-            for commands in [EDITS, save, "sed -i s#0/28#0/27# values.yaml", save, switch] {
+            for commands in [edits, save, correct, save, switch] {
                 folder.run(helm, commands);
             }
-            assert_installed("ferrolb", "192.0.2.0/27");
+            assert_installed("ferrolb", final_pool.and(Some("192.0.2.0/27")));
+            folder.run(helm, "kubectl get -n metallb-system daemonset/metallb-speaker -o yaml | grep 'owner: new'");
             assert_eq!(speaker_rollout(), before);
-            folder.run(helm, EDITS);
+            folder.run(helm, edits);
             folder.run(helm, back);
             assert_installed("metallb", final_pool);
             folder.run(helm, "helm uninstall -n metallb-system metallb");
@@ -134,7 +146,7 @@ fn each_helm_switches_an_edited_release_and_goes_back() {
             &block(GUIDE, "1. Check"),
             &block(GUIDE, heading),
             &back,
-            "192.0.2.0/27",
+            Some("192.0.2.0/27"),
         );
     }
 }
@@ -156,7 +168,7 @@ fn each_helm_rolls_back_as_the_guide_for_later_releases_says() {
             &section.commands("helm get values"),
             switch,
             &format!("revision=1 release=0.14.9\n{back}"),
-            "192.0.2.0/28",
+            None,
         );
     }
 }

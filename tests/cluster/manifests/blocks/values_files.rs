@@ -1,8 +1,8 @@
 //! With an empty values file, `helm upgrade` can reset the release's values, and so delete its pools. A failed `helm get values` leaves
-//! such a file behind.
+//! such a file behind. A file from an earlier installation can bring old pools back.
 
 use crate::lab;
-use crate::manual::{code_blocks, paste};
+use crate::manual::{Section, code_blocks, paste};
 
 /// The values for MetalLB's chart may be empty on purpose.
 const ALLOWS_EMPTY_FILE: &str = "docs/leave.md";
@@ -48,4 +48,36 @@ fn each_upgrade_needs_a_values_file_that_is_not_empty() {
     }
     assert!(count >= 15, "only {count} blocks were found");
     assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+#[test]
+#[ignore = "needs Helm: tests/run cluster api_server"]
+fn switch_from_a_later_metallb_stops_only_for_pools_in_the_values() {
+    const POOLS: &str = "address-pools: [{name: lan, protocol: layer2, addresses: [192.0.2.0/28]}]";
+    let chart = tempfile::tempdir().unwrap();
+    let chart = chart.path().to_str().unwrap();
+    lab::run("helm", &["package", "charts/ferrolb", "-d", chart]);
+    let with_real_template = format!(
+        r#"VERSION={}; ln -s '{chart}'/*.tgz .
+        helm() {{ if [ "$1" = upgrade ]; then echo upgraded >&2; else command helm "$@"; fi; }}"#,
+        ferrolb::VERSION
+    );
+    let blocks =
+        Section::of("docs/replace-later-metallb.md", "With Helm").all_commands("helm upgrade");
+    assert_eq!(blocks.len(), 2);
+    for block in blocks {
+        let block = format!("{with_real_template}\n{block}");
+        for (values, passes) in [
+            ("null\n", true),
+            ("configInline: null\n", true),
+            ("configInline: {}\nsettings: {layer2.ping: true}\n", true),
+            (&format!("configInline:\n#  {POOLS}\n"), true),
+            (&format!("configInline:\n  {POOLS}\n"), false),
+            (&format!("\u{feff}configInline:\r\n  {POOLS}\r\n"), false),
+            (&format!(r#"{{"configInline": {{{POOLS}}}}}"#), false),
+        ] {
+            let is_upgraded = reaches_upgrade(&block, "values.yaml", values);
+            assert_eq!(is_upgraded, passes, "{values}");
+        }
+    }
 }

@@ -198,6 +198,25 @@ fn first_run_saves_nothing_until_an_ip_replies() {
 
 #[test]
 #[ignore = "needs root and zsh: tests/run recipes leave"]
+fn ip_that_first_replies_in_a_later_run_has_to_go_on_replying() {
+    for shell in SHELLS {
+        let [host, server] = link();
+        let client = Client::new(&host.name, shell, &[IPV4, ROUTED].join("\n"));
+        let saved = Outcome::new(Verdict::Saved, [&[IPV4], &[ROUTED], &[]]);
+        assert_eq!(client.check(), saved);
+
+        host.ip("route add 198.51.100.0/24 dev eth0");
+        let passed = Outcome::new(Verdict::Passed, [&[IPV4, ROUTED], &[], &[]]);
+        assert_eq!(client.check(), passed);
+
+        server.ip("address del 198.51.100.1/32 dev eth0");
+        let silent = Outcome::new(Verdict::Failed, [&[IPV4], &[], &[ROUTED]]);
+        assert_eq!(client.check(), silent);
+    }
+}
+
+#[test]
+#[ignore = "needs root and zsh: tests/run recipes leave"]
 fn block_stops_if_it_cannot_flush_the_cache() {
     for shell in SHELLS {
         let [host, _server] = link();

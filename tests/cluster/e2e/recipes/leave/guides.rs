@@ -170,14 +170,24 @@ impl Operator {
         self.assert_served_by_metallb();
     }
 
-    pub(super) fn replace_only_the_images_and_go_back(&self) {
+    /// The last step of "Going back".
+    pub(super) fn forget_the_saved_list(&self) {
+        self.paste(&Section::of(LEAVE, "Going back").commands("rm "))
+            .unwrap();
+    }
+
+    pub(super) fn replace_only_the_images(&self) {
         let section = Section::of(RETURN, "Only the images");
         let blocks = Section::of("docs/replace-metallb.md", "Alternative").blocks("sh");
         self.paste(&section.commands("kubectl delete")).unwrap();
         self.paste(&blocks[..2].concat()).unwrap();
+    }
+
+    pub(super) fn replace_only_the_images_and_go_back(&self) {
+        self.replace_only_the_images();
         self.paste("cp metallb-$release/config/manifests/metallb-native.yaml metallb-before.yaml")
             .unwrap();
-        self.go_back(&section.commands("kubectl apply"));
+        self.go_back(&Section::of(RETURN, "Only the images").commands("kubectl apply"));
     }
 
     pub(super) fn roll_back_with_helm(&self) {

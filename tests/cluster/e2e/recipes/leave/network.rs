@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::client::{Client, Outcome, SHELLS, Verdict};
 use super::guides::{LEAVE, RETURN, commands};
@@ -15,18 +15,19 @@ const LAN: [&str; 2] = ["default/nginx 172.30.0.128", "default/nginx fd30::1000"
 const ROUTED: &str = "default/other 198.51.100.1";
 
 /// This IP is in the subnet of [`SecondLink`].
-const SECOND_IP: &str = "172.31.0.128";
-const SECOND: &str = "default/other 172.31.0.128";
+pub(super) const SECOND_IP: &str = "172.31.0.128";
+pub(super) const SECOND: &str = "default/other 172.31.0.128";
 
-const OWN_LIST: &str = "announcedInterfacesToExclude: [^mine$]";
+pub(super) const OWN_LIST: &str = "announcedInterfacesToExclude: [^mine$]";
+pub(super) const NO_LIST: &str = "announcedInterfacesToExclude: []";
 
 /// Connects the client to an interface of node 2, without the LAN's bridge, on which `eth0` would reply too.
-struct SecondLink;
+pub(super) struct SecondLink;
 
 impl SecondLink {
     const MAC: &str = "02:00:00:00:02:01";
 
-    fn add(interface: &str) -> Self {
+    pub(super) fn add(interface: &str) -> Self {
         let mac = Self::MAC;
         ip(&format!(
             "-n labclient link add eth1 type veth peer {interface} address {mac} netns labn2"
@@ -56,14 +57,14 @@ impl Drop for SecondLink {
     }
 }
 
-fn resource(kind: &str, name: &str, spec: &str) {
+pub(super) fn resource(kind: &str, name: &str, spec: &str) {
     let version = if kind == "BGPPeer" { 2 } else { 1 };
     apply_resources(&format!(
         "{{apiVersion: metallb.io/v1beta{version}, kind: {kind}, metadata: {{name: {name}}}, spec: {{{spec}}}}}"
     ));
 }
 
-fn add_second_pool() {
+pub(super) fn add_second_pool() {
     let addresses = format!("addresses: [{SECOND_IP}/32], autoAssign: false");
     resource("IPAddressPool", "other", &addresses);
     let spec =
@@ -72,7 +73,7 @@ fn add_second_pool() {
 }
 
 /// Returns the list in the ConfigMap `metallb-excludel2`, or nothing.
-fn excluded_interfaces() -> String {
+pub(super) fn excluded_interfaces() -> String {
     let object = ["-n", "metallb-system", "configmap/metallb-excludel2"];
     let list = r"jsonpath={.data.excludel2\.yaml}";
     kubectl(&[&["get", "--ignore-not-found", "-o", list], &object[..]].concat())
@@ -88,7 +89,7 @@ fn assert_outcome(clients: &[Client], prepare: fn(), expected: &Outcome) {
 
 impl Operator {
     /// Adds a dual-stack Service on the LAN, and one in the pool `other`. Then runs step 1, and returns a client for each shell.
-    fn serve_and_prepare(&mut self) -> [Client; 2] {
+    pub(super) fn serve_and_prepare(&mut self) -> [Client; 2] {
         let lan = "addresses: [172.30.0.128/32, 'fd30::1000/128']";
         resource("IPAddressPool", "lan", lan);
         resource("L2Advertisement", "lan", "ipAddressPools: [lan]");
@@ -117,24 +118,11 @@ impl Operator {
     }
 
     /// MetalLB reports each IP as announced.
-    fn switch_with_exit_code_0(&self) {
+    pub(super) fn switch_with_exit_code_0(&self) {
         let output = self.step(self.switch_heading()).unwrap();
         let last_line = output.lines().last().unwrap();
         assert!(last_line.starts_with("Not known"), "{output}");
         assert!(last_line.contains("ARP and NDP"), "{output}");
-    }
-
-    /// The guide for later releases, with the value that "Going back" asks for.
-    fn return_with_helm(&self) {
-        let [switch, _] = self.prepare_switch_with_helm();
-        let file = |name| self.dist().join(name);
-        if fs::read(file("excludel2-before.yaml")).unwrap().is_empty() {
-            let values = fs::read(file("values.yaml")).unwrap();
-            let mut values: Value = serde_yaml::from_slice(&values).unwrap();
-            values["speaker"]["excludeInterfaces"]["enabled"] = json!(false);
-            fs::write(file("values.yaml"), values.to_string()).unwrap();
-        }
-        self.paste(&switch).unwrap();
     }
 
     /// Gives FerroLB a ConfigMap `metallb-excludel2` that does not exclude `virbr1`.
@@ -173,7 +161,7 @@ fn excluded_interface_fails_until_the_way_back(helm: Option<String>, has_own_lis
     if has_own_list {
         operator.use_own_list();
     }
-    let list = excluded_interfaces();
+    let list = if has_own_list { OWN_LIST } else { NO_LIST };
     add_second_pool();
     let clients = operator.serve_and_prepare();
     let healthy = |verdict| Outcome::new(verdict, [&[LAN[0], LAN[1], SECOND], &[], &[]]);
@@ -189,7 +177,8 @@ fn excluded_interface_fails_until_the_way_back(helm: Option<String>, has_own_lis
         operator.step("Going back").unwrap();
     }
     if operator.helm.is_some() {
-        operator.return_with_helm();
+        let [switch, _] = operator.prepare_switch_with_helm();
+        operator.paste(&switch).unwrap();
     } else {
         for heading in ["Check", "With manifests"] {
             operator.paste(&commands(RETURN, heading)).unwrap();
@@ -199,17 +188,14 @@ fn excluded_interface_fails_until_the_way_back(helm: Option<String>, has_own_lis
     assert_eq!(excluded_interfaces(), list);
 
     // Without the file of step 1, the former state is unknown.
-    let without_file = format!(
-        "rm excludel2-before.yaml\n{}",
-        commands(LEAVE, "Going back")
-    );
-    operator.paste(&without_file).unwrap_err();
+    operator.forget_the_saved_list();
+    operator.step("Going back").unwrap_err();
     assert_eq!(excluded_interfaces(), list);
 }
 
 #[test]
 #[ignore = "needs the lab with two nodes, zsh and METALLB_LATER: tests/run recipes leave"]
-fn way_back_with_manifests_removes_the_list_of_metallb() {
+fn way_back_with_manifests_empties_the_list_of_metallb() {
     excluded_interface_fails_until_the_way_back(None, false);
 }
 
@@ -221,7 +207,7 @@ fn way_back_with_manifests_restores_the_own_list() {
 
 #[test]
 #[ignore = "needs the lab with two nodes, Helm, zsh and METALLB_LATER: tests/run recipes leave"]
-fn way_back_with_helm_removes_the_list_of_metallb() {
+fn way_back_with_helm_empties_the_list_of_metallb() {
     excluded_interface_fails_until_the_way_back(Some(String::new()), false);
 }
 
