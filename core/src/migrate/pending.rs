@@ -123,7 +123,9 @@ pub fn is_on_hold(service: &Service) -> bool {
 
 /// The advice that ends the hold of a Service.
 pub fn how_to_release() -> String {
-    format!("remove `{ON_HOLD}` from each loadBalancerIPs annotation with `kubectl edit service`")
+    format!(
+        "remove `{ON_HOLD}` from the annotations {ANNOTATION_LOAD_BALANCER_IPS} and metallb.io/{NEW_ANNOTATION} with `kubectl edit service`, and remove an annotation that is then empty"
+    )
 }
 
 fn names(services: &[Service]) -> String {

@@ -16,7 +16,7 @@ use super::options::CommonArgs;
 use crate::commands::shared::cluster::reader::{ClusterReader, Wanted};
 use crate::commands::shared::configuration::{Errors, NamespacedConfig, nothing_to_convert};
 use crate::commands::shared::files::repository::{self, Group};
-use crate::commands::shared::files::{PIPE_TO_CHECK, Services, choice};
+use crate::commands::shared::files::{PIPE_TO_CHECK, Services, advice_for_path, choice};
 
 /// Keeps a copy of standard input, by which the file behind it can be recognized.
 struct Recorded<'a> {
@@ -119,7 +119,7 @@ impl<'a> Inputs<'a> {
         );
         // The commands in the advice must lead back here.
         let pipe = format!("| {}", self.command.with_standard_input(is_resources));
-        let adapt = |message: &String| message.replace(PIPE_TO_CHECK, &pipe);
+        let adapt = |message: &String| advice_for_path(message, path).replace(PIPE_TO_CHECK, &pipe);
         for warning in &warnings {
             let _ = writeln!(stderr, "{}", adapt(warning));
         }

@@ -65,7 +65,8 @@ pub use requests::IpRequest;
 pub use services::{FoundService, ServiceManifest, Services};
 pub use source::{Checked, Origin, Source};
 pub use unchecked::{
-    EDITED_FLUX_VARIABLES, FLUX_BUILD, NOT_CHECKED, PIPE_TO_CHECK, SHOW_ONLY_POOLS, advice_for_plan,
+    EDITED_FLUX_VARIABLES, FLUX_BUILD, NOT_CHECKED, PIPE_TO_CHECK, SHOW_ONLY_POOLS,
+    advice_for_path, advice_for_plan,
 };
 pub use unlisted::Unlisted;
 pub use usage::{Reach, UpperKustomizations, Usage, Usages};

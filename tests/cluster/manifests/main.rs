@@ -16,6 +16,7 @@ mod manual;
 mod monitoring;
 #[path = "../../support/old_chart.rs"]
 mod old_chart;
+mod pipes;
 #[path = "../../support/renamed_chart.rs"]
 mod renamed_chart;
 mod values;

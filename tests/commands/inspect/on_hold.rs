@@ -18,7 +18,15 @@ fn assert_hold(cluster: &Cluster, args: &[&str], is_on_hold: bool) {
     assert_eq!(codes(&report), ["invalid-request"]);
     let problem = &report["problems"][0];
     assert_eq!(problem["severity"], "error");
-    for (field, part) in [("message", "is on hold"), ("fix", "remove `on-hold:`")] {
+    for (field, part) in [
+        ("message", "is on hold"),
+        ("fix", "remove `on-hold:`"),
+        (
+            "fix",
+            "metallb.universe.tf/loadBalancerIPs and metallb.io/loadBalancerIPs",
+        ),
+        ("fix", "that is then empty"),
+    ] {
         let text = problem[field].as_str().unwrap();
         assert_eq!(text.contains(part), is_on_hold, "{text}");
     }

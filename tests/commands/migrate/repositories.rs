@@ -240,6 +240,41 @@ fn several_configurations_name_the_kustomization_that_suffices() {
 }
 
 #[test]
+fn kustomization_is_named_only_on_condition_beside_a_patch_that_it_lacks() {
+    let patched = CONFIG.replace(".19", ".29");
+    let overlay = [
+        (
+            "repo/prod/kustomization.yaml",
+            "resources: [../lb]\npatches: [{path: patch.yaml}]",
+        ),
+        ("repo/prod/patch.yaml", &*patched),
+    ];
+    let of_flux = format!(
+        "apiVersion: kustomize.toolkit.fluxcd.io/v1\nkind: Kustomization\nmetadata: {{name: lb}}\nspec: {{path: ./, patches: [{{patch: {patched:?}}}]}}"
+    );
+    let example = [("repo/examples/config.yaml", &*patched)];
+    for (files, has_patch) in [
+        (overlay.to_vec(), true),
+        (vec![("repo/clusters/lb.yaml", &*of_flux)], true),
+        ([&overlay[..], &example].concat(), true),
+        (example.to_vec(), false),
+    ] {
+        let folder = Folder::new();
+        folder.write("repo/kustomization.yaml", "resources: [lb]");
+        folder.write("repo/lb/kustomization.yaml", "resources: [config.yaml]");
+        for (name, text) in files {
+            folder.write(name, text);
+        }
+        let (status, output) = folder.run("migrate convert repo");
+        let (_, advice) = output
+            .split_once("(name repo/kustomization.yaml instead")
+            .expect(&output);
+        let has_condition = advice.starts_with(" if they do not");
+        assert_eq!((status, has_condition), (1, has_patch), "{output}");
+    }
+}
+
+#[test]
 fn pipe_in_the_advice_of_verify_leads_back_to_verify() {
     let folder = with_overlay();
     let patch = "patches: [{patch: '{kind: IPAddressPool, metadata: {name: lan}, spec: {autoAssign: true}}'}]";

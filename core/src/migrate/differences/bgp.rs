@@ -173,7 +173,7 @@ impl<'a> Peers<'a> {
                 self.how_to_set_multihop()
             } else {
                 // The routers of the other peers drop FerroLB's packets if the setting for all peers is removed.
-                "turn off TTL security on the router, and set `ttl-security: 0` in the peer's entry of the setting bgp.peers, which restarts the peer's sessions".to_owned()
+                "turn off TTL security on the router, and set `ttl-security: 0` in the peer's entry of the setting bgp.peers, which restarts the peer's sessions. An external router in another subnet then needs eBGP multihop, or the sessions stay down: in FRR, replace `ttl-security hops` with `ebgp-multihop`".to_owned()
             };
             Some(Difference {
                 modes: if in_all_modes { ALL_MODES } else { NATIVE },
@@ -302,7 +302,7 @@ impl<'a> Peers<'a> {
                     subject(&Vec::from_iter(nodes))
                 ),
                 "has no BGP session on such a node",
-                "first let each selector that has the label's value match the node's name too, in the nodeSelectors of BGPPeers and advertisements, in workloads and in local volumes, or the node loses those sessions, IPs and pods. Then make the label equal to the node's name. The kubelet sets the label to its host name, or to its --hostname-override".to_owned(),
+                "first let each selector that has the label's value match the node's name too, in the nodeSelectors of BGPPeers and advertisements and in workloads, or the node loses those sessions, IPs and pods. Then make the label equal to the node's name. The kubelet sets the label to its host name, or to its --hostname-override. If the node has local volumes, keep the label and choose another BGP mode instead, because the node affinity of those volumes is immutable".to_owned(),
             )
         })
     }

@@ -14,7 +14,7 @@ use ferrolb_core::config::sources::is_address_pool;
 use ferrolb_core::migrate::compare;
 use ferrolb_core::text::list;
 
-use super::disk::KUSTOMIZATIONS;
+use super::disk::kustomization_in;
 use super::repository::{self, Group};
 use super::{
     Contents, File, Input, NO_CONFIG, NOT_CHECKED, PIPE_TO_CHECK, Problem, Role, Source, Unlisted,
@@ -26,6 +26,9 @@ const SEVERAL: &str = "several-configurations";
 
 /// How the advice of each error with the code [`SEVERAL`] begins.
 const NAME_INSTEAD: &str = " (name ";
+
+/// How that advice ends if files that were not checked may change the configuration, as the patches of another overlay or of Flux do.
+const IF_UNCHANGED: &str = " instead if they do not)";
 
 /// Returns the configuration, and all files that were read. `is_resources` is whether custom resources are expected. Otherwise the result
 /// consists of custom resources only if the input has AddressPools instead of a ConfigMap.
@@ -40,11 +43,14 @@ pub(crate) fn choose(
     choose_in_path(path, is_resources, stdin, budget, warnings).map_err(|Errors(mut errors)| {
         let code = format!("[{SEVERAL}]");
         if let Some(error) = errors.iter_mut().find(|error| error.ends_with(&code))
-            && let Some((cause, _)) = error.split_once(NAME_INSTEAD)
+            && let Some((cause, advice)) = error.split_once(NAME_INSTEAD)
             && let Some(file) = sufficient_kustomization(path, is_resources, unused_budget)
         {
-            let file = file.display();
-            *error = format!("{cause}{NAME_INSTEAD}{file} instead, to use what it applies) {code}");
+            let end = match advice.contains(IF_UNCHANGED) {
+                true => IF_UNCHANGED,
+                false => " instead, to use what it applies)",
+            };
+            *error = format!("{cause}{NAME_INSTEAD}{}{end} {code}", file.display());
         }
         Errors(errors)
     })
@@ -56,8 +62,7 @@ fn sufficient_kustomization(
     is_resources: bool,
     mut budget: Budget,
 ) -> Option<PathBuf> {
-    let mut files = KUSTOMIZATIONS.iter().map(|name| folder.join(name));
-    let file = files.find(|file| file.is_file())?;
+    let file = kustomization_in(folder)?;
     let (stdin, warnings) = (&mut io::empty(), &mut Vec::new());
     let chosen = choose_in_path(&file, is_resources, stdin, &mut budget, warnings);
     chosen.is_ok().then_some(file)
@@ -207,7 +212,7 @@ fn choose_in_input(
     let different = differing(input, &contents, &chosen);
     if !different.is_empty() {
         let names = [source.name].into_iter().chain(different).collect();
-        return Err(Errors(vec![several(&input.name, &names)]));
+        return Err(Errors(vec![several(&input.name, &names, &[])]));
     }
     warnings.extend(ignored_address_pools(slice::from_ref(&contents), &chosen));
     Ok(chosen)
@@ -261,10 +266,18 @@ fn compare_with_repository(
     Ok(())
 }
 
-fn several(name: &str, names: &BTreeSet<&str>) -> String {
+/// `errors_above` are about the files that could not be checked.
+fn several(name: &str, names: &BTreeSet<&str>, errors_above: &[String]) -> String {
     let names = Vec::from_iter(names.iter().copied()).join(", ");
+    let (doubt, end) = match errors_above {
+        [] => ("", " instead)"),
+        _ => (
+            ", which the files above may change or replace",
+            IF_UNCHANGED,
+        ),
+    };
     format!(
-        "{name}: found several configurations: {names}{NAME_INSTEAD}one of them instead) [{SEVERAL}]"
+        "{name}: found several configurations: {names}{doubt}{NAME_INSTEAD}one of them{end} [{SEVERAL}]"
     )
 }
 
@@ -344,7 +357,7 @@ fn choose_in_repository(
         _ => names.len() == 1 && chosen.is_err(),
     };
     if !others.iter().all(is_same) {
-        errors.push(several(name, &names));
+        errors.push(several(name, &names, &errors));
     } else if errors.is_empty() {
         warnings.append(&mut own_warnings);
         let chosen = chosen?;
@@ -354,7 +367,7 @@ fn choose_in_repository(
         errors.extend(own);
     } else {
         errors.push(format!(
-            "{name}: the files above may change or replace the configuration in {}{NAME_INSTEAD}that file instead if they do not) [{SEVERAL}]",
+            "{name}: the files above may change or replace the configuration in {}{NAME_INSTEAD}that file{IF_UNCHANGED} [{SEVERAL}]",
             first.name
         ));
     }

@@ -19,6 +19,14 @@ pub(super) fn is_kustomization(path: &Path) -> bool {
     KUSTOMIZATIONS.iter().any(|name| path.ends_with(name))
 }
 
+/// The kustomization directly in a folder.
+pub(super) fn kustomization_in(folder: &Path) -> Option<PathBuf> {
+    KUSTOMIZATIONS
+        .iter()
+        .map(|name| folder.join(name))
+        .find(|file| file.is_file())
+}
+
 /// The folder of a file, also if the path has none.
 pub(super) fn folder_of(path: &Path) -> &Path {
     let parent = path

@@ -1,5 +1,6 @@
 //! Every warning about input that has MetalLB's keys and is not checked, with a next step that works for that kind of input.
 
+use std::path::Path;
 use std::sync::LazyLock;
 
 use ferrolb_compat::names::CONFIG_KEY;
@@ -9,8 +10,10 @@ use regex::Regex;
 
 use super::causes::Placeholder;
 use super::chart::INLINE;
+use super::disk::{folder_of, is_kustomization, kustomization_in};
 use super::formats::{self, regex};
 use super::{File, LAST_APPLIED, SECTIONS, kubespray};
+use crate::kubernetes::shell_word;
 
 /// The code of every warning about input that was skipped.
 pub const NOT_CHECKED: &str = "not-checked";
@@ -37,6 +40,11 @@ pub const SHOW_ONLY_POOLS: &str = "helm template -n NAMESPACE RELEASE CHART -f V
 
 const RENDER_TEMPLATE: &str = "render the template and use the result";
 
+const SUBSTITUTE_IN_FILE: &str = "envsubst < FILE";
+
+/// The arguments of `find` that print the manifests of a folder as one YAML stream. Like the commands, they skip hidden files and folders.
+const PRINT_MANIFESTS: &str = r#"-mindepth 1 -name '.*' -prune -o \( -iname '*.yaml' -o -iname '*.yml' -o -iname '*.json' \) -exec awk 'FNR == 1 { print "---" } 1' {} +"#;
+
 const USE_APPLIED: &str = "use the applied configuration";
 
 /// Adapts the advice of a warning to `ferrolb plan`, for which the applied configuration would compare the cluster with itself.
@@ -59,6 +67,26 @@ pub fn advice_for_plan(help: &str) -> String {
     } else {
         advice
     }
+}
+
+/// Adapts a message to the path that the user has named. A pipe with only one file of a folder would lack the other objects of the
+/// configuration, such as the advertisement of a pool.
+pub fn advice_for_path(message: &str, path: &Path) -> String {
+    // A relative path can look like an option or an assignment of awk. Without the final slash, `find` does not enter a symbolic link.
+    let word = |folder: &Path| {
+        let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
+        shell_word(&folder.join("").display().to_string())
+    };
+    let all_objects = if is_kustomization(path) {
+        format!("kubectl kustomize {}", word(folder_of(path)))
+    } else if kustomization_in(path).is_some() {
+        format!("kubectl kustomize {}", word(path))
+    } else if path.is_dir() {
+        format!("find {} {PRINT_MANIFESTS}", word(path))
+    } else {
+        return message.to_owned();
+    };
+    message.replace(SUBSTITUTE_IN_FILE, &format!("{all_objects} | envsubst"))
 }
 
 fn not_checked(message: &str, help: &str) -> Diagnostic {
@@ -134,7 +162,7 @@ pub(super) fn placeholder(kind: Placeholder, text: &str) -> Diagnostic {
             return not_checked("this file is encrypted", &help);
         }
         Placeholder::OfShell => {
-            format!("export the file's variables and run `envsubst < FILE {PIPE_TO_CHECK}`")
+            format!("export the file's variables and run `{SUBSTITUTE_IN_FILE} {PIPE_TO_CHECK}`")
         }
         Placeholder::OfTemplate => RENDER_TEMPLATE.to_owned(),
     };

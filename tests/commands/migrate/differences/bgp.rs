@@ -123,7 +123,10 @@ fn ttl_security_works_only_with_frr_and_only_for_multihop_and_ibgp() {
     let exempt =
         format!("bgp: {{ttl-security: 1, peers: [{{peer-address: {ROUTER}, ttl-security: 0}}]}}");
     let stderr = secured.with_router(&json!({})).expect(NATIVE, Error, CODE);
-    assert_has(&stderr, &["`ttl-security: 0`", "bgp.peers"]);
+    assert_has(
+        &stderr,
+        &["`ttl-security: 0`", "bgp.peers", "eBGP multihop"],
+    );
     with_settings(&exempt)
         .with_router(&json!({}))
         .expect(NATIVE, Silent, CODE);
@@ -243,6 +246,7 @@ fn frr_k8s_needs_the_name_of_a_node_in_its_hostname_label() {
     let stderr = expect_in_modes(&cluster, [Silent, Silent, Error, Warning], CODE);
     assert_has(&stderr, &[HOSTNAME, "node far "]);
     assert_has(&stderr, &["first let each selector"]);
+    assert_has(&stderr, &["local volumes, keep the label"]);
     // The peer selects the node before and after the change of the label, as the advice demands.
     let selectors = ["ip-10-0-0-2", "far"].map(|name| json!({"matchLabels": {HOSTNAME: name}}));
     let selecting = json!({"nodeSelectors": selectors});
