@@ -17,6 +17,13 @@ use super::operator::Operator;
 use crate::manual::Section;
 use crate::{LATER, addresses, apply, curl, ingress, kubectl, service, wait_for};
 
+/// If MetalLB's controller takes 10 s to start, FerroLB's has recorded the new revision of the Deployment in its stored configuration. That
+/// configuration then counts again in the next revision. This gives the same result on a fast machine.
+const AFTER_SLOW_ROLLOUT: &str = r#"set -o pipefail
+revision=$(kubectl get -n metallb-system deployment/metallb-controller -o json | jq -r '.metadata.annotations["deployment.kubernetes.io/revision"]')
+kubectl get -n metallb-system secret/ferrolb-configuration -o json |
+  jq ".data[] |= (@base64d | fromjson | .revision = $revision | tojson | @base64)" | kubectl replace -f -"#;
+
 fn set_excluded_interfaces(list: &str) {
     let patch = json!({"data": {"excludel2.yaml": list}}).to_string();
     let object = "configmap/metallb-excludel2";
@@ -54,6 +61,7 @@ fn old_values_with_pools_stop_the_return_and_a_newer_service_keeps_its_ip() {
     resource("L2Advertisement", "added", "ipAddressPools: [added]");
     wait_for("the new IP replies", LATER, || curl(ADDED));
     operator.addresses = addresses();
+    operator.paste(AFTER_SLOW_ROLLOUT).unwrap();
 
     operator.step("Going back").unwrap();
     let switches = operator.prepare_switch_with_helm();
@@ -87,7 +95,7 @@ fn speakers_start_if_only_the_images_go_back() {
     let (operator, [client, _]) = give_up_a_switch();
     operator.replace_only_the_images();
     assert_eq!(client.check().verdict, Verdict::Passed);
-    operator.assert_served_by("FerroLB");
+    wait_for("the Service on virbr1 replies", LATER, || curl(SECOND_IP));
 }
 
 #[test]
@@ -115,17 +123,21 @@ fn late_way_back_to_metallb_checks_the_newer_services() {
     set_excluded_interfaces(NO_LIST);
     operator.replace_only_the_images();
 
+    resource("L2Advertisement", "lan", "ipAddressPools: [lan]");
     add_second_pool();
     kubectl(&["delete", "service/wiki"]);
     apply(&service("blog"));
     wait_for("the new Service replies", LATER, || {
         curl(&ingress("default", "blog").pop()?)
     });
-    // The pool is full, so the first of these stays pending, and `status` fails.
-    apply(&service("admin"));
-    apply(&service("other"));
-    let request = "metallb.io/address-pool=other";
-    kubectl(&["annotate", "service/other", request]);
+    // This pool has no advertisement, so `status` fails.
+    let hidden = "addresses: [172.30.0.144/32], autoAssign: false";
+    resource("IPAddressPool", "hidden", hidden);
+    for name in ["hidden", "other"] {
+        apply(&service(name));
+        let request = format!("metallb.io/address-pool={name}");
+        kubectl(&["annotate", "service", name, &request]);
+    }
     wait_for("the IP on virbr1 replies", LATER, || curl(SECOND_IP));
 
     let save = Section::of(LEAVE, "Check layer 2").commands("--save-baseline");
