@@ -302,7 +302,7 @@ impl<'a> Peers<'a> {
                     subject(&Vec::from_iter(nodes))
                 ),
                 "has no BGP session on such a node",
-                "first let each selector that has the label's value match the node's name too, in the nodeSelectors of BGPPeers and advertisements and in workloads, or the node loses those sessions, IPs and pods. Then make the label equal to the node's name. The kubelet sets the label to its host name, or to its --hostname-override. If the node has local volumes, keep the label and choose another BGP mode instead, because the node affinity of those volumes is immutable".to_owned(),
+                "change the label, unless the node has local volumes: their node affinity is immutable, so choose another BGP mode for such a cluster. To change the label, first let each selector that has the label's value match the node's name too, in the nodeSelectors of BGPPeers and advertisements and in workloads, or the node loses those sessions, IPs and pods. Then make the label equal to the node's name. The kubelet sets the label to its host name, or to its --hostname-override".to_owned(),
             )
         })
     }

@@ -246,7 +246,10 @@ fn frr_k8s_needs_the_name_of_a_node_in_its_hostname_label() {
     let stderr = expect_in_modes(&cluster, [Silent, Silent, Error, Warning], CODE);
     assert_has(&stderr, &[HOSTNAME, "node far "]);
     assert_has(&stderr, &["first let each selector"]);
-    assert_has(&stderr, &["local volumes, keep the label"]);
+    assert_has(
+        &stderr,
+        &["unless the node has local volumes", "another BGP mode"],
+    );
     // The peer selects the node before and after the change of the label, as the advice demands.
     let selectors = ["ip-10-0-0-2", "far"].map(|name| json!({"matchLabels": {HOSTNAME: name}}));
     let selecting = json!({"nodeSelectors": selectors});
