@@ -62,7 +62,7 @@ def skips(result: subprocess.CompletedProcess[str]) -> str:
 
 TOOLS = ["bird", "chromium", "helm", "microsocks", "tinyproxy", "vtysh"]
 MODULES = """blocks client client::endpoint_policy dead_nodes failover helm::kustomize helm::on_cluster in_place needs_bird needs_chromium needs_helm
-    needs_proxies outages routers services services::traffic_policies slow values""".split()
+    needs_proxies outages pipes routers services services::traffic_policies slow values""".split()
 CLUSTER = {"bin/cargo": cargo(" ".join(f"{module}::a" for module in MODULES))} | {f"bin/{tool}": "true" for tool in TOOLS}
 
 
